@@ -1,17 +1,17 @@
 //! The gateway itself: who is asking, and may they.
 
-use crate::bearer::{bearer_token, token_hash};
-use crate::credentials::RootCredentials;
-use crate::error::AuthError;
-use crate::issue_rate::IssueRate;
-use crate::openid::ProviderKeys;
-use crate::principal::{Principal, RecipientInfo};
-use crate::request::RequestInfo;
-use crate::resource::Context;
-use crate::sealing::Sealer;
-use crate::sessions::Sessions;
-use crate::shown_files::FileNames;
-use crate::sigv4::{KeyCache, SignatureClaim, parse_claim};
+use crate::authn::bearer::{bearer_token, token_hash};
+use crate::authn::credentials::RootCredentials;
+use crate::authn::error::AuthError;
+use crate::authn::issue_rate::IssueRate;
+use crate::authn::openid::ProviderKeys;
+use crate::authn::principal::{Principal, RecipientInfo};
+use crate::authn::sealing::Sealer;
+use crate::authn::sessions::Sessions;
+use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
+use crate::authz::resource::Context;
+use crate::files::shown_files::FileNames;
+use crate::http::request::RequestInfo;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac::Key;
 use futures::future::BoxFuture;

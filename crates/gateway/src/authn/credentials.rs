@@ -1,0 +1,152 @@
+//! Access keys: one store for the S3 door, the admin door and everything else that is signed.
+
+use crate::authn::error::AuthError;
+use crate::authn::principal::Principal;
+use crate::authn::sessions::SessionId;
+use crate::gateway::Gateway;
+use futures::future::BoxFuture;
+use lakeport_iam::Policy;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, PolicyDocument, User};
+use lakeport_types::Secret;
+use std::sync::Arc;
+
+/// The root credentials, as given at start.
+#[derive(Clone, Debug)]
+pub struct RootCredentials {
+    /// `LAKEPORT_ROOT_USER`.
+    pub access_key: String,
+    /// `LAKEPORT_ROOT_PASSWORD`.
+    pub secret_key: Secret<String>,
+}
+
+/// An access key that is good now.
+#[derive(Clone, Debug)]
+pub struct Credential {
+    /// The secret to check signatures with.
+    pub secret: Secret<String>,
+    /// Whom it proves.
+    pub principal: Principal,
+}
+
+/// Names the place of a sealed access-key secret.
+pub fn access_key_purpose(access_key_id: &str) -> String {
+    format!("access-key/{access_key_id}")
+}
+
+impl Gateway {
+    /// The credential of an access key id, and of the session token that came with it, if any. A yes
+    /// may rest on confirmed state; a no is asked again at its source, so that a key works everywhere
+    /// the moment its creation was acknowledged.
+    ///
+    /// # Errors
+    /// `UnknownKey` for a key that does not exist, is disabled, expired, or whose user is disabled, for
+    /// a session whose key is such a one, and for a session's access key without its token.
+    /// `InvalidToken` for a token that is not this key's, `Expired` for a session that is over.
+    pub fn credential<'a>(
+        &'a self,
+        access_key_id: &'a str,
+        session_token: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Credential, AuthError>> {
+        Box::pin(async move {
+            match (SessionId::of_key(access_key_id), session_token) {
+                (Some(id), Some(token)) => self.session_credential(id, token).await,
+                (Some(_), None) => Err(AuthError::UnknownKey),
+                (None, Some(_)) => Err(AuthError::InvalidToken),
+                (None, None) => self.lasting_credential(access_key_id).await,
+            }
+        })
+    }
+
+    /// The credential of an access key that was made by somebody and lies in control state, or of the
+    /// root.
+    pub(crate) async fn lasting_credential(
+        &self,
+        access_key_id: &str,
+    ) -> Result<Credential, AuthError> {
+        if let Some(root) = self.root_credential(access_key_id) {
+            return Ok(root);
+        }
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let view = self.metadata.control(freshness).await?;
+            if let Some(credential) = self.credential_in(&view, access_key_id)? {
+                return Ok(credential);
+            }
+        }
+        Err(AuthError::UnknownKey)
+    }
+
+    pub(crate) fn root_credential(&self, access_key_id: &str) -> Option<Credential> {
+        (access_key_id == self.root.access_key).then(|| Credential {
+            secret: self.root.secret_key.clone(),
+            principal: Principal::Root,
+        })
+    }
+
+    pub(crate) fn credential_in(
+        &self,
+        view: &ControlView,
+        access_key_id: &str,
+    ) -> Result<Option<Credential>, AuthError> {
+        let now = view.now(self.clock.wall());
+        let Some(key) = view
+            .access_key(access_key_id)?
+            .filter(|key| key.is_valid(now))
+        else {
+            return Ok(None);
+        };
+        // A key without a user is the root's, which comes from the environment or the founding.
+        let Some(user) = &key.user else {
+            return Ok(None);
+        };
+        let Some(user) = view.user(user)?.filter(|user| user.enabled) else {
+            return Ok(None);
+        };
+        let plain = self
+            .sealer
+            .open(&access_key_purpose(access_key_id), &key.sealed_secret)?;
+        let secret = String::from_utf8(plain.expose().clone()).map_err(|_| crate::SealError)?;
+        let policies = self.policies_of(view, &user)?;
+        let principal = Principal::User {
+            user: user.name,
+            access_key: access_key_id.to_owned(),
+            policies,
+        };
+        Ok(Some(Credential {
+            secret: Secret::new(secret),
+            principal,
+        }))
+    }
+
+    /// Policies of a user and of the enabled groups they are in, parsed.
+    fn policies_of(
+        &self,
+        view: &ControlView,
+        user: &User,
+    ) -> Result<Arc<[Arc<Policy>]>, AuthError> {
+        let documents = view.policies_of(user)?;
+        Ok(documents
+            .iter()
+            .map(|document| self.parsed(document))
+            .collect())
+    }
+
+    /// A policy that can't be parsed denies everything: it is never skipped.
+    pub(crate) fn parsed(&self, document: &PolicyDocument) -> Arc<Policy> {
+        let id = (document.name.clone(), document.revision);
+        if let Some(policy) = self.parsed_policies.get(&id) {
+            return policy;
+        }
+        let parsed = Policy::parse(&document.document).unwrap_or_else(|error| {
+            let policy = document.name.as_str();
+            tracing::error!(policy, %error, "stored policy can't be read: it denies everything");
+            Policy::parse(DENY_ALL).expect("a constant document")
+        });
+        let policy = Arc::new(parsed);
+        self.parsed_policies.insert(id, Arc::clone(&policy));
+        policy
+    }
+}
+
+const DENY_ALL: &str =
+    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;

@@ -1,0 +1,12 @@
+//! Authentication: access keys, signatures, bearer tokens, temporary credentials and OpenID Connect.
+
+pub(crate) mod bearer;
+pub(crate) mod credentials;
+pub(crate) mod error;
+pub(crate) mod issue_rate;
+pub(crate) mod oauth;
+pub(crate) mod openid;
+pub(crate) mod principal;
+pub(crate) mod sealing;
+pub(crate) mod sessions;
+pub mod sigv4;

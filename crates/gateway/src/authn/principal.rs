@@ -1,0 +1,139 @@
+//! Who is asking.
+
+use crate::authn::openid::WebIdentity;
+use crate::authz::table_rights::StagedTable;
+use crate::files::grant::Grant;
+use lakeport_iam::Policy;
+use lakeport_types::TimestampMs;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// A proven identity, or the lack of one.
+#[derive(Clone, Debug)]
+pub enum Principal {
+    /// The holder of the root credentials: everything is allowed but what no one may do.
+    Root,
+    /// A user, through one of their access keys, with the policies attached to the user.
+    User {
+        /// Name of the user.
+        user: String,
+        /// The access key the request was signed with.
+        access_key: String,
+        /// What they may do.
+        policies: Arc<[Arc<Policy>]>,
+    },
+    /// Somebody whom an identity provider knows, by a token of it.
+    WebIdentity(WebIdentity),
+    /// One of the above, through temporary credentials.
+    Session(Session),
+    /// A recipient of a share, by bearer token.
+    Recipient(RecipientInfo),
+    /// A recipient of a share, through temporary credentials for the files of one shared table. They end
+    /// with what this grant stands for.
+    TableReader(Grant),
+    /// No credentials at all.
+    Anonymous,
+}
+
+/// Temporary credentials that are good now.
+#[derive(Clone, Debug)]
+pub struct Session {
+    /// Whom they act for, as they are now: the root, a user or a web identity.
+    pub holder: Arc<Principal>,
+    /// What the session may do of what its holder may do; `None`: all of it.
+    pub policy: Option<Arc<Policy>>,
+    /// When they end.
+    pub expires: TimestampMs,
+    /// Whether it is a bearer token of ours, which can be exchanged for a fresh one.
+    pub(crate) is_renewable: bool,
+    /// The table that they were made to write the first files of.
+    pub(crate) staged: Option<StagedTable>,
+}
+
+/// What a valid bearer token says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecipientInfo {
+    /// The token, by id; never its secret.
+    pub token_id: Uuid,
+    /// Whose token it is. What they may read stands in their grants.
+    pub recipient_id: Uuid,
+    /// When it ends; `None` never.
+    pub expires: Option<TimestampMs>,
+}
+
+impl Principal {
+    /// The access key of a user that what they do hangs on: for a session the one it was made with.
+    pub fn access_key(&self) -> Option<&str> {
+        match self {
+            Self::User { access_key, .. } => Some(access_key),
+            Self::Session(session) => session.holder.access_key(),
+            Self::Root
+            | Self::WebIdentity(_)
+            | Self::Recipient(_)
+            | Self::TableReader(_)
+            | Self::Anonymous => None,
+        }
+    }
+
+    /// Every policy that limits them: their own, and that of their session.
+    pub(crate) fn policies(&self) -> Vec<&Policy> {
+        match self {
+            Self::User { policies, .. } | Self::WebIdentity(WebIdentity { policies, .. }) => {
+                policies.iter().map(AsRef::as_ref).collect()
+            }
+            Self::Session(session) => {
+                let mut policies = session.holder.policies();
+                policies.extend(session.policy.as_deref());
+                policies
+            }
+            Self::Root | Self::Recipient(_) | Self::TableReader(_) | Self::Anonymous => Vec::new(),
+        }
+    }
+
+    /// When all ends that is made of this identity: with the session or the token that proves it. `None` for
+    /// an access key, and for a bearer token of ours, which is as good as its key since it can be renewed.
+    pub fn ends(&self) -> Option<TimestampMs> {
+        match self {
+            Self::WebIdentity(identity) => Some(identity.expires),
+            Self::Session(session) if session.is_renewable => session.holder.ends(),
+            Self::Session(session) => Some(session.expires),
+            Self::Recipient(recipient) => recipient.expires,
+            Self::Root | Self::User { .. } | Self::TableReader(_) | Self::Anonymous => None,
+        }
+    }
+
+    /// Who it is to an identity provider, be it through a session.
+    pub fn web_identity(&self) -> Option<&WebIdentity> {
+        match self {
+            Self::WebIdentity(identity) => Some(identity),
+            Self::Session(session) => session.holder.web_identity(),
+            _ => None,
+        }
+    }
+
+    /// Whether it is the root, be it through a session. What a session may do is for its policy to say.
+    pub fn is_root(&self) -> bool {
+        match self {
+            Self::Root => true,
+            Self::Session(session) => session.holder.is_root(),
+            Self::User { .. }
+            | Self::WebIdentity(_)
+            | Self::Recipient(_)
+            | Self::TableReader(_)
+            | Self::Anonymous => false,
+        }
+    }
+
+    /// Name for logs, owners and retry recognition; a session has its holder's. Never a secret.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Root => "root".to_owned(),
+            Self::Session(session) => session.holder.name(),
+            Self::User { user, .. } => user.clone(),
+            Self::WebIdentity(identity) => identity.name(),
+            Self::Recipient(r) => format!("token:{}", r.token_id),
+            Self::TableReader(grant) => format!("token:{}", grant.token_id),
+            Self::Anonymous => "anonymous".to_owned(),
+        }
+    }
+}

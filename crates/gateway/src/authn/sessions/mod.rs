@@ -1,0 +1,84 @@
+//! Temporary credentials: an access key, a secret and a token that end by themselves, act for the user
+//! (or the root) who asked for them, and may be narrowed by a policy of their own.
+//!
+//! Nothing of them is stored. The token carries, sealed, everything a node has to know
+//! ([`token`]), so they are good on every node at once and cost control state nothing. What they hang
+//! on is looked up at every request, as for lasting keys: they end within a second when the access key
+//! they were made with is disabled, removed or given another secret, or its user is disabled, and the
+//! user's policies hold as they are then.
+//!
+//! A session can't be ended by itself, only with its key. So sessions are short, and who needs to take
+//! them back alone makes a key of its own for them (ADR 11).
+//!
+//! Recipients of shares have no keys. Theirs are for the files of one shared table, and hang on the same
+//! grant that URLs of its files carry. Nor has whom an identity provider knows: theirs hang on the provider,
+//! and end with the token that it signed (`openid`).
+
+mod issue;
+mod proof;
+mod token;
+
+pub use issue::{
+    SESSION_LIFE, SESSION_LIFE_MAX, SESSION_LIFE_MIN, SessionError, TemporaryCredentials,
+};
+pub use token::{SESSION_POLICY_MAX, TEMPORARY_KEY_PREFIX};
+
+pub(crate) use token::{SessionId, Use};
+
+use crate::authn::sealing::Sealer;
+use aws_lc_rs::digest::{SHA256, digest};
+use lakeport_iam::Policy;
+use lakeport_types::Secret;
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+use token::{Claims, SessionKeys};
+
+/// Names the key that everything of sessions comes from.
+const PURPOSE: &str = "temporary credentials";
+/// Opened tokens remembered. Each may hold a parsed policy of some tens of kilobytes.
+const OPENED: usize = 1_024;
+
+/// What the gateway knows of sessions: how to make and read them.
+pub(crate) struct Sessions {
+    keys: SessionKeys,
+    /// By the hash of the token.
+    opened: Cache<[u8; 32], Arc<Opened>>,
+}
+
+/// A token that was read.
+struct Opened {
+    claims: Claims,
+    policy: Option<Arc<Policy>>,
+}
+
+impl Sessions {
+    pub(crate) fn new(sealer: &Sealer) -> Self {
+        Self {
+            keys: SessionKeys::new(&sealer.derive(PURPOSE)),
+            opened: Cache::new(OPENED),
+        }
+    }
+
+    /// Reads a token; `None` unless this store has made it.
+    fn open(&self, token: &str) -> Option<Arc<Opened>> {
+        let hash = digest(&SHA256, token.as_bytes());
+        let hash: [u8; 32] = hash.as_ref().try_into().ok()?;
+        if let Some(opened) = self.opened.get(&hash) {
+            return Some(opened);
+        }
+        let claims = self.keys.open(token)?;
+        let policy = match claims.policy.as_str() {
+            "" => None,
+            // It was read when the session was made: here only a node of an older version may fail.
+            document => Some(Arc::new(Policy::parse(document).ok()?)),
+        };
+        let opened = Arc::new(Opened { claims, policy });
+        self.opened.insert(hash, Arc::clone(&opened));
+        Some(opened)
+    }
+
+    /// The secret key of a session's access key id; `None` for an id of any other kind.
+    fn secret(&self, access_key_id: &str) -> Option<Secret<String>> {
+        SessionId::of_key(access_key_id).map(|id| self.keys.secret_of(id))
+    }
+}

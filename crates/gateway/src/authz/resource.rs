@@ -1,0 +1,276 @@
+//! What an action is done to, and under which circumstances.
+
+use crate::authn::principal::Principal;
+use lakeport_iam::{Action, Decision, EvalContext, Policy, evaluate, evaluate_prefix};
+use std::net::IpAddr;
+use uuid::Uuid;
+
+/// What an action is done to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resource {
+    /// The list of buckets, the server itself.
+    Server,
+    /// A bucket.
+    Bucket(String),
+    /// An object, or all below a prefix when a listing names one.
+    Object {
+        /// Bucket.
+        bucket: String,
+        /// Key.
+        key: String,
+    },
+    /// Every object whose key begins with a prefix, whether or not it exists yet. It is allowed only if all of them are, and
+    /// a Deny that overlaps it wins.
+    Folder {
+        /// Bucket.
+        bucket: String,
+        /// Ends in a slash; empty for the whole bucket.
+        prefix: String,
+    },
+    /// A share, by its immutable id.
+    Share(Uuid),
+    /// The list of warehouses.
+    Warehouses,
+    /// A warehouse, its namespaces, and the making and listing of what is in them. The context says
+    /// which namespace, and which name something is to get.
+    Warehouse(String),
+    /// A table that is there, or none: one that is asked for and does not exist has the nil id, so that
+    /// who may read every table learns that this one is missing. The context says its namespace and
+    /// name.
+    Table {
+        /// Warehouse, by name.
+        warehouse: String,
+        /// The table's id, which it keeps when it is renamed.
+        uuid: Uuid,
+    },
+    /// A view; as for tables.
+    View {
+        /// Warehouse, by name.
+        warehouse: String,
+        /// The view's id.
+        uuid: Uuid,
+    },
+}
+
+impl Resource {
+    /// The folder at a key without a trailing slash; the whole bucket if it is empty.
+    pub fn folder(bucket: &str, key: &str) -> Self {
+        Self::Folder {
+            bucket: bucket.to_owned(),
+            prefix: if key.is_empty() {
+                String::new()
+            } else {
+                format!("{key}/")
+            },
+        }
+    }
+
+    /// What policies say to an action on it.
+    pub(crate) fn evaluate<'p>(
+        &self,
+        policies: impl IntoIterator<Item = &'p Policy>,
+        action: Action,
+        context: &EvalContext,
+    ) -> Decision {
+        match self {
+            Self::Folder { bucket, prefix } => {
+                let prefix = format!("arn:aws:s3:::{bucket}/{prefix}");
+                evaluate_prefix(policies, action.as_str(), &prefix, context)
+            }
+            _ => evaluate(policies, action.as_str(), &self.arn(), context),
+        }
+    }
+
+    /// The resource as policies write it.
+    pub fn arn(&self) -> String {
+        match self {
+            Self::Server => "arn:aws:s3:::*".to_owned(),
+            Self::Bucket(bucket) => format!("arn:aws:s3:::{bucket}"),
+            Self::Object { bucket, key } => format!("arn:aws:s3:::{bucket}/{key}"),
+            Self::Folder { bucket, prefix } => format!("arn:aws:s3:::{bucket}/{prefix}*"),
+            Self::Share(id) => format!("arn:lakeport:sharing:::{id}"),
+            Self::Warehouses => "arn:aws:s3tables:::bucket/*".to_owned(),
+            Self::Warehouse(name) => format!("arn:aws:s3tables:::bucket/{name}"),
+            Self::Table { warehouse, uuid } => {
+                format!("arn:aws:s3tables:::bucket/{warehouse}/table/{uuid}")
+            }
+            Self::View { warehouse, uuid } => {
+                format!("arn:aws:s3tables:::bucket/{warehouse}/view/{uuid}")
+            }
+        }
+    }
+
+    /// The resource in the words of whoever asks for something to be done to it. Ids and places that the
+    /// server has looked up are left out: they would tell that there is such a thing.
+    pub(crate) fn as_asked(&self, context: &Context) -> String {
+        match self {
+            Self::Server => "this store".to_owned(),
+            Self::Share(_) => "this share".to_owned(),
+            Self::Object { bucket, .. } if !context.over_s3 => {
+                format!("objects in arn:aws:s3:::{bucket}")
+            }
+            Self::Folder { bucket, .. } => format!("objects in arn:aws:s3:::{bucket}"),
+            Self::Bucket(_) | Self::Object { .. } | Self::Warehouses => self.arn(),
+            Self::Warehouse(warehouse)
+            | Self::Table { warehouse, .. }
+            | Self::View { warehouse, .. } => {
+                let warehouse = format!("arn:aws:s3tables:::bucket/{warehouse}");
+                match context.in_warehouse() {
+                    Some(named) => format!("{named} in {warehouse}"),
+                    None => warehouse,
+                }
+            }
+        }
+    }
+}
+
+/// What conditions may ask about, as the server knows it. Never built from headers.
+#[derive(Clone, Debug, Default)]
+pub struct Context {
+    /// The client's address.
+    pub source_ip: Option<IpAddr>,
+    /// Whether the request came over TLS.
+    pub secure: bool,
+    /// Whether it asks for the object itself over S3, and not for what rights to objects let somebody do
+    /// elsewhere.
+    pub over_s3: bool,
+    /// `s3:prefix` of a listing.
+    pub prefix: Option<String>,
+    /// `s3:delimiter` of a listing.
+    pub delimiter: Option<String>,
+    /// `s3:max-keys` of a listing.
+    pub max_keys: Option<u32>,
+    /// `s3:VersionId` of a versioned request.
+    pub version_id: Option<String>,
+    /// `s3tables:namespace`: its levels from the outermost one. See [`namespace_text`].
+    pub namespace: Option<Vec<String>>,
+    /// `s3tables:tableName`.
+    pub table_name: Option<String>,
+    /// `s3tables:viewName`.
+    pub view_name: Option<String>,
+    /// `s3tables:registerLocation`: the metadata file that a table or view is taken in by.
+    pub register_location: Option<String>,
+    /// The server's time, milliseconds since the epoch.
+    pub now_ms: u64,
+}
+
+impl Context {
+    /// What it is about in a warehouse, if the request has named anything there.
+    fn in_warehouse(&self) -> Option<String> {
+        let levels = self.namespace.as_deref();
+        let namespace = namespace_text(levels.filter(|levels| !levels.is_empty())?);
+        Some(match (&self.table_name, &self.view_name) {
+            (Some(table), _) => format!("table {namespace}.{table}"),
+            (None, Some(view)) => format!("view {namespace}.{view}"),
+            (None, None) => format!("namespace {namespace}"),
+        })
+    }
+
+    /// The same for the policies of `principal`.
+    pub(crate) fn of(&self, principal: &Principal) -> EvalContext {
+        let mut eval = EvalContext::new();
+        match principal.web_identity() {
+            // As with AWS they have no user name: a folder by a user's name is none of theirs.
+            Some(identity) => {
+                eval.set("jwt:sub", identity.subject());
+                let username = identity.username().map(str::to_owned);
+                eval.set_all("jwt:preferred_username", username);
+            }
+            None => {
+                eval.set("aws:username", principal.name());
+            }
+        }
+        eval.set("aws:SecureTransport", self.secure.to_string());
+        eval.set("aws:EpochTime", (self.now_ms / 1000).to_string());
+        let optional = [
+            ("aws:SourceIp", self.source_ip.map(|ip| ip.to_string())),
+            ("s3:prefix", self.prefix.clone()),
+            ("s3:delimiter", self.delimiter.clone()),
+            ("s3:max-keys", self.max_keys.map(|n| n.to_string())),
+            ("s3:VersionId", self.version_id.clone()),
+            (
+                "s3tables:namespace",
+                self.namespace.as_deref().map(namespace_text),
+            ),
+            ("s3tables:tableName", self.table_name.clone()),
+            ("s3tables:viewName", self.view_name.clone()),
+            ("s3tables:registerLocation", self.register_location.clone()),
+        ];
+        for (key, value) in optional {
+            if let Some(value) = value {
+                eval.set(key, value);
+            }
+        }
+        eval
+    }
+}
+
+/// A namespace as policies write it: its levels with dots between them. A dot in the name of a level is
+/// `%2E` and a per cent sign `%25`, so that no namespace passes for another.
+fn namespace_text(levels: &[String]) -> String {
+    let levels = levels.iter();
+    let levels = levels.map(|level| level.replace('%', "%25").replace('.', "%2E"));
+    levels.collect::<Vec<_>>().join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn namespaces_as_policies_write_them() {
+        let check = |levels: &[&str], expected: &str| {
+            let levels: Vec<String> = levels.iter().map(|l| (*l).to_owned()).collect();
+            assert_eq!(namespace_text(&levels), expected);
+        };
+        check(&["sales"], "sales");
+        check(&["sales", "emea"], "sales.emea");
+        check(&["sales.emea"], "sales%2Eemea");
+        check(&["sales%2Eemea"], "sales%252Eemea");
+    }
+
+    #[test]
+    fn resources_as_they_were_asked_for() {
+        let check = |resource: &Resource, context: &Context, expected: &str| {
+            assert_eq!(resource.as_asked(context), expected);
+        };
+        let none = Context::default();
+        let over_s3 = Context {
+            over_s3: true,
+            ..Context::default()
+        };
+        let object = Resource::Object {
+            bucket: "lake".to_owned(),
+            key: "a/b".to_owned(),
+        };
+        check(&object, &over_s3, "arn:aws:s3:::lake/a/b");
+        // The key may be the place of a table.
+        check(&object, &none, "objects in arn:aws:s3:::lake");
+        let named = Context {
+            namespace: Some(vec!["sales".to_owned()]),
+            table_name: Some("orders".to_owned()),
+            ..Context::default()
+        };
+        let expected = "table sales.orders in arn:aws:s3tables:::bucket/lake";
+        // One that is there, and one that is not.
+        for uuid in [Uuid::from_u128(7), Uuid::nil()] {
+            let warehouse = "lake".to_owned();
+            check(&Resource::Table { warehouse, uuid }, &named, expected);
+        }
+        let warehouse = Resource::Warehouse("lake".to_owned());
+        check(&warehouse, &none, "arn:aws:s3tables:::bucket/lake");
+        check(&Resource::Share(Uuid::from_u128(7)), &none, "this share");
+    }
+
+    proptest! {
+        /// Else who makes a namespace could choose a name that somebody has rights to.
+        #[test]
+        fn no_two_namespaces_look_alike(
+            a in prop::collection::vec("[a.%25E]{1,4}", 1..4),
+            b in prop::collection::vec("[a.%25E]{1,4}", 1..4),
+        ) {
+            prop_assert_eq!(namespace_text(&a) == namespace_text(&b), a == b);
+        }
+    }
+}

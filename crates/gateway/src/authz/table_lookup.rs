@@ -1,0 +1,99 @@
+//! The part of an authorisation that depends on tables: the one that owns an object, those that have added its location,
+//! and those inside a folder.
+
+use crate::authn::principal::Principal;
+use crate::authz::authorize::{Denied, decide};
+use crate::authz::resource::{Context, Resource};
+use crate::authz::table_rights::{
+    Holder, HoldingTable, Place, StagedTable, path_in_bucket, taken_with, warehouse_at,
+};
+use lakeport_iam::{Action, Effect, concern};
+use lakeport_metadata::control::{ControlView, ReadError};
+use uuid::Uuid;
+
+/// Tables inside a folder that are checked for a Deny. A folder with more is refused to callers who have such a Deny.
+const INNER_TABLES_MAX: usize = 10_000;
+
+/// A request for an object, a folder or a listing.
+pub(crate) struct Request<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) action: Action,
+    pub(crate) resource: &'a Resource,
+    pub(crate) context: &'a Context,
+}
+
+impl Request<'_> {
+    /// Decides with the tables of this view. `staged` is the table that the caller may be creating.
+    pub(crate) fn decide_in(
+        &self,
+        view: &ControlView,
+        staged: Option<&StagedTable>,
+    ) -> Result<Result<(), Denied>, ReadError> {
+        let owner = Place::find(view, self.resource, self.context)?.table(staged);
+        let mut decided = self.decide(owner.as_ref().map_or(Holder::Nobody, Holder::Table));
+        if decided.is_err()
+            && self.action == Action::GetObject
+            && !owner.is_some_and(|owner| self.is_denied(&owner))
+            && self.is_allowed_by_added_location(view)?
+        {
+            decided = Ok(());
+        }
+        if decided.is_ok() && self.is_denied_an_inner_table(view)? {
+            decided = Err(Denied::because("a policy denies a table in the folder"));
+        }
+        Ok(decided)
+    }
+
+    fn decide(&self, holder: Holder<'_>) -> Result<(), Denied> {
+        decide(
+            self.principal,
+            self.action,
+            self.resource,
+            self.context,
+            holder,
+        )
+        .unwrap_or_else(|_| Err(Denied::because("no table allows it")))
+    }
+
+    fn is_denied(&self, table: &HoldingTable) -> bool {
+        table.denies(self.principal, self.action, self.context)
+    }
+
+    /// Whoever may read a table's data may read the files in the locations that it has added.
+    fn is_allowed_by_added_location(&self, view: &ControlView) -> Result<bool, ReadError> {
+        let Some((warehouse, bucket, path)) = self.in_warehouse(view)? else {
+            return Ok(false);
+        };
+        let tables = view.tables_reading(warehouse, &path)?.into_iter();
+        let mut tables = tables.filter_map(|table| HoldingTable::of(bucket, table));
+        Ok(tables.any(|table| self.decide(Holder::Table(&table)).is_ok()))
+    }
+
+    /// A Deny of a table's data overlaps every folder around the table.
+    fn is_denied_an_inner_table(&self, view: &ControlView) -> Result<bool, ReadError> {
+        let has_deny =
+            |on_table: Action| concern(self.principal.policies(), Effect::Deny, on_table.as_str());
+        let is_folder = matches!(self.resource, Resource::Folder { .. });
+        if !is_folder || !taken_with(self.action).is_some_and(has_deny) {
+            return Ok(false);
+        }
+        let Some((warehouse, bucket, path)) = self.in_warehouse(view)? else {
+            return Ok(false);
+        };
+        let inner = view.entries_within(warehouse, &path, INNER_TABLES_MAX + 1)?;
+        let is_too_many = inner.len() > INNER_TABLES_MAX;
+        let mut tables = inner
+            .into_iter()
+            .filter_map(|table| HoldingTable::of(bucket, table));
+        Ok(is_too_many || tables.any(|table| self.is_denied(&table)))
+    }
+
+    /// The warehouse's id and name and the `s3://` path of the request, if it is in a warehouse.
+    fn in_warehouse(&self, view: &ControlView) -> Result<Option<(Uuid, &str, String)>, ReadError> {
+        let Some((bucket, key)) = path_in_bucket(self.resource, self.context) else {
+            return Ok(None);
+        };
+        let warehouse = warehouse_at(view, bucket)?;
+        Ok(warehouse.map(|id| (id, bucket, format!("s3://{bucket}/{key}"))))
+    }
+}

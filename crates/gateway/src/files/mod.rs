@@ -1,0 +1,10 @@
+//! Data files of shared tables: presigned URLs, their grants, and serving them.
+
+pub(crate) mod data_files;
+pub(crate) mod file_url;
+pub(crate) mod grant;
+pub(crate) mod neighbours;
+pub(crate) mod prepared_urls;
+pub(crate) mod shared_files;
+pub(crate) mod shown_files;
+pub(crate) mod virtual_files;

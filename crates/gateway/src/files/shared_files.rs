@@ -1,0 +1,235 @@
+//! The files of shared tables as objects: for recipients whose clients read a table's files over S3,
+//! with credentials that came with its metadata.
+//!
+//! Such credentials hang on what URLs of the same files hang on: the recipient's token, its grant on the
+//! share, and the shared table as it is shared now. They read, and do nothing else: not even list. Which
+//! files there are stands in the table's manifests. Its metadata files they don't open: these tell
+//! everything that the table ever was, and the catalog gives recipients what is theirs of it.
+//!
+//! Of a Delta table they open what the catalog has written down of it, and its files by names that stand there
+//! ([`crate::files::shown_files`]).
+
+use crate::authn::error::AuthError;
+use crate::authn::principal::{Principal, RecipientInfo};
+use crate::authn::sessions::{SessionError, TemporaryCredentials};
+use crate::authz::authorize::Denied;
+use crate::authz::resource::{Context, Resource};
+use crate::authz::vending::{VendError, counted};
+use crate::files::grant::Grant;
+use crate::files::shown_files::{FileNames, shown_part};
+use crate::gateway::Gateway;
+use futures::future::BoxFuture;
+use lakeport_iam::Action;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, IcebergSource, ReadError, SharedTable, TableSource};
+use lakeport_proto::control::EntryRow;
+use lakeport_types::{ErrorClass, HasClass};
+use uuid::Uuid;
+
+/// Feature level of the cluster from which on every node opens files of Delta tables by their names.
+const DELTA_LEVEL: u32 = 4;
+
+impl Gateway {
+    /// Makes credentials with which a recipient reads the files of a table in a share, good for an hour
+    /// unless their token ends before.
+    ///
+    /// `context` is that of the request ([`crate::Caller::context`]).
+    ///
+    /// # Errors
+    /// See [`VendError`]; each is counted.
+    pub fn vend_shared<'a>(
+        &'a self,
+        recipient: &'a RecipientInfo,
+        context: &'a Context,
+        share: Uuid,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
+        Box::pin(async move {
+            let grant = Grant {
+                token_id: recipient.token_id,
+                share_id: share,
+                table_id: table.id,
+                table_generation: table.generation,
+                // They are for what is written to the table later, too.
+                commit_order: 0,
+                query_id: Uuid::from_bytes(self.random.uuid_bytes()),
+            };
+            let is_delta = matches!(table.source, TableSource::Delta { .. });
+            counted(self.vend_for(&grant, recipient, context, is_delta).await)
+        })
+    }
+
+    async fn vend_for(
+        &self,
+        grant: &Grant,
+        recipient: &RecipientInfo,
+        context: &Context,
+        is_delta: bool,
+    ) -> Result<TemporaryCredentials, VendError> {
+        if !self.may_vend(context) {
+            return Err(VendError::Insecure);
+        }
+        if is_delta && !self.knows_file_names().await? {
+            return Err(SessionError::NotYet.into());
+        }
+        let holds = self.check_grant(grant).await;
+        holds.map_err(|error| match error.class() {
+            ErrorClass::Unavailable => VendError::Unavailable,
+            _ => VendError::Denied,
+        })?;
+        Ok(self.new_reader_session(grant, recipient.expires).await?)
+    }
+
+    /// Whether every node does: an older one would refuse the files.
+    async fn knows_file_names(&self) -> Result<bool, VendError> {
+        let view = self.metadata.control(Freshness::Confirmed).await;
+        let view = view.map_err(|_| VendError::Unavailable)?;
+        let cluster = view.cluster().map_err(|_| VendError::Unavailable)?;
+        Ok(cluster.is_some_and(|cluster| cluster.feature_level >= DELTA_LEVEL))
+    }
+
+    /// The object that somebody means by a key. Who reads a shared Delta table knows its files by other names; `None`
+    /// for everybody else, and for all other objects.
+    pub fn named_file(&self, principal: &Principal, bucket: &str, key: &str) -> Option<String> {
+        match principal {
+            Principal::TableReader(_) => self.file_names.key_of(bucket, key),
+            _ => None,
+        }
+    }
+
+    /// Whether an object is still in one of the locations of the Iceberg table that a grant is for. Delta tables have one
+    /// location, which never changes.
+    pub(crate) async fn check_location(
+        &self,
+        grant: &Grant,
+        bucket: &str,
+        key: &str,
+    ) -> Result<(), AuthError> {
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let view = self.metadata.control(freshness).await?;
+            let Some(TableSource::Uniform(source)) = source_of(&view, grant)? else {
+                // Whether it is still shared is the check of the grant itself.
+                return Ok(());
+            };
+            if table_holding(&view, &source, bucket, key)?.is_some() {
+                return Ok(());
+            }
+        }
+        metrics::counter!("lakeport_sharing_url_revoked_total").increment(1);
+        Err(AuthError::InvalidToken)
+    }
+
+    /// Whether credentials for a shared table open an object: a yes from confirmed state, a no from its
+    /// source. That their grant holds was found when they were proven.
+    pub(crate) async fn may_read_shared(
+        &self,
+        grant: &Grant,
+        action: Action,
+        resource: &Resource,
+    ) -> Result<(), Denied> {
+        let (Action::GetObject, Resource::Object { bucket, key }) = (action, resource) else {
+            let reason = "credentials for a shared table read its files and do nothing else";
+            return Err(Denied::because(reason));
+        };
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let view = self.metadata.control(freshness).await;
+            let view = view.map_err(|_| Denied::unavailable("tables can't be looked up now"))?;
+            let is_file = is_file_of(&view, grant, bucket, key, &self.file_names);
+            if is_file.map_err(|_| Denied::unavailable("tables can't be read"))? {
+                return Ok(());
+            }
+        }
+        Err(Denied::because(
+            "it is no file that readers of the shared table need",
+        ))
+    }
+}
+
+/// Whether an object is one that readers need of the table that a grant is for.
+fn is_file_of(
+    view: &ControlView,
+    grant: &Grant,
+    bucket: &str,
+    key: &str,
+    names: &FileNames,
+) -> Result<bool, ReadError> {
+    let source = match source_of(view, grant)? {
+        Some(TableSource::Uniform(source)) => source,
+        Some(TableSource::Delta {
+            bucket: own,
+            location,
+        }) => return Ok(own == bucket && is_shown(names, bucket, &location, key)),
+        None => return Ok(false),
+    };
+    let table = table_holding(view, &source, bucket, key)?;
+    let path = format!("s3://{bucket}/{key}");
+    let facts = table.and_then(|table| table.facts);
+    Ok(facts.is_some_and(|facts| path != facts.metadata_location) && !is_metadata_file(key))
+}
+
+/// Where the table comes from that a grant is for.
+fn source_of(view: &ControlView, grant: &Grant) -> Result<Option<TableSource>, ReadError> {
+    let place = view.table_by_id(grant.table_id)?;
+    let Some(place) = place.filter(|place| place.generation == grant.table_generation) else {
+        return Ok(None);
+    };
+    let shared = view.table(place.share, &place.schema, &place.name)?;
+    Ok(shared.map(|shared| shared.source))
+}
+
+/// The table behind a shared one, if an object is in one of its locations.
+fn table_holding(
+    view: &ControlView,
+    source: &IcebergSource,
+    bucket: &str,
+    key: &str,
+) -> Result<Option<EntryRow>, ReadError> {
+    let Some((warehouse, table)) = view.shared_entry(source)? else {
+        return Ok(None);
+    };
+    let Ok(warehouse) = Uuid::from_slice(&warehouse.warehouse_id) else {
+        return Ok(None);
+    };
+    let holds = view.may_read(warehouse, &table, &format!("s3://{bucket}/{key}"))?;
+    Ok(holds.then_some(table))
+}
+
+/// Whether a key is one that clients of Iceberg know of a Delta table: the name of a file, or an object that names some.
+fn is_shown(names: &FileNames, bucket: &str, table: &str, key: &str) -> bool {
+    let is_part = shown_part(table, key).is_some_and(|part| !part.is_empty());
+    is_part && (names.key_of(bucket, key).is_some() || key.ends_with(".avro"))
+}
+
+/// Whether an object has the name of a metadata file, of now or of before, packed or not.
+fn is_metadata_file(key: &str) -> bool {
+    let name = key.rsplit('/').next().unwrap_or(key).to_ascii_lowercase();
+    let plain = name.strip_suffix(".gz").unwrap_or(&name);
+    plain.ends_with(".json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_metadata_file;
+
+    #[test]
+    fn names_of_metadata_files() {
+        for metadata in [
+            "t/metadata/00001-x.metadata.json",
+            "t/metadata/00001-x.gz.metadata.json",
+            "t/metadata/v3.metadata.json.gz",
+            "t/V3.METADATA.JSON",
+            "table.json",
+        ] {
+            assert!(is_metadata_file(metadata), "{metadata}");
+        }
+        for other in [
+            "t/metadata/snap-1.avro",
+            "t/data/kind=a.json/0.parquet",
+            "t/data/x.json.parquet",
+            "t/metadata/1.stats",
+            "t/",
+        ] {
+            assert!(!is_metadata_file(other), "{other}");
+        }
+    }
+}

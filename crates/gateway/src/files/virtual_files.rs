@@ -1,0 +1,116 @@
+//! Files that recipients fetch like those of a table, but that are no objects: they are made, or cut out
+//! of one, when they are asked for. Who makes them is above the gateway; who may have them is decided
+//! here, as for every data-file URL.
+
+use crate::files::data_files::{Refusal, range_of};
+use crate::files::grant::Grant;
+use crate::gateway::Gateway;
+use async_trait::async_trait;
+use axum::body::Body;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode};
+use lakeport_types::{ByteRange, ErrorClass};
+use percent_encoding::percent_decode_str;
+use std::io;
+use std::sync::Arc;
+
+/// Where deletion vectors are that belong to a table and are no objects.
+pub const VIRTUAL_VECTORS: &str = "/_lakeport/dv/";
+
+/// Makes virtual files.
+#[async_trait]
+pub trait VirtualFiles: Send + Sync {
+    /// Finds a file of the granted table by its decoded path below [`VIRTUAL_VECTORS`].
+    ///
+    /// # Errors
+    /// Why there is none; the reason itself is logged by who knows it.
+    async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass>;
+}
+
+/// A virtual file.
+#[async_trait]
+pub trait VirtualFile: Send + Sync {
+    /// Bytes.
+    fn size(&self) -> u64;
+
+    /// Some of its bytes; the range lies in it.
+    ///
+    /// # Errors
+    /// When they can't be had.
+    async fn read(
+        &self,
+        range: ByteRange,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>;
+}
+
+/// Whether a path is that of a virtual file.
+pub(crate) fn is_virtual(path: &str) -> bool {
+    path.starts_with(VIRTUAL_VECTORS)
+}
+
+/// Answers a request whose grant is proven. `at` is what metrics call this node.
+pub(crate) async fn answer(
+    files: &dyn VirtualFiles,
+    gateway: &Arc<Gateway>,
+    grant: Grant,
+    parts: &Parts,
+    at: &'static str,
+) -> Result<Response<Body>, Refusal> {
+    let absent = || Refusal::new(StatusCode::NOT_FOUND, "NoSuchKey");
+    let path = percent_decode_str(parts.uri.path()).decode_utf8();
+    let path = path.map_err(|_| absent())?;
+    let path = path.strip_prefix(VIRTUAL_VECTORS).ok_or_else(absent)?;
+    let file = files.find(&grant, path).await?;
+    let size = file.size();
+    let wanted = range_of(&parts.headers);
+    let range = match wanted {
+        Some(range) => range.resolve(size)?,
+        None => ByteRange::all(size),
+    };
+    let body = match parts.method {
+        Method::HEAD => Body::empty(),
+        _ => {
+            metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
+                .increment(range.len());
+            Body::from_stream(gateway.watch_grant(file.read(range).await?, grant))
+        }
+    };
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static("binary/octet-stream"),
+    );
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(range.len()));
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
+    // Also for a range that is the whole: some clients insist on it.
+    if wanted.is_some() {
+        let text = format!("bytes {}-{}/{size}", range.start, range.end - 1);
+        if let Ok(text) = HeaderValue::from_str(&text) {
+            headers.insert(CONTENT_RANGE, text);
+        }
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    }
+    Ok(response)
+}
+
+impl From<ErrorClass> for Refusal {
+    fn from(class: ErrorClass) -> Self {
+        match class {
+            ErrorClass::NotFound | ErrorClass::InvalidInput => {
+                Self::new(StatusCode::NOT_FOUND, "NoSuchKey")
+            }
+            ErrorClass::PreconditionFailed => {
+                Self::new(StatusCode::PRECONDITION_FAILED, "PreconditionFailed")
+            }
+            ErrorClass::Unavailable | ErrorClass::Throttled => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")
+            }
+            _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Sends each request to its door, by path: what is reserved never reaches the S3 door. Only below a
+//! host that names a bucket every path is a key of that bucket.
+
+use crate::files::data_files::DataFiles;
+use crate::files::virtual_files::is_virtual;
+use crate::gateway::Gateway;
+use crate::http::bucket_hosts::BucketHosts;
+use crate::http::health::{Health, answer};
+use crate::http::http_metrics::render_metrics;
+use crate::http::listener::Dispatch;
+use crate::http::panics::{self, ErrorFormat};
+use crate::http::request::{RequestInfo, host};
+use axum::Router;
+use axum::body::Body;
+use axum::response::IntoResponse;
+use futures::future::BoxFuture;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use lakeport_iam::Action;
+use std::sync::Arc;
+use tower::ServiceExt;
+
+/// The door that takes what no other does.
+pub type Fallback =
+    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+
+/// Where metrics are read.
+const METRICS: &str = "/_lakeport/metrics";
+
+/// All doors of a listener.
+pub struct Doors {
+    /// Sharing, admin, and whatever else has paths of its own.
+    pub routes: Router,
+    /// Data-file URLs.
+    pub files: DataFiles,
+    /// Health probes.
+    pub health: Arc<dyn Health>,
+    /// Asked about who may read metrics from afar.
+    pub gateway: Arc<Gateway>,
+    /// The S3 door.
+    pub fallback: Fallback,
+    /// Hosts that name a bucket.
+    pub hosts: BucketHosts,
+}
+
+impl Doors {
+    /// One function for the listener.
+    pub fn into_dispatch(self) -> Dispatch {
+        let doors = Arc::new(self);
+        Arc::new(move |request| {
+            let doors = Arc::clone(&doors);
+            let path = request.uri().path();
+            let is_of_bucket = !is_reserved(path) || doors.names_bucket(&request);
+            let format = ErrorFormat::of(request.method(), (!is_of_bucket).then_some(path));
+            let handler = async move { doors.call(request, is_of_bucket).await };
+            Box::pin(panics::catch(format, handler))
+        })
+    }
+
+    async fn call(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
+        let path = request.uri().path();
+        if is_of_bucket || is_virtual(path) {
+            let (parts, body) = request.into_parts();
+            if DataFiles::takes(&parts) {
+                return self.files.call(&parts).await;
+            }
+            if !is_of_bucket {
+                return StatusCode::FORBIDDEN.into_response();
+            }
+            return (self.fallback)(Request::from_parts(parts, body)).await;
+        }
+        if let Some(response) = answer(self.health.as_ref(), request.uri()).await {
+            return response;
+        }
+        if path == METRICS {
+            return self.metrics(request).await;
+        }
+        let request = request.map(Body::new);
+        match self.routes.clone().oneshot(request).await {
+            Ok(response) => response,
+            Err(never) => match never {},
+        }
+    }
+
+    /// Whether the host names a bucket, so that `/_delta_log/…` is a key.
+    fn names_bucket(&self, request: &Request<Incoming>) -> bool {
+        host(request).is_some_and(|host| self.hosts.bucket(host).is_some())
+    }
+
+    /// Open to this machine; from elsewhere to who may read metrics.
+    async fn metrics(&self, request: Request<Incoming>) -> Response<Body> {
+        let (parts, _) = request.into_parts();
+        let Some(info) = parts.extensions.get::<RequestInfo>() else {
+            return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+        };
+        if !info.remote.is_loopback() {
+            let Ok(principal) = self.gateway.verify_sigv4(&parts, &["s3", "lakeport"]).await else {
+                return StatusCode::UNAUTHORIZED.into_response();
+            };
+            let context = self.gateway.context(info);
+            let resource = crate::Resource::Server;
+            let allowed = self
+                .gateway
+                .authorize(&principal, Action::Prometheus, &resource, &context)
+                .await;
+            if allowed.is_err() {
+                return StatusCode::FORBIDDEN.into_response();
+            }
+        }
+        // Sets the gauges that say what may be lost: nobody may have asked for long, and much be lost since.
+        self.health.report();
+        let kind = [(
+            http::header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )];
+        (kind, render_metrics()).into_response()
+    }
+}
+
+/// Paths that are no bucket's: the store's own.
+fn is_reserved(path: &str) -> bool {
+    path.starts_with("/_")
+        || path.starts_with("/minio/")
+        || path == "/delta-sharing"
+        || path.starts_with("/delta-sharing/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_reserved;
+
+    #[test]
+    fn reserved_paths() {
+        for path in [
+            "/_x",
+            "/_delta-sharing/v1/shares",
+            "/delta-sharing",
+            "/minio/health/live",
+        ] {
+            assert!(is_reserved(path), "{path}");
+        }
+        for path in ["/", "/bucket/_x", "/delta-sharing-data/x", "/minio"] {
+            assert!(!is_reserved(path), "{path}");
+        }
+    }
+}

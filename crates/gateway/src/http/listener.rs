@@ -1,0 +1,456 @@
+//! The listener: connections in, requests to the doors, nothing unbounded.
+//!
+//! HTTP/1.1 and HTTP/2 on one port, with or without TLS. Who a client is behind a balancer, the balancer
+//! says, if it is trusted. Every limit is below. A stop is graceful:
+//! no new connection, open requests finish within a drain time, then the rest is cut.
+
+use crate::http::drain::Traffic;
+use crate::http::lingering::Lingering;
+use crate::http::proxy_header;
+use crate::http::request::RequestInfo;
+use crate::http::request_span::{BodyInSpan, request_span};
+use crate::http::tls::TlsReloader;
+use crate::http::trusted_proxies::{Origin, TrustedProxies, told_by};
+use axum::body::Body;
+use futures::future::BoxFuture;
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use hyper::body::{Body as _, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::server::graceful::GracefulShutdown;
+use lakeport_env::Randomness;
+use lakeport_types::RequestId;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio_rustls::TlsAcceptor;
+use tracing::Instrument;
+
+/// Answers every request: the doors, in their order.
+pub type Dispatch =
+    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+
+/// Limits and manners of a listener.
+#[derive(Clone, Debug)]
+pub struct ListenerSettings {
+    /// Connections at once: each idle one costs about 20 KiB, so ten thousand stay below 200 MiB.
+    pub connections_max: usize,
+    /// A client that has not sent its whole header by then is cut off (slow loris), and one that
+    /// has connected and not asked anything.
+    pub header_timeout: Duration,
+    /// Headers of one request in bytes: S3 allows 8 KiB, and presigned URLs with grants are long.
+    pub header_bytes_max: usize,
+    /// How long open requests may take after a stop: long downloads.
+    pub drain: Duration,
+    /// They are cut earlier when nothing moves on any connection for so long: clients that are gone.
+    pub drain_idle: Duration,
+    /// Who is believed about where a request comes from.
+    pub trusted_proxies: TrustedProxies,
+}
+
+impl Default for ListenerSettings {
+    fn default() -> Self {
+        Self {
+            connections_max: 10_000,
+            header_timeout: Duration::from_secs(30),
+            header_bytes_max: 64 * 1024,
+            drain: Duration::from_secs(300),
+            drain_idle: Duration::from_secs(30),
+            trusted_proxies: TrustedProxies::default(),
+        }
+    }
+}
+
+/// Tells listeners to stop.
+#[derive(Clone)]
+pub struct Shutdown(watch::Receiver<bool>);
+
+impl Shutdown {
+    /// A switch, and what waits for it.
+    pub fn new() -> (watch::Sender<bool>, Self) {
+        let (on, receiver) = watch::channel(false);
+        (on, Self(receiver))
+    }
+
+    /// Resolves when the switch is thrown, or its owner is gone.
+    pub async fn wait(&mut self) {
+        let _ = self.0.wait_for(|stop| *stop).await;
+    }
+}
+
+/// One bound port.
+pub struct Listener {
+    socket: TcpListener,
+    settings: ListenerSettings,
+    tls: Option<Arc<TlsReloader>>,
+    random: Arc<dyn Randomness>,
+}
+
+impl Listener {
+    /// Binds `address`. The port answers only after [`Self::serve`].
+    pub fn bind(
+        address: SocketAddr,
+        settings: ListenerSettings,
+        tls: Option<Arc<TlsReloader>>,
+        random: Arc<dyn Randomness>,
+    ) -> io::Result<Self> {
+        use socket2::{Domain, Protocol, Socket, Type};
+        const BACKLOG: i32 = 1_024;
+        let socket = Socket::new(
+            Domain::for_address(address),
+            Type::STREAM,
+            Some(Protocol::TCP),
+        )?;
+        socket.set_reuse_address(true)?;
+        if address.is_ipv6() && address.ip().is_unspecified() {
+            // `:9000` means both families.
+            socket.set_only_v6(false)?;
+        }
+        socket.set_nonblocking(true)?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        Ok(Self {
+            socket: TcpListener::from_std(socket.into())?,
+            settings,
+            tls,
+            random,
+        })
+    }
+
+    /// The address in use, with the port the system chose when 0 was asked for.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+
+    /// Serves until `shutdown`, then drains.
+    pub fn serve(self, dispatch: Dispatch, mut shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let slots = Arc::new(Semaphore::new(self.settings.connections_max));
+            let graceful = GracefulShutdown::new();
+            let traffic = Traffic::default();
+            loop {
+                let slot = tokio::select! {
+                    slot = Arc::clone(&slots).acquire_owned() => slot,
+                    () = shutdown.wait() => break,
+                };
+                let Ok(slot) = slot else { break };
+                let (stream, remote) = tokio::select! {
+                    accepted = self.socket.accept() => match accepted {
+                        Ok(pair) => pair,
+                        Err(error) => {
+                            // Out of descriptors, or a connection reset before it was taken.
+                            tracing::warn!(%error, "accept failed");
+                            tokio::time::sleep(Duration::from_millis(20)).await;
+                            continue;
+                        }
+                    },
+                    () = shutdown.wait() => break,
+                };
+                let connection = Connection {
+                    remote,
+                    settings: self.settings.clone(),
+                    tls: self.tls.clone(),
+                    random: Arc::clone(&self.random),
+                    dispatch: Arc::clone(&dispatch),
+                    traffic: traffic.clone(),
+                };
+                let watcher = graceful.watcher();
+                let shutdown = shutdown.clone();
+                tokio::spawn(async move {
+                    connection.run(stream, watcher, shutdown).await;
+                    drop(slot);
+                });
+            }
+            drop(self.socket);
+            let why = tokio::select! {
+                () = graceful.shutdown() => return,
+                () = tokio::time::sleep(self.settings.drain) => "their time is over",
+                () = traffic.stands_still(self.settings.drain_idle) => "nothing moves any more",
+            };
+            tracing::warn!(why, "open requests are cut");
+        })
+    }
+}
+
+struct Connection {
+    remote: SocketAddr,
+    settings: ListenerSettings,
+    tls: Option<Arc<TlsReloader>>,
+    random: Arc<dyn Randomness>,
+    dispatch: Dispatch,
+    traffic: Traffic,
+}
+
+type Watcher = hyper_util::server::graceful::Watcher;
+
+impl Connection {
+    async fn run(self, mut stream: TcpStream, watcher: Watcher, shutdown: Shutdown) {
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::debug!(%error, "no TCP_NODELAY");
+        }
+        let Some(peer) = self.peer(&mut stream, shutdown).await else {
+            return;
+        };
+        let Some(tls) = &self.tls else {
+            let io = Lingering::new(stream, self.traffic.clone());
+            return self.http(io, watcher, peer).await;
+        };
+        let secure = Origin {
+            secure: true,
+            ..peer
+        };
+        let handshake = TlsAcceptor::from(tls.config()).accept(stream);
+        match tokio::time::timeout(self.settings.header_timeout, handshake).await {
+            Ok(Ok(stream)) => {
+                let io = Lingering::new(stream, self.traffic.clone());
+                self.http(io, watcher, secure).await;
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%error, remote = %self.remote, "tls handshake failed")
+            }
+            Err(_) => tracing::debug!(remote = %self.remote, "tls handshake timed out"),
+        }
+    }
+
+    /// Where the connection comes from: the other end, or whom a trusted proxy names there before the first
+    /// byte. `None` when it is to be closed.
+    async fn peer(&self, stream: &mut TcpStream, mut shutdown: Shutdown) -> Option<Origin> {
+        let other_end = Origin {
+            address: self.remote.ip().to_canonical(),
+            secure: false,
+        };
+        if !self.settings.trusted_proxies.trust(other_end.address) {
+            return Some(other_end);
+        }
+        let header = proxy_header::read(stream);
+        let header = tokio::time::timeout(self.settings.header_timeout, header);
+        let header = tokio::select! {
+            // What was sent before a stop is still answered.
+            biased;
+            header = header => header,
+            () = shutdown.wait() => return None,
+        };
+        match header {
+            Ok(Ok(Some(client))) => Some(Origin {
+                address: told_by(other_end.address, client.address),
+                ..client
+            }),
+            Ok(Ok(None)) => Some(other_end),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, remote = %self.remote, "no header of a proxy");
+                None
+            }
+            Err(_) => {
+                tracing::debug!(remote = %self.remote, "connection closed: nothing was said");
+                None
+            }
+        }
+    }
+
+    async fn http<IO>(&self, io: Lingering<IO>, watcher: Watcher, peer: Origin)
+    where
+        IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        /// Streams of one HTTP/2 connection at once.
+        const STREAMS_MAX: u32 = 256;
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder
+            .http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(self.settings.header_timeout)
+            .max_buf_size(self.settings.header_bytes_max.max(512 * 1024));
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(u32::try_from(self.settings.header_bytes_max).unwrap_or(u32::MAX))
+            .keep_alive_interval(Duration::from_secs(30));
+        let asked = AtomicBool::new(false);
+        let service = service_fn(|mut request: Request<Incoming>| {
+            asked.store(true, Ordering::Relaxed);
+            let proxies = &self.settings.trusted_proxies;
+            let origin = proxies.origin(peer, request.headers());
+            let info = RequestInfo {
+                id: RequestId(self.random.next_u64()),
+                remote: origin.address,
+                secure: origin.secure,
+            };
+            request.extensions_mut().insert(info);
+            let waits = waits_to_upload(&request);
+            // botocore takes the status of an answer that it got in place of "100 Continue" for that of the next one
+            // too, and then waits for the rest of it for a minute.
+            let has_no_body = request.body().is_end_stream();
+            let is_head = request.method() == Method::HEAD;
+            let span = request_span(&request, info.id);
+            let answer = (self.dispatch)(request).instrument(span.clone());
+            async move {
+                let mut answer = without_forbidden_body(with_id(answer.await, info.id), is_head);
+                if waits && (has_no_body || !answer.status().is_success()) {
+                    let close = HeaderValue::from_static("close");
+                    answer.headers_mut().insert(CONNECTION, close);
+                }
+                let answer = answer.map(|body| BodyInSpan { body, span });
+                Ok::<_, std::convert::Infallible>(answer)
+            }
+        });
+        let connection = watcher.watch(builder.serve_connection(TokioIo::new(io), service));
+        tokio::select! {
+            ended = connection => if let Err(error) = ended {
+                tracing::debug!(%error, remote = %self.remote, "connection ended");
+            },
+            () = silence(&asked, self.settings.header_timeout) => {
+                tracing::debug!(remote = %self.remote, "connection closed: nothing was asked");
+            }
+        }
+    }
+}
+
+/// Resolves when nothing was asked within `patience`. The timeout of headers begins only when the
+/// version of HTTP is known, which a client that sends nothing never lets us know.
+async fn silence(asked: &AtomicBool, patience: Duration) {
+    tokio::time::sleep(patience).await;
+    if asked.load(Ordering::Relaxed) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Whether the client sends its body only when asked. An answer given instead ends the connection, as the
+/// body may come or not; a client that isn't told sends its next request there, and loses it.
+fn waits_to_upload<B>(request: &Request<B>) -> bool {
+    request.version() < Version::HTTP_2 && request.headers().contains_key(EXPECT)
+}
+
+/// Responses to HEAD, and 204 and 304, have no body (RFC 9110). hyper drops it over HTTP/1.1 only; over HTTP/2
+/// clients reset the stream.
+fn without_forbidden_body(mut response: Response<Body>, is_head: bool) -> Response<Body> {
+    let status = response.status();
+    if !is_head && status != StatusCode::NO_CONTENT && status != StatusCode::NOT_MODIFIED {
+        return response;
+    }
+    let body = std::mem::take(response.body_mut());
+    if is_head && let Some(length @ 1..) = body.size_hint().exact() {
+        let headers = response.headers_mut();
+        headers.entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    response
+}
+
+fn with_id(mut response: Response<Body>, id: RequestId) -> Response<Body> {
+    if let Ok(value) = HeaderValue::from_str(&id.to_string()) {
+        let headers = response.headers_mut();
+        headers.insert("x-amz-request-id", value.clone());
+        headers.insert("x-request-id", value);
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lakeport_env::SeededRandom;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+    use tokio::time::Instant;
+
+    /// Serves one connection whose requests are answered after a while.
+    fn serve(answer_after: Duration) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(4096);
+        let connection = Connection {
+            remote: ([127, 0, 0, 1], 5).into(),
+            settings: ListenerSettings::default(),
+            tls: None,
+            random: Arc::new(SeededRandom::new(1)),
+            dispatch: Arc::new(move |request| {
+                Box::pin(async move {
+                    tokio::time::sleep(answer_after).await;
+                    let mut answer = Response::new(Body::from("done"));
+                    if request.uri().path() == "/refused" {
+                        *answer.status_mut() = StatusCode::FORBIDDEN;
+                    }
+                    answer
+                })
+            }),
+            traffic: Traffic::default(),
+        };
+        tokio::spawn(async move {
+            let graceful = GracefulShutdown::new();
+            let io = Lingering::new(server, Traffic::default());
+            let peer = Origin {
+                address: [127, 0, 0, 1].into(),
+                secure: false,
+            };
+            connection.http(io, graceful.watcher(), peer).await;
+        });
+        client
+    }
+
+    #[test]
+    fn head_and_304_have_no_body() {
+        for (status, is_head, body_bytes, length) in [
+            (StatusCode::NOT_FOUND, true, 0, Some("5")),
+            (StatusCode::NOT_MODIFIED, false, 0, None),
+            (StatusCode::NOT_FOUND, false, 5, None),
+        ] {
+            let mut response = Response::new(Body::from("error"));
+            *response.status_mut() = status;
+            let response = without_forbidden_body(response, is_head);
+            assert_eq!(response.body().size_hint().exact(), Some(body_bytes));
+            let header = response.headers().get(CONTENT_LENGTH);
+            assert_eq!(header.map(|value| value.to_str().unwrap()), length);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_asks_nothing_is_cut_off() {
+        // Nothing, and the beginning of what every HTTP/2 connection begins with.
+        for said in ["", "PRI * HT"] {
+            let mut client = serve(Duration::ZERO);
+            let started = Instant::now();
+            client.write_all(said.as_bytes()).await.unwrap();
+            assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0, "{said}");
+            let patience = ListenerSettings::default().header_timeout;
+            assert!(started.elapsed() < 2 * patience, "{said}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_that_has_asked_gets_its_answer_however_late() {
+        let mut client = serve(Duration::from_secs(600));
+        let request = "GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.ends_with("done"), "{answer}");
+        assert!(answer.contains("x-request-id: "), "{answer}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_is_refused_before_uploading_learns_that_the_connection_ends() {
+        let mut client = serve(Duration::ZERO);
+        let head = "PUT /refused HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n";
+        let request = format!("{head}expect: 100-continue\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+        assert!(answer.contains("connection: close"), "{answer}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_asks_to_upload_nothing_gets_no_other_answer_there() {
+        let mut client = serve(Duration::ZERO);
+        let head = "PUT / HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n";
+        let request = format!("{head}expect: 100-continue\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        assert!(answer.contains("connection: close"), "{answer}");
+    }
+}

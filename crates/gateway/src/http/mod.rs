@@ -1,0 +1,18 @@
+//! The HTTP server: listener, TLS, proxies, dispatch to the APIs, health and metrics.
+
+pub(crate) mod bucket_hosts;
+pub(crate) mod certificate_end;
+pub(crate) mod dispatch;
+pub(crate) mod drain;
+pub(crate) mod endpoints;
+pub(crate) mod health;
+pub(crate) mod http_metrics;
+pub(crate) mod lingering;
+pub(crate) mod listener;
+pub(crate) mod panics;
+pub(crate) mod proxy_header;
+pub(crate) mod request;
+pub(crate) mod request_span;
+pub(crate) mod routes;
+pub(crate) mod tls;
+pub(crate) mod trusted_proxies;

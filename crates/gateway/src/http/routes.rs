@@ -1,0 +1,291 @@
+//! Routes that can't be added without naming the action they perform.
+//!
+//! [`Routes::on`] takes an [`Action`]; the handler is given a [`Caller`], whose principal is proven
+//! and whose [`Caller::authorize`] asks the one authorisation for that action. Handlers get no
+//! other way to a principal.
+
+use crate::authn::bearer::bearer_token;
+use crate::authn::error::AuthError;
+use crate::authn::principal::Principal;
+use crate::authz::authorize::Denied;
+use crate::authz::resource::{Context, Resource};
+use crate::gateway::Gateway;
+use crate::http::request::{RequestInfo, host};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{FromRequestParts, State};
+use axum::handler::Handler;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::request::Parts;
+use http::{Request, StatusCode};
+use http_body_util::LengthLimitError;
+use lakeport_iam::Action;
+use lakeport_metadata::control::ControlView;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Largest body of a signed administrative request, in bytes: share definitions and policies.
+pub const SIGNED_BODY_MAX: usize = 4 * 1024 * 1024;
+
+/// How long a client may take to send a body that is read whole: a few megabytes over a slow line.
+/// Longer ones hold a connection and what they have sent for nothing.
+pub const BODY_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// Services that clients of a catalog sign for: AWS's own is the first.
+const CATALOG_SERVICES: [&str; 2] = ["s3tables", "s3"];
+
+/// How the callers of a set of routes prove who they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// A bearer token of a share.
+    Bearer,
+    /// SigV4 in the header, with the body's hash.
+    Signed,
+    /// What clients of an Iceberg catalog send: SigV4 in the header for the services `s3tables` and
+    /// `s3`, or the bearer token that [`Gateway::oauth_token`] gives.
+    Tables,
+}
+
+/// A proven caller of one route.
+#[derive(Clone)]
+pub struct Caller {
+    /// Who.
+    pub principal: Principal,
+    /// The request.
+    pub info: RequestInfo,
+    /// What the client calls the store.
+    host: Option<String>,
+    action: Action,
+    gateway: Arc<Gateway>,
+}
+
+impl Caller {
+    /// Asks whether this caller may perform this route's action on `resource`.
+    ///
+    /// # Errors
+    /// [`Denied`]; the door decides what the client is told.
+    pub async fn authorize(&self, resource: &Resource) -> Result<(), Denied> {
+        self.authorize_also(self.action, resource).await
+    }
+
+    /// Asks for a further action that this request implies.
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub async fn authorize_also(&self, action: Action, resource: &Resource) -> Result<(), Denied> {
+        self.authorize_in(action, resource, &self.context()).await
+    }
+
+    /// Asks for an action where conditions may know more than the request itself says: begin with
+    /// [`Self::context`].
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub async fn authorize_in(
+        &self,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> Result<(), Denied> {
+        self.gateway
+            .authorize(&self.principal, action, resource, context)
+            .await
+    }
+
+    /// Checks only that no policy explicitly denies an action that this request implies.
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub fn refuse_if_denied(
+        &self,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> Result<(), Denied> {
+        self.gateway
+            .refuse_if_denied(&self.principal, action, resource, context)
+    }
+
+    /// The action of this route.
+    pub fn action(&self) -> Action {
+        self.action
+    }
+
+    /// The context of the request, for further conditions.
+    pub fn context(&self) -> Context {
+        self.gateway.context(&self.info)
+    }
+
+    /// What this client is told to reach the store by, without a slash at the end: what an operator has named
+    /// ([`Gateway::named_endpoint`]), or else what the client has come to. Where the node was started is for those
+    /// that don't say.
+    pub fn endpoint(&self, view: &ControlView) -> String {
+        self.gateway
+            .endpoint(view, self.host.as_deref(), self.info.secure)
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        parts
+            .extensions
+            .get::<Self>()
+            .cloned()
+            .ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+}
+
+/// A handler, whatever it takes. What is built around handlers is compiled for each type of them, and this
+/// is the only one.
+type Answer<S> = Arc<dyn Fn(Request<Body>, S) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// A door's routes.
+pub struct Routes<S = ()> {
+    router: Router<S>,
+    gateway: Arc<Gateway>,
+    proof: Proof,
+    body_max: usize,
+    on_error: fn(&AuthError, &RequestInfo) -> Response,
+}
+
+impl<S: Clone + Send + Sync + 'static> Routes<S> {
+    /// No routes yet. `on_error` writes a failed proof in the door's own form.
+    pub fn new(
+        gateway: Arc<Gateway>,
+        proof: Proof,
+        on_error: fn(&AuthError, &RequestInfo) -> Response,
+    ) -> Self {
+        Self {
+            router: Router::new(),
+            gateway,
+            proof,
+            body_max: SIGNED_BODY_MAX,
+            on_error,
+        }
+    }
+
+    /// Sets the largest signed body in bytes for the routes that are added from here on; else it is
+    /// [`SIGNED_BODY_MAX`]. Such bodies are held in memory.
+    #[must_use]
+    pub fn with_body_max(mut self, bytes: usize) -> Self {
+        self.body_max = bytes;
+        self
+    }
+
+    /// Adds a route. Several methods of one path are several calls.
+    #[must_use]
+    pub fn on<H, T>(self, method: MethodFilter, path: &str, action: Action, handler: H) -> Self
+    where
+        H: Handler<T, S>,
+        T: 'static,
+    {
+        let answer = move |request: Request<Body>, state: S| -> BoxFuture<'static, Response> {
+            Box::pin(handler.clone().call(request, state))
+        };
+        self.add(method, path, action, Arc::new(answer))
+    }
+
+    fn add(mut self, method: MethodFilter, path: &str, action: Action, answer: Answer<S>) -> Self {
+        let answer = move |State(state): State<S>, request: Request<Body>| answer(request, state);
+        let (gateway, on_error) = (Arc::clone(&self.gateway), self.on_error);
+        let (proof, body_max) = (self.proof, self.body_max);
+        let prove = from_fn(move |request: Request<Body>, next: Next| {
+            let gateway = Arc::clone(&gateway);
+            async move {
+                let Some(info) = request.extensions().get::<RequestInfo>().copied() else {
+                    return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+                };
+                let host = host(&request).map(str::to_owned);
+                match prove(&gateway, &info, proof, body_max, request).await {
+                    Ok((principal, mut request)) => {
+                        let caller = Caller {
+                            principal,
+                            info,
+                            host,
+                            action,
+                            gateway,
+                        };
+                        request.extensions_mut().insert(caller);
+                        next.run(request).await
+                    }
+                    Err(error) => on_error(&error, &info),
+                }
+            }
+        });
+        self.router = self.router.route(path, on(method, answer).layer(prove));
+        self
+    }
+
+    /// The finished router, with the state its handlers are given.
+    pub fn with_state(self, state: S) -> Router {
+        self.router.with_state(state)
+    }
+}
+
+fn prove<'a>(
+    gateway: &'a Gateway,
+    info: &'a RequestInfo,
+    proof: Proof,
+    body_max: usize,
+    request: Request<Body>,
+) -> BoxFuture<'a, Result<(Principal, Request<Body>), AuthError>> {
+    Box::pin(async move {
+        match proof {
+            Proof::Bearer => {
+                let principal = gateway.bearer(request.headers()).await?;
+                Ok((principal, request))
+            }
+            Proof::Signed => {
+                let (parts, body) = request.into_parts();
+                let principal = gateway.verify_sigv4(&parts, &["s3", "lakeport"]).await?;
+                let body = whole(body, body_max).await?;
+                check_body(&parts, &body)?;
+                Ok((principal, Request::from_parts(parts, Body::from(body))))
+            }
+            Proof::Tables => {
+                if let Ok(token) = bearer_token(request.headers()) {
+                    let principal = gateway.bearer_session(token, info.remote).await?;
+                    return Ok((principal, request));
+                }
+                let (parts, body) = request.into_parts();
+                // Who has no key here is refused before their body is read.
+                let claimed = gateway.claimed(&parts, &CATALOG_SERVICES).await?;
+                let body = whole(body, body_max).await?;
+                let principal = claimed.check_with_body(&parts, &body)?;
+                Ok((principal, Request::from_parts(parts, Body::from(body))))
+            }
+        }
+    })
+}
+
+async fn whole(body: Body, max: usize) -> Result<Bytes, AuthError> {
+    tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
+        .await
+        .map_err(|_| AuthError::Malformed("the body did not come in time"))?
+        .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
+            true => AuthError::TooLarge { max },
+            false => AuthError::Malformed("the body was cut off"),
+        })
+}
+
+/// The signature covers the declared hash; this makes the hash cover the body.
+fn check_body(parts: &Parts, body: &[u8]) -> Result<(), AuthError> {
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, body);
+    let declared = parts
+        .headers
+        .get("x-amz-content-sha256")
+        .map(http::HeaderValue::as_bytes);
+    if declared == Some(hex::encode(hash).as_bytes()) {
+        Ok(())
+    } else {
+        Err(AuthError::Malformed(
+            "x-amz-content-sha256 is not the hash of the body",
+        ))
+    }
+}

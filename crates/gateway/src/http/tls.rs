@@ -1,0 +1,213 @@
+//! TLS from files, reloaded when they change.
+//!
+//! The certificate and key are read as PEM. A change is noticed by modification time within
+//! [`POLL`]; new connections get the new certificate, open ones keep theirs. A pair that can't be
+//! read or does not fit together is refused and the old one stays, with an error in the log and in
+//! `lakeport_tls_reload_total{result="failed"}`. The end of a certificate is said beforehand.
+
+use crate::http::certificate_end::ends_at;
+use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
+use lakeport_env::Clock;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
+
+/// How often the files are looked at.
+const POLL: Duration = Duration::from_secs(5);
+
+/// Days before the end of a certificate on which the log says so.
+const SAID_BEFORE: [i64; 3] = [1, 7, 30];
+const DAY: i64 = 24 * 3_600;
+
+/// Where certificate chain and key lie.
+#[derive(Clone, Debug)]
+pub struct TlsFiles {
+    /// PEM chain, the server's own certificate first.
+    pub certificate: PathBuf,
+    /// PEM private key.
+    pub key: PathBuf,
+}
+
+impl TlsFiles {
+    /// Also says when the certificate ends, as far as that can be read.
+    fn load(&self) -> io::Result<(Arc<ServerConfig>, Option<i64>)> {
+        let bad = |what: &str, e: &dyn std::fmt::Display| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {e}"))
+        };
+        let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(&self.certificate)
+            .and_then(Iterator::collect)
+            .map_err(|e| bad(&self.certificate.display().to_string(), &e))?;
+        let key = PrivateKeyDer::from_pem_file(&self.key)
+            .map_err(|e| bad(&self.key.display().to_string(), &e))?;
+        let ends = chain.first().and_then(|certificate| ends_at(certificate));
+        let mut config = ServerConfig::builder()
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .map_err(|e| bad("certificate and key", &e))?;
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok((Arc::new(config), ends))
+    }
+
+    fn stamp(&self) -> Option<(SystemTime, SystemTime)> {
+        let modified = |path: &PathBuf| std::fs::metadata(path).and_then(|m| m.modified()).ok();
+        Some((modified(&self.certificate)?, modified(&self.key)?))
+    }
+}
+
+/// The configuration for new connections, kept up to date.
+pub struct TlsReloader {
+    files: TlsFiles,
+    current: ArcSwap<ServerConfig>,
+    /// Seconds since 1970 at which the certificate ends; 0 when that is not known.
+    ends: AtomicI64,
+    clock: Arc<dyn Clock>,
+}
+
+impl TlsReloader {
+    /// Loads the files; fails when they can't be used, so that a server never starts without the
+    /// TLS it was told to have.
+    pub fn load(files: TlsFiles, clock: Arc<dyn Clock>) -> io::Result<Arc<Self>> {
+        let (config, ends) = files.load()?;
+        let loaded = Self {
+            files,
+            current: ArcSwap::new(config),
+            ends: AtomicI64::new(0),
+            clock,
+        };
+        loaded.set_end(ends);
+        Ok(Arc::new(loaded))
+    }
+
+    /// The configuration for a connection that begins now.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.current.load_full()
+    }
+
+    /// Loads the files again. On an error the old configuration stays.
+    pub fn reload(&self) -> io::Result<()> {
+        let loaded = self.files.load();
+        let result = if loaded.is_ok() { "ok" } else { "failed" };
+        metrics::counter!("lakeport_tls_reload_total", "result" => result).increment(1);
+        let (config, ends) = loaded?;
+        self.current.store(config);
+        self.set_end(ends);
+        Ok(())
+    }
+
+    fn set_end(&self, ends: Option<i64>) {
+        let ends = ends.unwrap_or_default();
+        self.ends.store(ends, Ordering::Relaxed);
+        metrics::gauge!("lakeport_tls_certificate_expiry_timestamp_seconds").set(ends as f64);
+    }
+
+    /// Days until the certificate ends; `None` while that is far off, or not known.
+    fn days_left(&self) -> Option<i64> {
+        let ends = self.ends.load(Ordering::Relaxed);
+        let now = i64::try_from(self.clock.wall().0 / 1_000).unwrap_or(i64::MAX);
+        let left = (ends - now).div_euclid(DAY);
+        let is_near = SAID_BEFORE.iter().any(|days| left < *days);
+        (ends != 0 && is_near).then_some(left)
+    }
+
+    /// Says that the certificate ends soon, whenever that has come closer by one of the steps.
+    fn warn(&self, said: &mut Option<i64>) {
+        let left = self.days_left();
+        let step = left.and_then(|left| SAID_BEFORE.into_iter().find(|days| left < *days));
+        if let Some(left) = left.filter(|_| step != *said) {
+            let certificate = self.files.certificate.display();
+            tracing::error!(
+                %certificate,
+                days = left,
+                "the certificate ends soon, or has ended: a new one in its place is taken without a restart"
+            );
+        }
+        *said = step;
+    }
+
+    /// Watches the files until the task is dropped.
+    pub fn watch(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut seen, mut said) = (self.files.stamp(), None);
+            loop {
+                self.warn(&mut said);
+                tokio::time::sleep(POLL).await;
+                let now = self.files.stamp();
+                if now.is_none() || now == seen {
+                    continue;
+                }
+                match self.reload() {
+                    Ok(()) => {
+                        tracing::info!(
+                            certificate = %self.files.certificate.display(), "tls reloaded"
+                        );
+                        seen = now;
+                    }
+                    // Not remembered as seen: the other file of the pair may still be on its way.
+                    Err(error) => {
+                        tracing::error!(%error, "tls files not usable, the old ones stay")
+                    }
+                }
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lakeport_env::SystemClock;
+
+    fn write_pair(dir: &std::path::Path, name: &str) -> TlsFiles {
+        let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
+        let files = TlsFiles {
+            certificate: dir.join("public.crt"),
+            key: dir.join("private.key"),
+        };
+        std::fs::write(&files.certificate, made.cert.pem()).unwrap();
+        std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
+        files
+    }
+
+    #[test]
+    fn a_bad_pair_never_replaces_a_good_one() {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(SystemClock::new());
+        let tls = TlsReloader::load(write_pair(dir.path(), "one.example"), clock).unwrap();
+        let before = tls.config();
+        std::fs::write(dir.path().join("private.key"), "nonsense").unwrap();
+        assert!(tls.reload().is_err());
+        assert!(Arc::ptr_eq(&before, &tls.config()));
+        write_pair(dir.path(), "two.example");
+        tls.reload().unwrap();
+        assert!(!Arc::ptr_eq(&before, &tls.config()));
+    }
+    #[test]
+    fn the_end_is_said_in_time() {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(SystemClock::new());
+        let files = write_pair(dir.path(), "one.example");
+        let tls = TlsReloader::load(files, Arc::clone(&clock) as Arc<dyn Clock>).unwrap();
+        let now = i64::try_from(clock.wall().0 / 1_000).unwrap();
+        // Half a day more, so that the test may take its time.
+        for (days, expected) in [
+            (100, None),
+            (30, None),
+            (29, Some(29)),
+            (0, Some(0)),
+            (-3, Some(-3)),
+        ] {
+            tls.set_end(Some(now + days * DAY + DAY / 2));
+            assert_eq!(tls.days_left(), expected, "{days}");
+        }
+        tls.set_end(None);
+        assert_eq!(tls.days_left(), None);
+    }
+}
