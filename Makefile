@@ -219,5 +219,5 @@ $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
-	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv --example writes -p lakeport-rpc --example streams
+	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"

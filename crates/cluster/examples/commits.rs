@@ -10,7 +10,8 @@
 
 use lakeport_cluster::{ClusterNode, Deps, FAMILIES, Founding, Settings};
 use lakeport_env::SystemClock;
-use lakeport_kv::{Durability, Kv, RocksKv, RocksOptions, WriteBatch};
+use lakeport_kv::{Durability, Kv, WriteBatch};
+use lakeport_kv_rocksdb::{RocksKv, RocksOptions};
 use lakeport_metadata::MetadataClient;
 use lakeport_proto::control::{Found, IndexGroupRow, NodeRow, PoolRow};
 use lakeport_proto::index::{

@@ -1,7 +1,7 @@
 use crate::error::Error;
 use crate::limits::{MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES, MIN_SHARES, share_bytes};
 use lakeport_env::{ALIGN, Space};
-use lakeport_kv::RocksOptions;
+use lakeport_kv::default_free_floor;
 use lakeport_types::{ClusterId, DriveId};
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl Settings {
             .map_or(0, |log| 1 << log);
         // The stores on the drive refuse writes under a floor, deletes with them. A drive full of
         // segments must leave them that, and room to grow.
-        let floor = RocksOptions::default_free_floor(space.total);
+        let floor = default_free_floor(space.total);
         let sizes = Sizes {
             segment_bytes: self
                 .segment_bytes

@@ -151,7 +151,11 @@ impl WriteBatch {
         self.bytes = bytes;
     }
 
-    pub(crate) fn check_size(&self) -> Result<(), Error> {
+    /// Checks the batch against [`MAX_BATCH_BYTES`].
+    ///
+    /// # Errors
+    /// [`Error::BatchTooLarge`].
+    pub fn check_size(&self) -> Result<(), Error> {
         if self.bytes > MAX_BATCH_BYTES {
             return Err(Error::BatchTooLarge {
                 bytes: self.bytes,

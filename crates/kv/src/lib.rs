@@ -1,7 +1,7 @@
-//! Ordered key-value stores: memory, RocksDB, and RocksDB mirrored over drives.
+//! Ordered key-value stores: the interface, a store in memory, and mirroring over drives.
 //!
 //! [`Kv`] is what the crates above see: families of ordered rows, atomic batches over families,
-//! snapshots, and two durabilities. [`RocksKv`] keeps them in one directory, [`MirroredKv`] in one
+//! snapshots, and two durabilities. `lakeport-kv-rocksdb` keeps them in a directory, [`MirroredKv`] in one store
 //! on each of several drives, any of which may die. [`MemKv`] serves tests and simulations and can
 //! crash. Every implementation passes [`suite`]. Bytes on disk: `docs/formats/metadata-store.md`.
 //!
@@ -11,21 +11,20 @@
 
 mod batch;
 mod error;
+mod floor;
 mod kv;
 mod mem;
 mod mirror;
-#[cfg(test)]
-mod on_disk;
 mod range;
-mod rocks;
 pub mod suite;
 
 pub use batch::{MAX_BATCH_BYTES, Op, WriteBatch};
 pub use error::Error;
+pub use floor::default_free_floor;
 pub use kv::{Direction, Durability, Family, Kv, RowIter, Rows};
 pub use mem::MemKv;
 pub use mirror::{
-    CopyPlace, CopyReport, CopyState, Look, MirrorOptions, MirrorReport, MirroredKv, Missing,
-    WitnessPlace,
+    CopyPlace, CopyReport, CopyState, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv,
+    Missing, WitnessPlace,
 };
-pub use rocks::{RocksKv, RocksMemory, RocksOptions, wait_until_closed};
+pub use range::OwnedRange;

@@ -3,20 +3,24 @@ use std::ops::Bound;
 
 /// A range with bounds of its own, that shrinks from one end as a scan goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OwnedRange {
-    pub(crate) from: Bound<Bytes>,
-    pub(crate) to: Bound<Bytes>,
+pub struct OwnedRange {
+    /// The lower bound.
+    pub from: Bound<Bytes>,
+    /// The upper bound.
+    pub to: Bound<Bytes>,
 }
 
 impl OwnedRange {
-    pub(crate) fn new(from: Bound<&[u8]>, to: Bound<&[u8]>) -> Self {
+    /// Copies the bounds.
+    pub fn new(from: Bound<&[u8]>, to: Bound<&[u8]>) -> Self {
         Self {
             from: from.map(Bytes::copy_from_slice),
             to: to.map(Bytes::copy_from_slice),
         }
     }
 
-    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    /// Borrows the bounds.
+    pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (
             self.from.as_ref().map(AsRef::as_ref),
             self.to.as_ref().map(AsRef::as_ref),
@@ -25,7 +29,7 @@ impl OwnedRange {
 
     /// Whether no key can lie in it. `BTreeMap::range` panics on such ranges, and RocksDB takes
     /// them differently by direction, so nobody asks them.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         match (&self.from, &self.to) {
             (Bound::Included(a), Bound::Included(b)) => a > b,
             (Bound::Included(a) | Bound::Excluded(a), Bound::Excluded(b))

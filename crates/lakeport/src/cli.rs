@@ -1,10 +1,10 @@
 //! The command line: what can be typed, and which part of the program does it.
 
-use crate::client::{self, ClientError, Context, Output, Trust};
 use crate::help::with_unwrapped_examples;
-use crate::server::{self, RecoverArgs, ServerArgs};
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use lakeport_cli::{self as client, ClientError, Context, Output, Trust};
+use lakeport_node::{self as server, RecoverArgs, ServerArgs};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -97,10 +97,7 @@ pub(crate) fn run() -> ExitCode {
     };
     let context = Context { out, trust };
     let code = match cli.command {
-        Command::Server(args) => end(server::run(&ServerArgs {
-            ca_file: context.trust.ca_file,
-            ..args
-        })),
+        Command::Server(args) => end(server::run(&args.with_ca_file(context.trust.ca_file))),
         Command::Recover(args) => end(server::recover(&args)),
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, Box::pin(client::alias::run(args, &context))),

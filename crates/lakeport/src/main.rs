@@ -1,9 +1,7 @@
 //! One binary: server and client commands.
 
 mod cli;
-mod client;
 mod help;
-mod server;
 
 /// Gives memory back after a burst: the C library's keeps what each thread of the table engine used
 /// at most, which grew by 60 MB with every query of a million files. How soon it is given back

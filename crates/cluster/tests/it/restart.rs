@@ -1,6 +1,7 @@
 use crate::support::{bucket_exists, create_bucket, found, settings, start};
 use lakeport_cluster::{ClusterNode, FAMILIES};
-use lakeport_kv::{Kv, MemKv, RocksKv, RocksOptions};
+use lakeport_kv::{Kv, MemKv};
+use lakeport_kv_rocksdb::{RocksKv, RocksOptions};
 use lakeport_proto::index::{GroupStatus, answer::Kind as Answer, query::Kind as Query};
 use std::sync::Arc;
 

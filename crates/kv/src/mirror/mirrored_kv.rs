@@ -1,14 +1,11 @@
 use super::open::{Parts, open};
 use super::options::MirrorOptions;
 use super::place::{CopyPlace, WitnessPlace};
-use super::records::MIRROR;
 use super::report::MirrorReport;
-use super::rocks_place::{RocksPlace, WitnessDir};
 use super::rows::{MirrorRows, MirrorSnapshot};
 use super::shared::Shared;
 use crate::{Durability, Error, Family, Kv, Rows, WriteBatch};
 use metrics::histogram;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,35 +23,14 @@ pub struct MirroredKv {
 }
 
 impl MirroredKv {
-    /// Opens the store whose copies lie in these directories, one on each drive. A directory that
-    /// doesn't exist is an absent drive; none is made. Copies a few batches behind are brought
-    /// forward before this returns; stale, damaged and blank ones are filled in the background.
+    /// Opens the store whose copies are in these places, one per drive. Copies a few batches behind
+    /// catch up before this returns; stale, damaged and blank ones are filled in the background.
     ///
     /// # Errors
     /// - [`Error::NotFormatted`]: all directories are blank, and founding was not allowed.
     /// - [`Error::CurrentCopyMissing`]: only copies that others went on without are there.
     /// - [`Error::Parted`], [`Error::ForeignCopy`]: copies that don't belong together.
     /// - [`Error::InUse`]: another process has one of them.
-    pub fn open(
-        copies: Vec<PathBuf>,
-        families: &[Family],
-        options: MirrorOptions,
-    ) -> Result<(Self, MirrorReport), Error> {
-        let stored: Vec<Family> = families.iter().copied().chain([MIRROR]).collect();
-        let place = |dir| -> Arc<dyn CopyPlace> {
-            Arc::new(RocksPlace::new(dir, stored.clone(), options.rocks.clone()))
-        };
-        let places = copies.into_iter().map(place).collect();
-        let witness =
-            |dir: &PathBuf| -> Arc<dyn WitnessPlace> { Arc::new(WitnessDir::new(dir.clone())) };
-        let witnesses = options.witness_dirs.iter().map(witness).collect();
-        Self::open_places(places, witnesses, families, options)
-    }
-
-    /// As [`MirroredKv::open`], over places of any kind.
-    ///
-    /// # Errors
-    /// As [`MirroredKv::open`].
     pub fn open_places(
         places: Vec<Arc<dyn CopyPlace>>,
         witnesses: Vec<Arc<dyn WitnessPlace>>,

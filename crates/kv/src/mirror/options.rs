@@ -1,6 +1,4 @@
-use crate::RocksOptions;
 use lakeport_env::{Randomness, SystemRandom};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +20,6 @@ pub struct MirrorOptions {
     pub found_if_blank: bool,
     /// What to do about live copies that can't be opened.
     pub missing: Missing,
-    /// Directories on other drives of the node that only keep a witness file: each makes it less
-    /// likely that an old copy passes for a current one.
-    pub witness_dirs: Vec<PathBuf>,
-    /// How a copy's RocksDB is opened; its `create_if_missing` has no meaning here.
-    pub rocks: RocksOptions,
     /// Where ids and marks come from.
     pub random: Arc<dyn Randomness>,
     /// A copy that hasn't answered a write for this long is lost: longer than any flush of a drive
@@ -44,8 +37,6 @@ impl Default for MirrorOptions {
         Self {
             found_if_blank: false,
             missing: Missing::AssumeLost,
-            witness_dirs: Vec::new(),
-            rocks: RocksOptions::default(),
             random: Arc::new(SystemRandom),
             stall_limit: Duration::from_secs(10),
             look_every: Duration::from_secs(10),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::fmt;
 
 /// Family of the mirror's own rows.
-pub(super) const MIRROR: Family = Family("lakeport-mirror");
+pub const MIRROR: Family = Family("lakeport-mirror");
 
 /// Past generations that are remembered, to tell an old copy from a parted one.
 const HISTORY_LEN: usize = 32;

@@ -47,3 +47,15 @@ pub fn run(new: NewKv<'_>) {
         model::agrees_with_a_map(&*new(), seed);
     }
 }
+
+/// Compares bytes with a file that was written once and is never changed.
+///
+/// # Panics
+/// If they differ.
+pub fn check_golden(name: &str, bytes: &[u8]) {
+    let path = std::path::Path::new("tests/data/v1").join(name);
+    let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+    let golden =
+        std::fs::read(&path).unwrap_or_else(|e| panic!("{name}: {e}; now encodes as {hex}"));
+    assert_eq!(bytes, golden, "{name} now encodes as {hex}");
+}

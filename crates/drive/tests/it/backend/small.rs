@@ -5,7 +5,7 @@ use crate::rig::{contents, expect, hashes, id, identity, place, put_bytes, trail
 use lakeport_checksum::BLOCK;
 use lakeport_drive::{Drive, DriveState, Error, FAMILIES, Purpose, Settings};
 use lakeport_env::{AlignedBuf, SeededRandom};
-use lakeport_kv::{RocksKv, RocksMemory, RocksOptions};
+use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksOptions};
 use lakeport_types::{ErrorClass, HasClass, ShardId};
 use lakeport_uring::{Choice, open_drive_io};
 use std::fs::File;

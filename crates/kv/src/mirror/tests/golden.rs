@@ -3,7 +3,7 @@ use super::super::records::{
 };
 use super::super::touched::put_touched;
 use super::super::witness::Witness;
-use crate::on_disk::check_golden;
+use crate::suite::check_golden;
 use crate::{Durability, Family, Kv, MemKv, Op, WriteBatch};
 
 const COPY: CopyRecord = CopyRecord {

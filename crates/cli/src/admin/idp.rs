@@ -1,0 +1,219 @@
+//! `lakeport admin idp`: identity providers, whose tokens give temporary credentials.
+
+mod params;
+
+use self::params::wanted;
+use super::{items, text};
+use crate::api::{Api, Basis};
+use crate::target::{check_word, parse_alias};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+/// Identity providers: who they know gets temporary credentials
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
+  lakeport admin idp openid list here")]
+pub(crate) struct IdpArgs {
+    #[command(subcommand)]
+    kind: Kind,
+}
+
+#[derive(Subcommand)]
+enum Kind {
+    /// Manage OpenID Connect providers, such as Keycloak, Entra ID, Okta or Kubernetes
+    Openid(OpenidArgs),
+}
+
+/// OpenID Connect providers
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport allowed_policies=readonly,analysts
+  lakeport admin idp openid add here ci config_url=https://token.example.net client_id=lake role_policy=readwrite \"subjects=repo:acme/*\"
+  lakeport admin idp openid update here sso claim_name=groups \"allowed_policies=lake-*\"
+  lakeport admin idp openid disable here sso")]
+struct OpenidArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    #[command(before_help = "Examples:\n  lakeport admin idp openid list here")]
+    /// List providers
+    #[command(visible_alias = "ls")]
+    List {
+        /// Alias of the store
+        alias: String,
+    },
+    #[command(before_help = "Examples:\n  lakeport admin idp openid get here sso")]
+    /// Show a provider
+    #[command(visible_aliases = ["info", "describe"])]
+    Get(NameArgs),
+    #[command(
+        before_help = "Examples:\n  lakeport admin idp openid add here sso config_url=https://id.example.net/realms/lake client_id=lakeport claim_name=policy allowed_policies=readonly,analysts"
+    )]
+    /// Add a provider: fetch its discovery document and accept its tokens
+    #[command(visible_alias = "create")]
+    Add(ChangeArgs),
+    #[command(
+        before_help = "Examples:\n  lakeport admin idp openid update here sso client_id=lakeport,spark"
+    )]
+    /// Change the given fields and keep the others
+    Update(ChangeArgs),
+    #[command(before_help = "Examples:\n  lakeport admin idp openid enable here sso")]
+    /// Enable a provider
+    Enable(NameArgs),
+    #[command(before_help = "Examples:\n  lakeport admin idp openid disable here sso")]
+    /// Disable a provider: reject its tokens and the credentials issued for them
+    Disable(NameArgs),
+    #[command(before_help = "Examples:\n  lakeport admin idp openid delete here sso")]
+    /// Delete a provider and revoke the credentials issued for its tokens
+    #[command(visible_aliases = ["rm", "remove"])]
+    Delete(NameArgs),
+}
+
+#[derive(Args)]
+struct NameArgs {
+    /// Alias of the store
+    alias: String,
+    /// Provider name
+    name: String,
+}
+
+#[derive(Args)]
+struct ChangeArgs {
+    /// Alias of the store
+    alias: String,
+    /// Provider name
+    name: String,
+    /// config_url: issuer URL. client_id: accepted audiences. claim_name: claim that names policies (default:
+    /// policy), with allowed_policies: policies it may name. Or role_policy: policies granted to every token, with
+    /// subjects: accepted `sub` values. comment: free text. Lists are comma-separated; allowed_policies and
+    /// subjects accept * as a wildcard
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    params: Vec<String>,
+}
+
+pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientError> {
+    let Kind::Openid(OpenidArgs { verb }) = args.kind;
+    match verb {
+        Verb::List { alias } => list(&context.api(&parse_alias(&alias)?)?, context).await,
+        Verb::Get(args) => {
+            let api = open(&args.alias, &args.name, context)?;
+            let provider = get(&api, &args.name).await?;
+            context
+                .out
+                .result("IdentityProvider", &provider, || provider_text(&provider))
+        }
+        Verb::Add(args) => {
+            let api = open(&args.alias, &args.name, context)?;
+            let wanted = wanted(&args.params, &json!({}))?;
+            for (key, field) in [("config_url", "configUrl"), ("client_id", "clientIds")] {
+                if text(&wanted, field).is_empty() {
+                    let message = format!("{key}= is missing");
+                    return Err(ClientError::usage(message, "--help shows what is needed"));
+                }
+            }
+            let basis = Basis::Absent;
+            put(&api, &args.name, &wanted, basis, "added", context).await
+        }
+        Verb::Update(args) => {
+            let api = open(&args.alias, &args.name, context)?;
+            let now = get(&api, &args.name).await?;
+            let wanted = wanted(&args.params, &now)?;
+            let basis = Basis::of(&now);
+            put(&api, &args.name, &wanted, basis, "updated", context).await
+        }
+        Verb::Enable(args) => switch(&args, true, context).await,
+        Verb::Disable(args) => switch(&args, false, context).await,
+        Verb::Delete(args) => {
+            let api = open(&args.alias, &args.name, context)?;
+            api.delete(&["identity-providers", &args.name]).await?;
+            let done = format!("Identity provider '{}' deleted.", args.name);
+            let object = json!({ "name": args.name });
+            context.out.done("IdentityProviderDeleted", &object, &done)
+        }
+    }
+}
+
+fn open(alias: &str, name: &str, context: &Context) -> Result<Api, ClientError> {
+    check_word("identity provider", name)?;
+    context.api(&parse_alias(alias)?)
+}
+
+async fn list(api: &Api, context: &Context) -> Result<(), ClientError> {
+    let answer: Value = api.get(&["identity-providers"]).await?;
+    let providers = items(&answer, "identityProviders");
+    let headings = ["PROVIDER", "ENABLED", "ISSUER", "CLIENT IDS", "POLICIES"];
+    context
+        .out
+        .list("IdentityProvider", &providers, &headings, |provider| {
+            let [name, enabled, issuer, clients] =
+                ["name", "enabled", "issuer", "clientIds"].map(|field| text(provider, field));
+            vec![name, enabled, issuer, clients, policies_text(provider)]
+        })
+}
+
+async fn get(api: &Api, name: &str) -> Result<Value, ClientError> {
+    api.get(&["identity-providers", name]).await
+}
+
+async fn put(
+    api: &Api,
+    name: &str,
+    wanted: &Value,
+    basis: Basis,
+    done: &str,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let path = ["identity-providers", name];
+    let provider: Value = api.put_for(&path, wanted, basis).await?;
+    let done = format!(
+        "Identity provider '{name}' {done}. Its role: {}",
+        text(&provider, "roleArn")
+    );
+    context.out.done("IdentityProvider", &provider, &done)
+}
+
+async fn switch(args: &NameArgs, enabled: bool, context: &Context) -> Result<(), ClientError> {
+    let api = open(&args.alias, &args.name, context)?;
+    let now = get(&api, &args.name).await?;
+    let mut wanted = wanted(&[], &now)?;
+    wanted["enabled"] = json!(enabled);
+    let done = if enabled { "enabled" } else { "disabled" };
+    let basis = Basis::of(&now);
+    put(&api, &args.name, &wanted, basis, done, context).await
+}
+
+fn policies_text(provider: &Value) -> String {
+    match text(provider, "policyClaim").as_str() {
+        "" => text(provider, "rolePolicies"),
+        claim => format!("{} (claim {claim})", text(provider, "allowedPolicies")),
+    }
+}
+
+fn provider_text(provider: &Value) -> String {
+    let fields = [
+        ("Provider", "name"),
+        ("Enabled", "enabled"),
+        ("Issuer", "issuer"),
+        ("Configuration", "configUrl"),
+        ("Client ids", "clientIds"),
+        ("Role", "roleArn"),
+        ("Comment", "description"),
+        ("Created", "createdAt"),
+        ("Updated", "updatedAt"),
+    ];
+    let mut lines: Vec<String> = fields
+        .map(|(label, field)| format!("{label}: {}", text(provider, field)))
+        .into();
+    lines.insert(5, format!("Policies: {}", policies_text(provider)));
+    let subjects = match text(provider, "subjects") {
+        all if all.is_empty() => "*".to_owned(),
+        some => some,
+    };
+    lines.insert(6, format!("Subjects: {subjects}"));
+    lines.join("\n")
+}

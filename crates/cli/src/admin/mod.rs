@@ -1,0 +1,179 @@
+//! `lakeport admin`: the operators' nouns, over the routes of the admin API.
+
+mod cluster;
+mod config;
+mod drive;
+mod groups;
+mod idp;
+mod info;
+mod job;
+mod key;
+mod lb_config;
+mod leaving;
+mod node;
+mod policy;
+mod upkeep;
+mod user;
+
+use super::{ClientError, Context};
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use std::io::Read;
+
+/// Largest secret or document read from a file: policies are a few kilobytes.
+const INPUT_MAX_BYTES: u64 = 1 << 20;
+
+/// For operators: state, users, keys, policies, settings, drives
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport admin info here
+  lakeport admin user create here alice --policy readwrite
+  lakeport admin key create here alice
+  lakeport admin config set here delta_sharing.presigned_url_expiry 2h
+  lakeport admin heal here --wait
+  lakeport admin cluster info here")]
+pub struct AdminArgs {
+    #[command(subcommand)]
+    noun: Noun,
+}
+
+#[derive(Subcommand)]
+enum Noun {
+    #[command(before_help = "Examples:\n  lakeport admin info here")]
+    /// Show the nodes and drives of a store, and their health
+    Info {
+        /// Alias of the store
+        alias: String,
+    },
+    /// Manage users
+    User(user::UserArgs),
+    /// Manage access keys
+    Key(key::KeyArgs),
+    /// Manage access policies
+    Policy(policy::PolicyArgs),
+    /// Manage identity providers for temporary credentials
+    Idp(idp::IdpArgs),
+    /// Manage runtime settings
+    Config(config::ConfigArgs),
+    /// Read every shard and rebuild those that are missing or corrupt
+    Heal(upkeep::HealArgs),
+    /// Read every shard and report missing or corrupt ones, without changing anything
+    #[command(name = "verify", visible_alias = "census")]
+    Census(upkeep::CensusArgs),
+    /// Inspect, expand and maintain the cluster
+    Cluster(cluster::ClusterArgs),
+    /// List and decommission nodes
+    Node(node::NodeArgs),
+    /// List, add, replace and decommission drives
+    Drive(upkeep::DriveArgs),
+    /// Manage heal, scrub and rebalance jobs
+    Job(job::JobArgs),
+    /// Print a load balancer configuration for the current nodes
+    LbConfig(lb_config::LbConfigArgs),
+}
+
+/// Runs a `lakeport admin` command.
+pub async fn run(args: AdminArgs, context: &Context) -> Result<(), ClientError> {
+    match args.noun {
+        Noun::Info { alias } => info::run(&alias, context).await,
+        Noun::User(args) => user::run(args, context).await,
+        Noun::Key(args) => key::run(args, context).await,
+        Noun::Policy(args) => policy::run(args, context).await,
+        Noun::Idp(args) => idp::run(args, context).await,
+        Noun::Config(args) => config::run(args, context).await,
+        Noun::Heal(args) => upkeep::heal(args, context).await,
+        Noun::Census(args) => upkeep::census(args, context).await,
+        Noun::Cluster(args) => cluster::run(args, context).await,
+        Noun::Node(args) => node::run(args, context).await,
+        Noun::Drive(args) => upkeep::drive(args, context).await,
+        Noun::Job(args) => job::run(args, context).await,
+        Noun::LbConfig(args) => lb_config::run(args, context).await,
+    }
+}
+
+/// A field as text for people; empty when it is absent.
+pub(super) fn text(object: &Value, field: &str) -> String {
+    match &object[field] {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
+        Value::Array(items) => {
+            let words: Vec<String> = items
+                .iter()
+                .map(|i| i.as_str().map_or_else(|| i.to_string(), str::to_owned))
+                .collect();
+            words.join(",")
+        }
+        other => other.to_string(),
+    }
+}
+
+/// The items of a list in an answer such as `{"users":[…]}`.
+pub(super) fn items(answer: &Value, field: &str) -> Vec<Value> {
+    answer[field].as_array().cloned().unwrap_or_default()
+}
+
+/// Reads a file, or standard input for `-`.
+fn read_input(path: &str) -> Result<String, ClientError> {
+    let fail = |e| ClientError::local(if path == "-" { "standard input" } else { path }, e);
+    let mut input: Box<dyn Read> = if path == "-" {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(std::fs::File::open(path).map_err(fail)?)
+    };
+    let mut text = String::new();
+    let n = input
+        .by_ref()
+        .take(INPUT_MAX_BYTES + 1)
+        .read_to_string(&mut text)
+        .map_err(fail)?;
+    if n as u64 > INPUT_MAX_BYTES {
+        let message = format!("longer than {INPUT_MAX_BYTES} bytes");
+        return Err(ClientError::Malformed {
+            path: path.to_owned(),
+            message,
+        });
+    }
+    Ok(text)
+}
+
+/// Bytes in the largest binary unit that keeps them above one.
+pub(super) fn human_bytes(n: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let unit = (n.max(1).ilog2() / 10) as usize;
+    if unit == 0 {
+        return format!("{n} B");
+    }
+    // One digit after the point: rounding is for people only.
+    let tenths = (u128::from(n) * 10) >> (10 * unit);
+    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn bytes() {
+        for (n, expected) in [
+            (0, "0 B"),
+            (1_023, "1023 B"),
+            (1_024, "1.0 KiB"),
+            (1_536, "1.5 KiB"),
+            (10 << 40, "10.0 TiB"),
+            (u64::MAX, "15.9 EiB"),
+        ] {
+            assert_eq!(human_bytes(n), expected);
+        }
+    }
+
+    #[test]
+    fn fields() {
+        let object = json!({ "a": "x", "b": true, "c": ["p", "q"], "d": 7, "e": null });
+        let texts: Vec<String> = ["a", "b", "c", "d", "e", "f"]
+            .map(|f| text(&object, f))
+            .into();
+        assert_eq!(texts, ["x", "yes", "p,q", "7", "", ""]);
+    }
+}

@@ -1,0 +1,198 @@
+//! `lakeport alias`: which stores this user knows.
+
+use crate::Context;
+use crate::alias_file::{Alias, AliasFile};
+use crate::api::Api;
+use crate::error::ClientError;
+use crate::store::parse_url;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use std::io::BufRead;
+
+/// Longest name of an alias, in characters: a name is typed.
+const NAME_MAX: usize = 64;
+
+/// Names for stores, with the credentials for them
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport alias set here http://localhost:9000 minioadmin minioadmin
+  lakeport alias set lake https://lake.example.net - - < credentials.txt
+  lakeport alias list")]
+pub struct AliasArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Add or replace an alias
+    Set(SetArgs),
+    #[command(before_help = "Examples:\n  lakeport alias list")]
+    /// List aliases, without their secrets
+    #[command(visible_alias = "ls")]
+    List,
+    #[command(before_help = "Examples:\n  lakeport alias remove here")]
+    /// Remove an alias
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Alias name
+        name: String,
+    },
+}
+
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport alias set here http://localhost:9000 minioadmin minioadmin
+  printf '%s\\n' \"$KEY\" \"$SECRET\" | lakeport alias set lake https://lake.example.net - -")]
+struct SetArgs {
+    /// Alias name
+    name: String,
+    /// Endpoint: scheme://host[:port]
+    url: String,
+    /// Access key id, or - to read it from standard input
+    #[arg(default_value = "-", value_name = "KEY")]
+    access_key: String,
+    /// Secret key, or - to read it from standard input
+    #[arg(default_value = "-", value_name = "SECRET")]
+    secret_key: String,
+    /// Skip the check of the endpoint and credentials
+    #[arg(long)]
+    no_check: bool,
+}
+
+/// Runs a `lakeport alias` command.
+pub async fn run(args: AliasArgs, context: &Context) -> Result<(), ClientError> {
+    match args.verb {
+        Verb::Set(args) => set(args, context).await,
+        Verb::List => list(context),
+        Verb::Remove { name } => {
+            let removed = AliasFile::of_this_user()?.change(|aliases| {
+                aliases
+                    .remove(&name)
+                    .ok_or_else(|| ClientError::NoSuchAlias(name.clone()))
+            })?;
+            let object = json!({ "alias": name, "url": removed.url });
+            context
+                .out
+                .done("Alias", &object, &format!("Removed alias '{name}'."))
+        }
+    }
+}
+
+async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
+    check_name(&args.name)?;
+    let url = parse_url(&args.url)?;
+    let mut input = std::io::stdin().lock();
+    let alias = Alias {
+        url: url.as_str().trim_end_matches('/').to_owned(),
+        access_key: given_or_read(args.access_key, "access key", &mut input)?,
+        secret_key: given_or_read(args.secret_key, "secret key", &mut input)?,
+    };
+    drop(input);
+    if !args.no_check {
+        check(&alias, context).await?;
+    }
+    let shown = json!({ "alias": args.name, "url": alias.url, "accessKey": alias.access_key });
+    AliasFile::of_this_user()?.change(|aliases| Ok(aliases.insert(args.name.clone(), alias)))?;
+    context
+        .out
+        .done("Alias", &shown, &format!("Added alias '{}'.", args.name))
+}
+
+fn check_name(name: &str) -> Result<(), ClientError> {
+    let is_good = name.len() <= NAME_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+    if is_good {
+        return Ok(());
+    }
+    Err(ClientError::usage(
+        format!("'{name}' can't be the name of an alias"),
+        "letters, digits, '-', '_' and '.', at most 64, the first a letter or digit",
+    ))
+}
+
+fn given_or_read(
+    given: String,
+    what: &str,
+    input: &mut impl BufRead,
+) -> Result<String, ClientError> {
+    let text = if given == "-" {
+        let mut line = String::new();
+        input
+            .read_line(&mut line)
+            .map_err(|e| ClientError::local("standard input", e))?;
+        line.trim_end_matches(['\n', '\r']).to_owned()
+    } else {
+        given
+    };
+    if text.is_empty() {
+        let remedy = "give it as an argument, or as a line on standard input: KEY, then SECRET";
+        return Err(ClientError::usage(format!("no {what} is given"), remedy));
+    }
+    Ok(text)
+}
+
+/// Any answer that only a proven identity gets will do: not everybody may see the server's state.
+async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
+    let api = Api::new(alias.clone(), &context.trust)?;
+    match api.get::<Value>(&["info"]).await {
+        Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => Ok(()),
+        Err(ClientError::Network { url, cause }) => {
+            let cause = format!("{cause} (--no-check sets the alias all the same)");
+            Err(ClientError::Network { url, cause })
+        }
+        other => other.map(drop),
+    }
+}
+
+fn list(context: &Context) -> Result<(), ClientError> {
+    let shown: Vec<Value> = AliasFile::of_this_user()?
+        .read()?
+        .into_iter()
+        .map(|(name, a)| json!({ "alias": name, "url": a.url, "accessKey": a.access_key }))
+        .collect();
+    let text = |v: &Value, field: &str| v[field].as_str().unwrap_or_default().to_owned();
+    context
+        .out
+        .list("Alias", &shown, &["ALIAS", "URL", "ACCESS KEY"], |v| {
+            vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")]
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names() {
+        for good in ["here", "it", "a-b_c.d", "9x"] {
+            assert!(check_name(good).is_ok(), "{good}");
+        }
+        for bad in ["", "-a", "a/b", "a b", "ä", &"x".repeat(65)] {
+            assert!(check_name(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn credentials_by_line() {
+        let mut input = "KEY\r\nSECRET\n".as_bytes();
+        assert_eq!(given_or_read("-".into(), "key", &mut input).unwrap(), "KEY");
+        assert_eq!(
+            given_or_read("given".into(), "key", &mut input).unwrap(),
+            "given"
+        );
+        assert_eq!(
+            given_or_read("-".into(), "key", &mut input).unwrap(),
+            "SECRET"
+        );
+        assert_eq!(
+            given_or_read("-".into(), "key", &mut input)
+                .unwrap_err()
+                .exit_code(),
+            2
+        );
+    }
+}

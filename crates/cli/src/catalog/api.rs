@@ -1,0 +1,358 @@
+//! Requests to the Iceberg REST catalog of a store.
+//!
+//! A change carries a key by which the store makes it once. So where an answer is lost, or a node goes
+//! away, it is sent again, and what is said in the end is what came of it.
+
+use crate::ClientError;
+use crate::alias_file::Alias;
+use crate::store::{Ask, Store, Trust, harmless};
+use bytes::Bytes;
+use lakeport_env::{Randomness, SystemRandom};
+use lakeport_gateway::sigv4::canonical::encode;
+use percent_encoding::percent_decode_str;
+use reqwest::{Method, Response};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::time::Duration;
+use uuid::Uuid;
+
+const BASE: &str = "/_iceberg/v1";
+/// Says why files stay though they were to go with their table.
+const FILES_KEPT: &str = "lakeport-files-kept";
+/// What levels of a namespace are joined with where the catalog asks for nothing else.
+const UNIT_SEPARATOR: &str = "\u{1f}";
+/// How often a change is sent until it is known what came of it: an election takes a few seconds.
+const SENT_MAX: u32 = 8;
+/// Between two tries.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The Iceberg catalog of one store.
+pub(crate) struct Catalog {
+    store: Store,
+    random: SystemRandom,
+}
+
+#[derive(Deserialize)]
+struct Failure {
+    error: Reason,
+}
+
+#[derive(Deserialize)]
+struct Reason {
+    message: String,
+    #[serde(rename = "type")]
+    kind: String,
+}
+
+impl Catalog {
+    /// Nothing is sent yet.
+    pub(crate) fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
+        Ok(Self {
+            store: Store::new(alias, trust)?,
+            random: SystemRandom,
+        })
+    }
+
+    /// The store that it is part of.
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// A new UUID.
+    pub(crate) fn new_uuid(&self) -> Uuid {
+        Uuid::from_bytes(self.random.uuid_bytes())
+    }
+
+    /// Reads something.
+    pub(crate) async fn get(
+        &self,
+        path: &[&str],
+        query: &[(&str, &str)],
+    ) -> Result<Value, ClientError> {
+        let sent = self.send(Method::GET, path, query, None, Bytes::new());
+        self.finish(sent.await).await.map_err(harmless)
+    }
+
+    /// Makes a change in a warehouse, once, however often it has to be sent. Null when the answer says
+    /// no more than that it was done; `filesKept` says why files stay that were to go.
+    pub(crate) async fn change(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        body: &impl Serialize,
+    ) -> Result<Value, ClientError> {
+        let change = (method, written(body)?);
+        self.repeat(change, path, query, self.new_uuid(), Tries::default())
+            .await
+    }
+
+    /// As [`Self::change`], for what may take longer than the store lets a client wait. Then it goes on, and this is the
+    /// refusal (504): whoever asks again does it with the same key.
+    pub(crate) async fn long_change(
+        &self,
+        key: Uuid,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+    ) -> Result<Value, ClientError> {
+        let tries = Tries {
+            are_short: true,
+            ..Tries::default()
+        };
+        let change = (method, written(&())?);
+        self.repeat(change, path, query, key, tries).await
+    }
+
+    async fn repeat(
+        &self,
+        (method, body): (Method, Bytes),
+        path: &[&str],
+        query: &[(&str, &str)],
+        key: Uuid,
+        mut tries: Tries,
+    ) -> Result<Value, ClientError> {
+        let key = key.to_string();
+        loop {
+            let sent = self.send(method.clone(), path, query, Some(&key), body.clone());
+            match self.finish(sent.await).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => tries.failed(error)?,
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Makes a change that is sent once: what a warehouse says of maintenance has no keys, and a run of it needs none.
+    pub(crate) async fn attempt(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        body: &impl Serialize,
+    ) -> Result<Value, ClientError> {
+        let sent = self.send(method, path, query, None, written(body)?);
+        self.finish(sent.await).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        key: Option<&str>,
+        body: Bytes,
+    ) -> Result<Response, ClientError> {
+        let parts: Vec<String> = path.iter().map(|part| encode(part)).collect();
+        let path = format!("{BASE}/{}", parts.join("/"));
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        let query: Vec<(String, String)> = query.iter().map(owned).collect();
+        let mut headers = vec![("content-type", "application/json".to_owned())];
+        headers.extend(key.map(|key| ("idempotency-key", key.to_owned())));
+        let ask = Ask {
+            method: &method,
+            path: &path,
+            signed_path: &path,
+            query: &query,
+            headers: &headers,
+            is_repeatable: method == Method::GET,
+            body,
+        };
+        self.store.send(ask).await
+    }
+
+    /// Reads the answer to a change.
+    async fn finish(&self, sent: Result<Response, ClientError>) -> Result<Value, ClientError> {
+        let answer = sent?;
+        let status = answer.status();
+        if !status.is_success() {
+            return Err(self.refusal(answer).await);
+        }
+        let kept = answer.headers().get(FILES_KEPT);
+        let kept = kept.map(|why| String::from_utf8_lossy(why.as_bytes()).into_owned());
+        let body = self.store.body(answer).await?;
+        if body.is_empty() {
+            return Ok(kept.map_or(Value::Null, |why| json!({ "filesKept": why })));
+        }
+        serde_json::from_slice(&body).map_err(|_| self.store.foreign(status.as_u16(), &body))
+    }
+
+    async fn refusal(&self, answer: Response) -> ClientError {
+        let status = answer.status().as_u16();
+        match self.store.json(answer).await {
+            Ok(Failure { error }) => ClientError::Refused {
+                status,
+                code: error.kind,
+                message: error.message,
+                remedy: String::new(),
+            },
+            Err(error) => error,
+        }
+    }
+
+    /// A namespace as it stands in paths: its levels joined, with what the store has chosen for that.
+    pub(crate) async fn joined(
+        &self,
+        warehouse: &str,
+        levels: &[String],
+    ) -> Result<String, ClientError> {
+        if levels.len() < 2 {
+            return Ok(levels.concat());
+        }
+        let config = self.get(&["config"], &[("warehouse", warehouse)]).await?;
+        let chosen = config["overrides"]["namespace-separator"].as_str();
+        let chosen = chosen.map(|text| percent_decode_str(text).decode_utf8_lossy());
+        Ok(levels.join(chosen.as_deref().unwrap_or(UNIT_SEPARATOR)))
+    }
+}
+
+/// What is known of a change after some tries that failed.
+#[derive(Default)]
+struct Tries {
+    n_failed: u32,
+    /// An earlier try that may have been carried out.
+    unknown: Option<ClientError>,
+    /// Whether a try that takes too long is the last one.
+    are_short: bool,
+}
+
+impl Tries {
+    /// Takes in one more failure.
+    ///
+    /// # Errors
+    /// What is to be said in the end, if another try would not help.
+    fn failed(&mut self, error: ClientError) -> Result<(), ClientError> {
+        self.n_failed += 1;
+        if self.are_short && matches!(error, ClientError::Refused { status: 504, .. }) {
+            return Err(error);
+        }
+        let may_pass = match &error {
+            ClientError::Refused { status, .. } => matches!(status, 429 | 503),
+            ClientError::Network { .. } => self.unknown.is_some(),
+            _ => false,
+        };
+        if !may_pass && !is_unknown(&error) {
+            return Err(error);
+        }
+        // That nobody answers now does not tell what came of an earlier try.
+        let error = match self.unknown.take() {
+            Some(earlier) if !is_unknown(&error) => earlier,
+            _ => error,
+        };
+        if self.n_failed == SENT_MAX {
+            return Err(error);
+        }
+        self.unknown = Some(error).filter(is_unknown);
+        Ok(())
+    }
+}
+
+/// Whether the change may have been made.
+fn is_unknown(error: &ClientError) -> bool {
+    let code = error.code();
+    matches!(code, "OutcomeUnknown" | "CommitStateUnknownException")
+}
+
+fn written(body: &impl Serialize) -> Result<Bytes, ClientError> {
+    let body = serde_json::to_vec(body);
+    let body = body.map_err(|e| ClientError::local("the request", e.into()))?;
+    Ok(body.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::tests::{http, serve};
+
+    fn open(alias: Alias) -> Catalog {
+        Catalog::new(alias, &Trust::default()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn names_are_encoded_and_changes_have_a_key() {
+        let (alias, server) = serve(http("204 No Content", ""));
+        let path = ["lake", "namespaces", "a\u{1f}b c", "tables", "x/y%"];
+        let query = [("purgeRequested", "true")];
+        let done = open(alias).change(Method::DELETE, &path, &query, &()).await;
+        assert_eq!(done.unwrap(), Value::Null);
+        let request = server.join().unwrap();
+        let line =
+            "DELETE /_iceberg/v1/lake/namespaces/a%1Fb%20c/tables/x%2Fy%25?purgeRequested=true ";
+        assert!(request.starts_with(line), "{request}");
+        assert!(request.contains("\r\nidempotency-key: "), "{request}");
+    }
+
+    #[tokio::test]
+    async fn why_files_stay() {
+        let head = "204 No Content\r\nlakeport-files-kept: the table says so";
+        let (alias, server) = serve(http(head, ""));
+        let store = open(alias);
+        let done = store.change(Method::DELETE, &["lake"], &[], &());
+        assert_eq!(done.await.unwrap()["filesKept"], "the table says so");
+        server.join().unwrap();
+    }
+
+    #[tokio::test]
+    async fn refusals_are_final_and_keep_the_catalogs_words() {
+        let body = r#"{"error":{"message":"t exists","type":"AlreadyExistsException","code":409}}"#;
+        let (alias, server) = serve(http("409 Conflict", body));
+        let refused = open(alias).change(Method::POST, &["lake"], &[], &()).await;
+        server.join().unwrap();
+        let error = refused.unwrap_err();
+        assert_eq!(
+            (error.exit_code(), error.to_string(), error.code()),
+            (6, "t exists".to_owned(), "AlreadyExistsException")
+        );
+    }
+
+    #[test]
+    fn what_is_said_after_many_tries() {
+        let (url, cause) = (String::new(), String::new());
+        let gone = || ClientError::Network {
+            url: url.clone(),
+            cause: cause.clone(),
+        };
+        let lost = || ClientError::OutcomeUnknown {
+            url: url.clone(),
+            cause: cause.clone(),
+        };
+        let refused = |status| ClientError::Refused {
+            status,
+            code: String::new(),
+            message: String::new(),
+            remedy: String::new(),
+        };
+        // The exit code, and how many tries it took.
+        let check_with = |are_short, failures: Vec<ClientError>, expected| {
+            let mut tries = Tries {
+                are_short,
+                ..Tries::default()
+            };
+            let mut failures = failures.into_iter();
+            let last = loop {
+                if let Err(error) = tries.failed(failures.next().unwrap_or_else(gone)) {
+                    break error.exit_code();
+                }
+            };
+            assert_eq!((last, tries.n_failed), expected);
+        };
+        let check = |failures, expected| check_with(false, failures, expected);
+        check(vec![gone()], (3, 1));
+        check(vec![refused(409)], (6, 1));
+        check(vec![refused(429), refused(429), refused(409)], (6, 3));
+        check(vec![refused(503), gone()], (3, 2));
+        // The first may have been heard: that nobody answers any more does not make it undone.
+        check(vec![lost()], (1, SENT_MAX));
+        check(vec![lost(), refused(429), gone()], (1, SENT_MAX));
+        check(vec![lost(), gone(), refused(404)], (5, 3));
+        // Whoever asks for something long looks himself how far it is.
+        let late = || ClientError::Refused {
+            status: 504,
+            code: "CommitStateUnknownException".to_owned(),
+            message: String::new(),
+            remedy: String::new(),
+        };
+        check(vec![late(), refused(409)], (6, 2));
+        check_with(true, vec![lost(), late()], (1, 2));
+    }
+}

@@ -1,0 +1,155 @@
+//! `lakeport table location add|list|remove`: the locations in which a table has files.
+
+use super::names::{Entry, parse_entry};
+use super::shared::shares_of;
+use super::{Catalog, Place};
+use crate::admin::{items, text};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport table location add here/lake/tpch/orders s3://lake/landing
+  lakeport table location list here/lake/tpch/orders")]
+pub(crate) struct LocationArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Let a table read files in another folder of its warehouse
+    #[command(
+        override_usage = "lakeport table location add ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER",
+        before_help = "Examples:
+  lakeport table location add here/lake/tpch/orders s3://lake/landing",
+        after_help = "You need permission to read the whole folder. Everyone who can read the table, including share \
+                      recipients, can then read the files in it. The table never writes or deletes files there."
+    )]
+    Add(EditArgs),
+    /// List the current, previous and added locations of a table
+    #[command(
+        visible_alias = "ls",
+        override_usage = "lakeport table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+        before_help = "Examples:
+  lakeport table location list here/lake/tpch/orders"
+    )]
+    List(ListArgs),
+    /// Remove an added or previous location from a table; no file is deleted
+    #[command(
+        visible_alias = "rm",
+        override_usage = "lakeport table location remove ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER",
+        before_help = "Examples:
+  lakeport table location remove here/lake/tpch/orders s3://lake/landing"
+    )]
+    Remove(EditArgs),
+}
+
+#[derive(Args)]
+struct ListArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
+    words: Vec<String>,
+}
+
+#[derive(Args)]
+struct EditArgs {
+    /// The table, and the location
+    #[arg(required = true, num_args = 2.., value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://...")]
+    words: Vec<String>,
+}
+
+impl EditArgs {
+    fn parse(&self, verb: &str) -> Result<(Entry, &str), ClientError> {
+        let form =
+            format!("table location {verb} ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER");
+        match &self.words[..] {
+            [table @ .., location] if location.contains("://") => {
+                Ok((parse_entry(table, &form)?, location))
+            }
+            _ => Err(ClientError::usage(
+                "the last argument must be an s3:// location",
+                format!("write {form}"),
+            )),
+        }
+    }
+}
+
+pub(crate) async fn run(args: LocationArgs, context: &Context) -> Result<(), ClientError> {
+    match args.verb {
+        Verb::Add(args) => add(&args, context).await,
+        Verb::List(args) => list(&args, context).await,
+        Verb::Remove(args) => remove(&args, context).await,
+    }
+}
+
+async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
+    let (table, location) = args.parse("add")?;
+    let (catalog, place) = find(&table, context).await?;
+    let body = json!({ "location": location });
+    let all = catalog
+        .change(Method::POST, &path(&place), &[], &body)
+        .await?;
+    let text = format!("Table '{}' can read files in {location}.", table.shown());
+    context.out.done("TableLocations", &all, &text)?;
+    if let Some(shares) = shares_of(&table, context).await {
+        context
+            .out
+            .note(&format!("So can the recipients of its shares: {shares}"));
+    }
+    Ok(())
+}
+
+async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE";
+    let table = parse_entry(&args.words, form)?;
+    let (catalog, place) = find(&table, context).await?;
+    let all = catalog.get(&path(&place), &[]).await?;
+    context.out.result("TableLocations", &all, || lines(&all))
+}
+
+async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
+    let (table, location) = args.parse("remove")?;
+    let (catalog, place) = find(&table, context).await?;
+    let query = [("location", location)];
+    let all = catalog
+        .change(Method::DELETE, &path(&place), &query, &())
+        .await?;
+    let text = format!(
+        "Location {location} removed from table '{}'. Its files stay, but snapshots that use them can't be read through \
+         shares or vended credentials.",
+        table.shown()
+    );
+    context.out.done("TableLocations", &all, &text)
+}
+
+async fn find<'a>(
+    table: &'a Entry,
+    context: &Context,
+) -> Result<(Catalog, Place<'a>), ClientError> {
+    let catalog = context.catalog(&table.namespace.alias)?;
+    let place = Place::of(&catalog, table, "tables").await?;
+    Ok((catalog, place))
+}
+
+fn path<'a>(place: &'a Place<'_>) -> Vec<&'a str> {
+    place.path().into_iter().chain(["locations"]).collect()
+}
+
+fn lines(all: &Value) -> String {
+    let line = |location: &Value| {
+        let line = format!(
+            "{:<8}  {}",
+            text(location, "kind"),
+            text(location, "location")
+        );
+        match location["added-by"].as_str() {
+            Some(user) => format!("{line}  (by {user})"),
+            None => line,
+        }
+    };
+    let lines: Vec<String> = items(all, "locations").iter().map(line).collect();
+    lines.join("\n")
+}

@@ -1,0 +1,224 @@
+//! `lakeport table maintenance run`: a job that somebody doesn't want to wait for.
+
+use super::maintenance::Subject;
+use super::maintenance_args::{Job, RunArgs};
+use super::maintenance_status::{how_far, result};
+use crate::admin::text;
+use crate::{ClientError, Context, Output};
+use indicatif::{ProgressBar, ProgressStyle};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+/// Between two looks at a job that goes on.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Looks in a row at which nobody knows of a run or of its end until it counts as lost: its node may be gone, and a
+/// restart is shorter.
+const LOST_AFTER: u32 = 60;
+/// Between two lines where there is no terminal.
+const SAID_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), ClientError> {
+    let job = args.job.unwrap_or(Job::Compaction);
+    if args.rewrite_all && job != Job::Compaction {
+        let what = "--rewrite-all applies only to icebergCompaction";
+        return Err(ClientError::usage(what, "leave out --type"));
+    }
+    let job = job.name();
+    let form = "table maintenance run ALIAS/WAREHOUSE/NAMESPACE/TABLE --type TYPE";
+    let subject = Subject::table(&args.words, form, context).await?;
+    let mut before = subject.status_of(job).await?;
+    let mut shown = Shown::new(context.out);
+    // The run that is in progress may be an ordinary one.
+    while args.rewrite_all && before["status"] == "Running" {
+        context.out.note("waiting for the compaction in progress");
+        before = end_of(&subject, job, &before, &mut shown).await?;
+    }
+    let ended = if before["status"] == "Running" {
+        context.out.note("it is being done already");
+        None
+    } else {
+        start(&subject, job, args, &mut shown).await?
+    };
+    let ended = match ended {
+        Some(ended) => ended,
+        None => end_of(&subject, job, &before, &mut shown).await?,
+    };
+    drop(shown);
+    // The status of a job that is disabled otherwise says so, and not how its last run ended.
+    let run = ended.get("lastRun").unwrap_or(&ended);
+    if !run["failureMessage"].is_null() {
+        return Err(ClientError::JobFailed {
+            job: job.to_owned(),
+            message: text(run, "failureMessage"),
+        });
+    }
+    let warning = text(&ended, "warningMessage");
+    if !warning.is_empty() {
+        context.out.warning(&warning);
+    }
+    let object = json!({
+        "type": job,
+        "lastRunTimestamp": ended["lastRunTimestamp"],
+        "lastRun": ended["lastRun"],
+        "warningMessage": ended["warningMessage"],
+    });
+    let done = match result(&ended["lastRun"]) {
+        done if done.is_empty() => String::new(),
+        done => format!(": {done}"),
+    };
+    let text = format!("{}: {job} is done{done}.", subject.shown);
+    context.out.done("MaintenanceRun", &object, &text)
+}
+
+/// Has it done, and shows how far it is. Returns what came of it; `None` if it takes longer than the store lets a
+/// client wait: it goes on.
+async fn start(
+    subject: &Subject,
+    job: &str,
+    args: &RunArgs,
+    shown: &mut Shown,
+) -> Result<Option<Value>, ClientError> {
+    let path = subject.path(&[job, "run"]);
+    let nothing = json!({});
+    let flags = [
+        args.rewrite_all.then_some(("rewriteAll", "true")),
+        args.truncate_timestamps
+            .then_some(("truncateTimestamps", "true")),
+    ];
+    let query: Vec<_> = flags.into_iter().flatten().collect();
+    let asked = subject
+        .catalog
+        .attempt(Method::POST, &path, &query, &nothing);
+    tokio::pin!(asked);
+    let answer = loop {
+        tokio::select! {
+            answer = &mut asked => break answer,
+            () = tokio::time::sleep(LOOK_EVERY) => {
+                // Who can't be told how far it is still waits for the answer.
+                if let Ok(status) = subject.status_of(job).await {
+                    shown.look(&status);
+                }
+            }
+        }
+    };
+    match answer {
+        Ok(answer) if args.rewrite_all && answer["rewriteAll"] != true => Err(ClientError::JobFailed {
+            job: job.to_owned(),
+            message: "the server does not support --rewrite-all and ran an ordinary compaction: upgrade it".to_owned(),
+        }),
+        Ok(answer) => Ok(Some(answer["status"][job].clone())),
+        Err(ClientError::Refused { status: 504, .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits for the end of a run that is not the last one of `before`.
+async fn end_of(
+    subject: &Subject,
+    job: &str,
+    before: &Value,
+    shown: &mut Shown,
+) -> Result<Value, ClientError> {
+    let mut n_lost = 0;
+    while n_lost < LOST_AFTER {
+        n_lost += 1;
+        match subject.status_of(job).await {
+            Ok(now) if now["status"] == "Running" => {
+                shown.look(&now);
+                if now["running"]["message"].is_null() {
+                    n_lost = 0;
+                }
+            }
+            Ok(now) if is_another(before, &now) => return Ok(now),
+            // The node that was asked may be gone; another one answers the next time.
+            Ok(_) | Err(ClientError::Network { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Err(ClientError::JobFailed {
+        job: job.to_owned(),
+        message: "nobody knows what came of it: its node does not answer. `lakeport table maintenance status` says \
+                  so when it is back"
+            .to_owned(),
+    })
+}
+
+/// Whether another run has ended since. Those of one second differ in the second number.
+fn is_another(before: &Value, now: &Value) -> bool {
+    before["lastRunTimestamp"] != now["lastRunTimestamp"]
+        || before["lastRun"]["startedMs"] != now["lastRun"]["startedMs"]
+}
+
+/// Shows how far a run is: a bar on a terminal, else a line now and then.
+struct Shown {
+    out: Output,
+    bar: Option<ProgressBar>,
+    said: Instant,
+}
+
+impl Shown {
+    fn new(out: Output) -> Self {
+        let has_bar = !out.json && !out.quiet && std::io::stderr().is_terminal();
+        let bar = has_bar.then(|| {
+            let style = ProgressStyle::with_template("{bar:16} {wide_msg}");
+            let bar = ProgressBar::new(1);
+            bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+        });
+        Self {
+            out,
+            bar,
+            said: Instant::now(),
+        }
+    }
+
+    fn look(&mut self, status: &Value) {
+        let running = &status["running"];
+        if running.is_null() {
+            return;
+        }
+        if let Some(bar) = &self.bar {
+            // A bar of no length would look full.
+            bar.set_length(running["bytesTotal"].as_u64().unwrap_or(0).max(1));
+            bar.set_position(running["bytesDone"].as_u64().unwrap_or(0));
+            bar.set_message(how_far(running));
+        } else if self.said.elapsed() >= SAID_EVERY {
+            self.said = Instant::now();
+            if self.out.json {
+                // That nobody reads it any more is said by the result.
+                let _ = self.out.result("Progress", running, || how_far(running));
+            } else {
+                self.out.note(&how_far(running));
+            }
+        }
+    }
+}
+
+impl Drop for Shown {
+    /// Takes the bar away.
+    fn drop(&mut self) {
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_of_one_second() {
+        let status = |seconds: Value, ms: Value| json!({ "lastRunTimestamp": seconds, "lastRun": { "startedMs": ms } });
+        let first = status(json!(7), json!(7_001));
+        assert!(!is_another(&first, &first));
+        assert!(is_another(&first, &status(json!(7), json!(7_002))));
+        assert!(is_another(&json!({ "status": "Disabled" }), &first));
+        // An earlier version does not tell milliseconds.
+        let earlier = |seconds: u64| json!({ "lastRunTimestamp": seconds });
+        assert!(!is_another(&earlier(7), &earlier(7)));
+        assert!(is_another(&earlier(7), &earlier(8)));
+    }
+}

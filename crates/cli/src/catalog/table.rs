@@ -1,0 +1,363 @@
+//! `lakeport table create|list|show|rename|register|remove`: tables of the catalog.
+
+use super::names::{Entry, parse_entry, parse_levels, parse_namespace};
+use super::namespace::shown_levels;
+use super::shared::shares_of;
+use super::table_text::table_text;
+use super::{Catalog, or_existing, parse_properties};
+use crate::admin::{items, text};
+use crate::confirm::confirm;
+use crate::target::check_word;
+use crate::{ClientError, Context};
+use clap::Args;
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table create ALIAS/WAREHOUSE/NAMESPACE/TABLE --schema JSON [--attr KEY=VALUE] [--ignore-existing]",
+    before_help = "Examples:
+  lakeport table create here/lake/tpch/orders --schema \"$(cat schema.json)\"
+  lakeport table create here lake tpch orders --schema \"$(cat schema.json)\" --attr format-version=3 -p",
+    after_help = "The schema is in Iceberg's JSON format, such as
+{\"type\":\"struct\",\"fields\":[{\"id\":1,\"name\":\"id\",\"type\":\"long\",\"required\":true}]}."
+)]
+pub(crate) struct CreateArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
+    words: Vec<String>,
+    /// Iceberg schema in JSON
+    #[arg(long, value_name = "JSON")]
+    schema: String,
+    /// Property to set (repeatable)
+    #[arg(long, short, value_name = "KEY=VALUE")]
+    attr: Vec<String>,
+    /// Succeed if the table already exists
+    #[arg(long, short = 'p')]
+    ignore_existing: bool,
+}
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table list ALIAS/WAREHOUSE/NAMESPACE",
+    before_help = "Examples:
+  lakeport table list here/lake/tpch
+  lakeport table list here lake tpch --json"
+)]
+pub(crate) struct ListArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE")]
+    words: Vec<String>,
+}
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table show ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+    before_help = "Examples:
+  lakeport table show here/lake/tpch/orders
+  lakeport table show here/lake/tpch/orders --json | jq '.metadata.snapshots'"
+)]
+pub(crate) struct ShowArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
+    words: Vec<String>,
+}
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table rename ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME [--to-namespace NAMESPACE]",
+    before_help = "Examples:
+  lakeport table rename here/lake/tpch/orders orders_2025
+  lakeport table rename here lake tpch orders orders --to-namespace archive"
+)]
+pub(crate) struct RenameArgs {
+    /// The table, and its new name
+    #[arg(
+        required = true,
+        num_args = 2..,
+        value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME"
+    )]
+    words: Vec<String>,
+    /// Move the table to this namespace of the same warehouse
+    #[arg(long, value_name = "NAMESPACE")]
+    to_namespace: Option<String>,
+}
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://... [--ignore-existing]",
+    before_help = "Examples:
+  lakeport table register here/lake/tpch/orders --metadata-location s3://lake/orders/metadata/00003-x.metadata.json"
+)]
+pub(crate) struct RegisterArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
+    words: Vec<String>,
+    /// Metadata file of a table whose files are in the warehouse
+    #[arg(long, short = 'l', value_name = "s3://...")]
+    metadata_location: String,
+    /// Succeed if the table already exists
+    #[arg(long, short = 'p')]
+    ignore_existing: bool,
+}
+
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]",
+    before_help = "Examples:
+  lakeport table remove here/lake/tpch/orders
+  lakeport table remove here lake tpch orders --purge --force"
+)]
+pub(crate) struct RemoveArgs {
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
+    words: Vec<String>,
+    /// Also delete the table's files (default: keep them, so that `register` can restore the table)
+    #[arg(long)]
+    purge: bool,
+    /// Skip the confirmation prompt of --purge
+    #[arg(long, requires = "purge")]
+    force: bool,
+}
+
+/// A request for a table. The schema goes as it was written: default values must not be rounded.
+#[derive(Serialize)]
+struct NewTable<'a> {
+    name: &'a str,
+    schema: Box<RawValue>,
+    properties: Map<String, Value>,
+}
+
+pub(crate) async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table create ALIAS/WAREHOUSE/NAMESPACE/TABLE --schema JSON";
+    let table = parse_entry(&args.words, form)?;
+    let asked = NewTable {
+        name: &table.name,
+        schema: parse_schema(args.schema)?,
+        properties: parse_properties("--attr", &args.attr)?,
+    };
+    let catalog = context.catalog(&table.namespace.alias)?;
+    let place = Place::of(&catalog, &table, "tables").await?;
+    let (beside, path) = (place.list(), place.path());
+    let made = catalog.change(Method::POST, &beside, &[], &asked).await;
+    let look = catalog.get(&path, &[]);
+    let (made, done) = or_existing(made, args.ignore_existing, look).await?;
+    let text = format!("Table '{}' {done}.", table.shown());
+    context.out.done("Table", &made, &text)
+}
+
+/// Checks that a schema can be sent at all; what it says is for the store to judge.
+pub(super) fn parse_schema(text: String) -> Result<Box<RawValue>, ClientError> {
+    RawValue::from_string(text).map_err(|error| {
+        let remedy = "write an Iceberg schema, such as \
+                      {\"type\":\"struct\",\"fields\":[{\"id\":1,\"name\":\"id\",\"type\":\"long\",\"required\":true}]}";
+        ClientError::usage(format!("--schema is no JSON: {error}"), remedy)
+    })
+}
+
+/// Where the catalog has a table or view.
+pub(crate) struct Place<'a> {
+    warehouse: &'a str,
+    joined: String,
+    /// `tables` or `views`
+    kind: &'static str,
+    name: &'a str,
+}
+
+impl<'a> Place<'a> {
+    pub(crate) async fn of(
+        catalog: &Catalog,
+        entry: &'a Entry,
+        kind: &'static str,
+    ) -> Result<Self, ClientError> {
+        let namespace = &entry.namespace;
+        let joined = catalog.joined(&namespace.warehouse, &namespace.levels);
+        Ok(Self {
+            warehouse: &namespace.warehouse,
+            joined: joined.await?,
+            kind,
+            name: &entry.name,
+        })
+    }
+
+    /// Path of all tables or views beside it.
+    pub(crate) fn list(&self) -> [&str; 4] {
+        [self.warehouse, "namespaces", &self.joined, self.kind]
+    }
+
+    /// Path of the table or view.
+    pub(crate) fn path(&self) -> [&str; 5] {
+        let [warehouse, namespaces, joined, kind] = self.list();
+        [warehouse, namespaces, joined, kind, self.name]
+    }
+}
+
+pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table list ALIAS/WAREHOUSE/NAMESPACE";
+    list_of("tables", "Table", &args.words, form, context).await
+}
+
+/// Lists the tables or views of a namespace.
+pub(super) async fn list_of(
+    kind: &'static str,
+    printed: &str,
+    words: &[String],
+    form: &str,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let namespace = parse_namespace(words, form)?;
+    let catalog = context.catalog(&namespace.alias)?;
+    let warehouse = namespace.warehouse.as_str();
+    let joined = catalog.joined(warehouse, &namespace.levels).await?;
+    let path = [warehouse, "namespaces", &joined, kind];
+    let entries = items(&catalog.get(&path, &[]).await?, "identifiers");
+    let headings = ["NAMESPACE", "NAME"];
+    context.out.list(printed, &entries, &headings, |entry| {
+        vec![shown_levels(&entry["namespace"]), text(entry, "name")]
+    })
+}
+
+pub(crate) async fn show(args: &ShowArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table show ALIAS/WAREHOUSE/NAMESPACE/TABLE";
+    let name = parse_entry(&args.words, form)?;
+    let catalog = context.catalog(&name.namespace.alias)?;
+    let place = Place::of(&catalog, &name, "tables").await?;
+    let table = catalog.get(&place.path(), &[]).await?;
+    context
+        .out
+        .result("Table", &table, || table_text(&name.shown(), &table))
+}
+
+pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), ClientError> {
+    let (from, to) = names(args)?;
+    let catalog = context.catalog(&from.namespace.alias)?;
+    let asked = json!({ "source": from.identifier(), "destination": to.identifier() });
+    let path = [from.namespace.warehouse.as_str(), "tables", "rename"];
+    let shares = shares_of(&from, context).await;
+    catalog.change(Method::POST, &path, &[], &asked).await?;
+    let text = format!("Table '{}' is now '{}'.", from.shown(), to.shown());
+    context.out.done("TableRenamed", &asked, &text)?;
+    if let Some(shares) = shares {
+        let text = format!("It stays shared, under the name that it has there: {shares}");
+        context.out.note(&text);
+    }
+    Ok(())
+}
+
+/// What the table is called, and what it is to be called.
+fn names(args: &RenameArgs) -> Result<(Entry, Entry), ClientError> {
+    let form = "table rename ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME [--to-namespace NAMESPACE]";
+    let [old @ .., new] = &args.words[..] else {
+        let remedy = format!("write {form}");
+        return Err(ClientError::usage("no table is named", remedy));
+    };
+    let from = parse_entry(old, form)?;
+    let mut to = if new.contains('/') {
+        parse_entry(std::slice::from_ref(new), form)?
+    } else {
+        check_word("table", new)?;
+        Entry {
+            namespace: from.namespace.clone(),
+            name: new.clone(),
+        }
+    };
+    if let Some(namespace) = &args.to_namespace {
+        let parts: Vec<&str> = namespace.split('/').collect();
+        to.namespace.levels = parse_levels(&parts)?;
+    }
+    let is_near = to.namespace.alias == from.namespace.alias
+        && to.namespace.warehouse == from.namespace.warehouse;
+    if is_near {
+        return Ok((from, to));
+    }
+    let remedy = "its files lie in the bucket of its warehouse: copy it with an engine instead";
+    Err(ClientError::usage(
+        "a table can't move to another warehouse",
+        remedy,
+    ))
+}
+
+pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://...";
+    let table = parse_entry(&args.words, form)?;
+    let catalog = context.catalog(&table.namespace.alias)?;
+    let place = Place::of(&catalog, &table, "tables").await?;
+    let [warehouse, namespaces, joined, _] = place.list();
+    let path = [warehouse, namespaces, joined, "register"];
+    let asked = json!({ "name": table.name, "metadata-location": args.metadata_location });
+    let made = catalog.change(Method::POST, &path, &[], &asked).await;
+    let path = place.path();
+    let look = catalog.get(&path, &[]);
+    let (made, done) = or_existing(made, args.ignore_existing, look).await?;
+    let done = done.replace("created", "registered");
+    let text = format!("Table '{}' {done}.", table.shown());
+    context.out.done("Table", &made, &text)
+}
+
+pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError> {
+    let form = "table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]";
+    let table = parse_entry(&args.words, form)?;
+    let shown = table.shown();
+    let shares = shares_of(&table, context).await;
+    if args.purge && !args.force {
+        let question = format!("Delete table '{shown}' with all its files?");
+        let question = match &shares {
+            Some(shares) => format!("Recipients of shares read it: {shares}. {question}"),
+            None => question,
+        };
+        confirm(&question, "--force").await?;
+    }
+    let catalog = context.catalog(&table.namespace.alias)?;
+    let place = Place::of(&catalog, &table, "tables").await?;
+    let query = [("purgeRequested", if args.purge { "true" } else { "false" })];
+    let path = place.path();
+    let done = catalog.change(Method::DELETE, &path, &query, &()).await?;
+    // The store may have a reason to leave them where they are.
+    let kept = done["filesKept"].as_str();
+    let files = match kept {
+        Some(why) => format!("its files stay: {why}"),
+        None if args.purge => "its files are being deleted".to_owned(),
+        None => "its files stay".to_owned(),
+    };
+    let mut object = table.identifier();
+    object["purged"] = (args.purge && kept.is_none()).into();
+    object["filesKept"] = kept.into();
+    let text = format!("Table '{shown}' removed; {files}.");
+    context.out.done("TableRemoved", &object, &text)?;
+    if let Some(shares) = shares {
+        let text = format!(
+            "it was shared, and its recipients can't read it any more: {shares}. `lakeport table share info \
+             {}/SHARE` says what to do",
+            table.namespace.alias
+        );
+        context.out.warning(&text);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_and_new_names() {
+        let check = |line: &str, to_namespace: Option<&str>, expected: Option<&str>| {
+            let args = RenameArgs {
+                words: line.split(' ').map(str::to_owned).collect(),
+                to_namespace: to_namespace.map(str::to_owned),
+            };
+            let both = names(&args).ok();
+            let both = both.map(|(from, to)| format!("{} {}", from.shown(), to.shown()));
+            assert_eq!(both.as_deref(), expected, "{line}");
+        };
+        check("here/lake/n/t u", None, Some("n.t n.u"));
+        check("here lake n t u", None, Some("n.t n.u"));
+        check("here lake n t t", Some("m.o"), Some("n.t m.o.t"));
+        check("here/lake/n/t here/lake/m/u", None, Some("n.t m.u"));
+        check("here/lake/n/t here/sea/n/t", None, None);
+        check("here/lake/n/t", None, None);
+        check("here lake n t", None, None);
+    }
+}

@@ -1,0 +1,32 @@
+//! Asks for a yes before something is done that can't be undone.
+
+use crate::error::ClientError;
+use std::io::{IsTerminal, Write};
+
+/// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
+pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {
+    let unsaid = |what: &str| {
+        let remedy = format!("say {flag} to do it without being asked");
+        Err(ClientError::usage(
+            format!("{what}: nothing was done"),
+            remedy,
+        ))
+    };
+    if !std::io::stdin().is_terminal() {
+        return unsaid("nobody is there to say yes");
+    }
+    // Nowhere is left to ask when stderr is gone; the answer is then no.
+    let _ = write!(std::io::stderr(), "{question} [y/N] ");
+    let (answer, answered) = tokio::sync::oneshot::channel();
+    // On a thread of its own, so that Ctrl-C still ends the command.
+    std::thread::spawn(move || {
+        let mut line = String::new();
+        let _ = std::io::stdin().read_line(&mut line);
+        let _ = answer.send(line);
+    });
+    let line = answered.await.unwrap_or_default();
+    match line.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => unsaid("not confirmed"),
+    }
+}

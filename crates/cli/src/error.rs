@@ -1,0 +1,404 @@
+//! What can go wrong for the command line, and the exit code each kind ends with.
+//!
+//! Exit codes are an interface: scripts branch on them. 0 ok, 1 general, 2 usage, 3 network (the
+//! same command may be tried again), 4 authentication or permission, 5 not found, 6 conflict or
+//! precondition, 7 unsupported, 130 interrupted. An outcome that is not known is 1 and never 3,
+//! since trying again could do it twice.
+
+use serde_json::{Value, json};
+use std::io::ErrorKind;
+
+/// A failed command.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The command can't mean anything as it stands.
+    #[error("{message}")]
+    Usage {
+        /// What is wrong.
+        message: String,
+        /// How it is written.
+        remedy: String,
+    },
+    /// No alias of this name.
+    #[error("there is no alias '{0}'")]
+    NoSuchAlias(String),
+    /// Something asked for by name that an answer does not have.
+    #[error("there is no {what} '{name}'")]
+    NotFound {
+        /// Kind of thing.
+        what: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// A command that is known and not part of this version.
+    #[error("{what}: not part of this version")]
+    NotImplemented {
+        /// What is asked for.
+        what: &'static str,
+    },
+    /// A file or stream of this machine.
+    #[error("{what}: {source}")]
+    Local {
+        /// What was being done.
+        what: String,
+        /// Why it failed.
+        source: std::io::Error,
+    },
+    /// A local file that can't be understood.
+    #[error("{path}: {message}")]
+    Malformed {
+        /// The file.
+        path: String,
+        /// What is wrong with it.
+        message: String,
+    },
+    /// The server was not reached, or a request that changes nothing got no answer.
+    #[error("{url} can't be reached: {cause}")]
+    Network {
+        /// The endpoint.
+        url: String,
+        /// Why.
+        cause: String,
+    },
+    /// The request may or may not have been carried out.
+    #[error("{url} did not answer, so it is not known whether it was done: {cause}")]
+    OutcomeUnknown {
+        /// The endpoint.
+        url: String,
+        /// Why.
+        cause: String,
+    },
+    /// The server said no.
+    #[error("{message}")]
+    Refused {
+        /// HTTP status.
+        status: u16,
+        /// Stable code of the server.
+        code: String,
+        /// For people.
+        message: String,
+        /// What to do; may be empty.
+        remedy: String,
+    },
+    /// An answer that no Lakeport server gives.
+    #[error("{url} answered {status} in a form that is not Lakeport's: {cause}")]
+    Foreign {
+        /// The endpoint.
+        url: String,
+        /// HTTP status.
+        status: u16,
+        /// What was seen.
+        cause: String,
+    },
+    /// A job that ended badly.
+    #[error("{job} failed: {message}")]
+    JobFailed {
+        /// Which one.
+        job: String,
+        /// Its own words.
+        message: String,
+    },
+    /// Ctrl-C.
+    #[error("interrupted")]
+    Interrupted,
+}
+
+impl ClientError {
+    /// A command that is written wrongly.
+    pub(crate) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::Usage {
+            message: message.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    /// A failure of a file or stream.
+    pub(crate) fn local(what: impl Into<String>, source: std::io::Error) -> Self {
+        Self::Local {
+            what: what.into(),
+            source,
+        }
+    }
+
+    /// A refusal with what to do about it, where the command knows better than the code says.
+    pub(crate) fn with_remedy(mut self, better: &str) -> Self {
+        if let Self::Refused { remedy, .. } = &mut self {
+            better.clone_into(remedy);
+        }
+        self
+    }
+
+    /// The code the process ends with.
+    pub(crate) fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage { .. } => 2,
+            Self::NoSuchAlias(_) | Self::NotFound { .. } => 5,
+            Self::NotImplemented { .. } => 7,
+            Self::Local { .. } | Self::Malformed { .. } | Self::OutcomeUnknown { .. } => 1,
+            Self::JobFailed { .. } => 1,
+            Self::Network { .. } => 3,
+            Self::Foreign { status, .. } => exit_code_of_status(*status, ""),
+            Self::Refused { status, code, .. } => exit_code_of_status(*status, code),
+            Self::Interrupted => 130,
+        }
+    }
+
+    /// Stable, for programs.
+    pub(crate) fn code(&self) -> &str {
+        match self {
+            Self::Usage { .. } => "Usage",
+            Self::NoSuchAlias(_) => "NoSuchAlias",
+            Self::NotFound { .. } => "NotFound",
+            Self::NotImplemented { .. } => "NotImplemented",
+            Self::Local { .. } => "LocalFile",
+            Self::Malformed { .. } => "MalformedFile",
+            Self::Network { .. } => "Unreachable",
+            Self::OutcomeUnknown { .. } => "OutcomeUnknown",
+            Self::Refused { code, .. } => code,
+            Self::Foreign { .. } => "NotLakeport",
+            Self::JobFailed { .. } => "JobFailed",
+            Self::Interrupted => "Interrupted",
+        }
+    }
+
+    /// What to do about it; empty when there is nothing to say.
+    pub(crate) fn remedy(&self) -> String {
+        match self {
+            Self::Usage { remedy, .. } => remedy.clone(),
+            Self::NoSuchAlias(name) => {
+                format!("`lakeport alias set {name} URL KEY SECRET`; `lakeport alias list` shows those there are")
+            }
+            Self::NotImplemented { .. } => "`lakeport table --help` lists what there is".to_owned(),
+            Self::Network { cause, .. } if cause.contains("certificate") => {
+                remedy_of_certificate(cause).to_owned()
+            }
+            Self::Network { .. } => {
+                "check that the server runs and that the URL of the alias is right: `lakeport alias list`"
+                    .to_owned()
+            }
+            Self::OutcomeUnknown { .. } => {
+                "look with `info` or `list` whether it was done before trying again".to_owned()
+            }
+            Self::Foreign { .. } => {
+                "check that the URL of the alias names a Lakeport server and its S3 port: `lakeport alias list`"
+                    .to_owned()
+            }
+            Self::Refused { code, remedy, .. } if remedy.is_empty() => remedy_of_code(code).to_owned(),
+            Self::Refused { remedy, .. } => remedy.clone(),
+            Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
+            Self::NotFound { .. } => "`list` shows those there are".to_owned(),
+            Self::Local { source, .. } => remedy_of_kind(source.kind()).to_owned(),
+            Self::JobFailed { .. } | Self::Interrupted => String::new(),
+        }
+    }
+
+    /// The object programs get.
+    pub fn to_json(&self) -> Value {
+        let cause = match self {
+            Self::Local { source, .. } => source.to_string(),
+            Self::Network { cause, .. }
+            | Self::OutcomeUnknown { cause, .. }
+            | Self::Foreign { cause, .. } => cause.clone(),
+            other => other.to_string(),
+        };
+        let mut error = json!({
+            "code": self.code(),
+            "message": self.to_string(),
+            "cause": { "message": cause },
+            "exitCode": self.exit_code(),
+        });
+        let remedy = self.remedy();
+        if !remedy.is_empty() {
+            error["remedy"] = Value::String(remedy);
+        }
+        json!({ "status": "error", "error": error })
+    }
+}
+
+fn exit_code_of_status(status: u16, code: &str) -> u8 {
+    match (status, code) {
+        // Retrying could do it twice.
+        (_, "OutcomeUnknown" | "CommitStateUnknownException") => 1,
+        (400, "InvalidArgument" | "BadRequestException" | "ValidationException") => 2,
+        (401 | 403, _) => 4,
+        (404 | 410, _) => 5,
+        (409 | 412, _) => 6,
+        (405 | 501, _) => 7,
+        (408 | 429 | 502 | 503 | 504, _) => 3,
+        _ => 1,
+    }
+}
+
+/// What to do about a failure of this machine.
+fn remedy_of_kind(kind: ErrorKind) -> &'static str {
+    match kind {
+        ErrorKind::NotFound => "check how its name is written",
+        ErrorKind::StorageFull => {
+            "make room there; TMPDIR names another folder for temporary files"
+        }
+        _ => "",
+    }
+}
+
+/// What to do about a server whose certificate is refused.
+fn remedy_of_certificate(cause: &str) -> &'static str {
+    if cause.contains("CaUsedAsEndEntity") {
+        "it is the certificate of an authority, as `openssl req -x509` makes them by itself, and no --ca-file makes it \
+         a server's: make another one with `-addext basicConstraints=critical,CA:FALSE -addext \
+         subjectAltName=DNS:NAME`, or trust any with --insecure"
+    } else if cause.contains("not valid for name") {
+        "write the URL with a name that the certificate has, or make one with `subjectAltName=DNS:NAME`; --insecure \
+         trusts any"
+    } else if cause.contains("expired") {
+        "renew the certificate of the server, or trust any with --insecure"
+    } else {
+        "name the authority that signed the server's certificate with --ca-file FILE, or trust any with --insecure"
+    }
+}
+
+/// What to do about refusals that come without a remedy.
+fn remedy_of_code(code: &str) -> &'static str {
+    match code {
+        "InvalidAccessKeyId"
+        | "SignatureDoesNotMatch"
+        | "MissingCredentials"
+        | "NotAuthorizedException" => {
+            "the credentials of the alias are wrong: `lakeport alias set NAME URL KEY SECRET`"
+        }
+        "RequestTimeTooSkewed" => "set the clock of this machine and of the server by NTP",
+        "AccessDenied" | "ForbiddenException" => {
+            "ask an administrator for a policy that allows the action"
+        }
+        "AlreadyExists" => "choose another name, or change what is there with `update`",
+        "Changed" => "look again, then repeat the change",
+        "Unavailable" | "ServiceUnavailableException" | "TooManyRequestsException" => {
+            "try again; `lakeport admin cluster health ALIAS` says what is wrong with the store"
+        }
+        "OutcomeUnknown" | "CommitStateUnknownException" => {
+            "look with `info` or `list` whether it was done before trying again"
+        }
+        _ => remedy_of_catalog_code(code),
+    }
+}
+
+/// The same for what the Iceberg catalog refuses.
+fn remedy_of_catalog_code(code: &str) -> &'static str {
+    match code {
+        "NoSuchWarehouseException" => {
+            "`lakeport table warehouse create ALIAS/WAREHOUSE` makes one; `lakeport table warehouse list ALIAS` shows \
+             those there are"
+        }
+        "NoSuchNamespaceException" => {
+            "`lakeport table namespace create ALIAS/WAREHOUSE/NAMESPACE` makes one; `lakeport table namespace list \
+             ALIAS/WAREHOUSE` shows those there are"
+        }
+        "NoSuchTableException" => {
+            "`lakeport table list ALIAS/WAREHOUSE/NAMESPACE` shows those there are"
+        }
+        "NoSuchViewException" => {
+            "`lakeport table view list ALIAS/WAREHOUSE/NAMESPACE` shows those there are"
+        }
+        "AlreadyExistsException" => "choose another name",
+        "NamespaceNotEmptyException" => "remove what is in it first",
+        "CommitFailedException" => "somebody else changed it meanwhile: try again",
+        "NoSuchBucket" => "make the bucket first, with any S3 client",
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(status: u16, code: &str) -> ClientError {
+        let (code, message) = (code.to_owned(), "m".to_owned());
+        ClientError::Refused {
+            status,
+            code,
+            message,
+            remedy: String::new(),
+        }
+    }
+
+    #[test]
+    fn exit_codes() {
+        for (status, code, expected) in [
+            (400, "InvalidArgument", 2),
+            (400, "LimitReached", 1),
+            (400, "ValidationException", 2),
+            (401, "InvalidAccessKeyId", 4),
+            (403, "AccessDenied", 4),
+            (404, "NoSuchShare", 5),
+            (409, "AlreadyExists", 6),
+            (412, "Changed", 6),
+            (429, "SlowDown", 3),
+            (500, "Internal", 1),
+            (501, "NotImplemented", 7),
+            (503, "Unavailable", 3),
+            (503, "OutcomeUnknown", 1),
+            (504, "CommitStateUnknownException", 1),
+            (507, "OutOfSpace", 1),
+        ] {
+            assert_eq!(
+                refused(status, code).exit_code(),
+                expected,
+                "{status} {code}"
+            );
+        }
+        let (url, cause) = (String::new(), String::new());
+        let network = ClientError::Network {
+            url: url.clone(),
+            cause: cause.clone(),
+        };
+        assert_eq!(network.exit_code(), 3);
+        assert_eq!(ClientError::OutcomeUnknown { url, cause }.exit_code(), 1);
+        assert_eq!(ClientError::usage("x", "y").exit_code(), 2);
+        assert_eq!(ClientError::NoSuchAlias("x".into()).exit_code(), 5);
+        assert_eq!(ClientError::Interrupted.exit_code(), 130);
+        assert_eq!(ClientError::NotImplemented { what: "x" }.exit_code(), 7);
+    }
+
+    /// For a certificate that --ca-file can't help, --ca-file was advised.
+    #[test]
+    fn what_helps_with_certificates() {
+        let check = |cause: &str, expected: &str| {
+            let error = ClientError::Network {
+                url: String::new(),
+                cause: format!("client error (Connect): invalid peer certificate: {cause}"),
+            };
+            let remedy = error.remedy();
+            assert!(remedy.contains(expected), "{cause}: {remedy}");
+        };
+        check("UnknownIssuer", "with --ca-file FILE");
+        check("Other(OtherError(CaUsedAsEndEntity))", "CA:FALSE");
+        check(
+            "certificate not valid for name \"localhost\"",
+            "subjectAltName",
+        );
+        check("certificate expired: verification time", "renew");
+    }
+
+    #[test]
+    fn better_remedies() {
+        let refused = refused(409, "AlreadyExistsException");
+        assert_eq!(refused.remedy(), "choose another name");
+        assert_eq!(refused.with_remedy("x").remedy(), "x");
+    }
+
+    #[test]
+    fn json_has_what_programs_look_for() {
+        let line = refused(404, "NoSuchShare").to_json();
+        assert_eq!(line["status"], "error");
+        assert_eq!(line["error"]["code"], "NoSuchShare");
+        assert_eq!(line["error"]["message"], "m");
+        assert_eq!(line["error"]["cause"]["message"], "m");
+        assert_eq!(line["error"]["exitCode"], 5);
+        let line = refused(403, "SignatureDoesNotMatch").to_json();
+        assert!(
+            line["error"]["remedy"]
+                .as_str()
+                .unwrap()
+                .contains("alias set")
+        );
+    }
+}

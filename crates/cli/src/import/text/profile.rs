@@ -1,0 +1,241 @@
+//! What the values of a column look like, gathered over all files in constant memory.
+//!
+//! Numbers are tallied under both decimal marks and dates under both orders of day and month. [`super::verdict`] decides.
+
+use super::number::{DecimalMark, Number, Oddity, has_unit, infinity};
+use super::temporal::{self, DateOrder};
+use super::{Cell, Origin, TextOptions, is_nan, is_null_marker};
+use crate::import::problem::printable;
+use std::fmt;
+use std::sync::Arc;
+
+/// After this many values that do not fit a type, and fewer that do, the type is no longer tried.
+const MISSES_MAX: u64 = 200;
+
+/// Where a value stands.
+#[derive(Clone, Copy)]
+pub(super) struct Position<'a> {
+    pub(super) file: &'a Arc<str>,
+    pub(super) line: u64,
+    /// Of a CSV file.
+    pub(super) delimiter: Option<u8>,
+}
+
+/// A value that a message quotes.
+#[derive(Clone, Debug)]
+pub(super) struct Example {
+    file: Arc<str>,
+    line: u64,
+    pub(super) text: String,
+}
+
+/// How many values fit one reading.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) n_hits: u64,
+    n_misses: u64,
+    pub(super) first_miss: Option<Example>,
+}
+
+/// The values that are numbers under one decimal mark.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Numbers {
+    pub(super) tally: Tally,
+    /// Most digits before and after the decimal mark.
+    pub(super) whole: usize,
+    pub(super) fraction: usize,
+    /// Whether a value needs a floating-point type: an exponent that is no code, an infinity or a negative zero.
+    pub(super) needs_double: bool,
+    pub(super) exceeds_long: bool,
+    pub(super) exceeds_double: bool,
+    pub(super) n_infinite: u64,
+    /// Values with a thousands separator, and with more than one.
+    pub(super) n_grouped: u64,
+    pub(super) n_long_grouped: u64,
+    /// Whether a fraction has other than two digits.
+    pub(super) has_uneven_cents: bool,
+    /// The first value with a decimal mark or separator.
+    pub(super) punctuated: Option<Example>,
+    pub(super) odd: Option<(Oddity, Example)>,
+    pub(super) code: Option<Example>,
+    /// An integer that a double would round.
+    pub(super) long_integer: Option<Example>,
+    pub(super) out_of_range: Option<Example>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Profile {
+    /// Values that are neither null, blank nor a null marker.
+    pub(super) n_values: u64,
+    pub(super) has_blanks: bool,
+    pub(super) marker: Option<Example>,
+    pub(super) nan: Option<Example>,
+    pub(super) booleans: Tally,
+    /// In the order of [`DecimalMark::BOTH`].
+    pub(super) numbers: [Numbers; 2],
+    /// The first value that is a different number under each mark.
+    pub(super) two_numbers: Option<Example>,
+    /// Values such as `12 kg` or `5%`, counted for as long as numbers are tried.
+    pub(super) units: Tally,
+    /// In the order of [`DateOrder::BOTH`].
+    pub(super) dates: [Tally; 2],
+    pub(super) two_dates: Option<Example>,
+    pub(super) has_time: bool,
+    /// A timestamp with digits below microseconds.
+    pub(super) truncated: Option<Example>,
+    pub(super) first: Option<Example>,
+    /// The delimiters of the files that have the column; `None` for JSON.
+    pub(super) delimiters: Vec<Option<u8>>,
+}
+
+impl fmt::Display for Example {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "'{}' ({}, line {})", self.text, self.file, self.line)
+    }
+}
+
+/// A value with its position.
+#[derive(Clone, Copy)]
+struct Seen<'a> {
+    text: &'a str,
+    position: Position<'a>,
+}
+
+impl Seen<'_> {
+    fn example(self) -> Example {
+        Example {
+            file: Arc::clone(self.position.file),
+            line: self.position.line,
+            text: printable(self.text),
+        }
+    }
+
+    /// Fills `slot` if this is the first value for which the condition holds.
+    fn note_if(self, condition: bool, slot: &mut Option<Example>) {
+        if condition && slot.is_none() {
+            *slot = Some(self.example());
+        }
+    }
+}
+
+impl Tally {
+    fn add(&mut self, is_hit: bool, seen: Seen<'_>) {
+        self.n_hits += u64::from(is_hit);
+        self.n_misses += u64::from(!is_hit);
+        seen.note_if(!is_hit, &mut self.first_miss);
+    }
+
+    /// Whether every value fits.
+    pub(super) fn is_unanimous(&self) -> bool {
+        self.n_hits > 0 && self.n_misses == 0
+    }
+
+    fn is_hopeless(&self) -> bool {
+        self.n_misses > MISSES_MAX.max(self.n_hits)
+    }
+}
+
+impl Numbers {
+    fn add(&mut self, number: Option<Number<'_>>, is_string: bool, seen: Seen<'_>) {
+        self.tally.add(number.is_some(), seen);
+        let Some(number) = number else { return };
+        if let Some(oddity) = number.oddity.or(is_string.then_some(Oddity::Quoted)) {
+            self.odd.get_or_insert_with(|| (oddity, seen.example()));
+        }
+        let (n_whole, n_fraction) = (number.n_whole_digits(), number.fraction.len());
+        let n_separators = number
+            .separator
+            .map_or(0, |c| number.whole.matches(c).count());
+        self.n_grouped += u64::from(n_separators > 0);
+        self.n_long_grouped += u64::from(n_separators > 1 && number.separator != Some(','));
+        seen.note_if(n_separators + n_fraction > 0, &mut self.punctuated);
+        self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
+        self.whole = self.whole.max(n_whole);
+        self.fraction = self.fraction.max(n_fraction);
+        if !number.exponent.is_empty() {
+            self.needs_double |= !number.is_code();
+            seen.note_if(number.is_code(), &mut self.code);
+            seen.note_if(number.to_double().is_none(), &mut self.out_of_range);
+            return;
+        }
+        let is_long = || number.scaled(0).is_some_and(|n| i64::try_from(n).is_ok());
+        let exceeds_double = !number.fits_double();
+        self.needs_double |= n_fraction == 0 && number.is_negative && number.is_zero();
+        self.exceeds_long |= n_fraction == 0 && n_whole > 18 && !is_long();
+        self.exceeds_double |= exceeds_double;
+        seen.note_if(exceeds_double && n_fraction == 0, &mut self.long_integer);
+    }
+}
+
+impl Profile {
+    pub(super) fn add(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
+        if options.is_null(cell) {
+            return;
+        }
+        let text = cell.text.trim();
+        let seen = Seen { text, position };
+        let (is_marker, is_nan) = (is_null_marker(text), is_nan(text));
+        seen.note_if(is_marker, &mut self.marker);
+        seen.note_if(is_nan, &mut self.nan);
+        self.has_blanks |= text.is_empty();
+        if text.is_empty() || is_marker || is_nan {
+            return;
+        }
+        self.n_values += 1;
+        seen.note_if(true, &mut self.first);
+        if !self.delimiters.contains(&position.delimiter) {
+            self.delimiters.push(position.delimiter);
+        }
+        let is_boolean = text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
+        self.booleans
+            .add(is_boolean && cell.origin != Origin::String, seen);
+        if !self.numbers.iter().all(|n| n.tally.is_hopeless()) {
+            self.add_number(seen, cell.origin);
+        }
+        if !self.dates.iter().all(Tally::is_hopeless) {
+            self.add_date(seen, options);
+        }
+    }
+
+    fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
+        if infinity(seen.text).is_some() {
+            for numbers in &mut self.numbers {
+                numbers.tally.add(true, seen);
+                numbers.n_infinite += 1;
+                numbers.needs_double = true;
+            }
+            return;
+        }
+        let point = Number::parse(seen.text, DecimalMark::Point);
+        let comma = match origin != Origin::Literal && seen.text.contains(['.', ',']) {
+            true => Number::parse(seen.text, DecimalMark::Comma),
+            false => point,
+        };
+        self.units
+            .add(point.or(comma).is_none() && has_unit(seen.text), seen);
+        let are_two = point.is_some() && comma.is_some() && point != comma;
+        seen.note_if(are_two, &mut self.two_numbers);
+        for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {
+            numbers.add(number, origin == Origin::String, seen);
+        }
+    }
+
+    fn add_date(&mut self, seen: Seen<'_>, options: &TextOptions) {
+        let parse = |order| temporal::parse(seen.text, Some(order), &options.date_formats);
+        let day_first = parse(DateOrder::DayFirst);
+        let mut start = seen.text.bytes().take(3);
+        let month_first = match start.any(|byte| matches!(byte, b'/' | b'-')) {
+            true => parse(DateOrder::MonthFirst),
+            false => day_first,
+        };
+        let are_two = day_first.is_some() && month_first.is_some() && day_first != month_first;
+        seen.note_if(are_two, &mut self.two_dates);
+        for (tally, moment) in self.dates.iter_mut().zip([day_first, month_first]) {
+            tally.add(moment.is_some(), seen);
+        }
+        if let Some(moment) = day_first.or(month_first) {
+            self.has_time |= moment.has_time;
+            seen.note_if(moment.is_truncated, &mut self.truncated);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The columns of all text files by name, with the nesting that JSON files give them.
+
+use super::TextOptions;
+use super::profile::Profile;
+use super::verdict::{Case, Conventions, Reading};
+use crate::import::columns::{Column, Kind, fold_case};
+use crate::import::notes::Notes;
+use crate::import::problem::Problem;
+use std::collections::HashMap;
+
+/// What the values of a column, list element or struct field look like.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Shape {
+    /// Only nulls so far.
+    #[default]
+    Empty,
+    Scalar(Box<Profile>),
+    List(Box<Shape>),
+    Struct(Fields),
+    /// Values that have no common structure. They are stored as JSON text, for the reason given.
+    Irregular(String),
+}
+
+/// Named shapes in the order in which they appeared. Names are case-insensitive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fields {
+    shapes: Vec<(String, Shape)>,
+    index: HashMap<String, usize>,
+}
+
+/// How each scalar of a column is read, nested like the column.
+#[derive(Clone, Debug)]
+pub(crate) enum Readings {
+    Scalar(Reading),
+    /// Every value is kept as JSON text.
+    Verbatim,
+    /// For the element of a list, the value of a map, or the fields of a struct in the table's order.
+    Nested(Vec<Readings>),
+}
+
+/// Decides about the columns once all files are read.
+pub(crate) struct Inference<'a> {
+    fields: &'a Fields,
+    conventions: Conventions,
+    options: &'a TextOptions,
+    notes: &'a Notes,
+}
+
+impl Fields {
+    pub(super) fn len(&self) -> usize {
+        self.shapes.len()
+    }
+
+    /// The index of a field, which is added if it is new.
+    pub(super) fn index_of(&mut self, name: &str) -> usize {
+        *self.index.entry(fold_case(name)).or_insert_with(|| {
+            self.shapes.push((name.to_owned(), Shape::Empty));
+            self.shapes.len() - 1
+        })
+    }
+
+    pub(super) fn at(&mut self, index: usize) -> &mut Shape {
+        &mut self.shapes[index].1
+    }
+
+    fn get(&self, name: &str) -> Option<&Shape> {
+        Some(&self.shapes[*self.index.get(&fold_case(name))?].1)
+    }
+}
+
+impl Shape {
+    /// The profile for a scalar value, unless the shape is nested.
+    pub(super) fn profile(&mut self) -> Option<&mut Profile> {
+        if matches!(self, Self::Empty) {
+            *self = Self::Scalar(Box::default());
+        }
+        match self {
+            Self::Scalar(profile) => Some(profile),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Inference<'a> {
+    pub(crate) fn new(fields: &'a Fields, options: &'a TextOptions, notes: &'a Notes) -> Self {
+        let mut conventions = Conventions::default();
+        for (_, shape) in &fields.shapes {
+            if let Shape::Scalar(profile) = shape {
+                conventions.learn(profile);
+            }
+        }
+        Self {
+            fields,
+            conventions,
+            options,
+            notes,
+        }
+    }
+
+    fn case<'b>(&'b self, name: &'b str, profile: &'b Profile) -> Case<'b> {
+        Case {
+            name,
+            profile,
+            conventions: self.conventions,
+            options: self.options,
+        }
+    }
+
+    /// The type that the text files' values suggest for a column.
+    pub(crate) fn kind(&self, name: &str) -> Kind {
+        let shape = self.fields.get(name);
+        shape.map_or(Kind::Unknown, |shape| self.kind_of(name, shape))
+    }
+
+    fn kind_of(&self, path: &str, shape: &Shape) -> Kind {
+        match shape {
+            Shape::Empty => Kind::Unknown,
+            Shape::Scalar(profile) => self.case(path, profile).infer(self.notes),
+            Shape::List(element) => Kind::List(Box::new(self.kind_of(path, element))),
+            // Parquet has no struct without fields.
+            Shape::Struct(fields) if fields.shapes.is_empty() => Kind::Text,
+            Shape::Struct(fields) => {
+                let columns = fields.shapes.iter().map(|(name, shape)| Column {
+                    name: name.clone(),
+                    kind: self.kind_of(&format!("{path}.{name}"), shape),
+                });
+                Kind::Struct(columns.collect())
+            }
+            Shape::Irregular(why) => {
+                self.notes
+                    .warn(format!("column '{path}' is stored as JSON text: {why}"));
+                Kind::Text
+            }
+        }
+    }
+
+    /// How the text files' values are read into a column of the table.
+    ///
+    /// # Errors
+    /// The values can be read in two ways.
+    pub(crate) fn readings(&self, column: &Column) -> Result<Readings, Problem> {
+        self.readings_of(&column.name, &column.kind, self.fields.get(&column.name))
+    }
+
+    fn readings_of(
+        &self,
+        path: &str,
+        kind: &Kind,
+        shape: Option<&Shape>,
+    ) -> Result<Readings, Problem> {
+        Ok(match (kind, shape) {
+            (Kind::Struct(columns), _) => {
+                let fields = columns.iter().map(|Column { name, kind }| {
+                    let shape = match shape {
+                        Some(Shape::Struct(fields)) => fields.get(name),
+                        _ => None,
+                    };
+                    self.readings_of(&format!("{path}.{name}"), kind, shape)
+                });
+                Readings::Nested(fields.collect::<Result<_, _>>()?)
+            }
+            (Kind::List(kind), Some(Shape::List(element))) => {
+                Readings::Nested(vec![self.readings_of(path, kind, Some(element))?])
+            }
+            (Kind::List(kind) | Kind::Map(_, kind), _) => {
+                Readings::Nested(vec![self.readings_of(path, kind, None)?])
+            }
+            (_, Some(Shape::Scalar(profile))) => {
+                Readings::Scalar(self.case(path, profile).reading(kind, self.notes)?)
+            }
+            (Kind::Text, Some(Shape::Irregular(_))) => Readings::Verbatim,
+            _ => Readings::Scalar(Reading::default()),
+        })
+    }
+}
+
+impl Readings {
+    pub(crate) fn scalar(&self) -> Reading {
+        match self {
+            Self::Scalar(reading) => *reading,
+            _ => Reading::default(),
+        }
+    }
+
+    pub(super) fn nested(&self, at: usize) -> &Self {
+        match self {
+            Self::Nested(inner) => inner.get(at).unwrap_or(self),
+            _ => self,
+        }
+    }
+}

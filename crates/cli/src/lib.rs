@@ -1,0 +1,83 @@
+//! The client commands: what they ask a store for, and how they print it.
+//!
+//! A command reads its words, sends signed requests ([`store`]) to the admin API ([`api`]) or to the
+//! Iceberg catalog ([`catalog`]), and prints the answer ([`output`]). Nothing is kept between two
+//! commands but the aliases ([`alias_file`]).
+
+pub mod admin;
+pub mod alias;
+mod alias_file;
+mod api;
+mod catalog;
+mod confirm;
+mod error;
+mod import;
+mod local_time;
+mod output;
+mod share;
+mod share_text;
+mod store;
+pub mod table;
+mod table_spec;
+mod target;
+mod token;
+mod upkeep;
+
+pub use error::ClientError;
+pub use output::Output;
+pub use store::Trust;
+
+use alias_file::{Alias, AliasFile};
+use api::Api;
+use catalog::Catalog;
+use futures::future::LocalBoxFuture;
+
+/// What every command is given.
+pub struct Context {
+    /// How to print.
+    pub out: Output,
+    /// How to trust servers.
+    pub trust: Trust,
+}
+
+impl Context {
+    /// The store behind an alias.
+    fn api(&self, alias: &str) -> Result<Api, ClientError> {
+        Api::new(alias_of(alias)?, &self.trust)
+    }
+
+    /// Its Iceberg catalog.
+    fn catalog(&self, alias: &str) -> Result<Catalog, ClientError> {
+        Catalog::new(alias_of(alias)?, &self.trust)
+    }
+}
+
+/// Where a store is, and the credentials for it.
+fn alias_of(name: &str) -> Result<Alias, ClientError> {
+    AliasFile::of_this_user()?.get(name)
+}
+
+/// Runs a command to its end or to Ctrl-C, prints its error, and returns the exit code.
+///
+/// Boxed, as tokio has several ways to run a future, and each would have all of its code.
+pub fn run(out: Output, command: LocalBoxFuture<'_, Result<(), ClientError>>) -> u8 {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let done = match runtime {
+        Err(e) => Err(ClientError::local("the runtime", e)),
+        Ok(runtime) => runtime.block_on(async {
+            tokio::select! {
+                done = command => done,
+                _ = tokio::signal::ctrl_c() => Err(ClientError::Interrupted),
+            }
+        }),
+    };
+    match done {
+        Ok(()) => 0,
+        Err(error) => {
+            out.error(&error);
+            error.exit_code()
+        }
+    }
+}

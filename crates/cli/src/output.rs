@@ -1,0 +1,185 @@
+//! Where results, notes and errors go: results on stdout, all else on stderr.
+//!
+//! With `--json` a result is one object per line with `"status":"success"`, and an error is one
+//! object with `"status":"error"` on stdout beside the text on stderr. A reader that went away
+//! (`| head`) ends the output without a complaint.
+
+use crate::error::ClientError;
+use comfy_table::{ContentArrangement, Table, presets};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::io::{self, IsTerminal, Write};
+
+/// Version of the objects in JSON lines.
+const API_VERSION: &str = "lakeport/v1";
+
+/// How to print.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Output {
+    /// JSON lines instead of text.
+    pub json: bool,
+    /// No notes.
+    pub quiet: bool,
+    /// No colours, whatever the terminal can do.
+    pub no_color: bool,
+}
+
+impl Output {
+    /// Prints a result: `text` for people, `object` with its `kind` for programs.
+    pub(crate) fn result(
+        &self,
+        kind: &str,
+        object: &impl Serialize,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), ClientError> {
+        if self.json {
+            self.line(kind, object)
+        } else {
+            print(&text())
+        }
+    }
+
+    /// Prints what was done: text unless `--quiet`, an object in any case.
+    pub(crate) fn done(
+        &self,
+        kind: &str,
+        object: &impl Serialize,
+        text: &str,
+    ) -> Result<(), ClientError> {
+        match (self.json, self.quiet) {
+            (true, _) => self.line(kind, object),
+            (false, true) => Ok(()),
+            (false, false) => print(text),
+        }
+    }
+
+    /// Prints a list: a table with these headings, or one object per line.
+    pub(crate) fn list<T: Serialize>(
+        &self,
+        kind: &str,
+        items: &[T],
+        headings: &[&str],
+        row: impl Fn(&T) -> Vec<String>,
+    ) -> Result<(), ClientError> {
+        if self.json {
+            return items.iter().try_for_each(|item| self.line(kind, item));
+        }
+        if items.is_empty() {
+            self.note("nothing there");
+            return Ok(());
+        }
+        print(&table(headings, items.iter().map(row)))
+    }
+
+    /// Says something on stderr, unless asked to be quiet.
+    pub(crate) fn note(&self, text: &str) {
+        if !self.quiet {
+            complain(text);
+        }
+    }
+
+    /// Says a warning on stderr, in any case.
+    pub(crate) fn warning(&self, text: &str) {
+        complain(&format!("{} {text}", self.paint("33", "warning:")));
+    }
+
+    /// Prints an error.
+    pub(crate) fn error(&self, error: &ClientError) {
+        if self.json {
+            // The text on stderr still says it when stdout is gone.
+            let _ = print(&error.to_json().to_string());
+        }
+        complain(&format!(
+            "{} {error} ({})",
+            self.paint("1;31", "error:"),
+            error.code()
+        ));
+        let remedy = error.remedy();
+        if !remedy.is_empty() {
+            complain(&format!("  {} {remedy}", self.paint("1", "fix:")));
+        }
+    }
+
+    fn line(&self, kind: &str, object: &impl Serialize) -> Result<(), ClientError> {
+        print(&object_line(kind, object).to_string())
+    }
+
+    fn paint(&self, code: &str, text: &str) -> String {
+        let is_colored = !self.no_color && io::stderr().is_terminal();
+        if is_colored {
+            format!("\x1b[{code}m{text}\x1b[0m")
+        } else {
+            text.to_owned()
+        }
+    }
+}
+
+/// An object with what every line has.
+fn object_line(kind: &str, object: &impl Serialize) -> Value {
+    let mut line = json!({ "status": "success", "kind": kind, "apiVersion": API_VERSION });
+    match serde_json::to_value(object) {
+        Ok(Value::Object(fields)) => {
+            for (name, value) in fields {
+                line[name] = value;
+            }
+        }
+        Ok(other) => line["value"] = other,
+        Err(error) => line["value"] = Value::String(error.to_string()),
+    }
+    line
+}
+
+/// A table for people: headings, two blanks between columns, no lines.
+pub(crate) fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    table.set_header(headings.to_vec());
+    for row in rows {
+        table.add_row(row);
+    }
+    table.column_iter_mut().for_each(|column| {
+        column.set_padding((0, 2));
+    });
+    let text = table.to_string();
+    text.lines()
+        .map(str::trim_end)
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+fn print(text: &str) -> Result<(), ClientError> {
+    let mut out = io::stdout().lock();
+    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(ClientError::local("standard output", error))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn complain(text: &str) {
+    // Nowhere is left to say that stderr is gone.
+    let _ = writeln!(io::stderr().lock(), "{text}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_and_tables() {
+        let line = object_line("Token", &json!({ "tokenId": "x" }));
+        assert_eq!(line["status"], "success");
+        assert_eq!(line["tokenId"], "x");
+        assert_eq!(line["kind"], "Token");
+        let rows = [
+            vec!["a".to_owned(), "bb".to_owned()],
+            vec!["ccc".to_owned(), "d".to_owned()],
+        ];
+        assert_eq!(
+            table(&["X", "Y"], rows.into_iter()),
+            "X    Y\na    bb\nccc  d"
+        );
+    }
+}

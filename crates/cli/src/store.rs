@@ -1,0 +1,311 @@
+//! A store at the other end: signed requests to it, and what it answers.
+//!
+//! Bodies are signed whole (`x-amz-content-sha256`), so a request that is changed on its way is
+//! refused. Redirects are not followed: a signature is for one host. HTTP/1.1 only, since the
+//! `host` header is part of what is signed.
+
+use crate::alias_file::Alias;
+use crate::error::ClientError;
+use bytes::Bytes;
+use lakeport_env::{Clock, SystemClock};
+use lakeport_gateway::sigv4::canonical::canonical_query;
+use lakeport_gateway::sigv4::{Scope, keys::derive, sign_headers, verify::amz_date};
+use lakeport_types::TimestampMs;
+use reqwest::{Method, Response, redirect};
+use serde::de::DeserializeOwned;
+use std::path::PathBuf;
+use std::time::Duration;
+use url::Url;
+
+/// Any region is right for a Lakeport store; this is the one every S3 client knows.
+pub(crate) const REGION: &str = "us-east-1";
+/// To be connected: more than a few lost packets take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two pieces of an answer. A share of many tables is answered after each was read.
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// Largest answer: ten thousand shares with some tables each, or the names of a million tables.
+const ANSWER_MAX_BYTES: usize = 256 << 20;
+/// How much of an answer that can't be read is shown.
+const SHOWN_MAX_CHARS: usize = 120;
+
+/// How to trust a server.
+#[derive(Clone, Debug, Default)]
+pub struct Trust {
+    /// Further certificate authorities, a PEM file.
+    pub ca_file: Option<PathBuf>,
+    /// Any certificate will do.
+    pub insecure: bool,
+}
+
+/// One store, with the credentials of an alias.
+pub(crate) struct Store {
+    http: reqwest::Client,
+    url: Url,
+    alias: Alias,
+    clock: SystemClock,
+}
+
+/// What is asked of a store.
+pub(crate) struct Ask<'a> {
+    pub(crate) method: &'a Method,
+    /// As it is sent, encoded.
+    pub(crate) path: &'a str,
+    /// What is signed in its place: the decoded path for S3, the encoded one for other services.
+    pub(crate) signed_path: &'a str,
+    /// Decoded.
+    pub(crate) query: &'a [(String, String)],
+    /// None that begins with `x-amz-`: those are signed, and added here.
+    pub(crate) headers: &'a [(&'static str, String)],
+    /// Whether sending it twice does no more than sending it once.
+    pub(crate) is_repeatable: bool,
+    pub(crate) body: Bytes,
+}
+
+impl Store {
+    /// Nothing is sent yet.
+    pub(crate) fn new(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
+        // A second installation, by a test for instance, changes nothing.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let url = parse_url(&alias.url)?;
+        let mut builder = reqwest::Client::builder()
+            .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))
+            .http1_only()
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
+            .tls_danger_accept_invalid_certs(trust.insecure);
+        if let Some(path) = &trust.ca_file {
+            let shown = path.display().to_string();
+            let pem = std::fs::read(path).map_err(|e| ClientError::local(shown.clone(), e))?;
+            let certs = reqwest::Certificate::from_pem_bundle(&pem).map_err(|e| {
+                ClientError::Malformed {
+                    path: shown,
+                    message: chain(&e),
+                }
+            })?;
+            builder = builder.tls_certs_merge(certs);
+        }
+        let http = builder.build().map_err(|e| ClientError::Network {
+            url: alias.url.clone(),
+            cause: chain(&e),
+        })?;
+        Ok(Self {
+            http,
+            url,
+            alias,
+            clock: SystemClock::new(),
+        })
+    }
+
+    /// The credentials, and where it is.
+    pub(crate) fn alias(&self) -> &Alias {
+        &self.alias
+    }
+
+    /// The time of this machine.
+    pub(crate) fn now(&self) -> TimestampMs {
+        self.clock.wall()
+    }
+
+    /// Sends a request and returns the answer, whatever its status.
+    pub(crate) async fn send(&self, ask: Ask<'_>) -> Result<Response, ClientError> {
+        let mut url = self.url.clone();
+        url.set_path(ask.path);
+        if !ask.query.is_empty() {
+            url.set_query(Some(&canonical_query(ask.query)));
+        }
+        let host = authority(&self.url);
+        let now = self.clock.wall();
+        let scope = Scope {
+            date: amz_date(now)[..8].to_owned(),
+            region: REGION.to_owned(),
+            service: "s3".to_owned(),
+        };
+        let key = derive(&self.alias.secret_key, &scope);
+        let signed = sign_headers(
+            &key,
+            &self.alias.access_key,
+            &scope,
+            now,
+            ask.method.as_str(),
+            &host,
+            ask.signed_path,
+            ask.query,
+            &ask.body,
+        );
+        let mut request = self
+            .http
+            .request(ask.method.clone(), url)
+            .header("host", host)
+            .header("authorization", signed.authorization)
+            .header("x-amz-date", signed.amz_date)
+            .header("x-amz-content-sha256", signed.content_sha256);
+        for (name, value) in ask.headers {
+            request = request.header(*name, value);
+        }
+        let sent = request.body(ask.body).send().await;
+        sent.map_err(|e| self.unanswered(&e, ask.is_repeatable))
+    }
+
+    /// A request that makes something anew each time must not be called retryable once it may
+    /// have arrived.
+    fn unanswered(&self, error: &reqwest::Error, is_repeatable: bool) -> ClientError {
+        let (url, cause) = (self.alias.url.clone(), chain(error));
+        if error.is_connect() || error.is_builder() || is_repeatable {
+            ClientError::Network { url, cause }
+        } else {
+            ClientError::OutcomeUnknown { url, cause }
+        }
+    }
+
+    /// Reads an answer in JSON.
+    pub(crate) async fn json<T: DeserializeOwned>(
+        &self,
+        answer: Response,
+    ) -> Result<T, ClientError> {
+        let status = answer.status().as_u16();
+        let body = self.body(answer).await?;
+        serde_json::from_slice(&body).map_err(|_| self.foreign(status, &body))
+    }
+
+    /// An answer that no Lakeport store gives.
+    pub(crate) fn foreign(&self, status: u16, body: &[u8]) -> ClientError {
+        let text = String::from_utf8_lossy(body);
+        let cause = text
+            .chars()
+            .map(|c| if c.is_control() { ' ' } else { c })
+            .take(SHOWN_MAX_CHARS)
+            .collect();
+        ClientError::Foreign {
+            url: self.alias.url.clone(),
+            status,
+            cause,
+        }
+    }
+
+    /// Reads an answer to its end.
+    pub(crate) async fn body(&self, mut answer: Response) -> Result<Vec<u8>, ClientError> {
+        let lost = |cause: String| ClientError::OutcomeUnknown {
+            url: self.alias.url.clone(),
+            cause,
+        };
+        let mut body = Vec::new();
+        while let Some(piece) = answer.chunk().await.map_err(|e| lost(chain(&e)))? {
+            if body.len() + piece.len() > ANSWER_MAX_BYTES {
+                return Err(lost(format!(
+                    "the answer is longer than {ANSWER_MAX_BYTES} bytes"
+                )));
+            }
+            body.extend_from_slice(&piece);
+        }
+        Ok(body)
+    }
+}
+
+/// An answer lost half-way leaves nothing in doubt when nothing was to be changed.
+pub(crate) fn harmless(error: ClientError) -> ClientError {
+    match error {
+        ClientError::OutcomeUnknown { url, cause } => ClientError::Network { url, cause },
+        other => other,
+    }
+}
+
+/// Reads the URL of an alias: scheme, host, port, and nothing more.
+pub(crate) fn parse_url(text: &str) -> Result<Url, ClientError> {
+    let wrong = |what: &str| {
+        let remedy = "write http://HOST:PORT or https://HOST[:PORT], such as http://localhost:9000";
+        ClientError::usage(format!("URL '{text}': {what}"), remedy)
+    };
+    let url = Url::parse(text).map_err(|e| wrong(&e.to_string()))?;
+    if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none_or(str::is_empty) {
+        return Err(wrong("it is neither http:// nor https://"));
+    }
+    let is_plain = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
+    if !is_plain || !url.username().is_empty() || url.password().is_some() {
+        return Err(wrong("it has more than scheme, host and port"));
+    }
+    Ok(url)
+}
+
+/// The `host` header: the port only where it is not the scheme's own.
+pub(crate) fn authority(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default();
+    url.port()
+        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+/// The causes of an error. The outermost says only that sending failed, which is known.
+fn chain(error: &reqwest::Error) -> String {
+    let outermost: &dyn std::error::Error = error;
+    let first = outermost.source().unwrap_or(outermost);
+    let mut text = first.to_string();
+    let mut next = first.source();
+    while let Some(cause) = next {
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            text = format!("{text}: {cause_text}");
+        }
+        next = cause.source();
+    }
+    text
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    #[test]
+    fn urls() {
+        for (text, host) in [
+            ("http://localhost:9000", "localhost:9000"),
+            ("http://localhost:9000/", "localhost:9000"),
+            ("http://h:80", "h"),
+            ("https://lake.example.net", "lake.example.net"),
+            ("https://[::1]:9000", "[::1]:9000"),
+        ] {
+            assert_eq!(authority(&parse_url(text).unwrap()), host, "{text}");
+        }
+        for bad in [
+            "",
+            "localhost:9000",
+            "ftp://h",
+            "http://h/p",
+            "http://u:p@h",
+            "http://h?q",
+            "http://h/#f",
+        ] {
+            assert_eq!(parse_url(bad).unwrap_err().exit_code(), 2, "{bad}");
+        }
+    }
+
+    /// A server that reads one request and writes `answer`, or closes when that is empty.
+    pub(crate) fn serve(answer: String) -> (Alias, std::thread::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            let mut request = String::new();
+            let mut buffer = [0; 4096];
+            while !request.contains("\r\n\r\n") {
+                let n = socket.read(&mut buffer).unwrap();
+                request.push_str(&String::from_utf8_lossy(&buffer[..n]));
+            }
+            socket.write_all(answer.as_bytes()).unwrap();
+            request
+        });
+        let alias = Alias {
+            url,
+            access_key: "AKID".into(),
+            secret_key: "s3cr3t".into(),
+        };
+        (alias, server)
+    }
+
+    /// An answer as it goes over the wire.
+    pub(crate) fn http(status: &str, body: &str) -> String {
+        let length = body.len();
+        format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}")
+    }
+}

@@ -1,0 +1,108 @@
+//! `lakeport table`: the forms of AIStor's `mc table`.
+
+use crate::catalog::{config, location, maintenance, namespace, table, view, warehouse};
+use crate::{ClientError, Context, import, share, upkeep};
+use clap::{Args, Subcommand};
+
+/// Tables and their shares
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport table warehouse create here/lake
+  lakeport table namespace create here/lake/tpch
+  lakeport table import orders.parquet here/lake/tpch/orders
+  lakeport table config here/lake --duckdb > lake.sql
+  lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
+  lakeport table share token create here/analytics-share --expires 90d --json | jq -r '.profile' > profile.share")]
+pub struct TableArgs {
+    #[command(subcommand)]
+    noun: Noun,
+}
+
+#[derive(Subcommand)]
+enum Noun {
+    /// Share tables through Delta Sharing
+    Share(share::ShareArgs),
+    /// Manage warehouses: buckets that hold Iceberg tables
+    Warehouse(warehouse::WarehouseArgs),
+    /// Manage the namespaces of a warehouse
+    Namespace(namespace::NamespaceArgs),
+    /// Create an empty Iceberg table
+    Create(table::CreateArgs),
+    /// Create or append to a table from Parquet, CSV or JSON files
+    Import(import::ImportArgs),
+    /// List the tables of a namespace
+    #[command(visible_alias = "ls")]
+    List(table::ListArgs),
+    /// Show a table and its columns
+    Show(table::ShowArgs),
+    /// Rename a table, or move it to another namespace
+    Rename(table::RenameArgs),
+    /// Register an existing Iceberg table by its metadata file
+    Register(table::RegisterArgs),
+    /// Drop a table from the catalog; its files are kept by default
+    #[command(visible_alias = "rm")]
+    Remove(table::RemoveArgs),
+    /// Manage the additional locations of a table's files
+    Location(location::LocationArgs),
+    /// Manage Iceberg views
+    View(view::ViewArgs),
+    /// Configure and run Iceberg compaction, snapshot expiry and orphan file removal
+    Maintenance(maintenance::MaintenanceArgs),
+    /// Compact the small files of a Delta table
+    Optimize(upkeep::OptimizeArgs),
+    /// Write a checkpoint of a Delta table, so that readers need not replay its whole log
+    Checkpoint(upkeep::CheckpointArgs),
+    /// Delete files that no retained version of a Delta table needs
+    Vacuum(upkeep::VacuumArgs),
+    /// Print the catalog configuration for Spark, Trino, PyIceberg or DuckDB
+    Config(config::ConfigArgs),
+    /// What AIStor's `mc table` can do besides: not part of this version
+    // Known, so that a script meets "unsupported" (7) and not "badly written" (2).
+    #[command(
+        hide = true,
+        aliases = ["encrypt", "migrate", "catalog", "replicate"],
+        before_help = "Examples:\n  lakeport table tag list here/warehouse"
+    )]
+    Tag(OtherArgs),
+}
+
+// What scripts for `mc table` may ask for, and is not there.
+#[derive(Args)]
+pub(crate) struct OtherArgs {
+    /// Whatever is written
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
+impl OtherArgs {
+    pub(crate) fn refused(self) -> ClientError {
+        drop(self.words);
+        ClientError::NotImplemented {
+            what: "tags, encryption, migration and replication of tables",
+        }
+    }
+}
+
+/// Runs a `lakeport table` command.
+pub async fn run(args: TableArgs, context: &Context) -> Result<(), ClientError> {
+    match args.noun {
+        Noun::Share(args) => share::run(args, context).await,
+        Noun::Warehouse(args) => warehouse::run(args, context).await,
+        Noun::Namespace(args) => namespace::run(args, context).await,
+        Noun::Create(args) => table::create(args, context).await,
+        Noun::Import(args) => import::run(args, context).await,
+        Noun::List(args) => table::list(&args, context).await,
+        Noun::Show(args) => table::show(&args, context).await,
+        Noun::Rename(args) => table::rename(&args, context).await,
+        Noun::Register(args) => table::register(&args, context).await,
+        Noun::Remove(args) => table::remove(&args, context).await,
+        Noun::Location(args) => location::run(args, context).await,
+        Noun::View(args) => view::run(args, context).await,
+        Noun::Maintenance(args) => maintenance::run(args, context).await,
+        Noun::Optimize(args) => upkeep::optimize(args, context).await,
+        Noun::Checkpoint(args) => upkeep::checkpoint(args, context).await,
+        Noun::Vacuum(args) => upkeep::vacuum(args, context).await,
+        Noun::Config(args) => config::run(&args, context).await,
+        Noun::Tag(args) => Err(args.refused()),
+    }
+}

@@ -1,0 +1,238 @@
+//! The grammar in which tables are named on the command line.
+//!
+//! ```text
+//! TABLE-SPEC = NAME ":delta:"   BUCKET ":" PATH
+//!            | NAME ":uniform:" WAREHOUSE ":" NAMESPACE ":" TABLE [ ":readable" ]
+//! --add        SCHEMA ":" TABLE-SPEC
+//! --remove     SCHEMA "/" NAME { "," SCHEMA "/" NAME }
+//! ```
+//!
+//! `iceberg` is another word for `uniform`. A Delta spec is split into at most four fields, so a path may hold `:`. With `:readable` only the
+//! columns of an Iceberg table are shared that recipients can read. Whether names are allowed, and whether the table is there, is for the server to say.
+
+use crate::error::ClientError;
+use lakeport_admin::{TableChange, TableRef, TableView};
+
+const FORMS: &str = "write NAME:delta:BUCKET:PATH, such as \"employees:delta:analytics:employees/\", \
+                     or NAME:uniform:WAREHOUSE:NAMESPACE:TABLE";
+
+/// Reads a TABLE-SPEC.
+pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
+    let wrong = |what: &str| ClientError::usage(format!("table '{spec}': {what}"), FORMS);
+    let mut parts = spec.splitn(3, ':');
+    let name = parts.next().unwrap_or_default();
+    let kind = parts.next().ok_or_else(|| wrong("it has no ':'"))?;
+    let rest = parts
+        .next()
+        .ok_or_else(|| wrong("it ends after its second field"))?;
+    let source = match kind {
+        "delta" => {
+            let (bucket, location) = rest
+                .split_once(':')
+                .ok_or_else(|| wrong("BUCKET:PATH is wanted after ':delta:'"))?;
+            TableRef::Delta {
+                bucket: bucket.to_owned(),
+                location: location.to_owned(),
+            }
+        }
+        "uniform" | "iceberg" => {
+            let (rest, leave_out_columns) = match rest.strip_suffix(":readable") {
+                // A table may be called so itself.
+                Some(shorter) if shorter.split(':').count() == 3 => (shorter, true),
+                _ => (rest, false),
+            };
+            let fields: Vec<&str> = rest.split(':').collect();
+            let [warehouse, namespace, table] = fields[..] else {
+                return Err(wrong(&format!(
+                    "WAREHOUSE:NAMESPACE:TABLE is wanted after ':{kind}:'"
+                )));
+            };
+            TableRef::Uniform {
+                warehouse: warehouse.to_owned(),
+                namespace: namespace.to_owned(),
+                table: table.to_owned(),
+                leave_out_columns,
+            }
+        }
+        other => {
+            return Err(wrong(&format!(
+                "'{other}' is not 'delta', 'iceberg' or 'uniform'"
+            )));
+        }
+    };
+    let is_whole = match &source {
+        TableRef::Delta { bucket, location } => {
+            !bucket.is_empty() && !location.trim_matches('/').is_empty()
+        }
+        TableRef::Uniform {
+            warehouse,
+            namespace,
+            table,
+            ..
+        } => [warehouse, namespace, table]
+            .iter()
+            .all(|field| !field.is_empty()),
+    };
+    if name.is_empty() || !is_whole {
+        return Err(wrong("a field is empty"));
+    }
+    Ok(TableView {
+        id: String::new(),
+        name: name.to_owned(),
+        source,
+        removed: false,
+    })
+}
+
+/// Reads `SCHEMA:TABLE-SPEC`.
+pub(crate) fn parse_add(text: &str) -> Result<TableChange, ClientError> {
+    let (schema, spec) = text
+        .split_once(':')
+        .filter(|(schema, _)| !schema.is_empty())
+        .ok_or_else(|| {
+            let remedy = "write SCHEMA:TABLE-SPEC, such as \"HR:sales:delta:analytics:sales/\"";
+            ClientError::usage(format!("--add '{text}': it names no schema"), remedy)
+        })?;
+    // Forgetting the schema is the usual slip: what is left then has one field too few.
+    if matches!(
+        spec.split(':').next(),
+        Some("delta" | "uniform" | "iceberg")
+    ) && parse_table(spec).is_err()
+    {
+        return Err(ClientError::usage(
+            format!("--add '{text}': it names no schema"),
+            format!("write SCHEMA:{text}"),
+        ));
+    }
+    Ok(TableChange {
+        schema: schema.to_owned(),
+        table: parse_table(spec)?,
+    })
+}
+
+/// Reads `SCHEMA/TABLE[,SCHEMA/TABLE…]`, and the same option given again.
+pub(crate) fn parse_remove(texts: &[String]) -> Result<Vec<String>, ClientError> {
+    let mut tables = Vec::new();
+    for text in texts {
+        for item in text.split(',').map(str::trim) {
+            let is_pair = item.split_once('/').is_some_and(|(schema, table)| {
+                !schema.is_empty() && !table.is_empty() && !table.contains('/')
+            });
+            if !is_pair {
+                let remedy = "write SCHEMA/TABLE[,SCHEMA/TABLE...], such as \"HR/sales\"";
+                return Err(ClientError::usage(
+                    format!("--remove '{item}': not a table"),
+                    remedy,
+                ));
+            }
+            tables.push(item.to_owned());
+        }
+    }
+    Ok(tables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn delta(name: &str, bucket: &str, location: &str) -> Option<TableView> {
+        let source = TableRef::Delta {
+            bucket: bucket.into(),
+            location: location.into(),
+        };
+        Some(TableView {
+            id: String::new(),
+            name: name.into(),
+            source,
+            removed: false,
+        })
+    }
+
+    fn check(spec: &str, expected: Option<TableView>) {
+        assert_eq!(parse_table(spec).ok(), expected, "{spec}");
+    }
+
+    #[test]
+    fn table_specs() {
+        check(
+            "employees:delta:analytics:employees/",
+            delta("employees", "analytics", "employees/"),
+        );
+        check(
+            "orders:delta:testdelta:tpch/orders",
+            delta("orders", "testdelta", "tpch/orders"),
+        );
+        check("t:delta:b:a:b:c", delta("t", "b", "a:b:c"));
+        check("t:delta:b:uniform:x", delta("t", "b", "uniform:x"));
+        check("delta:delta:b:p", delta("delta", "b", "p"));
+        let uniform = |table: &str, leave_out_columns| {
+            let source = TableRef::Uniform {
+                warehouse: "testice".into(),
+                namespace: "tpch".into(),
+                table: table.into(),
+                leave_out_columns,
+            };
+            Some(TableView {
+                id: String::new(),
+                name: "customer".into(),
+                source,
+                removed: false,
+            })
+        };
+        let spec = "customer:uniform:testice:tpch";
+        check(&format!("{spec}:customer"), uniform("customer", false));
+        check(
+            &format!("{spec}:customer:readable"),
+            uniform("customer", true),
+        );
+        check(&format!("{spec}:readable"), uniform("readable", false));
+        for bad in [
+            "",
+            "no-spec",
+            "t:delta",
+            "t:delta:b",
+            "t:delta::p",
+            "t:delta:b:",
+            "t:delta:b:/",
+            ":delta:b:p",
+            "t:Delta:b:p",
+            "t:parquet:b:p",
+            "t:uniform:w:n",
+            "t:uniform:w:n:t:x",
+            "t:uniform:w::t",
+        ] {
+            check(bad, None);
+            assert_eq!(parse_table(bad).unwrap_err().exit_code(), 2, "{bad}");
+        }
+    }
+
+    #[test]
+    fn additions() {
+        let added = parse_add("HR:sales:delta:analytics:sales/").unwrap();
+        assert_eq!(added.schema, "HR");
+        assert_eq!(Some(added.table), delta("sales", "analytics", "sales/"));
+        let error = parse_add("sales:delta:analytics:sales/").unwrap_err();
+        assert!(
+            error.remedy().starts_with("write SCHEMA:sales"),
+            "{}",
+            error.remedy()
+        );
+        for bad in ["", "HR", ":t:delta:b:p", "HR:t", "HR:t:delta:b"] {
+            assert!(parse_add(bad).is_err(), "{bad}");
+        }
+        // A table may be called "delta".
+        assert_eq!(parse_add("HR:delta:delta:b:p").unwrap().table.name, "delta");
+    }
+
+    #[test]
+    fn removals() {
+        let texts = ["HR/sales,HR/staff".to_owned(), "x/y".to_owned()];
+        assert_eq!(
+            parse_remove(&texts).unwrap(),
+            ["HR/sales", "HR/staff", "x/y"]
+        );
+        for bad in ["", "HR", "HR/", "/sales", "a/b/c", "a/b,"] {
+            assert!(parse_remove(&[bad.to_owned()]).is_err(), "{bad}");
+        }
+    }
+}

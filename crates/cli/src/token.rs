@@ -1,0 +1,278 @@
+//! `lakeport table share token`: tokens of a share, whose secret is shown once.
+
+use crate::local_time::local;
+use crate::target::{check_word, parse_alias, parse_share};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use lakeport_admin::{TokenIssued, TokenList};
+use lakeport_types::parse_duration;
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// Tokens that let recipients read a share
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
+  lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share
+  lakeport table share token list here/analytics-share
+  lakeport table share token remove here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba")]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a token and print the recipient's profile, which is shown only once
+    #[command(
+        override_usage = "lakeport table share token create ALIAS/SHARE [--expires LIFE] [--description TEXT]",
+        before_help = "Examples:
+  lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
+  lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share"
+    )]
+    Create(CreateArgs),
+    /// List the tokens of a share, without their secrets
+    #[command(
+        visible_alias = "ls",
+        override_usage = "lakeport table share token list ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport table share token list here/analytics-share"
+    )]
+    List {
+        /// ALIAS/SHARE
+        #[arg(required = true, num_args = 1..=2, value_name = "ALIAS/SHARE")]
+        words: Vec<String>,
+    },
+    /// Revoke a token and its URLs immediately
+    #[command(
+        visible_alias = "rm",
+        before_help = "Examples:\n  lakeport table share token remove here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+    )]
+    Remove {
+        /// Alias of the store
+        alias: String,
+        /// Token ID as printed by `create` and `list` (not the secret)
+        token_id: String,
+    },
+}
+
+#[derive(Args)]
+struct CreateArgs {
+    /// ALIAS/SHARE
+    #[arg(required = true, num_args = 1..=2, value_name = "ALIAS/SHARE")]
+    words: Vec<String>,
+    /// Lifetime, such as 90d, 24h or 30m (default: never expires)
+    #[arg(long, value_name = "LIFE")]
+    expires: Option<String>,
+    /// Free-text description
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), ClientError> {
+    match args.verb {
+        Verb::Create(args) => create(args, context).await,
+        Verb::List { words } => {
+            let (name, _) = parse_share(&words, 0, "table share token list ALIAS/SHARE")?;
+            let path = ["shares", &name.share, "tokens"];
+            let list: TokenList = context.api(&name.alias)?.get(&path).await?;
+            let headings = ["TOKEN ID", "CREATED", "EXPIRES", "DESCRIPTION"];
+            context.out.list("Token", &list.tokens, &headings, |token| {
+                let expires = token
+                    .expires_at
+                    .as_deref()
+                    .map_or_else(|| "never".to_owned(), local);
+                let mark = if token.expired { " (expired)" } else { "" };
+                vec![
+                    token.token_id.clone(),
+                    local(&token.created_at),
+                    format!("{expires}{mark}"),
+                    token.description.clone(),
+                ]
+            })
+        }
+        Verb::Remove { alias, token_id } => {
+            let alias = parse_alias(&alias)?;
+            if token_id.starts_with("dapi") {
+                return Err(ClientError::usage(
+                    "that is the token, not its id",
+                    "`lakeport table share token list ALIAS/SHARE` shows the ids",
+                ));
+            }
+            check_word("token", &token_id)?;
+            context.api(&alias)?.delete(&["tokens", &token_id]).await?;
+            let text = format!("Token '{token_id}' removed.");
+            context
+                .out
+                .done("TokenRemoved", &json!({ "tokenId": token_id }), &text)
+        }
+    }
+}
+
+async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
+    let (name, _) = parse_share(&args.words, 0, "table share token create ALIAS/SHARE")?;
+    let mut asked = json!({ "description": args.description.unwrap_or_default() });
+    if let Some(life) = &args.expires {
+        parse_duration(life).map_err(|e| {
+            ClientError::usage(
+                format!("--expires: {e}"),
+                "leave it out for a token without end",
+            )
+        })?;
+        asked["expires"] = Value::String(life.clone());
+    }
+    let path = ["shares", &name.share, "tokens"];
+    let issued: TokenIssued = context
+        .api(&name.alias)?
+        .send_for(Method::POST, &path, &asked)
+        .await?;
+    if issued.expires_at.is_none() {
+        context
+            .out
+            .note("this token never expires; --expires 90d gives it an end");
+    }
+    if let Some(endpoint) = &issued.guessed_endpoint {
+        context.out.note(&endpoint_note(&name.alias, endpoint));
+    }
+    context.out.result("Token", &issued, || {
+        created_text(&name.share, &issued, local)
+    })
+}
+
+/// Where recipients are sent when nobody has said where they should be.
+fn endpoint_note(alias: &str, endpoint: &str) -> String {
+    format!(
+        "the profile leads to {endpoint}, where you have come to. If recipients need another address, set it and make a \
+         new token: lakeport admin config set {alias} delta_sharing.endpoint https://HOST"
+    )
+}
+
+/// What `token create` prints. `local` puts a time into the zone of the reader.
+fn created_text(share: &str, issued: &TokenIssued, local: impl Fn(&str) -> String) -> String {
+    let expires = issued
+        .expires_at
+        .as_deref()
+        .map_or_else(|| "never".to_owned(), local);
+    let mut lines = vec![
+        format!("Token created successfully for share '{share}'."),
+        format!("Token ID: {}", issued.token_id),
+        format!("Token: {}", issued.token),
+        format!("Expires: {expires}"),
+    ];
+    if !issued.description.is_empty() {
+        lines.push(format!("Description: {}", issued.description));
+    }
+    lines.push("⚠️ Save this token securely. It won't be shown again.".to_owned());
+    lines.push(profile_text(&issued.profile));
+    lines.join("\n")
+}
+
+/// The profile with its fields in the order of the protocol's own samples.
+fn profile_text(profile: &Value) -> String {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Ordered<'a> {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        share_credentials_version: Option<&'a Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        endpoint: Option<&'a Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        bearer_token: Option<&'a Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        expiration_time: Option<&'a Value>,
+        #[serde(flatten)]
+        others: serde_json::Map<String, Value>,
+    }
+    const KNOWN: [&str; 4] = [
+        "shareCredentialsVersion",
+        "endpoint",
+        "bearerToken",
+        "expirationTime",
+    ];
+    let mut others = profile.as_object().cloned().unwrap_or_default();
+    others.retain(|name, _| !KNOWN.contains(&name.as_str()));
+    let ordered = Ordered {
+        share_credentials_version: profile.get(KNOWN[0]),
+        endpoint: profile.get(KNOWN[1]),
+        bearer_token: profile.get(KNOWN[2]),
+        expiration_time: profile.get(KNOWN[3]),
+        others,
+    };
+    serde_json::to_string_pretty(&ordered).unwrap_or_else(|_| profile.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOKEN: &str = "dapie84d6c52a111d5f5ec057c94f18b061ff1a941baeb2b3d42438816c744b52ceb";
+
+    fn issued(expires: bool) -> TokenIssued {
+        let mut profile = json!({
+            "shareCredentialsVersion": 1,
+            "endpoint": "http://minio:9000/delta-sharing",
+            "bearerToken": TOKEN,
+        });
+        if expires {
+            profile["expirationTime"] = json!("2026-02-13T16:22:05.0Z");
+        }
+        TokenIssued {
+            token_id: "238fe2ac-2ed6-4c2d-b7f3-6119049d08ba".into(),
+            token: TOKEN.into(),
+            expires_at: expires.then(|| "2026-02-13T16:22:05Z".into()),
+            description: if expires {
+                "test token".into()
+            } else {
+                String::new()
+            },
+            profile,
+            guessed_endpoint: None,
+        }
+    }
+
+    #[test]
+    fn created_as_in_the_guide() {
+        let text = created_text("test", &issued(true), |at| {
+            assert_eq!(at, "2026-02-13T16:22:05Z");
+            "2026-02-13T10:22:05-06:00".to_owned()
+        });
+        insta::assert_snapshot!(text, @r#"
+        Token created successfully for share 'test'.
+        Token ID: 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba
+        Token: dapie84d6c52a111d5f5ec057c94f18b061ff1a941baeb2b3d42438816c744b52ceb
+        Expires: 2026-02-13T10:22:05-06:00
+        Description: test token
+        ⚠️ Save this token securely. It won't be shown again.
+        {
+          "shareCredentialsVersion": 1,
+          "endpoint": "http://minio:9000/delta-sharing",
+          "bearerToken": "dapie84d6c52a111d5f5ec057c94f18b061ff1a941baeb2b3d42438816c744b52ceb",
+          "expirationTime": "2026-02-13T16:22:05.0Z"
+        }
+        "#);
+    }
+
+    #[test]
+    fn created_without_end() {
+        let text = created_text("test", &issued(false), |_| unreachable!("it never expires"));
+        insta::assert_snapshot!(text, @r#"
+        Token created successfully for share 'test'.
+        Token ID: 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba
+        Token: dapie84d6c52a111d5f5ec057c94f18b061ff1a941baeb2b3d42438816c744b52ceb
+        Expires: never
+        ⚠️ Save this token securely. It won't be shown again.
+        {
+          "shareCredentialsVersion": 1,
+          "endpoint": "http://minio:9000/delta-sharing",
+          "bearerToken": "dapie84d6c52a111d5f5ec057c94f18b061ff1a941baeb2b3d42438816c744b52ceb"
+        }
+        "#);
+    }
+
+    #[test]
+    fn fields_of_later_profiles_are_kept() {
+        let text = profile_text(&json!({ "endpoint": "e", "icebergEndpoint": "i" }));
+        let read: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(read, json!({ "endpoint": "e", "icebergEndpoint": "i" }));
+    }
+}

@@ -1,0 +1,82 @@
+//! How long somebody may go on reading files that a table no longer has: by the URLs of its shares.
+
+use crate::admin::items;
+use crate::{ClientError, Context};
+use lakeport_env::{Clock, SystemClock};
+use lakeport_gateway::{Gateway, MAX_URL_LIFE_S};
+use serde_json::Value;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// Life of the URLs when nothing is set.
+const URL_LIFE: Duration = Duration::from_hours(1);
+/// The longest that can be set. Where it is not known what was set, this alone has to do: tables keep
+/// removed files no longer unless they are told to.
+const URL_LIFE_MAX: Duration = Duration::from_secs(MAX_URL_LIFE_S);
+/// How long a query goes on that hands out URLs, with room for clocks that differ.
+const QUERY_TIME_MAX: Duration = Duration::from_hours(2);
+
+/// Asks the store. Who may not see its settings has to reckon with the longest life.
+pub(super) async fn reading_time(alias: &str, context: &Context) -> Result<Duration, ClientError> {
+    let answer: Value = match context.api(alias)?.get(&["config"]).await {
+        Err(error) if error.exit_code() == 4 => return Ok(URL_LIFE_MAX),
+        answer => answer?,
+    };
+    let settings = items(&answer, "settings");
+    let mut settings = settings.iter();
+    let set = settings.find(|setting| setting["key"] == Gateway::URL_LIFE_SETTING);
+    let now = i64::try_from(SystemClock::new().wall().secs()).unwrap_or_default();
+    let now = OffsetDateTime::from_unix_timestamp(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    Ok(by_setting(set.unwrap_or(&Value::Null), now))
+}
+
+fn by_setting(setting: &Value, now: OffsetDateTime) -> Duration {
+    let Some(changed) = setting["changedAt"].as_str() else {
+        return URL_LIFE + QUERY_TIME_MAX;
+    };
+    let changed = OffsetDateTime::parse(changed, &Rfc3339);
+    // URLs keep the life that they were made with.
+    if !changed.is_ok_and(|changed| now - changed > URL_LIFE_MAX) {
+        return URL_LIFE_MAX;
+    }
+    let life = match setting["value"].as_str() {
+        None => URL_LIFE,
+        Some(life) => Gateway::parse_url_life(life).unwrap_or(URL_LIFE_MAX),
+    };
+    life + QUERY_TIME_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn what_was_set_long_ago_holds() {
+        let now = OffsetDateTime::parse("2026-02-13T00:00:00Z", &Rfc3339).unwrap();
+        let check = |setting: Value, hours: u64| {
+            assert_eq!(
+                by_setting(&setting, now),
+                Duration::from_hours(hours),
+                "{setting}"
+            );
+        };
+        check(Value::Null, 3);
+        check(json!({"key": "k"}), 3);
+        check(
+            json!({"value": "3h", "changedAt": "2026-01-01T00:00:00Z"}),
+            5,
+        );
+        check(
+            json!({"value": "3h", "changedAt": "2026-02-12T00:00:00Z"}),
+            7 * 24,
+        );
+        check(json!({"changedAt": "2026-01-01T00:00:00Z"}), 3);
+        check(
+            json!({"value": "soon", "changedAt": "2026-01-01T00:00:00Z"}),
+            7 * 24 + 2,
+        );
+        check(json!({"value": "3h", "changedAt": "soon"}), 7 * 24);
+    }
+}

@@ -1,0 +1,44 @@
+use lakeport_kv::Error;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+/// The small files of a store's directory are some hundred bytes; anything larger is not ours.
+const MAX_SMALL_FILE_BYTES: u64 = 4096;
+
+/// Replaces a small file as a whole.
+///
+/// # Durability
+/// After `Ok` the new content is found; after a crash in between, the old or the new, never a mix.
+pub(crate) fn swap_file(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+    let fresh = dir.join(format!("{name}.new"));
+    let mut file = File::create(&fresh)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(&fresh, dir.join(name))?;
+    sync_dir(dir)
+}
+
+/// Reads a small file; `None` when there is none.
+pub(crate) fn read_small_file(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, Error> {
+    let path = dir.join(name);
+    let failed = |error: io::Error| Error::Open {
+        store: path.display().to_string(),
+        reason: error.to_string(),
+    };
+    let file = match File::open(&path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(failed(error)),
+    };
+    let mut content = Vec::new();
+    file.take(MAX_SMALL_FILE_BYTES)
+        .read_to_end(&mut content)
+        .map_err(failed)?;
+    Ok(Some(content))
+}
+
+/// Makes the names in a directory durable.
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}

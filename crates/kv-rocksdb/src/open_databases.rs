@@ -1,0 +1,42 @@
+//! Counts the databases that are open in this process, so that its end can wait for them.
+//!
+//! RocksDB keeps a few things in variables of the process (a timer and its lock, among others), which
+//! the C library takes down when `main` has returned. A database that closes on another thread after
+//! that locks what is gone, and RocksDB aborts the process.
+
+use parking_lot::{Condvar, Mutex};
+use std::time::{Duration, Instant};
+
+static OPEN: Mutex<usize> = Mutex::new(0);
+static CLOSED: Condvar = Condvar::new();
+
+/// Stands for one open database. Dropped behind it.
+pub(crate) struct OpenDatabase(());
+
+impl OpenDatabase {
+    pub(crate) fn count_in() -> Self {
+        *OPEN.lock() += 1;
+        Self(())
+    }
+}
+
+impl Drop for OpenDatabase {
+    fn drop(&mut self) {
+        *OPEN.lock() -= 1;
+        CLOSED.notify_all();
+    }
+}
+
+/// Waits until every database of this process is closed, `limit` at most, and tells how many are not:
+/// a drive may hang. Call it at the end of the process, when every handle was given up: threads that
+/// hold the last one close it a moment later.
+pub fn wait_until_closed(limit: Duration) -> usize {
+    let until = Instant::now() + limit;
+    let mut open = OPEN.lock();
+    while *open > 0 {
+        if CLOSED.wait_until(&mut open, until).timed_out() {
+            break;
+        }
+    }
+    *open
+}

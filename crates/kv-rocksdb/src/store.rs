@@ -1,0 +1,323 @@
+use crate::columns::column;
+use crate::errors::open_error;
+use crate::home::{Evidence, Home, Site};
+use crate::manifest_seal::{ManifestSeal, manifest_len};
+use crate::open_databases::OpenDatabase;
+use crate::options::RocksOptions;
+use crate::space::SpaceWatch;
+use crate::wal_mark::{MarkKey, highest_mark};
+use lakeport_kv::{Error, Family, Op, WriteBatch};
+use metrics::counter;
+use parking_lot::Mutex;
+use rocksdb::{ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, WriteOptions};
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+/// How often a write also looks at what background work did.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// An open database and what is known about it. Views hold it alive.
+pub(crate) struct Store {
+    pub(crate) db: DB,
+    pub(crate) name: String,
+    home: Arc<Home>,
+    number: u64,
+    database: PathBuf,
+    mark_key: MarkKey,
+    space: SpaceWatch,
+    /// Every sequence number up to this one is known to be flushed.
+    flushed_through: AtomicU64,
+    failed: OnceLock<String>,
+    background: Mutex<Background>,
+    /// Behind `db`: fields are dropped in their order.
+    _open: OpenDatabase,
+}
+
+/// What was last seen of flushes and compactions.
+struct Background {
+    looked: Instant,
+    /// Number and length of the MANIFEST that is sealed.
+    sealed: (u64, u64),
+}
+
+impl Store {
+    /// Opens the store at a site, or makes it when `create`.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] when less was recovered than was flushed; it stays so at later opens.
+    pub(crate) fn open(
+        home: Arc<Home>,
+        site: Site,
+        families: &[Family],
+        options: &RocksOptions,
+        create: bool,
+    ) -> Result<Self, Error> {
+        let name = home.name();
+        let reach = if create { 0 } else { find_reach(&home, &site)? };
+        let open = OpenDatabase::count_in();
+        let db = open_database(&name, &site, families, options, create)?;
+        let recovered = db.latest_sequence_number();
+        if recovered < reach {
+            return Err(Error::Corrupt {
+                store: name,
+                reason: format!(
+                    "the log was flushed up to {reach}, but only {recovered} could be recovered"
+                ),
+            });
+        }
+        let store = Self {
+            db,
+            name,
+            home,
+            number: site.number,
+            space: SpaceWatch::new(&site.database, options.free_floor_bytes),
+            database: site.database,
+            mark_key: site.mark_key,
+            // Recovery has written all it found into flushed tables.
+            flushed_through: AtomicU64::new(recovered),
+            failed: OnceLock::new(),
+            background: Mutex::new(Background {
+                looked: Instant::now(),
+                sealed: (0, 0),
+            }),
+            _open: open,
+        };
+        store.seal(&mut store.background.lock())?;
+        Ok(store)
+    }
+
+    /// Records as evidence what is durable now. To be called when the store was put in use.
+    pub(crate) fn seal_now(&self) -> Result<(), Error> {
+        self.seal(&mut self.background.lock())
+    }
+
+    /// Applies a batch; flushed when `synced`. Whether there is space for it is the caller's to ask.
+    pub(crate) fn write(&self, batch: &WriteBatch, synced: bool) -> Result<(), Error> {
+        self.look_at_background();
+        self.check()?;
+        let mut raw = self.raw_batch(batch)?;
+        self.space.count(raw.size_in_bytes());
+        raw.put_log_data(
+            self.mark_key
+                .mark(self.flushed_through.load(Ordering::Acquire)),
+        );
+        let mut options = WriteOptions::default();
+        options.set_sync(synced);
+        // The batch gets numbers above every one given out before, so that when it is flushed,
+        // at least these are.
+        let through = self.db.latest_sequence_number() + batch.len() as u64;
+        self.db
+            .write_opt(raw, &options)
+            .map_err(|error| self.fail(&error))?;
+        if synced {
+            self.flushed_through.fetch_max(through, Ordering::AcqRel);
+        }
+        Ok(())
+    }
+
+    /// Flushes the log.
+    pub(crate) fn flush(&self) -> Result<(), Error> {
+        self.look_at_background();
+        self.check()?;
+        let through = self.db.latest_sequence_number();
+        self.db.flush_wal(true).map_err(|error| self.fail(&error))?;
+        self.flushed_through.fetch_max(through, Ordering::AcqRel);
+        Ok(())
+    }
+
+    /// Returns an error when the store is known to have failed. Never waits for the drive: readers
+    /// ask too, on threads that may not.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match self.failed.get() {
+            None => Ok(()),
+            Some(reason) => Err(Error::Failed {
+                store: self.name.clone(),
+                reason: reason.clone(),
+            }),
+        }
+    }
+
+    pub(crate) fn check_space(&self) -> Result<(), Error> {
+        self.space.check()
+    }
+
+    pub(crate) fn check_room_to_grow(&self) -> Result<(), Error> {
+        self.space.check_room_to_grow()
+    }
+
+    fn raw_batch(&self, batch: &WriteBatch) -> Result<rocksdb::WriteBatch, Error> {
+        let mut raw = rocksdb::WriteBatch::with_capacity_bytes(batch.approximate_bytes() + 128);
+        let mut last = None;
+        for op in batch.ops() {
+            let family = op.family();
+            let cf = match last.take() {
+                Some((held, cf)) if held == family => cf,
+                _ => column(&self.db, family)?,
+            };
+            match op {
+                Op::Put { key, value, .. } => raw.put_cf(&cf, key, value),
+                Op::Delete { key, .. } => raw.delete_cf(&cf, key),
+                Op::DeleteRange { from, to, .. } => raw.delete_range_cf(&cf, from, to),
+            }
+            last = Some((family, cf));
+        }
+        Ok(raw)
+    }
+
+    /// A flush or compaction that failed may have lost what a later success would pretend to
+    /// hold, and RocksDB itself goes on after some of them. One that succeeded has changed the
+    /// MANIFEST, which then needs a new seal. Waits for the drive, so only writers look.
+    fn look_at_background(&self) {
+        let Some(mut background) = self.background.try_lock() else {
+            return;
+        };
+        if background.looked.elapsed() < LOOK_EVERY {
+            return;
+        }
+        background.looked = Instant::now();
+        let errors = self.db.property_int_value("rocksdb.background-errors");
+        if let Ok(Some(n)) = errors
+            && n > 0
+        {
+            return self.mark_failed(format!("{n} errors in background work"));
+        }
+        let grown = !manifest_len(&self.database).is_ok_and(|found| found == background.sealed);
+        if grown && let Err(error) = self.seal(&mut background) {
+            // The seal before stays true; the drive will tell by itself if it has died.
+            tracing::warn!(store = %self.name, %error, "manifest not sealed");
+        }
+    }
+
+    fn seal(&self, background: &mut Background) -> Result<(), Error> {
+        let manifest = ManifestSeal::of(&self.database).map_err(|e| io_error(&self.home, &e))?;
+        let evidence = Evidence {
+            reach: self.flushed_through.load(Ordering::Acquire),
+            manifest,
+        };
+        self.home.record(self.number, evidence)?;
+        background.sealed = (manifest.number, manifest.len);
+        Ok(())
+    }
+
+    /// Every write error is final: RocksDB's memory and log may differ from now on.
+    fn fail(&self, error: &rocksdb::Error) -> Error {
+        self.mark_failed(error.to_string());
+        Error::WriteUnknown {
+            store: self.name.clone(),
+            reason: error.to_string(),
+        }
+    }
+
+    fn mark_failed(&self, reason: String) {
+        if self.failed.set(reason.clone()).is_ok() {
+            counter!("lakeport_kv_store_failures_total").increment(1);
+            tracing::error!(store = %self.name, %reason, "metadata store failed");
+        }
+    }
+}
+
+impl Drop for Store {
+    /// A clean close is proof for the next open: whatever happens to the files until then, less
+    /// than this is not this store.
+    fn drop(&mut self) {
+        if self.failed.get().is_some() || self.flush().is_err() {
+            return;
+        }
+        if let Err(error) = self.seal_now() {
+            tracing::warn!(store = %self.name, %error, "clean close not recorded");
+        }
+    }
+}
+
+/// Checks the MANIFEST against its seal, finds how far the log was flushed, and records that: the
+/// open that follows consumes the log.
+fn find_reach(home: &Home, site: &Site) -> Result<u64, Error> {
+    let Evidence { reach, manifest } = site.evidence;
+    let contradiction = manifest.contradiction(&site.database);
+    if let Some(reason) = contradiction.map_err(|e| io_error(home, &e))? {
+        return Err(Error::Corrupt {
+            store: home.name(),
+            reason,
+        });
+    }
+    let marked = highest_mark(&site.database, &site.mark_key).map_err(|e| io_error(home, &e))?;
+    let reach = marked.unwrap_or(0).max(reach);
+    home.record(site.number, Evidence { reach, manifest })?;
+    Ok(reach)
+}
+
+/// A file that is missing or not what it should be is damage; everything else may pass.
+fn io_error(home: &Home, error: &io::Error) -> Error {
+    let (store, reason) = (home.name(), error.to_string());
+    match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidData => Error::Corrupt { store, reason },
+        _ => Error::Open { store, reason },
+    }
+}
+
+/// Names of the families that a store holds.
+pub(crate) fn family_names(
+    name: &str,
+    site: &Site,
+    options: &RocksOptions,
+) -> Result<Vec<String>, Error> {
+    let refused = |error: rocksdb::Error| open_error(name, &error);
+    let database = options.database(false).map_err(refused)?;
+    DB::list_cf(&database, &site.database).map_err(refused)
+}
+
+fn open_database(
+    name: &str,
+    site: &Site,
+    families: &[Family],
+    options: &RocksOptions,
+    create: bool,
+) -> Result<DB, Error> {
+    let refused = |error: rocksdb::Error| open_error(name, &error);
+    let database = options.database(create).map_err(refused)?;
+    if !create {
+        let found = family_names(name, site, options)?;
+        let unknown = found.iter().find(|name| {
+            *name != DEFAULT_COLUMN_FAMILY_NAME && !families.iter().any(|f| f.0 == name.as_str())
+        });
+        if let Some(unknown) = unknown {
+            return Err(Error::Open {
+                store: name.to_owned(),
+                reason: format!("holds family {unknown}, which this program does not know"),
+            });
+        }
+    }
+    let columns = families
+        .iter()
+        .map(|family| ColumnFamilyDescriptor::new(family.0, options.family()));
+    let default = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.family());
+    DB::open_cf_descriptors(&database, &site.database, columns.chain([default])).map_err(refused)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rows::SnapshotRows;
+    use super::*;
+    use lakeport_env::SystemRandom;
+
+    const F: Family = Family("f");
+
+    /// Opening a view flushed and hashed a file now and then, on a thread that must not wait.
+    #[test]
+    fn only_writers_look_at_background_work() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = Arc::new(Home::open(dir.path()).unwrap());
+        let site = home.begin_building(&SystemRandom).unwrap();
+        let store = Store::open(home, site, &[F], &RocksOptions::default(), true).unwrap();
+        let store = Arc::new(store);
+        let long_ago = Instant::now().checked_sub(2 * LOOK_EVERY).unwrap();
+        store.background.lock().looked = long_ago;
+        SnapshotRows::new(store.clone(), F).unwrap();
+        assert_eq!(store.background.lock().looked, long_ago);
+        store.flush().unwrap();
+        assert_ne!(store.background.lock().looked, long_ago);
+    }
+}

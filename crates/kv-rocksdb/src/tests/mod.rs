@@ -1,0 +1,7 @@
+mod crash;
+mod damage;
+mod golden;
+mod lifecycle;
+mod mirror;
+mod on_disk;
+mod store_image;

@@ -1,5 +1,0 @@
-mod crash;
-mod damage;
-mod golden;
-mod lifecycle;
-mod store_image;

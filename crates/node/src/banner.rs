@@ -1,0 +1,34 @@
+//! What a person sees when the server is up: its endpoints, and the next step.
+
+use std::io::Write;
+
+/// The part of the banner that is known before the server listens.
+pub(crate) struct Banner {
+    /// Whether the root credentials are the well-known defaults. Others are never printed.
+    pub(crate) has_default_credentials: bool,
+}
+
+impl Banner {
+    pub(crate) fn print(&self, endpoint: &str) {
+        // The log goes to the same stream, so a failure could not be reported.
+        let _ = std::io::stderr().write_all(self.text(endpoint).as_bytes());
+    }
+
+    fn text(&self, endpoint: &str) -> String {
+        let credentials = match self.has_default_credentials {
+            true => "minioadmin minioadmin",
+            false => "ACCESS_KEY SECRET_KEY",
+        };
+        format!(
+            "\nLakeport {}\n  \
+             S3:              {endpoint}\n  \
+             Iceberg catalog: {endpoint}/_iceberg\n  \
+             Delta Sharing:   {endpoint}/_delta-sharing/v1\n  \
+             Metrics:         {endpoint}/_lakeport/metrics\n\n\
+             Next, in another terminal:\n  \
+             lakeport alias set here {endpoint} {credentials}\n  \
+             lakeport admin info here\n\n",
+            env!("CARGO_PKG_VERSION")
+        )
+    }
+}

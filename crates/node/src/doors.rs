@@ -1,0 +1,69 @@
+//! Builds the table engine, the sharing door and the catalog's.
+
+use crate::cluster::Links;
+use axum::Router;
+use lakeport_catalog::{CatalogDoor, Maintenance, MaintenanceService, Neighbours, TurnService};
+use lakeport_cluster::ClusterNode;
+use lakeport_gateway::Gateway;
+use lakeport_heal::Duties;
+use lakeport_metadata::Plane;
+use lakeport_object::Engine;
+use lakeport_sharing::SharingDoor;
+use lakeport_tables::{EngineTableStore, TableReader};
+use lakeport_types::NodeId;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+
+/// A reader of tables in this store.
+pub(crate) fn table_reader(engine: &Engine) -> std::io::Result<Arc<TableReader>> {
+    let store = Arc::new(EngineTableStore::new(engine.clone()));
+    TableReader::new(
+        store,
+        lakeport_tables::Settings::default(),
+        Handle::current(),
+    )
+}
+
+/// The sharing door and its routes.
+pub(crate) fn sharing(
+    gateway: Arc<Gateway>,
+    tables: Arc<TableReader>,
+    engine: Engine,
+    node: NodeId,
+) -> (Arc<SharingDoor>, Router) {
+    let settings = lakeport_sharing::Settings::new(node);
+    let door = SharingDoor::new(gateway, tables, engine, settings);
+    let routes = lakeport_sharing::routes(&door);
+    (door, routes)
+}
+
+/// The routes of the Iceberg REST catalog, of warehouses and of shares, and who looks after its tables. Other nodes
+/// take turns with this one.
+pub(crate) fn catalog(
+    gateway: &Arc<Gateway>,
+    engine: &Engine,
+    tables: &Arc<TableReader>,
+    duties: Arc<dyn Duties>,
+    (links, node): (Option<&Links>, &Arc<ClusterNode>),
+) -> (Maintenance, Router) {
+    let settings = lakeport_catalog::Settings::default();
+    let (gateway, tables) = (Arc::clone(gateway), Arc::clone(tables));
+    let neighbours = links.map(|links| {
+        let member = Arc::clone(node);
+        Neighbours {
+            peers: Arc::clone(&links.peers),
+            node: node.node(),
+            leader: Box::new(move || member.leader(Plane::Control)),
+        }
+    });
+    let door = CatalogDoor::new(gateway, engine.clone(), tables, settings, neighbours);
+    if let Some(links) = links {
+        let turns = Arc::new(door.turn_service());
+        links.services.add(TurnService::NAME, turns);
+        let runs = Arc::new(door.maintenance_service());
+        links.services.add(MaintenanceService::NAME, runs);
+    }
+    let routes = lakeport_catalog::routes(&door);
+    let maintenance = Maintenance::new(door, move || duties.tends_cluster());
+    (maintenance, routes)
+}

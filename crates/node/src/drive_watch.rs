@@ -1,0 +1,263 @@
+//! Looks after the drives of this node: those that vanish are let go of, those that return are
+//! opened, and the control plane is told how they are, when it is not what the map says.
+//!
+//! A drive that is not here, or does not answer, is *down*: its bytes are expected back, and writes
+//! go on without it. One that failed is down too; only an operator gives bytes up.
+
+use crate::cluster::Links;
+use crate::drive_set::{DriveSet, Looked};
+use crate::health::NodeHealth;
+use crate::layout::Layout;
+use lakeport_drive::DriveState;
+use lakeport_heal::Upkeep;
+use lakeport_kv::MirroredKv;
+use lakeport_metadata::control::{ClusterMap, Drive, basis_revision};
+use lakeport_metadata::{Freshness, MetadataClient};
+use lakeport_proto::control::{self, SetDriveState, command};
+use lakeport_shard::{ClusterShards, ShardStore};
+use lakeport_types::{DriveId, NodeId};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// How often the drives are compared with the map.
+const EVERY: Duration = Duration::from_millis(500);
+/// How often it is looked for drives that are new on the map, of any node. Nobody can write to one, or fill it,
+/// who does not know which node has it.
+const TELL_EVERY: Duration = Duration::from_millis(100);
+/// A look at the paths that takes longer is not waited for: a drive hangs.
+const LOOK_LIMIT: Duration = Duration::from_secs(2);
+/// A drive that owes an answer for this long is down until it answers; before that it is slow. The
+/// kernel gives a disk 30 s for one command.
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+/// Rounds between two attempts to open what could not be opened.
+const ROUNDS_PER_ATTEMPT: u32 = 4;
+/// A drive that was full when it was opened has something removed from it by people, or not at all.
+const ROUNDS_PER_START: u32 = 40;
+
+/// What the watch looks at and whom it tells.
+pub(crate) struct Watch {
+    pub(crate) node: NodeId,
+    pub(crate) metadata: Arc<dyn MetadataClient>,
+    pub(crate) drives: Arc<DriveSet>,
+    pub(crate) health: Arc<NodeHealth>,
+    pub(crate) kv: Arc<MirroredKv>,
+    pub(crate) upkeep: Upkeep,
+    /// In a cluster: who must know where drives are, and who is a member.
+    pub(crate) cluster: Option<(Arc<Links>, Arc<ClusterShards>)>,
+}
+
+impl Watch {
+    /// Watches until the future is dropped. Where drives are is told beside: it must not wait for one that is slow to
+    /// say how it is.
+    pub(crate) async fn run(self) {
+        futures::future::join(self.keep_looking(), self.keep_telling()).await;
+    }
+
+    async fn keep_looking(&self) -> Infallible {
+        let mut looking: Option<JoinHandle<Looked>> = None;
+        let mut said = BTreeMap::new();
+        let mut down = BTreeSet::new();
+        let mut round = 0u32;
+        loop {
+            let look = looking.get_or_insert_with(|| {
+                let drives = Arc::clone(&self.drives);
+                tokio::task::spawn_blocking(move || drives.look())
+            });
+            let looked = match tokio::time::timeout(LOOK_LIMIT, look).await {
+                Ok(looked) => {
+                    looking = None;
+                    looked.unwrap_or_default()
+                }
+                Err(_) => {
+                    tracing::warn!("the drives' paths do not answer");
+                    Looked::default()
+                }
+            };
+            self.let_go(&looked);
+            if let Ok(view) = self.metadata.control(Freshness::Confirmed).await
+                && let Ok(Some(map)) = view.map()
+            {
+                self.health.set_map(Arc::clone(&map));
+                self.tell(&map);
+                if has_returned(&map, &mut down) {
+                    self.upkeep.drive_came_back();
+                }
+                if round.is_multiple_of(ROUNDS_PER_START) {
+                    self.drives.let_go_of_full_ones();
+                }
+                if round.is_multiple_of(ROUNDS_PER_ATTEMPT) {
+                    self.look_at_all(&map);
+                    self.open(&looked, &map, &mut said).await;
+                }
+                self.let_go_of_strangers(&map).await;
+                self.compare(&map).await;
+            }
+            round = round.wrapping_add(1);
+            tokio::time::sleep(EVERY).await;
+        }
+    }
+
+    /// Says where drives are as soon as the map does.
+    async fn keep_telling(&self) -> Infallible {
+        let mut told = None;
+        loop {
+            tokio::time::sleep(TELL_EVERY).await;
+            if let Ok(view) = self.metadata.control(Freshness::Confirmed).await
+                && let Ok(Some(map)) = view.map()
+                && told.replace(map.revision) != Some(map.revision)
+            {
+                self.tell(&map);
+            }
+        }
+    }
+
+    fn tell(&self, map: &Arc<ClusterMap>) {
+        let Some((links, shards)) = &self.cluster else {
+            return;
+        };
+        links.set_map(Arc::clone(map));
+        if shards.set_places(places(map)) {
+            // One that is new may have taken the place of a lost one: all nodes fill it together.
+            self.upkeep.drive_was_replaced();
+        }
+    }
+
+    /// From now on looks at the paths of all drives that this node should have: one that was added while it ran may not
+    /// be named in its command line.
+    fn look_at_all(&self, map: &ClusterMap) {
+        let drives = map.drives.values();
+        for drive in drives.filter(|d| d.node == self.node && !d.is_gone()) {
+            self.drives.watch(&Layout::new(&drive.label));
+        }
+    }
+
+    fn let_go(&self, looked: &Looked) {
+        for drive in &looked.gone {
+            tracing::error!(
+                %drive,
+                "the drive's folder is gone, or another one is in its place: unmounted? The drive \
+                 is not used until it is back"
+            );
+            self.drives.let_go(*drive);
+        }
+        if !looked.gone.is_empty() {
+            // A copy of the metadata may have gone with it.
+            self.kv.look_now();
+        }
+    }
+
+    /// Opens drives that came back.
+    async fn open(&self, looked: &Looked, map: &ClusterMap, said: &mut BTreeMap<PathBuf, String>) {
+        let Ok(_turn) = self.drives.turn.try_lock() else {
+            return;
+        };
+        let is_ours = |id: DriveId| is_served(id, map);
+        for layout in &looked.found {
+            let path = layout.mount.display();
+            match self.drives.open_if(layout, is_ours).await {
+                Ok(Some(drive)) => {
+                    tracing::info!(%drive, %path, "drive is back");
+                    said.remove(&layout.mount);
+                    self.kv.look_now();
+                    self.upkeep.drive_came_back();
+                }
+                Ok(None) => tracing::error!(%path, "a drive that is not on the map: not used"),
+                Err(error) => {
+                    let text = format!("{error:#}");
+                    if said.insert(layout.mount.clone(), text.clone()).as_ref() != Some(&text) {
+                        tracing::error!(%path, error = text, "drive not opened");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Drives that were opened before the map was known, and are not on it: formatted by a
+    /// replacement that was cut off, or replaced by others and brought back.
+    async fn let_go_of_strangers(&self, map: &ClusterMap) {
+        let Ok(_turn) = self.drives.turn.try_lock() else {
+            return;
+        };
+        let strangers = |map: &ClusterMap| {
+            let here = self.drives.shards().drives().into_iter();
+            let here = here.map(|status| status.drive);
+            here.filter(|drive| !is_served(*drive, map))
+                .collect::<Vec<_>>()
+        };
+        if strangers(map).is_empty() {
+            return;
+        }
+        // One that was just made part of the store is not on the map of a moment ago.
+        let Ok(view) = self.metadata.control(Freshness::Linearizable).await else {
+            return;
+        };
+        let Ok(Some(map)) = view.map() else { return };
+        for drive in strangers(&map) {
+            tracing::error!(%drive, "a drive that is not on the map: not used");
+            self.drives.let_go(drive);
+        }
+    }
+
+    async fn compare(&self, map: &ClusterMap) {
+        let here = self.drives.shards().drives();
+        for drive in map.drives.values().filter(|d| d.node == self.node) {
+            let found = here.iter().find(|s| s.drive == drive.id).map(|s| &s.state);
+            let Some((state, reason)) = wanted(drive, found) else {
+                continue;
+            };
+            tracing::warn!(drive = %drive.id, path = %drive.label, ?state, %reason, "drive changed");
+            let change = command::Kind::SetDriveState(SetDriveState {
+                drive_id: bytes::Bytes::copy_from_slice(drive.id.0.as_bytes()),
+                state: state.into(),
+                reason,
+                based_on: basis_revision(drive.revision),
+            });
+            if let Err(error) = self.metadata.propose_control(change).await {
+                tracing::warn!(%error, "the state of a drive could not be told");
+            }
+        }
+    }
+}
+
+/// Whether a drive of any node is back since the last look, which left in `down` those that were not there. What
+/// it missed is owed by the index groups, and each of them is looked after by another node.
+fn has_returned(map: &ClusterMap, down: &mut BTreeSet<DriveId>) -> bool {
+    let drives = map.drives.keys().copied();
+    let now = drives.filter(|drive| map.is_known_down(*drive)).collect();
+    let before = std::mem::replace(down, now);
+    before.iter().any(|drive| !map.is_known_down(*drive))
+}
+
+/// Which node has each drive.
+pub(crate) fn places(map: &ClusterMap) -> HashMap<DriveId, NodeId> {
+    let drives = map.drives.values();
+    let drives = drives.filter(|d| !d.is_gone());
+    drives.map(|d| (d.id, d.node)).collect()
+}
+
+/// Whether the map has positions for a drive.
+fn is_served(id: DriveId, map: &ClusterMap) -> bool {
+    let drive = map.drives.get(&id);
+    drive.is_some_and(|d| !d.is_gone())
+}
+
+/// The state the map should show, when it shows another.
+fn wanted(drive: &Drive, found: Option<&DriveState>) -> Option<(control::DriveState, String)> {
+    use control::DriveState as Shown;
+    // What an operator decided stays.
+    if !matches!(drive.state, Shown::DriveOk | Shown::DriveDown) {
+        return None;
+    }
+    let (state, reason) = match found {
+        Some(DriveState::Ok | DriveState::Full) => (Shown::DriveOk, String::new()),
+        Some(DriveState::Starting) => return None,
+        Some(DriveState::Slow { waiting }) if *waiting < HANGS_AFTER => return None,
+        Some(other) => (Shown::DriveDown, other.as_str().to_owned()),
+        None => (Shown::DriveDown, "not found at its path".to_owned()),
+    };
+    (state != drive.state).then_some((state, reason))
+}

@@ -1,0 +1,306 @@
+//! How this node is, for probes: from what it knows, asking nobody. Only whether it may be stopped is
+//! asked of the others too.
+
+use crate::cluster::{Leaders, not_ready};
+use crate::held::Held;
+use crate::last_outlook::{Known, LastOutlook};
+use async_trait::async_trait;
+use lakeport_admin::{Behind, Debts, Outlook, Standings, Suspicion, against_stopping};
+use lakeport_cluster::{ClusterNode, Readiness};
+use lakeport_drive::DriveState;
+use lakeport_gateway::{Health, HealthReport};
+use lakeport_metadata::control::ClusterMap;
+use lakeport_proto::control;
+use lakeport_rpc::Peers;
+use lakeport_shard::{DriveStatus, ShardStore};
+use lakeport_types::{DriveId, NodeId};
+use parking_lot::RwLock;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// How long a probe waits to hear whether this node may be stopped: as long as an election.
+const STOPPING_LIMIT: Duration = Duration::from_secs(5);
+
+/// How often it is asked how the groups of the metadata stand, and which writes lack shards, for so many nodes. Where
+/// there are more they ask less often, so that nobody gets more than some questions a second.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// A node that starts learns in a moment whom to ask.
+const MAP_EVERY: Duration = Duration::from_millis(50);
+const LOOKED_AT: usize = 50;
+
+/// The health of one node.
+pub(crate) struct NodeHealth {
+    node: Arc<ClusterNode>,
+    /// In a cluster: the other nodes.
+    peers: Option<Arc<Peers>>,
+    shards: Arc<dyn ShardStore>,
+    map: RwLock<Option<Arc<ClusterMap>>>,
+    /// Writes that lack shards.
+    debts: RwLock<Held<Debts>>,
+    leaders: Arc<Leaders>,
+    /// Votes that don't count now.
+    behind: RwLock<Held<Behind>>,
+    last_outlook: LastOutlook,
+    draining: AtomicBool,
+}
+
+impl NodeHealth {
+    pub(crate) fn new(
+        node: Arc<ClusterNode>,
+        peers: Option<Arc<Peers>>,
+        shards: Arc<dyn ShardStore>,
+    ) -> Arc<Self> {
+        let leaders = Leaders::new(Arc::clone(&node), peers.clone());
+        Arc::new(Self {
+            node,
+            peers,
+            shards,
+            map: RwLock::new(None),
+            debts: RwLock::default(),
+            leaders,
+            behind: RwLock::default(),
+            last_outlook: LastOutlook::default(),
+            draining: AtomicBool::new(false),
+        })
+    }
+
+    /// The newest cluster map, told by the drive watch.
+    pub(crate) fn set_map(&self, map: Arc<ClusterMap>) {
+        *self.map.write() = Some(map);
+    }
+
+    /// Which writes lack shards, told by the watch of debts; `None` when nobody says.
+    pub(crate) fn set_debts(&self, debts: Option<Debts>) {
+        self.debts.write().learn(debts);
+    }
+
+    /// Reaches the nodes that lead groups of the metadata.
+    pub(crate) fn leaders(&self) -> &Arc<Leaders> {
+        &self.leaders
+    }
+
+    /// Asks again and again which votes count, until the future is dropped.
+    pub(crate) async fn watch_votes(self: Arc<Self>) {
+        loop {
+            let map = self.map.read().clone();
+            let Some(map) = map else {
+                tokio::time::sleep(MAP_EVERY).await;
+                continue;
+            };
+            let standings = self.look_at_votes(&map).await;
+            // Where a leader says nothing, nobody knows whether another voter can be spared.
+            let unknown = standings.unknown(&map, &self.node.control_voters());
+            let behind = unknown.is_empty().then(|| standings.behind());
+            self.behind.write().learn(behind);
+            tokio::time::sleep(self.until_next_look()).await;
+        }
+    }
+
+    /// How long to wait before other nodes are asked again.
+    pub(crate) fn until_next_look(&self) -> Duration {
+        let n_nodes = self.map.read().as_ref().map_or(0, |map| map.nodes.len());
+        let rounds = u32::try_from(1 + n_nodes / LOOKED_AT).unwrap_or(u32::MAX);
+        LOOK_EVERY.saturating_mul(rounds)
+    }
+
+    async fn look_at_votes(&self, map: &ClusterMap) -> Standings {
+        let voters = self.node.control_voters();
+        Standings::ask(&*self.leaders, map, &voters).await
+    }
+
+    /// From now on `ready` says no: balancers go elsewhere while open requests end.
+    pub(crate) fn drain(&self) {
+        self.draining.store(true, Ordering::Relaxed);
+    }
+
+    /// What works.
+    fn outlook(&self, map: &ClusterMap, drives: &[DriveStatus]) -> Outlook {
+        let known = Known {
+            control_voters: self.node.control_voters(),
+            behind: self.behind.read().get().cloned(),
+            usable: usable(drives, map),
+            debts: self.debts.read().get().cloned(),
+        };
+        self.last_outlook.of(map, known)
+    }
+
+    /// What says of a node whether it is suspect.
+    pub(crate) fn suspicion(self: &Arc<Self>) -> Suspicion {
+        let health = Arc::clone(self);
+        Arc::new(move |node| health.is_suspect(node))
+    }
+
+    /// Whether nothing is heard of a node here that was asked something.
+    fn is_suspect(&self, node: NodeId) -> bool {
+        let peers = self.peers.as_ref();
+        peers.is_some_and(|peers| peers.is_silent(node))
+    }
+
+    /// Nodes that are up by the map and say nothing to this one, in an operator's words.
+    fn suspects(&self, map: &ClusterMap) -> Vec<String> {
+        let up = map.nodes.values();
+        let up = up.filter(|node| node.state == control::NodeState::NodeUp);
+        let suspects = up.filter(|node| self.is_suspect(node.id));
+        let suspects = suspects.map(|node| {
+            let (id, address) = (node.id, &node.door_address);
+            format!("node {id} ({address}) is suspect: it says nothing to this node")
+        });
+        suspects.collect()
+    }
+
+    /// Nodes that should serve and do not. One that was just stopped is still up on the map.
+    async fn others_not_ready(&self) -> Vec<String> {
+        let map = self.map.read().clone();
+        let (Some(peers), Some(map)) = (&self.peers, map) else {
+            return Vec::new();
+        };
+        let others = map
+            .nodes
+            .values()
+            .filter(|node| node.state == control::NodeState::NodeUp && node.id != self.node.node());
+        not_ready(peers, others.map(|node| node.id)).await
+    }
+}
+
+/// Drives that answer, as the shard store sees them now. It may take seconds to see that a node has gone, and the map may
+/// know that before.
+fn usable(drives: &[DriveStatus], map: &ClusterMap) -> BTreeSet<DriveId> {
+    let usable = drives.iter().filter(|d| {
+        let answers = matches!(
+            d.state,
+            DriveState::Ok | DriveState::Full | DriveState::Slow { .. }
+        );
+        answers && !map.is_known_down(d.drive)
+    });
+    usable.map(|drive| drive.drive).collect()
+}
+
+/// Nodes that are down, in an operator's words.
+fn silent_nodes(map: &ClusterMap) -> impl Iterator<Item = String> {
+    let nodes = map.nodes.values();
+    let down = nodes.filter(|node| node.state == control::NodeState::NodeDown);
+    down.map(|node| {
+        let how = if node.lost { "was given up" } else { "is down" };
+        format!("node {} ({}) {how}", node.id, node.door_address)
+    })
+}
+
+/// Drives that are down although their nodes are up, but for `known` ones: of a drive that its node has lost nobody else
+/// tells.
+fn lost_drives(map: &ClusterMap, known: &BTreeSet<DriveId>) -> Vec<String> {
+    let is_up = |node| {
+        let node = map.nodes.get(&node);
+        node.is_some_and(|node| node.state == control::NodeState::NodeUp)
+    };
+    let drives = map.drives.values();
+    let lost = drives.filter(|drive| {
+        let is_down = drive.state == control::DriveState::DriveDown;
+        is_down && is_up(drive.node) && !known.contains(&drive.id)
+    });
+    let lost = lost.map(|drive| {
+        let text = format!(
+            "drive {} of node {} is down: {}",
+            drive.label, drive.node, drive.reason
+        );
+        text.trim_end_matches(": ").to_owned()
+    });
+    lost.collect()
+}
+
+#[async_trait]
+impl Health for NodeHealth {
+    fn report(&self) -> HealthReport {
+        let readiness = self.node.readiness();
+        let drives = self.shards.drives();
+        let map = self.map.read().clone();
+        let outlook = map.as_ref().map(|map| self.outlook(map, &drives));
+        let is_known = outlook.is_some();
+        let outlook = outlook.unwrap_or_default();
+        // Nobody can read without it, and what was known of the others is old.
+        let is_confirmed = readiness
+            .control_age
+            .is_some_and(|age| age < Readiness::AGE_MAX);
+        let left = outlook.left.filter(|_| is_confirmed);
+        let draining = self.draining.load(Ordering::Relaxed);
+        let me = self.node.node();
+        let is_emptied = map.as_ref().is_some_and(|map| map.has_given_all(me));
+        let mut reasons = Vec::new();
+        if draining {
+            reasons.push("the node is stopping".to_owned());
+        }
+        if is_emptied {
+            reasons.push("the node has given all away, and is about to be removed".to_owned());
+        }
+        if let Some(fatal) = &readiness.fatal {
+            reasons.push(fatal.clone());
+        } else if let Some(error) = readiness.clock_error {
+            let seconds = error.as_secs();
+            reasons.push(format!("the clock of this node is {seconds} s off"));
+        } else if !readiness.ready {
+            reasons.push("control state is not confirmed".to_owned());
+        }
+        for drive in &drives {
+            if !matches!(drive.state, DriveState::Ok) {
+                reasons.push(format!("drive {} is {}", drive.drive, drive.state.as_str()));
+            }
+        }
+        reasons.extend(map.iter().flat_map(|map| silent_nodes(map)));
+        reasons.extend(map.iter().flat_map(|map| self.suspects(map)));
+        let known: BTreeSet<DriveId> = drives.iter().map(|drive| drive.drive).collect();
+        reasons.extend(map.iter().flat_map(|map| lost_drives(map, &known)));
+        reasons.extend(outlook.complaints);
+        for (kind, n) in [
+            ("drive", left.map(|t| t.drives)),
+            ("node", left.map(|t| t.nodes)),
+        ] {
+            metrics::gauge!("lakeport_cluster_failures_tolerated", "kind" => kind, "mode" => "read")
+                .set(n.map_or(-1.0, f64::from));
+        }
+        HealthReport {
+            // What no node can read is no reason to ask none of them for the rest.
+            ready: readiness.ready && !draining && !is_emptied && is_known && !outlook.is_cut_off,
+            cluster_ok: readiness.ready && outlook.is_whole,
+            reasons,
+            can_lose_drives: left.map(|t| u32::from(t.drives)),
+            can_lose_nodes: left.map(|t| u32::from(t.nodes)),
+            control_age_ms: readiness
+                .control_age
+                .and_then(|age| u64::try_from(age.as_millis()).ok()),
+        }
+    }
+
+    async fn against_stopping(&self) -> Vec<String> {
+        if self.draining.load(Ordering::Relaxed) {
+            return vec!["the node is stopping already".to_owned()];
+        }
+        let map = self.map.read().clone();
+        let Some(map) = map else {
+            return vec!["it is not known yet where everything is".to_owned()];
+        };
+        let looked = async {
+            let (not_ready, standings, _) = tokio::join!(
+                self.others_not_ready(),
+                self.look_at_votes(&map),
+                self.shards.refresh()
+            );
+            if !not_ready.is_empty() {
+                return not_ready;
+            }
+            let voters = self.node.control_voters();
+            let (metadata, usable) = (self.node.client(), usable(&self.shards.drives(), &map));
+            let (me, behind) = (self.node.node(), standings.behind());
+            let mut reasons =
+                against_stopping(me, metadata.as_ref(), &voters, behind, usable).await;
+            let unknown = standings.unknown(&map, &voters);
+            if reasons.is_empty() && !unknown.is_empty() {
+                let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
+                reasons.push(format!("nobody says now how {} stand", unknown.join(", ")));
+            }
+            reasons
+        };
+        let looked = tokio::time::timeout(STOPPING_LIMIT, looked).await;
+        looked.unwrap_or_else(|_| vec!["the other nodes do not answer in time".to_owned()])
+    }
+}

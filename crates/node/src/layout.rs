@@ -1,0 +1,144 @@
+//! Where things lie on a drive: one folder, `lakeport`, in the directory given.
+//!
+//! ```text
+//! DRIVE/lakeport/data/   superblock and segments (crate drive)
+//! DRIVE/lakeport/map/    extent map, rebuilt from the segments when it is lost
+//! DRIVE/lakeport/meta/   a copy of the node's metadata store, on some drives
+//! DRIVE/lakeport/guard/  vote guard (crate cluster), on some drives
+//! DRIVE/lakeport/witness/ what a drive without a copy knows of the copies (crate kv)
+//! DRIVE/lakeport/node/   the sealing key of the store's secrets, on every drive
+//! DRIVE/lakeport/founding.json  there until the founding has ended
+//! DRIVE/lakeport/unfinished     there while one drive is being made for a store that exists
+//! ```
+
+use crate::founding;
+use std::path::{Path, PathBuf};
+
+/// Marks a drive that is being made. Nothing on it counts.
+const UNFINISHED: &str = "unfinished";
+
+/// The folders of one drive.
+#[derive(Clone, Debug)]
+pub(crate) struct Layout {
+    /// As the operator named it.
+    pub(crate) mount: PathBuf,
+}
+
+impl Layout {
+    pub(crate) fn new(mount: impl Into<PathBuf>) -> Self {
+        Self {
+            mount: mount.into(),
+        }
+    }
+
+    /// The folder that holds the others.
+    pub(crate) fn home(&self) -> PathBuf {
+        self.mount.join("lakeport")
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.home().join("data")
+    }
+
+    pub(crate) fn map(&self) -> PathBuf {
+        self.home().join("map")
+    }
+
+    pub(crate) fn meta(&self) -> PathBuf {
+        self.home().join("meta")
+    }
+
+    pub(crate) fn guard(&self) -> PathBuf {
+        self.home().join("guard")
+    }
+
+    pub(crate) fn witness(&self) -> PathBuf {
+        self.home().join("witness")
+    }
+
+    pub(crate) fn node(&self) -> PathBuf {
+        self.home().join("node")
+    }
+
+    /// Marks the drive as being made, and clears away what an earlier attempt left. Durable when it
+    /// returns.
+    pub(crate) fn begin_making(&self) -> anyhow::Result<()> {
+        let home = self.home();
+        make_dir(&home)?;
+        std::fs::File::create(home.join(UNFINISHED))?.sync_all()?;
+        founding::clear(&home, |name| name == UNFINISHED)
+    }
+
+    /// From now on what is on the drive counts. Durable when it returns.
+    pub(crate) fn end_making(&self) -> anyhow::Result<()> {
+        let home = self.home();
+        std::fs::remove_file(home.join(UNFINISHED))?;
+        Ok(std::fs::File::open(&home)?.sync_all()?)
+    }
+
+    fn occupancy_of_home(&self) -> std::io::Result<Occupancy> {
+        let mut occupancy = Occupancy::Empty;
+        for entry in std::fs::read_dir(self.home())? {
+            match entry?.file_name().to_str() {
+                Some(founding::FILE) => return Ok(Occupancy::Begun),
+                Some(UNFINISHED) => return Ok(Occupancy::Unfinished),
+                // Cut off before it counted.
+                Some(founding::FRESH) => {}
+                _ => occupancy = Occupancy::Ours,
+            }
+        }
+        Ok(occupancy)
+    }
+
+    /// What is in the directory already.
+    pub(crate) fn occupancy(&self) -> std::io::Result<Occupancy> {
+        match std::fs::read_dir(&self.mount) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Occupancy::Missing),
+            Err(e) => Err(e),
+            Ok(entries) => {
+                let mut occupancy = Occupancy::Empty;
+                for entry in entries {
+                    let name = entry?.file_name();
+                    match name.to_str() {
+                        Some("lakeport") => match self.occupancy_of_home()? {
+                            Occupancy::Empty => {}
+                            ours => return Ok(ours),
+                        },
+                        // Made by mkfs; by tools that mark a mount point.
+                        Some("lost+found") => {}
+                        Some(hidden) if hidden.starts_with('.') => {}
+                        _ => occupancy = Occupancy::Foreign,
+                    }
+                }
+                Ok(occupancy)
+            }
+        }
+    }
+}
+
+/// What a drive's directory holds before it is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occupancy {
+    /// There is no such directory.
+    Missing,
+    /// Nothing.
+    Empty,
+    /// A founding that has not ended: nothing on it was ever told to be stored.
+    Begun,
+    /// A drive that was being made for a store that exists, and was not finished: as good as empty.
+    Unfinished,
+    /// A folder of ours; whether it is whole is for the drive to say.
+    Ours,
+    /// Files of others.
+    Foreign,
+}
+
+/// Makes a directory and all above it, and flushes its name.
+pub(crate) fn make_dir(path: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    // The parent of a relative path of one component is the empty path, which can't be opened.
+    if let Some(parent) = std::path::absolute(path)?.parent() {
+        std::fs::File::open(parent)?.sync_all()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! A Lakeport node: bootstrap, membership, drives, and the wiring of storage, metadata and the APIs.
+//!
+//! [`run`] is `lakeport server`, and [`recover`] is `lakeport recover`.
+
+mod address;
+mod args;
+mod banner;
+mod cluster;
+mod debt_watch;
+mod door;
+mod doors;
+mod drive_set;
+mod drive_watch;
+mod expand;
+mod found;
+mod founded;
+mod founding;
+mod health;
+mod held;
+mod last_outlook;
+mod layout;
+mod leave;
+mod notify;
+mod recover;
+mod replace;
+mod secrets;
+mod service;
+mod setup;
+mod start;
+mod store;
+mod survey;
+mod watchdog;
+
+pub use args::ServerArgs;
+pub use leave::{code_of, leave};
+pub use recover::{RecoverArgs, recover};
+pub use start::run;
+
+/// The state of a drive as operators read it.
+fn state_name(state: lakeport_proto::control::DriveState) -> &'static str {
+    use lakeport_proto::control::DriveState as State;
+    match state {
+        State::DriveOk => "ok",
+        State::DriveDown => "down",
+        State::DriveFailed => "failed",
+        State::DriveDraining => "draining",
+        State::DriveReplaced => "replaced",
+        State::DriveRemoved => "removed",
+        State::Unspecified => "unknown",
+    }
+}

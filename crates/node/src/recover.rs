@@ -1,0 +1,178 @@
+//! `lakeport recover`: going on when most voters of the metadata are gone for good.
+
+use crate::args::IoChoice;
+use crate::expand::expand_all;
+use crate::setup::open_stopped;
+use crate::store::Opener;
+use crate::survey::{Caution, Plan, survey};
+use anyhow::{Context, Result, bail};
+use clap::{Args, Subcommand};
+use lakeport_cluster::{NodeCopies, RecoveryPlan, carry_out, plan_recovery};
+use lakeport_env::SystemRandom;
+use lakeport_kv::Kv;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Goes on without nodes that are gone for good.
+#[derive(Args, Debug)]
+#[command(
+    before_help = "Examples:
+  lakeport recover show /mnt/d{1...4} > $(hostname).json
+  lakeport recover apply /mnt/d{1...4} --from node3.json node4.json
+  lakeport recover apply /mnt/d{1...4} --from node3.json node4.json --yes",
+    after_help = "Use this only when a majority of the metadata voters is permanently lost. Stop all surviving
+nodes, run `show` on each, copy every output file to all of them, and run `apply` on each.
+Then start them again. See docs/operations/recovery.md for the next steps."
+)]
+pub struct RecoverArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    /// Print the state of this node's metadata as one JSON object
+    #[command(before_help = "Examples:
+  lakeport recover show /mnt/d{1...4} > $(hostname).json")]
+    Show(Store),
+    /// Show the recovery plan; with --yes, apply it to this node
+    #[command(before_help = "Examples:
+  lakeport recover apply /mnt/d{1...4} --from node3.json node4.json
+  lakeport recover apply /mnt/d{1...4} --from node3.json node4.json --yes")]
+    Apply {
+        #[command(flatten)]
+        store: Store,
+        /// Output of `show` from every surviving node, including this one
+        #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
+        from: Vec<PathBuf>,
+        /// Apply the plan
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// The drives of this node, which is stopped.
+#[derive(Args, Debug)]
+struct Store {
+    /// Drive directories of this node; {1...4} is a range
+    #[arg(required = true, value_name = "DRIVE")]
+    drives: Vec<String>,
+    /// The server's --meta-dir, if it has one (repeatable)
+    #[arg(
+        long,
+        env = "LAKEPORT_META_DIR",
+        value_name = "DIR",
+        value_delimiter = ','
+    )]
+    meta_dir: Vec<PathBuf>,
+}
+
+/// Does what the command line says.
+pub fn recover(args: &RecoverArgs) -> Result<()> {
+    match &args.command {
+        Command::Show(store) => {
+            let copies = read(&store.open()?)?;
+            say(&serde_json::to_string(&copies)?)
+        }
+        Command::Apply { store, from, yes } => {
+            let kv = store.open()?;
+            let plan = plan(from, &read(&kv)?)?;
+            show(&plan)?;
+            match yes {
+                false if plan.steps.is_empty() => Ok(()),
+                false => {
+                    say("Nothing was changed. Add --yes to do it, on every node that is left.")
+                }
+                true => {
+                    let n = carry_out(&plan, &kv)?;
+                    say(&format!(
+                        "Done: {n} groups go on with the copy of this node."
+                    ))
+                }
+            }
+        }
+    }
+}
+
+impl Store {
+    fn open(&self) -> Result<Arc<dyn Kv>> {
+        let caution = Caution {
+            allow_folders: true,
+            found_new: false,
+            meta_dirs: &self.meta_dir,
+            founded: None,
+        };
+        let paths = expand_all(&self.drives)?;
+        let Plan::Open { present, absent } = survey(&paths, &caution)? else {
+            bail!("{} holds no store", self.drives.join(" "));
+        };
+        let absent: Vec<_> = absent.into_iter().map(|(layout, _)| layout).collect();
+        let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
+        let kv = open_stopped(&opener, &self.meta_dir, &present, &absent);
+        Ok(kv.context("is the server still running here? It has to be stopped first")?)
+    }
+}
+
+fn read(kv: &Arc<dyn Kv>) -> Result<NodeCopies> {
+    NodeCopies::read(kv)?.context("the metadata store belongs to no cluster")
+}
+
+/// The plan for all nodes of these files. This one has to be as it was then: a node that ran since may have
+/// heard of more.
+fn plan(files: &[PathBuf], own: &NodeCopies) -> Result<RecoveryPlan> {
+    let read = |path: &PathBuf| -> Result<NodeCopies> {
+        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        let parsed = serde_json::from_str(&text);
+        parsed.with_context(|| format!("{} is not what `show` says", path.display()))
+    };
+    let left: Vec<NodeCopies> = files.iter().map(read).collect::<Result<_>>()?;
+    let Some(n) = left.iter().position(|node| node.node == own.node) else {
+        bail!(
+            "what `show` says on this node, {}, is not among the files",
+            own.node
+        );
+    };
+    let plan = plan_recovery(&left)?;
+    let is_done = plan.steps.iter().any(|step| {
+        let own = own
+            .copies
+            .iter()
+            .find(|copy| copy.index_group == step.index_group);
+        step.node == left[n].node && own.is_some_and(|own| own.voters.iter().eq([&step.node]))
+    });
+    if left[n] != *own && !is_done {
+        bail!(
+            "this node has run since {} was written\n  fix: stop all nodes, and write all files anew",
+            Path::new(&files[n]).display()
+        );
+    }
+    Ok(plan)
+}
+
+fn show(plan: &RecoveryPlan) -> Result<()> {
+    if plan.steps.is_empty() {
+        say("Every group has a majority among these nodes: start them, nothing is to be done.")?;
+    }
+    for step in &plan.steps {
+        let group = match step.index_group {
+            None => "the control plane".to_owned(),
+            Some(group) => format!("index group {group}"),
+        };
+        let lost: Vec<String> = step.lost_voters.iter().map(u64::to_string).collect();
+        let (node, lost) = (step.node, lost.join(", "));
+        say(&format!(
+            "{group}: nodes {lost} are lost, node {node} has the newest copy"
+        ))?;
+    }
+    for group in &plan.lost_index_groups {
+        say(&format!(
+            "index group {group}: NO COPY IS LEFT, the objects of its buckets are lost"
+        ))?;
+    }
+    Ok(())
+}
+
+fn say(line: &str) -> Result<()> {
+    writeln!(std::io::stdout(), "{line}").context("standard output")
+}

@@ -1,0 +1,417 @@
+//! Everything that runs behind the door of a node, wired together.
+
+use crate::address;
+use crate::banner::Banner;
+use crate::cluster::{ClusterDuties, ClusterJobs, Links, Member, NodeService, Others, Rotation};
+use crate::debt_watch::watch_debts;
+use crate::door::{Door, peer_route};
+use crate::drive_watch::{Watch, places};
+use crate::health::NodeHealth;
+use crate::notify::{self, notify};
+use crate::replace::Replacer;
+use crate::setup::{Setup, Store, first_view};
+use anyhow::{Context, Result};
+use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
+use lakeport_catalog::Maintenance;
+use lakeport_cluster::NodeIdentity;
+use lakeport_gateway::{
+    BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, Sealer,
+    TlsReloader,
+};
+use lakeport_heal::{Duties, Everything, Upkeep};
+use lakeport_metadata::MetadataError;
+use lakeport_object::Engine;
+use lakeport_s3::{S3Door, S3Settings};
+use lakeport_shard::{ClusterShards, DriveStatus, LocalShards, ShardService, ShardStore};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+
+/// How long a drive may take to close at the end.
+const CLOSE_LIMIT: Duration = Duration::from_secs(10);
+
+/// How often a start looks whether requests may come.
+const READY_EVERY: Duration = Duration::from_millis(50);
+
+/// Everything that runs.
+pub(crate) struct Service {
+    store: Store,
+    gateway: Arc<Gateway>,
+    health: Arc<NodeHealth>,
+    upkeep: Upkeep,
+    maintenance: Maintenance,
+    doors: Doors,
+    /// In a cluster: the other nodes, and the drives of all.
+    links: Option<Arc<Links>>,
+    /// In a cluster: the nodes that the command line lists.
+    listed: Option<Others>,
+    /// In a cluster: who this node is.
+    member: Option<Member>,
+    everywhere: Option<Arc<ClusterShards>>,
+}
+
+/// Where recipients reach the sharing door, when the environment says so.
+fn sharing_endpoint() -> Result<Option<String>> {
+    let names = [
+        "LAKEPORT_DELTA_SHARING_ENDPOINT",
+        "MINIO_DELTA_SHARING_ENDPOINT",
+    ];
+    let mut set = names.iter().filter_map(|name| std::env::var(name).ok());
+    let given = set.find(|endpoint| !endpoint.is_empty());
+    let parsed = given.map(|endpoint| {
+        let parsed = Gateway::parse_endpoint(&endpoint);
+        parsed.map_err(|why| anyhow::anyhow!("delta sharing endpoint '{endpoint}': {why}"))
+    });
+    parsed.transpose()
+}
+
+fn s3_settings(setup: &Setup<'_>, hosts: BucketHosts) -> S3Settings {
+    S3Settings {
+        hosts,
+        region: setup.args.region.clone().unwrap_or_default(),
+        disable_sigv2: setup.args.sigv2 == super::args::Switch::Off,
+    }
+}
+
+impl Service {
+    pub(crate) fn build(setup: &Setup<'_>, store: Store, root: RootCredentials) -> Result<Self> {
+        let links = setup.cluster.map(|(_, links)| Arc::clone(links));
+        let (everywhere, shards) = shards(links.as_ref(), &store);
+        let engine = engine(setup, &store, Arc::clone(&shards));
+        let gateway = gateway(setup, &store, root)?;
+        let peers = links.as_ref().map(|links| Arc::clone(&links.peers));
+        let health = NodeHealth::new(Arc::clone(&store.node), peers, Arc::clone(&shards));
+        let duties = duties(setup, &store);
+        let upkeep = upkeep(setup, &store, &engine, Arc::clone(&duties));
+        let replacer = replacer(setup, &store, &upkeep);
+        if let Some(links) = &links {
+            serve_peers(links, &store, &replacer, &health, &upkeep);
+        }
+        let tables = super::doors::table_reader(&engine).context("threads of the table engine")?;
+        let node = store.node.node();
+        let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
+        let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
+        let cluster = (links.as_deref(), &store.node);
+        let (maintenance, catalog) =
+            super::doors::catalog(&gateway, &engine, &tables, duties, cluster);
+        let voters = Arc::clone(&store.node);
+        let member = links.is_some().then(|| {
+            let (cluster, node) = (store.cluster, store.node.node());
+            setup.member(NodeIdentity { cluster, node }, &store.sealing_key)
+        });
+        let admin = lakeport_admin::router(AdminSettings {
+            gateway: Arc::clone(&gateway),
+            tables,
+            health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
+            upkeep: upkeep.clone(),
+            jobs: jobs(links.as_deref(), &store, &upkeep),
+            drives: replacer,
+            drive_space: Arc::new(move || shards.drives().iter().map(space_of).collect()),
+            control_voters: Arc::new(move || voters.control_voters()),
+            groups: Arc::clone(health.leaders()) as Arc<dyn lakeport_admin::GroupBoard>,
+            is_suspect: health.suspicion(),
+            authority: member.clone().zip(links.clone()).map(|(member, links)| {
+                let metadata = store.node.client();
+                Arc::new(Rotation {
+                    links,
+                    member,
+                    metadata,
+                }) as Arc<dyn AuthorityRotation>
+            }),
+        });
+        let peer = links.as_ref().map(|links| peer_route(&links.address));
+        let hosts = BucketHosts::new(&setup.args.domain).map_err(|e| anyhow::anyhow!("{e}"))?;
+        let s3_settings = s3_settings(setup, hosts.clone());
+        let s3 = S3Door::new(engine.clone(), Arc::clone(&gateway), s3_settings);
+        let doors = Doors {
+            routes: sharing
+                .merge(catalog)
+                .merge(admin)
+                .merge(peer.unwrap_or_default()),
+            files: DataFiles::new(node, Arc::clone(&gateway), engine, vectors),
+            health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
+            gateway: Arc::clone(&gateway),
+            fallback: Arc::new(move |request| {
+                let s3 = s3.clone();
+                Box::pin(async move { s3.call(request).await })
+            }),
+            hosts,
+        };
+        Ok(Self {
+            store,
+            gateway,
+            health,
+            upkeep,
+            maintenance,
+            doors,
+            links,
+            listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
+            member,
+            everywhere,
+        })
+    }
+
+    /// Serves until a signal comes. `origin` is how clients reach this node of a cluster.
+    pub(crate) async fn run(
+        self,
+        door: Door,
+        tls: Option<Arc<TlsReloader>>,
+        origin: Option<String>,
+        started: Instant,
+        banner: Option<Banner>,
+    ) -> Result<()> {
+        let endpoint = origin.unwrap_or_else(|| address::endpoint(door.address, tls.is_some()));
+        self.gateway.set_detected_endpoint(endpoint.clone());
+        let on_loopback = door.address.ip().is_loopback();
+        self.gateway.set_on_loopback(on_loopback);
+        let mut background = JoinSet::new();
+        let watch = Watch {
+            node: self.store.node.node(),
+            metadata: self.store.node.client(),
+            drives: Arc::clone(&self.store.drives),
+            health: Arc::clone(&self.health),
+            kv: Arc::clone(&self.store.kv),
+            upkeep: self.upkeep.clone(),
+            cluster: self.links.clone().zip(self.everywhere.clone()),
+        };
+        background.spawn(watch.run());
+        let health = Arc::clone(&self.health);
+        background.spawn(watch_debts(self.store.node.client(), health));
+        background.spawn(Arc::clone(&self.health).watch_votes());
+        let upkeep = self.upkeep.clone();
+        background.spawn(async move { upkeep.run().await });
+        background.spawn(self.maintenance.run());
+        if let Some(tls) = tls {
+            background.spawn(tls.watch());
+        }
+        if let Some((links, listed)) = self.links.clone().zip(self.listed) {
+            background.spawn(links.find_members_again(listed, Arc::clone(&self.store.node)));
+        }
+        if let Some((links, member)) = self.links.clone().zip(self.member) {
+            background.spawn(links.follow_authorities(member, self.store.node.client()));
+        }
+        if let Some(everywhere) = self.everywhere {
+            // A write chooses among drives that are known to be well.
+            let view = first_view(&self.store).await?;
+            if let Some(map) = view.map().map_err(MetadataError::from)? {
+                everywhere.set_places(places(&map));
+                everywhere.look().await;
+            }
+            background.spawn(everywhere.run());
+        }
+        door.hand_over(self.doors.into_dispatch());
+        tracing::info!(
+            %endpoint,
+            address = %door.address,
+            cluster = %self.store.cluster,
+            node = %self.store.node.node(),
+            started_ms = started.elapsed().as_millis(),
+            "lakeport is up"
+        );
+        if let Some(banner) = banner {
+            banner.print(&endpoint);
+        }
+        if !on_loopback && !endpoint.starts_with("https://") {
+            tracing::info!(
+                "clients that come without TLS get no credentials with tables: their engines need access keys for S3"
+            );
+        }
+        background.spawn(say_when_ready(Arc::clone(&self.health)));
+        let mut signals = Signals::new()?;
+        signals.next().await;
+        notify(notify::STOPPING);
+        tracing::info!("stopping: open requests may end");
+        self.health.drain();
+        // First, so that nobody waits for an election.
+        self.store.node.hand_over().await;
+        self.store.node.say_farewell().await;
+        tokio::select! {
+            closed = door.close() => closed?,
+            () = signals.next() => tracing::warn!("told to stop once more: open requests are cut"),
+        }
+        // Again, should a new leader have taken the last answers for a return, and groups have come back here.
+        self.store.node.hand_over().await;
+        self.store.node.say_farewell().await;
+        background.shutdown().await;
+        if let Some(links) = &self.links {
+            links.close().await;
+        }
+        self.store.node.shutdown().await;
+        close_drives(self.store.drives.shards()).await;
+        tracing::info!("stopped");
+        Ok(())
+    }
+}
+
+/// Tells the service manager, which may wait for it with the next node.
+async fn say_when_ready(health: Arc<NodeHealth>) {
+    while !health.report().ready {
+        tokio::time::sleep(READY_EVERY).await;
+    }
+    notify(notify::READY);
+}
+
+fn space_of(drive: &DriveStatus) -> DriveSpace {
+    DriveSpace {
+        drive: drive.drive,
+        used_bytes: drive.total_bytes.saturating_sub(drive.free_bytes),
+        free_bytes: drive.free_bytes,
+    }
+}
+
+/// Closes all drives at once: one that hangs is left behind.
+async fn close_drives(shards: &LocalShards) {
+    let drives = shards.drives().into_iter();
+    let drives = drives.filter_map(|status| shards.remove(status.drive));
+    let closing = drives.map(|drive| async move {
+        let id = drive.identity().drive;
+        // The next start reads a little more then; nothing is lost.
+        match tokio::time::timeout(CLOSE_LIMIT, drive.close()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(drive = %id, %error, "drive not closed cleanly"),
+            Err(_) => tracing::warn!(drive = %id, "a drive hangs, and is left open"),
+        }
+    });
+    futures::future::join_all(closing).await;
+}
+
+/// The drives of all nodes, if there are others, and those that the engine uses.
+fn shards(
+    links: Option<&Arc<Links>>,
+    store: &Store,
+) -> (Option<Arc<ClusterShards>>, Arc<dyn ShardStore>) {
+    let here = store.drives.shards();
+    let everywhere = links.map(|links| {
+        let limits = lakeport_shard::Limits::default();
+        let peers = Arc::clone(&links.peers);
+        ClusterShards::new(store.node.node(), Arc::clone(here), peers, limits)
+    });
+    let shards = match &everywhere {
+        Some(everywhere) => Arc::clone(everywhere) as Arc<dyn ShardStore>,
+        None => Arc::clone(here) as Arc<dyn ShardStore>,
+    };
+    (everywhere, shards)
+}
+
+fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>) -> Engine {
+    let deps = lakeport_object::Deps {
+        metadata: store.node.client(),
+        shards,
+        write_ids: store.node.write_ids(),
+        clock: Arc::clone(setup.clock),
+        random: Arc::clone(setup.random),
+    };
+    Engine::new(lakeport_object::Settings::default(), deps)
+}
+
+fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Arc<Gateway>> {
+    let settings = GatewaySettings {
+        sharing_endpoint: sharing_endpoint()?,
+        ca_file: setup.args.ca_file.clone(),
+    };
+    let sealer = Sealer::new(&store.sealing_key, Arc::clone(setup.random));
+    let deps = lakeport_gateway::Deps {
+        metadata: store.node.client(),
+        clock: Arc::clone(setup.clock),
+        random: Arc::clone(setup.random),
+        sealer: Arc::new(sealer),
+        root,
+    };
+    Ok(Gateway::new(settings, deps))
+}
+
+/// What this node does of the work that is done once for all.
+fn duties(setup: &Setup<'_>, store: &Store) -> Arc<dyn Duties> {
+    match setup.cluster {
+        Some(_) => Arc::new(ClusterDuties {
+            node: Arc::clone(&store.node),
+            drives: Arc::clone(&store.drives),
+        }),
+        None => Arc::new(Everything),
+    }
+}
+
+fn upkeep(setup: &Setup<'_>, store: &Store, engine: &Engine, duties: Arc<dyn Duties>) -> Upkeep {
+    Upkeep::new(
+        lakeport_heal::Settings::default(),
+        engine.clone(),
+        store.node.client(),
+        Arc::clone(setup.clock),
+        duties,
+    )
+    .in_life(store.node.incarnation())
+}
+
+/// The jobs of all nodes.
+fn jobs(links: Option<&Links>, store: &Store, upkeep: &Upkeep) -> Arc<dyn JobBoard> {
+    match links {
+        Some(links) => Arc::new(ClusterJobs {
+            node: store.node.node(),
+            peers: Arc::clone(&links.peers),
+            upkeep: upkeep.clone(),
+        }),
+        None => Arc::new(upkeep.clone()),
+    }
+}
+
+fn replacer(setup: &Setup<'_>, store: &Store, upkeep: &Upkeep) -> Arc<dyn DriveReplacer> {
+    Arc::new(Replacer {
+        node: store.node.node(),
+        peers: setup.cluster.map(|(_, links)| Arc::clone(&links.peers)),
+        cluster: store.cluster,
+        opener: setup.opener.clone(),
+        metadata: store.node.client(),
+        drives: Arc::clone(&store.drives),
+        upkeep: upkeep.clone(),
+        random: Arc::clone(setup.random),
+        sealing_key: store.sealing_key.clone(),
+        kv: Arc::clone(&store.kv),
+        allow_folders: setup.choices.allow_folders,
+    })
+}
+
+/// Lets the other nodes reach what is here.
+fn serve_peers(
+    links: &Links,
+    store: &Store,
+    replacer: &Arc<dyn DriveReplacer>,
+    health: &Arc<NodeHealth>,
+    upkeep: &Upkeep,
+) {
+    let here = Arc::clone(store.drives.shards()) as Arc<dyn ShardStore>;
+    links
+        .services
+        .add(ShardService::NAME, ShardService::new(here));
+    let node = NodeService {
+        node: store.node.node(),
+        replacer: Arc::clone(replacer),
+        health: Arc::clone(health) as Arc<dyn lakeport_gateway::Health>,
+        upkeep: upkeep.clone(),
+        leaders: Arc::clone(health.leaders()),
+    };
+    links.services.add(NodeService::NAME, Arc::new(node));
+}
+
+/// Signals that ask the process to end.
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    fn new() -> Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for one. Cancel safe.
+    async fn next(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! Starts a server: opens or founds the store, wires the crates together, serves, and stops.
+
+use crate::address;
+use crate::args::{LogFormat, ServerArgs};
+use crate::banner::Banner;
+use crate::cluster::{
+    Admission, Formed, Forming, Links, NodeList, Others, Standing, find_me_in_time,
+};
+use crate::door::Door;
+use crate::founded::Founded;
+use crate::layout::Layout;
+use crate::secrets::{root_from_environment, root_mark};
+use crate::service::Service;
+use crate::setup::{Setup, Store};
+use crate::store::Opener;
+use crate::survey::{Caution, Plan, survey};
+use crate::watchdog::Watchdog;
+use anyhow::{Context, Result};
+use futures::future::LocalBoxFuture;
+use lakeport_cluster::NodeIdentity;
+use lakeport_env::{Clock, Mutant, Randomness, SystemClock, SystemRandom};
+use lakeport_gateway::{ListenerSettings, TlsFiles, TlsReloader, TrustedProxies};
+use lakeport_rpc::JoinSecret;
+use lakeport_types::Secret;
+use std::io::IsTerminal;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+/// Where a server listens when nothing is said: this machine alone.
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9000";
+/// What is logged when nothing is said. The S3 library logs the mistakes of clients as errors of
+/// ours; the access log of the S3 door has them as what they are. The raft library warns of every
+/// heartbeat that a node doesn't answer, ten times a second; that the node is down is said once.
+const LOG_FILTER: &str = "info,openraft=error,delta_kernel=warn,s3s=off";
+/// Credentials of a server that was told nothing, on loopback only: the quickstart.
+const QUICKSTART: &str = "minioadmin";
+
+/// After so many steps of tasks a busy thread looks whether something has arrived. A step may encrypt or check a
+/// megabyte: after tokio's usual 61 of them an answer is 50 ms late.
+const POLLS_PER_LOOK: u32 = 7;
+
+/// Runs a server until it is told to stop.
+pub fn run(args: &ServerArgs) -> Result<()> {
+    init_log(args.log_format)?;
+    if let Some(mutant) = Mutant::name() {
+        tracing::error!("THIS BUILD IS FOR TESTS, AND LOSES DATA: it does {mutant}");
+    }
+    lakeport_gateway::install_metrics().context("metrics")?;
+    metrics::gauge!("lakeport_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    rustls::crypto::aws_lc_rs::default_provider()
+        .install_default()
+        .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
+    raise_file_limit();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .event_interval(POLLS_PER_LOOK)
+        .build()?;
+    // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
+    // for, and would stand in line behind the bodies of all requests.
+    let quick = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("cluster")
+        .enable_all()
+        .build()?;
+    let watched = [("requests", &runtime), ("cluster", &quick)];
+    let watched = watched.map(|(name, runtime)| (name, runtime.handle().clone()));
+    let watchdog = Watchdog::start(watched).context("watchdog")?;
+    // Boxed, as tokio has several ways to run a future, and each would have all of this one's code.
+    let serving: LocalBoxFuture<'_, _> = Box::pin(serve(args, quick.handle()));
+    let done = runtime.block_on(serving);
+    drop(watchdog);
+    for runtime in [runtime, quick] {
+        runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    }
+    super::leave::close();
+    done
+}
+
+fn init_log(format: LogFormat) -> Result<()> {
+    use tracing_subscriber::EnvFilter;
+    let filter = log_filter(std::env::var("LAKEPORT_LOG").ok());
+    let filter = EnvFilter::try_new(filter).unwrap_or_else(|_| LOG_FILTER.into());
+    let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(has_colours)
+        .with_writer(std::io::stderr);
+    let result = match format {
+        LogFormat::Text => builder.try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    };
+    result.map_err(|e| anyhow::anyhow!("log: {e}"))
+}
+
+/// What is logged. The S3 library writes whole requests at the level of debugging, with signatures and
+/// session tokens: only for who names it.
+fn log_filter(asked: Option<String>) -> String {
+    match asked.filter(|asked| !asked.is_empty()) {
+        None => LOG_FILTER.to_owned(),
+        Some(asked) if asked.contains("s3s") => asked,
+        Some(asked) => format!("s3s=off,{asked}"),
+    }
+}
+
+/// Segments, tables of RocksDB and connections are files: as many as the system gives.
+fn raise_file_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    if setrlimit(Resource::Nofile, raised).is_err() {
+        tracing::warn!("the limit of open files can't be raised");
+    }
+}
+
+/// What was decided from the command line and the environment alone.
+pub(crate) struct Choices {
+    address: SocketAddr,
+    pub(crate) root: Option<(String, Secret<String>)>,
+    pub(crate) allow_folders: bool,
+    /// Off loopback without credentials: made at the founding.
+    pub(crate) makes_root: bool,
+    trusted_proxies: TrustedProxies,
+}
+
+impl Choices {
+    /// A log in JSON is read by programs, and gets no banner.
+    fn banner(&self, format: LogFormat) -> Option<Banner> {
+        let is_default = |(user, password): &(String, Secret<String>)| {
+            user == QUICKSTART && password.expose() == QUICKSTART
+        };
+        matches!(format, LogFormat::Text).then(|| Banner {
+            has_default_credentials: self.root.as_ref().is_some_and(is_default),
+        })
+    }
+
+    fn of(args: &ServerArgs, nodes: Option<&Others>) -> Result<Self> {
+        let address = match (&args.address, nodes) {
+            (Some(address), _) => address::parse(address)?,
+            (None, None) => address::parse(DEFAULT_ADDRESS)?,
+            (None, Some(nodes)) => {
+                let own = nodes.own();
+                match own.is_loopback() {
+                    true => address::parse(&format!("{}:{}", own.host, own.port))?,
+                    // By whatever name or address a client comes.
+                    false => address::parse(&format!(":{}", own.port))?,
+                }
+            }
+        };
+        let is_loopback = address.ip().is_loopback();
+        let has_others = |nodes: &Others| nodes.nodes.iter().any(|node| !node.is_loopback());
+        if is_loopback && nodes.is_some_and(has_others) {
+            tracing::warn!(
+                "only this machine reaches {address}: nodes on others will not find this one. Name another --address"
+            );
+        }
+        let given = root_from_environment()?;
+        let root = match given {
+            Some((user, password)) => {
+                if !is_loopback && user == QUICKSTART && password.expose() == QUICKSTART {
+                    tracing::warn!(
+                        "WELL-KNOWN ROOT CREDENTIALS on {address}: everybody knows them. Set \
+                         LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD to others"
+                    );
+                }
+                Some((user, password))
+            }
+            None if is_loopback => {
+                tracing::warn!(
+                    "root credentials are {QUICKSTART}/{QUICKSTART}, for this machine only"
+                );
+                Some((QUICKSTART.to_owned(), Secret::new(QUICKSTART.to_owned())))
+            }
+            None => None,
+        };
+        let makes_root = root.is_none();
+        let trusted_proxies = TrustedProxies::new(&args.trusted_proxies);
+        Ok(Self {
+            address,
+            root,
+            allow_folders: args.allow_folders || is_loopback,
+            makes_root,
+            trusted_proxies: trusted_proxies
+                .map_err(|why| anyhow::anyhow!("--trusted-proxies: {why}"))?,
+        })
+    }
+}
+
+async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
+    let started = std::time::Instant::now();
+    let (paths, nodes) = match NodeList::parse(&args.drives)? {
+        NodeList::Alone(paths) => (paths, None),
+        NodeList::Many(nodes) => {
+            let address = args.address.as_deref().map(address::parse).transpose()?;
+            let nodes = find_me_in_time(nodes, address).await?;
+            check_scheme(&nodes, args)?;
+            (nodes.own().drives.clone(), Some(nodes))
+        }
+    };
+    let choices = Choices::of(args, nodes.as_ref())?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let random: Arc<dyn Randomness> = Arc::new(SystemRandom);
+    let opener = Opener::new(args.io, Arc::clone(&random));
+    let tls = load_tls(args, &clock)?;
+    if let Some(address) = &args.console_address {
+        tracing::warn!(%address, "the console is not part of this version: nothing listens there");
+    }
+    let links = match &nodes {
+        Some(nodes) => Some(open_links(args, nodes, &choices, clock.as_ref(), quick).await?),
+        None => None,
+    };
+    let listener = ListenerSettings {
+        trusted_proxies: choices.trusted_proxies.clone(),
+        ..ListenerSettings::default()
+    };
+    let open_door = || {
+        let cluster_address = links.as_ref().map(|links| links.address.clone());
+        let (tls, random) = (tls.clone(), Arc::clone(&random));
+        Door::open(
+            choices.address,
+            listener.clone(),
+            tls,
+            cluster_address,
+            random,
+        )
+    };
+    // Nodes find each other by their doors. A node alone opens its own when there is something behind.
+    let early = nodes.is_some().then(open_door).transpose()?;
+    let endpoint = match &nodes {
+        Some(nodes) => nodes.own().origin.clone(),
+        None => address::endpoint(choices.address, tls.is_some()),
+    };
+    let setup = Setup {
+        args,
+        choices: &choices,
+        opener: &opener,
+        clock: &clock,
+        random: &random,
+        cluster: nodes.as_ref().zip(links.as_ref()),
+    };
+    let (store, formed) = open_store(&setup, &paths, &endpoint).await?;
+    let root = setup.root(&store).await?;
+    if let Some(formed) = &formed {
+        let admission = Admission {
+            cluster: store.cluster,
+            metadata: store.node.client(),
+            sealing_key: store.sealing_key.clone(),
+        };
+        admission.open(formed);
+    }
+    let service = Service::build(&setup, store, root)?;
+    let door = match early {
+        Some(door) => door,
+        None => open_door()?,
+    };
+    let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
+    service.run(door, tls, origin, started, banner).await
+}
+
+/// Opens what nodes reach each other by.
+async fn open_links(
+    args: &ServerArgs,
+    nodes: &Others,
+    choices: &Choices,
+    clock: &dyn Clock,
+    quick: &Handle,
+) -> Result<Arc<Links>> {
+    let secret = std::env::var("LAKEPORT_JOIN_SECRET").unwrap_or_default();
+    if secret.is_empty() {
+        anyhow::bail!(
+            "several nodes need a join secret\n  fix: make one with `openssl rand -hex 32` and set \
+             LAKEPORT_JOIN_SECRET to it on every node"
+        );
+    }
+    let root_mark = root_mark(choices.root.as_ref(), &secret);
+    let secrets = (JoinSecret::new(&secret)?, root_mark);
+    let address = args.cluster_address.as_deref();
+    Links::open(nodes, (choices.address, address), secrets, clock, quick).await
+}
+
+/// Nodes look for each other at the addresses listed, so these have to say what is spoken there.
+fn check_scheme(nodes: &Others, args: &ServerArgs) -> Result<()> {
+    let own = &nodes.own().origin;
+    match (nodes.own().is_secure, args.certs_dir.is_some()) {
+        (true, false) => anyhow::bail!(
+            "{own} is to speak TLS, and has no certificate\n  fix: pass --certs-dir, or list the nodes with http://"
+        ),
+        (false, true) => anyhow::bail!(
+            "{own} is listed without TLS, and --certs-dir makes it speak TLS only\n  fix: list the nodes with \
+             https://"
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Opens the store on these drives, or founds it first.
+async fn open_store(
+    setup: &Setup<'_>,
+    paths: &[String],
+    endpoint: &str,
+) -> Result<(Store, Option<Formed>)> {
+    let founded = Founded::of_this_user();
+    let founded = founded.as_ref();
+    let caution = Caution {
+        allow_folders: setup.choices.allow_folders,
+        found_new: setup.args.found_new,
+        meta_dirs: &setup.args.meta_dir,
+        founded,
+    };
+    let forming = setup.cluster.map(|(nodes, links)| Forming {
+        setup,
+        links,
+        nodes,
+    });
+    let (present, absent, formed) = match survey(paths, &caution)? {
+        Plan::Found { layouts, begun } => {
+            setup.clear_for_founding(&layouts, begun.as_ref(), founded)?;
+            let formed = match &forming {
+                Some(forming) => Some(forming.form(&layouts, begun.as_ref()).await?),
+                None => {
+                    setup.found_alone(&layouts).await?;
+                    None
+                }
+            };
+            (layouts, Vec::new(), formed)
+        }
+        Plan::Open { present, absent } => {
+            for (layout, occupancy) in &absent {
+                tracing::error!(
+                    drive = %layout.mount.display(),
+                    found = ?occupancy,
+                    "this drive is not part of the store now: mount it, or replace it with \
+                     `lakeport admin drive replace`"
+                );
+            }
+            let absent: Vec<Layout> = absent.into_iter().map(|(layout, _)| layout).collect();
+            let formed = forming.as_ref().map(Forming::member);
+            (present, absent, formed)
+        }
+    };
+    let announce = |identity: NodeIdentity| {
+        if let (Some(forming), Some(formed)) = (&forming, &formed) {
+            let NodeIdentity { cluster, node } = identity;
+            let offer = forming.offer(Standing::Member { cluster, node }, &present)?;
+            formed.announce(offer);
+        }
+        anyhow::Ok(())
+    };
+    // Only while it starts: after that control state says where everybody is.
+    let mut finding = JoinSet::new();
+    if let Some((nodes, links)) = setup.cluster {
+        finding.spawn(Arc::clone(links).find_members(nodes.clone()));
+    }
+    let opened = setup.open(&present, &absent, founded, endpoint, announce);
+    Ok((opened.await?, formed))
+}
+
+fn load_tls(args: &ServerArgs, clock: &Arc<dyn Clock>) -> Result<Option<Arc<TlsReloader>>> {
+    let Some(dir) = &args.certs_dir else {
+        return Ok(None);
+    };
+    let files = TlsFiles {
+        certificate: dir.join("public.crt"),
+        key: dir.join("private.key"),
+    };
+    let loaded = TlsReloader::load(files, Arc::clone(clock)).with_context(|| {
+        format!(
+            "{} must hold public.crt and private.key in PEM form",
+            dir.display()
+        )
+    })?;
+    Ok(Some(loaded))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_logged_only_for_who_asks() {
+        let filter = |asked: &str| log_filter(Some(asked.to_owned()));
+        assert_eq!([log_filter(None), filter("")], [LOG_FILTER; 2]);
+        assert_eq!(filter("debug"), "s3s=off,debug");
+        assert_eq!(filter("info,s3s=debug"), "info,s3s=debug");
+    }
+}

@@ -1,0 +1,167 @@
+//! Opens what a store consists of on this node: the metadata store and the drives.
+
+use crate::args::IoChoice;
+use crate::layout::{Layout, make_dir};
+use anyhow::{Context, Result, anyhow};
+use lakeport_drive::{Drive, Expect, Identity};
+use lakeport_env::{DriveIo, Randomness};
+use lakeport_kv::{Kv, MirrorOptions, MirrorReport, MirroredKv};
+use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksMirrorOptions, RocksOptions, open_mirror};
+use lakeport_types::{ClusterId, DriveId};
+use lakeport_uring::{Choice, DriveLock, open_drive_io_with};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Block cache and memtables of all stores of the process: metadata, and the map of each drive.
+const CACHE_BYTES: usize = 256 * 1024 * 1024;
+const MEMTABLE_BYTES: usize = 128 * 1024 * 1024;
+
+/// Opens drives and stores with shared memory and one choice of I/O.
+#[derive(Clone)]
+pub(crate) struct Opener {
+    rocks: RocksOptions,
+    io: Choice,
+    random: Arc<dyn Randomness>,
+}
+
+impl Opener {
+    pub(crate) fn new(io: IoChoice, random: Arc<dyn Randomness>) -> Self {
+        let io = match io {
+            IoChoice::Auto => Choice::Auto,
+            IoChoice::Uring => Choice::Uring,
+            IoChoice::Threads => Choice::Threads,
+        };
+        let rocks = RocksOptions {
+            memory: RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES),
+            random: Arc::clone(&random),
+            ..RocksOptions::default()
+        };
+        Self { rocks, io, random }
+    }
+
+    /// Opens the metadata store over its copies; founds it when all are blank and it may be.
+    pub(crate) fn metadata(
+        &self,
+        copies: Vec<PathBuf>,
+        witness_dirs: Vec<PathBuf>,
+        found: bool,
+    ) -> Result<(Arc<MirroredKv>, MirrorReport)> {
+        let options = RocksMirrorOptions {
+            mirror: MirrorOptions {
+                found_if_blank: found,
+                random: Arc::clone(&self.random),
+                ..MirrorOptions::default()
+            },
+            witness_dirs,
+            rocks: self.rocks.clone(),
+        };
+        let opened = open_mirror(copies, &lakeport_cluster::FAMILIES, options);
+        let (kv, report) = opened.map_err(|error| {
+            let remedy = remedy(&error);
+            anyhow!("the metadata store can't be opened: {error}{remedy}")
+        })?;
+        Ok((Arc::new(kv), report))
+    }
+
+    /// Makes an empty directory a drive.
+    pub(crate) async fn format(
+        &self,
+        layout: &Layout,
+        cluster: ClusterId,
+        drive: DriveId,
+    ) -> Result<()> {
+        for dir in [layout.data(), layout.map()] {
+            make_dir(&dir)?;
+        }
+        let parts = self.parts(layout)?;
+        let identity = Identity { cluster, drive };
+        let settings = lakeport_drive::Settings::default();
+        Drive::format(
+            parts.io,
+            parts.map,
+            identity,
+            &settings,
+            self.random.as_ref(),
+        )
+        .await?;
+        Ok(())
+    }
+
+    /// Opens a drive. It is ready some time later.
+    pub(crate) async fn drive(&self, layout: &Layout, cluster: ClusterId) -> Result<Arc<Drive>> {
+        let parts = self.parts(layout)?;
+        let expect = Expect {
+            cluster,
+            drive: None,
+        };
+        let settings = lakeport_drive::Settings::default();
+        Drive::open(parts.io, parts.map, expect, settings)
+            .await
+            .with_context(|| format!("drive {}", layout.mount.display()))
+    }
+
+    fn parts(&self, layout: &Layout) -> Result<Parts> {
+        let path = layout.mount.display().to_string();
+        let lock = DriveLock::acquire(&layout.data())?;
+        let settings = lakeport_uring::Settings {
+            label: path.clone(),
+            lock: Some(lock),
+            ..lakeport_uring::Settings::default()
+        };
+        let opened = open_drive_io_with(&layout.data(), self.io, settings)
+            .with_context(|| format!("drive {path}"))?;
+        if let Some(why) = &opened.why_not_uring {
+            tracing::warn!(drive = %path, %why, "no io_uring, threads are used (E-DRIVE-001)");
+        }
+        Ok(Parts {
+            io: opened.io,
+            map: self.map(layout)?,
+        })
+    }
+
+    /// The extent map of a drive. It is a cache: one that can't be opened is made anew, from the
+    /// extents.
+    fn map(&self, layout: &Layout) -> Result<Arc<dyn Kv>> {
+        let dir = layout.map();
+        make_dir(&dir)?;
+        match RocksKv::open(&dir, &lakeport_drive::FAMILIES, self.rocks.clone()) {
+            Ok(kv) => Ok(Arc::new(kv)),
+            Err(error) => {
+                tracing::warn!(
+                    dir = %dir.display(),
+                    %error,
+                    "extent map can't be opened: it is made anew from the extents"
+                );
+                std::fs::remove_dir_all(&dir)?;
+                make_dir(&dir)?;
+                Ok(Arc::new(RocksKv::open(
+                    &dir,
+                    &lakeport_drive::FAMILIES,
+                    self.rocks.clone(),
+                )?))
+            }
+        }
+    }
+}
+
+/// What an operator can do about metadata that can't be opened.
+fn remedy(error: &lakeport_kv::Error) -> &'static str {
+    use lakeport_kv::Error::{CurrentCopyMissing, ForeignCopy, InUse};
+    match error {
+        ForeignCopy { .. } => {
+            "\n  fix: these are drives of different nodes or stores; put each back into its machine, and an empty one in \
+             the place of one that is lost"
+        }
+        CurrentCopyMissing { .. } => {
+            "\n  fix: mount all drives of this node, and start again. If they are lost for good, a node of several can \
+             be given up with `lakeport admin node lost`, and joins anew with empty drives"
+        }
+        InUse { .. } => "\n  fix: end the server that runs over these drives",
+        _ => "",
+    }
+}
+
+struct Parts {
+    io: Arc<dyn DriveIo>,
+    map: Arc<dyn Kv>,
+}

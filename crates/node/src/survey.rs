@@ -1,0 +1,232 @@
+//! Looks at the drives before anything is opened, and decides: found a store, or open one.
+//!
+//! A founding that was broken off is begun anew over the same drives: see [`super::founding`].
+//! Otherwise a store is founded only when *every* listed drive is there, empty, and a mount point of its own
+//! (or folders are allowed), and when no record says that these paths held a store before. As soon
+//! as one of them is a drive of a store, nothing is formatted: the others are drives that are
+//! missing, to be replaced by an operator.
+
+use crate::founded::Founded;
+use crate::founding::Founding;
+use crate::layout::{Layout, Occupancy};
+use anyhow::{Context, Result, bail};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+/// What is to be done.
+#[derive(Debug)]
+pub(crate) enum Plan {
+    /// All drives are new.
+    Found {
+        /// The drives.
+        layouts: Vec<Layout>,
+        /// The founding over them that was broken off.
+        begun: Option<Founding>,
+    },
+    /// There is a store. Drives that are not part of it now are listed with what is in their place.
+    Open {
+        /// Drives that hold something of ours.
+        present: Vec<Layout>,
+        /// Paths without.
+        absent: Vec<(Layout, Occupancy)>,
+    },
+}
+
+/// How careful to be.
+pub(crate) struct Caution<'a> {
+    /// Plain folders are taken for drives.
+    pub(crate) allow_folders: bool,
+    /// The operator says that what these paths held is gone for good.
+    pub(crate) found_new: bool,
+    /// Directories for the metadata, where they are named.
+    pub(crate) meta_dirs: &'a [PathBuf],
+    /// What this machine remembers.
+    pub(crate) founded: Option<&'a Founded>,
+}
+
+/// Looks at every path.
+pub(crate) fn survey(paths: &[String], caution: &Caution<'_>) -> Result<Plan> {
+    let mut looked = Vec::new();
+    for path in paths {
+        let layout = Layout::new(path);
+        let occupancy = layout
+            .occupancy()
+            .with_context(|| format!("{path} can't be read"))?;
+        looked.push((layout, occupancy));
+    }
+    if looked.iter().any(|(_, o)| *o == Occupancy::Ours) {
+        let (present, absent): (Vec<_>, Vec<_>) = looked
+            .into_iter()
+            .partition(|(_, o)| matches!(o, Occupancy::Ours | Occupancy::Begun));
+        let present = present.into_iter().map(|(layout, _)| layout).collect();
+        return Ok(Plan::Open { present, absent });
+    }
+    check_founding(&looked, caution)?;
+    let layouts: Vec<Layout> = looked.into_iter().map(|(layout, _)| layout).collect();
+    let begun = begun_over(&layouts, caution)?;
+    Ok(Plan::Found { layouts, begun })
+}
+
+/// The founding that was broken off over exactly these drives, if there is one.
+fn begun_over(layouts: &[Layout], caution: &Caution<'_>) -> Result<Option<Founding>> {
+    let mounts: Vec<PathBuf> = layouts.iter().map(|l| l.mount.clone()).collect();
+    let mut begun: Option<Founding> = None;
+    for layout in layouts {
+        let Some(here) = Founding::read(layout)? else {
+            continue;
+        };
+        here.check_same_places(&Founding::new(here.cluster, &mounts, caution.meta_dirs)?)?;
+        if begun.as_ref().is_some_and(|b| b.cluster != here.cluster) {
+            bail!(
+                "{} was part of another founding than the other drives\n  fix: empty the drives if \
+                 they never held data",
+                layout.mount.display()
+            );
+        }
+        begun = Some(here);
+    }
+    Ok(begun)
+}
+
+fn check_founding(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Result<()> {
+    let paths: Vec<PathBuf> = looked
+        .iter()
+        .map(|(layout, _)| layout.mount.clone())
+        .collect();
+    if let Some(founded) = caution.founded
+        && !caution.found_new
+        && let Some((path, cluster)) = founded.find(&paths)?
+    {
+        bail!(
+            "{} held the store {cluster} and is empty now: is it unmounted?\n  fix: mount the \
+             drives and start again; if the store is really gone, start once with --force-init",
+            path.display()
+        );
+    }
+    for (layout, occupancy) in looked {
+        let path = layout.mount.display();
+        match occupancy {
+            Occupancy::Foreign => bail!(
+                "{path} holds files of others: a new store takes empty drives only\n  fix: name an \
+                 empty directory"
+            ),
+            Occupancy::Missing if !caution.allow_folders => bail!(
+                "{path} does not exist\n  fix: mount a drive there, or pass --allow-folders to take a \
+                 plain folder"
+            ),
+            _ => {}
+        }
+        let is_drive = *occupancy != Occupancy::Missing
+            && lakeport_uring::is_mount_point(&layout.mount).unwrap_or(false);
+        if !is_drive && !caution.allow_folders {
+            bail!(
+                "{path} is no mount point: a folder on the system disk would fill it, and an \
+                 unmounted drive looks just like it\n  fix: mount a drive there, or pass \
+                 --allow-folders"
+            );
+        }
+    }
+    if !caution.allow_folders
+        && let Some((one, other)) = on_one_drive(&paths)?
+    {
+        tracing::warn!(
+            "{} AND {} LIE ON ONE DRIVE: they are lost together, and count as two",
+            one.display(),
+            other.display()
+        );
+    }
+    Ok(())
+}
+
+/// Two of these paths that one drive is mounted at.
+fn on_one_drive(paths: &[PathBuf]) -> std::io::Result<Option<(&PathBuf, &PathBuf)>> {
+    let mut known = BTreeMap::new();
+    for path in paths {
+        if let Some(other) = known.insert(std::fs::metadata(path)?.dev(), path) {
+            return Ok(Some((other, path)));
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lakeport_types::ClusterId;
+
+    fn dirs(home: &std::path::Path, n: usize) -> Vec<String> {
+        (1..=n)
+            .map(|i| home.join(format!("d{i}")).display().to_string())
+            .collect()
+    }
+
+    fn caution(founded: &Founded) -> Caution<'_> {
+        Caution {
+            meta_dirs: &[],
+            allow_folders: true,
+            found_new: false,
+            founded: Some(founded),
+        }
+    }
+
+    #[test]
+    fn a_new_store_takes_new_drives_only() {
+        let home = tempfile::tempdir().unwrap();
+        let founded = Founded::in_dir(&home.path().join("state"));
+        let paths = dirs(home.path(), 2);
+        assert!(
+            matches!(survey(&paths, &caution(&founded)).unwrap(), Plan::Found { layouts, begun: None } if layouts.len() == 2)
+        );
+        let strict = Caution {
+            allow_folders: false,
+            ..caution(&founded)
+        };
+        assert!(survey(&paths, &strict).is_err());
+        std::fs::create_dir_all(home.path().join("d1")).unwrap();
+        std::fs::write(home.path().join("d1/photo.jpg"), "x").unwrap();
+        assert!(survey(&paths, &caution(&founded)).is_err());
+    }
+
+    #[test]
+    fn two_mounts_of_one_drive_are_seen() {
+        let home = tempfile::tempdir().unwrap();
+        let paths: Vec<PathBuf> = dirs(home.path(), 2).iter().map(PathBuf::from).collect();
+        for path in &paths {
+            std::fs::create_dir(path).unwrap();
+        }
+        assert_eq!(on_one_drive(&paths).unwrap(), Some((&paths[0], &paths[1])));
+        let apart = [paths[0].clone(), PathBuf::from("/proc")];
+        assert_eq!(on_one_drive(&apart).unwrap(), None);
+    }
+
+    #[test]
+    fn one_drive_of_a_store_is_enough_to_format_nothing() {
+        let home = tempfile::tempdir().unwrap();
+        let founded = Founded::in_dir(&home.path().join("state"));
+        let paths = dirs(home.path(), 3);
+        std::fs::create_dir_all(home.path().join("d2/lakeport/data")).unwrap();
+        let Plan::Open { present, absent } = survey(&paths, &caution(&founded)).unwrap() else {
+            panic!("a store was to be founded over a drive of another");
+        };
+        assert_eq!((present.len(), absent.len()), (1, 2));
+    }
+
+    #[test]
+    fn unmounted_drives_never_become_a_new_store() {
+        let home = tempfile::tempdir().unwrap();
+        let founded = Founded::in_dir(&home.path().join("state"));
+        let paths = dirs(home.path(), 2);
+        let mounts: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
+        founded
+            .remember(&mounts[1..], ClusterId(uuid::Uuid::from_u128(1)))
+            .unwrap();
+        let error = survey(&paths, &caution(&founded)).unwrap_err().to_string();
+        assert!(error.contains("unmounted"), "{error}");
+        let sure = Caution {
+            found_new: true,
+            ..caution(&founded)
+        };
+        assert!(matches!(survey(&paths, &sure).unwrap(), Plan::Found { .. }));
+    }
+}
