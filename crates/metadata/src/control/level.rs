@@ -6,7 +6,7 @@ use lakeport_proto::control::{
 };
 
 /// The feature level of this version: what its nodes understand.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
 /// From this level on shares know the tables of the catalog by their UUIDs, and no longer by their names.
 pub const SHARED_BY_UUID: u32 = 4;
 /// From this level on the positions of closed placement groups may stand closer than s, so that their drives can be
