@@ -21,7 +21,7 @@ pub enum Answer {
     },
     /// Nothing can be said: the drive is starting, or its map can't be read. Never to be taken for
     /// absent.
-    #[error("nothing is known of the shard: {reason}")]
+    #[error("the shard's state is unknown: {reason}")]
     Unknown {
         /// Why not.
         reason: String,

@@ -111,7 +111,7 @@ impl Drive {
             match drive.make_segment().await {
                 Ok(next) => drive.space.add_ready(next),
                 // Whoever needs one tries again, and is told.
-                Err(error) => tracing::debug!(%error, "no segment ahead of time"),
+                Err(error) => tracing::debug!(%error, "could not preallocate the next segment"),
             }
         });
     }
@@ -123,7 +123,7 @@ impl Drive {
             .device
             .create(&name, self.sizes.segment_bytes)
             .await
-            .inspect_err(|error| tracing::warn!(%error, name, "no new segment"))?;
+            .inspect_err(|error| tracing::warn!(%error, name, "could not create a segment"))?;
         let header = SegmentHeader {
             number,
             incarnation: self.numbers.next(),

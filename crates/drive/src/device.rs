@@ -192,7 +192,7 @@ impl Device {
         result.map_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
                 self.health
-                    .fail(format!("the drive's directory is gone: {error}"));
+                    .fail(format!("the drive's directory no longer exists: {error}"));
             }
             Error::io("space", &error)
         })

@@ -139,7 +139,7 @@ impl Drive {
             let current = superblock.current().clone();
             if current.life >= MAX_LIVES {
                 return Err(Error::Corrupt {
-                    what: "the superblock's life counter",
+                    what: "the superblock's start counter",
                 });
             }
             let drive = Arc::new(Self {

@@ -29,7 +29,7 @@ impl Drive {
             }
             if next.len() > MAX_GROUPS {
                 return Err(Error::Misuse {
-                    rule: "a drive knows the epochs of at most 5,120 placement groups",
+                    rule: "a drive supports at most 5,120 placement groups",
                 });
             }
             let table = next.clone();

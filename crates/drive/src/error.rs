@@ -15,13 +15,13 @@ pub enum Error {
         drive: DriveId,
     },
     /// Segments without a superblock: nothing here may be overwritten, nothing can be read.
-    #[error("both superblocks are damaged or gone, and {n_segments} segments are here")]
+    #[error("both superblocks are corrupt or missing, but the drive has {n_segments} segments")]
     SuperblockLost {
         /// Segment files found.
         n_segments: usize,
     },
     /// Written by another version of this program.
-    #[error("format version {found} is not known here")]
+    #[error("drive format version {found} is not supported by this release")]
     UnknownVersion {
         /// The version found.
         found: u32,
@@ -59,7 +59,7 @@ pub enum Error {
         reason: String,
     },
     /// The drive knows a later epoch of the placement group. Nothing was changed.
-    #[error("group {group} is at epoch {known}, the write says {given}")]
+    #[error("stale write: placement group {group} is at epoch {known}, not {given}")]
     StaleEpoch {
         /// The group.
         group: PlacementGroupId,
@@ -69,7 +69,7 @@ pub enum Error {
         given: u64,
     },
     /// The space left is kept for others: healing, deletes, upkeep.
-    #[error("no space is left for this kind of write")]
+    #[error("the drive is full; its remaining space is reserved for repair and deletes")]
     OutOfSpace,
     /// A caller broke a rule of the interface. Nothing was changed.
     #[error("misuse: {rule}")]
@@ -78,7 +78,7 @@ pub enum Error {
         rule: &'static str,
     },
     /// More shards are being written than may be. Nothing was changed.
-    #[error("{limit} shards are being written already")]
+    #[error("too many concurrent shard writes (limit {limit})")]
     TooManyWriters {
         /// The limit.
         limit: usize,

@@ -111,7 +111,10 @@ impl Health {
             false => state,
         };
         if self.slow.swap(is_slow, Ordering::Relaxed) != is_slow {
-            tracing::warn!(drive = %self.label, is_slow, ?waiting, "device answers");
+            match is_slow {
+                true => tracing::warn!(drive = %self.label, ?waiting, "drive is responding slowly"),
+                false => tracing::info!(drive = %self.label, "drive is no longer slow"),
+            }
             self.show(&state);
         }
         state
@@ -153,7 +156,10 @@ impl Health {
 
     pub(crate) fn set_full(&self, full: bool) {
         if self.full.swap(full, Ordering::Relaxed) != full {
-            tracing::warn!(drive = %self.label, full, "space for clients changed");
+            match full {
+                true => tracing::warn!(drive = %self.label, "drive is full; refusing new data"),
+                false => tracing::info!(drive = %self.label, "drive has free space again"),
+            }
             self.publish();
         }
     }

@@ -74,7 +74,7 @@ impl Drop for Flight {
     fn drop(&mut self) {
         if !self.1 {
             self.0.end(Err(Error::OutcomeUnknown {
-                reason: "a write was given up".into(),
+                reason: "a write was aborted".into(),
             }));
         }
     }

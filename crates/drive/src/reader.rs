@@ -69,7 +69,9 @@ impl Drive {
                 _ => {}
             }
         }
-        Err(Answer::unknown("the shard is moved again and again"))
+        Err(Answer::unknown(
+            "the shard kept moving during the read; retry",
+        ))
     }
 
     async fn read_blocks(
@@ -149,7 +151,9 @@ impl Drive {
                     _ => {}
                 }
             }
-            Err(Answer::unknown("the shard is moved again and again"))
+            Err(Answer::unknown(
+                "the shard kept moving during the read; retry",
+            ))
         })
     }
 
@@ -244,7 +248,9 @@ impl Drive {
                     _ => {}
                 }
             }
-            Err(Answer::unknown("the shard is moved again and again"))
+            Err(Answer::unknown(
+                "the shard kept moving during the read; retry",
+            ))
         })
     }
 

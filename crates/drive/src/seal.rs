@@ -26,7 +26,7 @@ impl Drive {
             let number = segment.number();
             if let Err(error) = drive.seal(&segment).await {
                 // Upkeep tries again; until then a start scans the segment.
-                tracing::warn!(%error, segment = number, "segment not sealed");
+                tracing::warn!(%error, segment = number, "could not seal a segment; will retry");
             }
         });
     }

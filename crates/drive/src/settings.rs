@@ -98,7 +98,7 @@ impl Settings {
             || !(MIN_SEGMENT_BYTES..=MAX_SEGMENT_BYTES).contains(&size)
         {
             return Err(Error::BadSettings {
-                rule: "a segment has 64 KiB to 1 GiB, in steps of 4 KiB",
+                rule: "the segment size must be a multiple of 4 KiB between 64 KiB and 1 GiB",
             });
         }
         let needed = sizes
@@ -106,7 +106,7 @@ impl Settings {
             .checked_add(MIN_SHARES * share_bytes(space.total, size));
         if needed.is_none_or(|n| n > space.free) {
             return Err(Error::BadSettings {
-                rule: "a drive has room for eight shares of it and its reserve",
+                rule: "too little free space: a drive needs its metadata reserve plus 1/8 of its size (at most 2 GiB, at least 8 segments)",
             });
         }
         Ok(sizes)

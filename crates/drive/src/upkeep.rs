@@ -57,7 +57,7 @@ impl Drive {
         let probed = superblock.probe(&self.device).await;
         if let Err(error) = &probed {
             self.health
-                .fail(format!("the superblock can't be read any more: {error}"));
+                .fail(format!("the superblock is no longer readable: {error}"));
         }
         self.health.read_failed.store(false, Ordering::Relaxed);
         probed
@@ -135,7 +135,7 @@ async fn upkeep_round(drive: &Weak<Drive>) -> Option<Upkeep> {
         Err(Error::NotReady) => Some(Upkeep::default()),
         Err(Error::Closed | Error::Failed { .. }) => None,
         Err(error) => {
-            tracing::warn!(drive = %drive.label(), %error, "upkeep");
+            tracing::warn!(drive = %drive.label(), %error, "drive maintenance failed; will retry");
             Some(Upkeep::default())
         }
     }

@@ -192,7 +192,7 @@ impl ShardWriter {
         for used in self.drive.map.uses_of(self.shard, self.instance) {
             let Some(segment) = self.drive.segments.get(used) else {
                 return Err(Error::Corrupt {
-                    what: "a segment went away while a shard was written into it",
+                    what: "a segment disappeared while a shard was being written to it",
                 });
             };
             if segment.phase() != Phase::Sealed {

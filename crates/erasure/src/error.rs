@@ -28,7 +28,7 @@ pub enum Error {
         width: usize,
     },
     /// Geometry, cell size or object size is none that this store ever writes.
-    #[error("no object has {data}+{parity} shards, cells of {cell_bytes} bytes and {size} bytes")]
+    #[error("invalid layout: EC {data}+{parity}, cells of {cell_bytes} bytes, size {size}")]
     InvalidLayout {
         /// k.
         data: u8,

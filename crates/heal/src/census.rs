@@ -202,7 +202,7 @@ impl Shared {
         }
         for check in checks.iter().filter(|check| !check.finding.is_well()) {
             let (shard, drive, found) = (check.shard, check.drive, check.finding);
-            tracing::warn!(write = %write.id(), shard, %drive, ?found, "a shard is not where it belongs");
+            tracing::warn!(write = %write.id(), shard, %drive, ?found, "a shard is missing from its assigned drive");
         }
         job.update(|view| {
             view.writes += 1;

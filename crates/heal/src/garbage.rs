@@ -81,7 +81,9 @@ impl Shared {
                 Ok(walk) => {
                     walked.insert(home, walk);
                 }
-                Err(error) => tracing::warn!(%error, group = %home, "garbage stays for now"),
+                Err(error) => {
+                    tracing::warn!(%error, group = %home, "garbage collection failed; will retry")
+                }
             }
             if let Ok(queue) = self.engine.garbage_queue(home).await {
                 waiting += queue.writes;
@@ -159,7 +161,7 @@ impl Shared {
                 }
                 // First, for the home group of an orphan would have it deleted only where it belongs.
                 if let Err(error) = self.leftovers_of(position.drive, *group).await {
-                    tracing::info!(drive = %position.drive, %group, %error, "leftovers stay for now");
+                    tracing::info!(drive = %position.drive, %group, %error, "could not delete obsolete shards; will retry");
                 }
                 if let Err(error) = self.orphans_of(position.drive, *group).await {
                     failed = true;

@@ -29,7 +29,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let grace = parse_duration(text).map_err(|error| error.to_string())?;
     match (GRACE_MIN..=GRACE_MAX).contains(&grace) {
         true => Ok(grace),
-        false => Err("write a duration between 1m and 7d".to_owned()),
+        false => Err("expected a duration between 1m and 7d".to_owned()),
     }
 }
 

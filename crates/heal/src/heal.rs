@@ -43,7 +43,7 @@ impl Shared {
             let state = match self.heal_once(&pass, job).await {
                 Ok(()) => JobState::Done,
                 Err(message) => {
-                    tracing::warn!(%message, "heal given up");
+                    tracing::warn!(%message, "heal aborted");
                     job.update(|view| view.message = message);
                     JobState::Failed
                 }
@@ -76,7 +76,7 @@ impl Shared {
         let view = self.metadata.control(Freshness::Linearizable).await?;
         let map = view.map().map_err(MetadataError::from)?;
         map.ok_or_else(|| Error::Unavailable {
-            what: "the store is not founded yet".to_owned(),
+            what: "the cluster is not initialised yet".to_owned(),
         })
     }
 }

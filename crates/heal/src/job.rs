@@ -40,7 +40,7 @@ impl FromStr for JobId {
                 number: number.parse().ok()?,
             })
         });
-        parsed.ok_or_else(|| format!("'{text}' is no job: they are named like 7-3"))
+        parsed.ok_or_else(|| format!("invalid job id '{text}': expected an id such as 7-3"))
     }
 }
 
@@ -57,7 +57,7 @@ pub enum NotStopped {
     #[error("there is no such job")]
     Unknown,
     /// Nobody asked for it, so it would begin again.
-    #[error("the store does this by itself, and would begin again")]
+    #[error("this job is automatic and cannot be cancelled: it would restart at once")]
     ByItself,
 }
 

@@ -20,7 +20,7 @@ impl Shared {
             let note = notes.next().await;
             metrics::gauge!("lakeport_heal_objects_pending").set(notes.len() as f64);
             if let Err(error) = self.heal_note(&note).await {
-                tracing::warn!(write = %note.write, %error, "noted write not healed yet");
+                tracing::warn!(write = %note.write, %error, "could not heal a shard that a read found missing or corrupt");
                 tokio::time::sleep(BACK_OFF).await;
             }
         }
@@ -45,7 +45,7 @@ impl Shared {
             return;
         }
         if let Err(error) = self.engine.recover_buckets().await {
-            tracing::warn!(%error, "bucket intents stay for now");
+            tracing::warn!(%error, "could not finish pending bucket operations; will retry");
         }
     }
 
@@ -53,8 +53,8 @@ impl Shared {
     async fn tell_epochs(&self) {
         match self.engine.tell_epochs().await {
             Ok(drives) if drives.is_empty() => {}
-            Ok(drives) => tracing::info!(?drives, "drives that could not be told an epoch"),
-            Err(error) => tracing::warn!(%error, "epochs could not be told"),
+            Ok(drives) => tracing::info!(?drives, "could not send placement epochs to some drives"),
+            Err(error) => tracing::warn!(%error, "could not send placement epochs to drives"),
         }
     }
 
@@ -87,7 +87,7 @@ impl Shared {
             let state = match pass.run(&map, &homes, &job).await {
                 Ok(_) => JobState::Done,
                 Err(error) => {
-                    tracing::warn!(%error, "debts stay for now");
+                    tracing::warn!(%error, "could not process the heal backlog; will retry");
                     JobState::Failed
                 }
             };
@@ -103,7 +103,7 @@ impl Shared {
                     writes = view.writes,
                     healed = view.shards_healed,
                     left = view.shards_left,
-                    "debts looked at"
+                    "processed the heal backlog"
                 );
             }
         }

@@ -208,7 +208,7 @@ fn settle(left: u32, job: &Job) {
         job.update(|view| {
             view.shards_left += u64::from(left.count_ones());
             if view.message.is_empty() {
-                view.message = "some shards are on drives that do not answer".to_owned();
+                view.message = "some shards are on drives that are not responding".to_owned();
             }
         });
     }
@@ -231,6 +231,6 @@ pub(crate) fn report(write: &WriteRef, error: &Error) -> bool {
     let is_lost = error.class() == ErrorClass::Corruption;
     let result = if is_lost { "lost" } else { "failed" };
     metrics::counter!("lakeport_heal_objects_total", "result" => result).increment(1);
-    tracing::error!(write = %write.id(), %error, "write not healed");
+    tracing::error!(write = %write.id(), %error, "could not heal an object or part");
     is_lost
 }

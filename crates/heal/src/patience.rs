@@ -18,7 +18,7 @@ where
     loop {
         match ask().await {
             Err(error) if error.class().is_retryable() && Instant::now() < until => {
-                tracing::info!(%error, "asked again in a moment");
+                tracing::info!(%error, "request failed; retrying");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }
             answer => return answer,

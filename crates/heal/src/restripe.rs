@@ -62,7 +62,7 @@ impl Shared {
                     continue;
                 }
                 if let Err(error) = self.leave(home, &outdated, &mut left).await {
-                    tracing::warn!(%home, %error, "old objects stay as they are for now");
+                    tracing::warn!(%home, %error, "restriping paused");
                 }
             }
         }
@@ -157,7 +157,7 @@ impl Shared {
         loop {
             if self.map_to_restripe().await.is_none() {
                 return Err(Error::Unavailable {
-                    what: "it was switched off, or space is short".to_owned(),
+                    what: "restriping was disabled, or free space is low".to_owned(),
                 });
             }
             let page = self.engine.held_writes(bucket, removal.groups, after, PAGE);

@@ -116,7 +116,7 @@ impl Shared {
                 JobState::Done
             }
             Err(error) => {
-                tracing::warn!(group = %group.id, %error, "scrub given up until its next turn");
+                tracing::warn!(group = %group.id, %error, "scrub aborted until its next scheduled run");
                 job.update(|view| view.message = error.to_string());
                 JobState::Failed
             }

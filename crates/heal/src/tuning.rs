@@ -40,7 +40,7 @@ pub(crate) fn parse_speed(text: &str) -> Result<u64, String> {
     let speed = number.parse::<u64>().ok().and_then(|n| n.checked_mul(unit));
     speed
         .filter(|speed| *speed >= SPEED_MIN)
-        .ok_or_else(|| "write 0 for no limit, or 1MB and more, such as 100MB".to_owned())
+        .ok_or_else(|| "expected 0 (no limit) or at least 1MB, such as 100MB".to_owned())
 }
 
 /// Reads `on` or `off`.
@@ -48,7 +48,7 @@ pub(crate) fn parse_switch(text: &str) -> Result<bool, String> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),
-        _ => Err("write on or off".to_owned()),
+        _ => Err("expected on or off".to_owned()),
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn parse_scrub(text: &str) -> Result<Option<Duration>, String> {
     let every = parse_duration(text).map_err(|error| error.to_string())?;
     match (SCRUB_MIN..=SCRUB_MAX).contains(&every) {
         true => Ok(Some(every)),
-        false => Err("write off, or a duration between 1d and 366d".to_owned()),
+        false => Err("expected off, or a duration between 1d and 366d".to_owned()),
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn parse_orphans(text: &str) -> Result<Duration, String> {
     let every = parse_duration(text).map_err(|error| error.to_string())?;
     match (ORPHANS_MIN..=ORPHANS_MAX).contains(&every) {
         true => Ok(every),
-        false => Err("write a duration between 1m and 30d".to_owned()),
+        false => Err("expected a duration between 1m and 30d".to_owned()),
     }
 }
 

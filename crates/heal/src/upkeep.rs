@@ -160,7 +160,7 @@ impl Upkeep {
             }
             while let Some(ended) = workers.join_next().await {
                 if let Err(error) = ended {
-                    tracing::error!(%error, "a worker of the upkeep ended");
+                    tracing::error!(%error, "a background maintenance task failed");
                 }
             }
         })

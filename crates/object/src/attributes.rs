@@ -64,7 +64,7 @@ impl Engine {
                 }
             }
             Err(Error::Unavailable {
-                what: "the object is replaced faster than it can be read".to_owned(),
+                what: "the object was overwritten repeatedly during the read; retry".to_owned(),
             })
         })
     }

@@ -10,7 +10,7 @@ pub type BodyStream = Pin<Box<dyn Stream<Item = Result<Bytes, BodyError>> + Send
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// The connection broke.
-    #[error("the client went away")]
+    #[error("the client disconnected")]
     ClientGone,
     /// The client sent nothing for too long, or next to nothing for longer.
     #[error("the client stopped sending")]
@@ -22,16 +22,16 @@ pub enum BodyError {
         what: String,
     },
     /// A signature within the body does not fit.
-    #[error("a signature of the body is wrong")]
+    #[error("a chunk signature of the body is invalid")]
     BadSignature,
     /// The digest of the body that the request was signed with does not fit.
-    #[error("the body is not the one that was signed")]
+    #[error("the body does not match its signed hash")]
     NotAsSigned,
     /// Whoever sends it may do so no longer.
-    #[error("the right to write it was taken back meanwhile")]
+    #[error("write permission was revoked during the upload")]
     NotAllowed,
     /// Nobody can say now whether whoever sends it still may.
-    #[error("it can't be confirmed that it may still be written")]
+    #[error("write permission could not be confirmed during the upload")]
     Unconfirmed,
     /// The bytes come from this store itself (a copy), and can't be read.
     #[error("the source can't be read: {what}")]

@@ -97,7 +97,7 @@ fn late_values(late: LateChecks) -> Result<Vec<(Algorithm, Vec<u8>)>, Error> {
         .any(|a| !values.iter().any(|(got, _)| got == a));
     if missing {
         return Err(Error::Body(BodyError::Malformed {
-            what: "the trailer lacks the checksum that was announced".to_owned(),
+            what: "the declared checksum is missing from the trailer".to_owned(),
         }));
     }
     Ok(values)

@@ -83,7 +83,7 @@ impl Engine {
         let view = self.metadata().control(freshness).await?;
         let map = view.map().map_err(MetadataError::from)?;
         map.ok_or_else(|| Error::Unavailable {
-            what: "the cluster is not founded yet".to_owned(),
+            what: "the cluster is not initialised yet".to_owned(),
         })
     }
 
@@ -101,7 +101,7 @@ impl Engine {
             }
         }
         Err(Error::Corrupt {
-            what: format!("a record names placement group {id}, which does not exist"),
+            what: format!("a record refers to placement group {id}, which does not exist"),
         })
     }
 }

@@ -99,7 +99,7 @@ impl Engine {
                 }
             }
             Err(Error::Unavailable {
-                what: "the source is replaced faster than it can be copied".to_owned(),
+                what: "the source was overwritten repeatedly during the copy; retry".to_owned(),
             })
         })
     }

@@ -108,6 +108,6 @@ impl Digester {
 
 fn lost() -> Error {
     Error::Internal {
-        what: "the thread that hashes a body is gone".to_owned(),
+        what: "the hashing thread stopped".to_owned(),
     }
 }

@@ -13,7 +13,7 @@ pub enum Error {
         bucket: String,
     },
     /// The bucket's name is taken.
-    #[error("bucket '{bucket}' exists already")]
+    #[error("bucket '{bucket}' already exists")]
     BucketExists {
         /// The name.
         bucket: String,
@@ -45,7 +45,7 @@ pub enum Error {
     #[error("there is no such upload")]
     NoSuchUpload,
     /// A condition of the caller does not hold; nothing was changed.
-    #[error("a precondition does not hold")]
+    #[error("a precondition failed")]
     PreconditionFailed,
     /// What the caller has is what there is.
     #[error("not modified")]
@@ -68,7 +68,7 @@ pub enum Error {
         number: u32,
     },
     /// Parts named by the caller that can't make an object.
-    #[error("the parts named can't make an object: {0}")]
+    #[error("invalid part list: {0}")]
     Parts(PartsProblem),
     /// More bytes than one request or object may have.
     #[error("more than {limit} bytes")]
@@ -77,7 +77,7 @@ pub enum Error {
         limit: u64,
     },
     /// The body ended early or late.
-    #[error("the body has {got} bytes, {expected} were announced")]
+    #[error("the body has {got} bytes, but {expected} were declared")]
     WrongLength {
         /// Bytes announced.
         expected: u64,
@@ -85,7 +85,7 @@ pub enum Error {
         got: u64,
     },
     /// The bytes are not those the caller has a checksum of; nothing was stored.
-    #[error("the {algorithm} of the body is not the one given")]
+    #[error("the {algorithm} of the body does not match the declared value")]
     DigestMismatch {
         /// Name of the algorithm.
         algorithm: &'static str,
@@ -100,10 +100,10 @@ pub enum Error {
         what: &'static str,
     },
     /// What was to be copied was replaced or deleted meanwhile; nothing was changed.
-    #[error("the source was replaced or deleted meanwhile")]
+    #[error("the source was replaced or deleted during the copy")]
     SourceGone,
     /// The settings changed since the caller read them.
-    #[error("the settings of the bucket were changed meanwhile")]
+    #[error("the bucket's settings were changed concurrently")]
     StaleRevision,
     /// The change may or may not have happened, or may still happen.
     #[error("the outcome is unknown: {what}")]
@@ -153,10 +153,10 @@ pub struct DeleteMarker {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PartsProblem {
     /// A part is not there, or has another ETag or checksum.
-    #[error("a part is missing or has another ETag")]
+    #[error("a part is missing or has a different ETag")]
     Invalid,
     /// Numbers that don't rise.
-    #[error("part numbers do not rise")]
+    #[error("part numbers are not in ascending order")]
     Order,
     /// A part that is not the last is too small.
     #[error("a part that is not the last is too small")]
@@ -165,7 +165,7 @@ pub enum PartsProblem {
     #[error("too many parts, or a part number out of range")]
     TooMany,
     /// The sizes don't add up to what was announced.
-    #[error("the object would not have the size announced")]
+    #[error("the parts do not add up to the declared size")]
     WrongSize,
 }
 

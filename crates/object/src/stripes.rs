@@ -24,7 +24,7 @@ impl Stripes {
     pub(crate) fn parse(record: &index::Striped) -> Result<Self, Error> {
         Self::try_parse(record).ok_or_else(|| Error::Corrupt {
             what: format!(
-                "the record of write {} makes no sense",
+                "the record of write {} is invalid",
                 hex::encode(&record.write_id)
             ),
         })

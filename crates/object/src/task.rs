@@ -20,7 +20,7 @@ pub(crate) async fn apart<T: Send + 'static>(
 ) -> Result<T, Error> {
     Task::spawn(work).await.unwrap_or_else(|_| {
         Err(Error::Internal {
-            what: format!("{what} was broken off"),
+            what: format!("{what} was interrupted"),
         })
     })
 }

@@ -7,11 +7,11 @@ pub enum Error {
     #[error("there are no drives")]
     NoDrives,
     /// k is zero or k+m is above the widest geometry.
-    #[error("{0} is no geometry: at least one data shard and at most {max} shards", max = Geometry::MAX_WIDTH)]
+    #[error("invalid erasure coding {0}: it needs at least one data shard and at most {max} shards in total", max = Geometry::MAX_WIDTH)]
     InvalidGeometry(Geometry),
     /// A group can't be filled.
     #[error(
-        "{geometry} with at most {most_per_node} shards on a node needs more drives or nodes: only {placeable} shards find a place"
+        "{geometry} with at most {most_per_node} shards on a node needs more drives or nodes: only {placeable} shards can be placed"
     )]
     TooFewDrives {
         /// What was asked for.
@@ -35,7 +35,7 @@ pub enum Error {
     #[error("drive {0} is listed twice")]
     DuplicateDrive(DriveId),
     /// More groups than [`crate::MAX_GROUPS`].
-    #[error("{asked} placement groups are more than {max}", max = crate::MAX_GROUPS)]
+    #[error("{asked} placement groups exceed the limit of {max}", max = crate::MAX_GROUPS)]
     TooManyGroups {
         /// What was asked for.
         asked: u32,

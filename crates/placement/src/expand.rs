@@ -98,7 +98,7 @@ impl fmt::Display for Expansion {
             }
             Self::NewGroups { chosen, n_groups } => write!(
                 f,
-                "{n_groups} new placement groups of {}, which replace those there are",
+                "{n_groups} new placement groups of {}, which replace the existing ones",
                 chosen.geometry
             ),
         }

@@ -30,7 +30,7 @@ pub enum Error {
         after: Duration,
     },
     /// The drive knows a later epoch of the placement group.
-    #[error("drive {drive} was told epoch {seen} of the placement group")]
+    #[error("stale write: drive {drive} is at epoch {seen} of the placement group")]
     StaleEpoch {
         /// The drive.
         drive: DriveId,
@@ -44,7 +44,7 @@ pub enum Error {
         drive: DriveId,
     },
     /// The drive failed, or is not ready.
-    #[error("drive {drive} can't serve: {reason}")]
+    #[error("drive {drive} is unavailable: {reason}")]
     Failed {
         /// The drive.
         drive: DriveId,

@@ -192,7 +192,10 @@ impl Directory {
             if let Ok(name) = entry.file_name().to_str()
                 && name.starts_with(NEW_PREFIX)
             {
-                tracing::info!(name, "removing what an interrupted create left");
+                tracing::info!(
+                    name,
+                    "removing a temporary file left by an interrupted create"
+                );
                 self.discard(name);
             }
         }
@@ -268,7 +271,7 @@ fn is_out_of_space(errno: Errno) -> bool {
 
 fn visible_name(name: &CStr) -> Option<String> {
     let Ok(name) = name.to_str() else {
-        tracing::warn!(?name, "foreign file on a drive");
+        tracing::warn!(?name, "ignoring a file with a non-UTF-8 name on a drive");
         return None;
     };
     (!name.starts_with('.')).then(|| name.to_owned())

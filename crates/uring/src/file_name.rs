@@ -16,7 +16,7 @@ impl FileName {
         if !fits || name.starts_with('.') || name.contains(['/', '\0']) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "not a file name of a drive",
+                "invalid file name for a drive",
             ));
         }
         Ok(Self(name.to_owned()))

@@ -97,12 +97,12 @@ pub fn describe_metrics() {
     metrics::describe_histogram!(
         DURATION,
         metrics::Unit::Seconds,
-        "time of one drive operation, from its start on the drive to its end"
+        "Duration of a drive operation, excluding time in the queue"
     );
-    metrics::describe_counter!(ERRORS, "drive operations that failed, by kind");
+    metrics::describe_counter!(ERRORS, "Failed drive operations, by kind");
     metrics::describe_gauge!(
         BACKEND,
-        "1 for the way a drive is read and written: io_uring or threads"
+        "1 for the I/O backend that a drive uses: io_uring or threads"
     );
 }
 

@@ -47,7 +47,7 @@ impl DriveLock {
         }
         // Only a hint for the operator, so a full drive must not be refused for it.
         if let Err(error) = write_pid(&mut file) {
-            tracing::debug!(dir = %dir.display(), %error, "can't note the process id in the lock file");
+            tracing::debug!(dir = %dir.display(), %error, "can't write the process id to the lock file");
         }
         Ok(Self {
             _file: Arc::new(file),

@@ -39,7 +39,7 @@ impl SyncHealth {
         if let Err(error) = &result
             && self.failed.set(format!("{what}: {error}")).is_ok()
         {
-            tracing::error!(what, %error, "flush failed, this drive is never flushed again");
+            tracing::error!(what, %error, "flush failed; the drive accepts no more writes until it is reopened");
         }
         result.and_then(|()| self.check())
     }

@@ -172,7 +172,7 @@ pub(crate) fn is_passing(error: &io::Error) -> bool {
 
 /// The answer of an operation whose thread is gone.
 pub(crate) fn lost() -> io::Error {
-    io::Error::other("the drive's I/O has ended, the outcome is unknown")
+    io::Error::other("the drive's I/O thread stopped; the outcome is unknown")
 }
 
 /// The answer of an operation that was never started.

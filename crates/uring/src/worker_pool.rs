@@ -169,7 +169,7 @@ impl Threads {
             if self.live.ended.wait_for(&mut live, END_TIMEOUT).timed_out() {
                 tracing::warn!(
                     threads = *live,
-                    "drive operations hang, leaving them behind"
+                    "drive operations are hung; closing the drive without waiting for them"
                 );
                 return;
             }

@@ -130,7 +130,7 @@ impl ExtentMap {
         let (attempt, _) = Attempt::of(instance, extents);
         if attempt.complete_len().is_none() {
             return Err(Error::Corrupt {
-                what: "a finished shard misses an extent",
+                what: "a finished shard is missing an extent",
             });
         }
         let mut change = Change::new(self, &turn);

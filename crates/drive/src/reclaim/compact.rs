@@ -130,7 +130,7 @@ impl Drive {
         let Some((found, inline)) = header.filter(|_| payload_is_whole(record, payload)) else {
             self.device.count_bitrot();
             return Err(Error::Corrupt {
-                what: "an extent that was to be copied forward",
+                what: "an extent selected for compaction",
             });
         };
         let mut copy = found;

@@ -47,7 +47,7 @@ impl Drive {
             self.device.count_bitrot();
             tracing::warn!(
                 segment = segment.number(),
-                "directory is damaged, space stays"
+                "segment directory is corrupt; its space cannot be reclaimed"
             );
             return Ok(0);
         };

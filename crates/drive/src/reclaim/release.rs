@@ -39,7 +39,7 @@ impl Drive {
             }
             // The name is gone, which is what counts.
             if let Err(error) = self.device.close(segment.file).await {
-                tracing::warn!(%error, segment = segment.number(), "removed segment not closed");
+                tracing::warn!(%error, segment = segment.number(), "could not close a removed segment");
             }
         }
         self.map

@@ -43,7 +43,7 @@ pub(super) async fn identify(
             Judged::Segment(candidate) => found.segments.push(candidate),
             Judged::Removed => {}
             Judged::Damaged => {
-                tracing::error!(name, len, "segment file is not readable as one, left alone");
+                tracing::error!(name, len, "unrecognised segment file; leaving it in place");
                 drive.device.count_bitrot();
                 found.n_damaged += 1;
             }

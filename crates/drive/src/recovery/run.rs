@@ -35,7 +35,7 @@ pub(crate) async fn recover(drive: &Arc<Drive>) -> Result<(), Error> {
         Some(rows) => rows,
         None => {
             let n_segments = found.segments.len();
-            tracing::warn!(drive = %identity.drive, n_segments, "extent map is made anew");
+            tracing::warn!(drive = %identity.drive, n_segments, "rebuilding the extent map from the segments");
             let incomplete = MapIdentity {
                 complete: false,
                 ..identity

@@ -53,7 +53,9 @@ impl Shared {
                 match ended {
                     Ok((group, result)) => attempts.end(group, result),
                     // The group is begun anew only by the next process: what made it panic would again.
-                    Err(error) => tracing::error!(%error, "filling a placement group ended"),
+                    Err(error) => {
+                        tracing::error!(%error, "the task moving a placement group failed")
+                    }
                 }
             }
             let Some(map) = self.map().await else {
@@ -134,7 +136,7 @@ impl Attempts {
 
     fn end(&mut self, group: PlacementGroupId, result: Result<(), NotYet>) {
         if let Err(error) = result {
-            tracing::info!(%group, %error, "a position still moves");
+            tracing::info!(%group, %error, "shard move incomplete; will retry");
             if let Some(job) = &self.job {
                 job.update(|view| view.message = format!("placement group {group}: {error}"));
             }
@@ -248,7 +250,7 @@ impl Filling<'_> {
                 if brought.left == 0 {
                     return Ok(());
                 }
-                "the new drive did not take it".to_owned()
+                "the new drive rejected the write".to_owned()
             }
             Err(_) if self.shared.is_gone(write).await => return Ok(()),
             Err(error) => {
@@ -258,7 +260,7 @@ impl Filling<'_> {
                         .is_off_previous(write, &self.placed, self.shards)
                         .await
                 {
-                    tracing::error!(write = %write.id(), %error, "a write is lost; its position moves on");
+                    tracing::error!(write = %write.id(), %error, "an object or part is unrecoverable; continuing the move without it");
                     self.job.update(|view| view.writes_lost += 1);
                     return Ok(());
                 }

@@ -58,9 +58,11 @@ impl Shared {
                 Ok(0) => {
                     clean.insert((drive, *id), group.epoch);
                 }
-                Ok(kept) => tracing::debug!(%drive, group = %id, kept, "leftovers stay for now"),
+                Ok(kept) => {
+                    tracing::debug!(%drive, group = %id, kept, "could not delete obsolete shards; will retry")
+                }
                 Err(error) => {
-                    tracing::info!(%drive, group = %id, %error, "leftovers stay for now");
+                    tracing::info!(%drive, group = %id, %error, "could not delete obsolete shards; will retry");
                     // It will not tell of the others either.
                     return;
                 }
@@ -133,7 +135,7 @@ impl Removal {
     async fn run(self) {
         let drive = self.drive;
         while let Err(error) = self.engine.remove_leftovers(drive, &self.spent).await {
-            tracing::warn!(%drive, %error, "leftovers were not deleted for certain");
+            tracing::warn!(%drive, %error, "could not confirm that obsolete shards were deleted");
             tokio::time::sleep(AGAIN_AFTER).await;
             if !self.duties.tends_drive(drive) {
                 return;

@@ -89,7 +89,7 @@ impl Shared {
     async fn carry_out(&self, map: &ClusterMap, plan: Plan) {
         let moves = plan.moves.iter().filter_map(|step| {
             let group = map.placement_groups.get(&step.group)?;
-            tracing::info!(group = %step.group, position = step.position, from = %step.from, to = %step.to, "a position moves");
+            tracing::info!(group = %step.group, position = step.position, from = %step.from, to = %step.to, "moving shards to another drive");
             Some(command::Kind::MovePosition(MovePosition {
                 placement_group: group.id.0,
                 based_on_epoch: group.epoch,
@@ -99,7 +99,7 @@ impl Shared {
         });
         let removals = plan.empty.iter().filter_map(|id| {
             let drive = map.drives.get(id)?;
-            tracing::info!(drive = %id, path = %drive.label, "a drive is empty, and may be taken out");
+            tracing::info!(drive = %id, path = %drive.label, "a drive is drained and can be removed");
             Some(command::Kind::SetDriveState(SetDriveState {
                 drive_id: bytes_of(*id),
                 state: DriveState::DriveRemoved.into(),
@@ -111,11 +111,11 @@ impl Shared {
             debug_assert!(level_of(&command) <= LEVEL, "no node may stop at it");
             match self.metadata.propose_control(command).await {
                 Ok(outcome::Kind::Refused(refused)) => {
-                    tracing::info!(why = %refused.detail, "not now");
+                    tracing::info!(why = %refused.detail, "a planned move was refused; will replan");
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "the plan for placement groups is made anew");
+                    tracing::warn!(%error, "could not submit a planned move; will replan");
                     return;
                 }
             }

@@ -12,15 +12,15 @@ use std::sync::Arc;
 /// Why a position still names its previous drive. Another attempt follows in any case.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotYet {
-    #[error("the drive {0} that it comes from does not answer")]
+    #[error("the source drive {0} is not responding")]
     Silent(DriveId),
-    #[error("its placement group was changed meanwhile")]
+    #[error("the placement group changed during the move")]
     Changed,
-    #[error("{0} writes could not be brought to the new drive; the last: {1}")]
+    #[error("{0} objects or parts could not be copied to the new drive; last error: {1}")]
     Left(u64, String),
-    #[error("{0} shards could not be written anew")]
+    #[error("{0} shards could not be rebuilt")]
     Missing(u64),
-    #[error("the release was refused: {0}")]
+    #[error("releasing the previous drive was refused: {0}")]
     Refused(String),
     #[error(transparent)]
     Engine(#[from] Error),

@@ -112,7 +112,10 @@ impl Engine {
         match self.propose_bucket_change(finish).await? {
             Begun::Bucket(_) => Ok(()),
             Begun::Exists | Begun::Busy | Begun::Gone => Err(Error::Unavailable {
-                what: format!("bucket '{}' is being changed by another", intent.name),
+                what: format!(
+                    "bucket '{}' is being changed by another request",
+                    intent.name
+                ),
             }),
         }
     }
@@ -134,7 +137,7 @@ impl Engine {
                     limit: "number of buckets",
                 }),
                 Reason::NoOpenIndexGroup => Err(Error::Unavailable {
-                    what: "no index group takes new buckets".to_owned(),
+                    what: "no index group accepts new buckets".to_owned(),
                 }),
                 Reason::InvalidName | Reason::ReservedName | Reason::InvalidCommand => {
                     Err(Error::InvalidRequest {
@@ -145,7 +148,10 @@ impl Engine {
                     what: "the bucket is a warehouse of the catalog: remove the warehouse first",
                 }),
                 reason => Err(Error::Internal {
-                    what: format!("control refused: {reason:?} {}", refused.detail),
+                    what: format!(
+                        "the control plane rejected the request: {reason:?} {}",
+                        refused.detail
+                    ),
                 }),
             },
             other => Err(Error::unexpected("Bucket", &other)),
@@ -176,6 +182,6 @@ pub(super) enum Begun {
 
 pub(super) fn busy(name: &BucketName) -> Error {
     Error::Unavailable {
-        what: format!("bucket '{name}' is being created or deleted by another"),
+        what: format!("bucket '{name}' is being created or deleted by another request"),
     }
 }

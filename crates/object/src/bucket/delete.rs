@@ -68,7 +68,7 @@ impl Engine {
         let ask = index::query::Kind::GetBucket(index::GetBucket { bucket_id: id.0 });
         match self.metadata().query_index(group, ask).await? {
             index::answer::Kind::Bucket(row) if !row.sealed => {
-                tracing::info!(bucket = %name, "called off a deletion that was left behind");
+                tracing::info!(bucket = %name, "cancelled an interrupted bucket deletion");
                 self.cancel_delete(name, id, attempt).await
             }
             index::answer::Kind::Bucket(_) | index::answer::Kind::Missing(_) => {
@@ -175,7 +175,7 @@ impl Engine {
             }
         }
         if n_aborted > 0 {
-            tracing::info!(bucket = %name, n_aborted, "gave up the uploads of a deleted bucket");
+            tracing::info!(bucket = %name, n_aborted, "aborted the multipart uploads of a deleted bucket");
         }
         Ok(())
     }

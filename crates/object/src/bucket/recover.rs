@@ -31,7 +31,7 @@ impl Engine {
                 match self.settle_intent(&bucket).await {
                     Ok(()) | Err(Error::NoSuchBucket { .. }) => settled += 1,
                     Err(error) => {
-                        tracing::info!(bucket = %bucket.name, %error, "left an intent for later");
+                        tracing::info!(bucket = %bucket.name, %error, "could not finish a pending bucket operation; will retry");
                     }
                 }
             }
@@ -59,7 +59,7 @@ impl Engine {
 
     async fn settle_intent(&self, bucket: &Bucket) -> Result<(), Error> {
         let bad = |_| Error::Corrupt {
-            what: format!("the row of bucket '{}' makes no sense", bucket.name),
+            what: format!("the record of bucket '{}' is invalid", bucket.name),
         };
         match bucket.state {
             BucketState::BucketCreating => {

@@ -182,7 +182,7 @@ impl ObjectBody {
     fn account(&mut self, bytes: &Bytes) -> Result<(), Error> {
         let n = bytes.len() as u64;
         self.rest = self.rest.checked_sub(n).ok_or_else(|| Error::Internal {
-            what: "more bytes were read than asked for".to_owned(),
+            what: "more bytes were read than requested".to_owned(),
         })?;
         let Some((hasher, expected)) = &mut self.crc else {
             return Ok(());
@@ -198,7 +198,7 @@ impl ObjectBody {
         if hasher.finish() != expected.to_be_bytes() {
             metrics::counter!("lakeport_bitrot_detected_total", "by" => "object").increment(1);
             return Err(Error::Corrupt {
-                what: "the CRC64NVME of the object is not the one it was written with".to_owned(),
+                what: "the object does not match its stored CRC64NVME".to_owned(),
             });
         }
         Ok(())
@@ -282,7 +282,7 @@ impl Stream for ObjectBody {
                 Some(Err(error)) => break Err(error),
                 None => {
                     break Err(Error::Internal {
-                        what: "an object ended before its bytes did".to_owned(),
+                        what: "the object's data is shorter than its size".to_owned(),
                     });
                 }
             }

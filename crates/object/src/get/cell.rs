@@ -170,6 +170,6 @@ pub(super) fn degraded(reason: &'static str) {
 
 fn out_of_cell() -> Error {
     Error::Internal {
-        what: "a slice reaches out of its cell".to_owned(),
+        what: "a slice extends past its cell".to_owned(),
     }
 }

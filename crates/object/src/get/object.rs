@@ -118,7 +118,7 @@ impl Engine {
             self.try_get(request)
                 .await?
                 .ok_or_else(|| Error::Unavailable {
-                    what: "the object is replaced faster than it can be read".to_owned(),
+                    what: "the object was overwritten repeatedly during the read; retry".to_owned(),
                 })
         })
     }
@@ -219,7 +219,7 @@ impl Engine {
             .filter(|e| *e <= record.size);
         let range = end.and_then(|end| ByteRange::new(part.start, end));
         let range = range.ok_or_else(|| Error::Corrupt {
-            what: format!("part {number} reaches beyond its object"),
+            what: format!("part {number} extends past the end of its object"),
         })?;
         let info = PartInfo {
             number,

@@ -109,7 +109,8 @@ impl Engine {
             self.checked_trailer(target)
         );
         let rows = rows?;
-        let trailer = trailer.map_err(|miss| lost(target, range, miss, "hashes to check it by"))?;
+        let trailer =
+            trailer.map_err(|miss| lost(target, range, miss, "readable block checksums"))?;
         let wanted = [(range.shard, range.len as usize)];
         let made = self.remake(target, &trailer, range, &wanted, (rows, bound));
         made.await?.pop().ok_or_else(|| Error::Internal {
@@ -173,7 +174,7 @@ impl Engine {
             let hashes = trailer.hashes_of(shard, range.first_block, cell.len());
             let id = target.stripes.shard(shard);
             verify_blocks(id, range.first_block, cell, hashes).map_err(|error| Error::Corrupt {
-                what: format!("rebuilt bytes are not what was written: {error}"),
+                what: format!("rebuilt data failed its checksum: {error}"),
             })?;
         }
         Ok(made)
@@ -243,10 +244,10 @@ impl Engine {
             }
         }
         if needed > unknown {
-            return Err(lost(target, range, Miss::Damaged, "enough other shards"));
+            return Err(lost(target, range, Miss::Damaged, "enough readable shards"));
         }
         if needed > 0 {
-            return Err(lost(target, range, Miss::Unknown, "enough other shards"));
+            return Err(lost(target, range, Miss::Unknown, "enough readable shards"));
         }
         Ok(rows)
     }
@@ -281,7 +282,10 @@ fn take_row(
 
 fn lost(target: &Target, range: CellRange, miss: Miss, what: &str) -> Error {
     let id = target.stripes.shard(range.shard);
-    let what = format!("shard {id}, stripe {}: it lacks {what}", range.stripe);
+    let what = format!(
+        "cannot rebuild shard {id}, stripe {}, without {what}",
+        range.stripe
+    );
     match miss {
         Miss::Unknown => Error::Unavailable { what },
         Miss::Absent | Miss::Damaged => Error::Corrupt { what },

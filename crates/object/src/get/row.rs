@@ -86,7 +86,7 @@ impl Engine {
         };
         if !is_right_size || is_checked && !is_right() {
             metrics::counter!("lakeport_bitrot_detected_total", "by" => "read").increment(1);
-            tracing::warn!(%drive, %shard, first_block, "read bytes that are not what was written");
+            tracing::warn!(%drive, %shard, first_block, "checksum mismatch on read");
             return Err(Miss::Damaged);
         }
         // What a drive takes that nobody waits for says nothing of the others.

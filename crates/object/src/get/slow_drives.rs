@@ -91,9 +91,9 @@ impl SlowDrives {
             true => {
                 metrics::counter!("lakeport_object_slow_drives_total", "op" => self.at)
                     .increment(1);
-                tracing::warn!(%drive, op = self.at, "a drive is much slower than others: they do without it");
+                tracing::warn!(%drive, op = self.at, "a drive is much slower than the others; bypassing it");
             }
-            false => tracing::info!(%drive, op = self.at, "a drive that was slow is trusted again"),
+            false => tracing::info!(%drive, op = self.at, "a slow drive has recovered"),
         }
     }
 }

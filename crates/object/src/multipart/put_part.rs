@@ -151,7 +151,7 @@ fn demand(checks: &mut BodyChecks, algorithm: Option<Algorithm>) -> Result<(), E
     let mut named = checks.expected.iter().map(|(a, _)| a).chain(late);
     if named.any(|a| *a != algorithm) {
         return Err(Error::InvalidRequest {
-            what: "the checksum of the part is not of the algorithm the upload was begun with",
+            what: "the part's checksum algorithm differs from that of the multipart upload",
         });
     }
     if !checks.also.contains(&algorithm) {

@@ -8,7 +8,7 @@ pub struct UploadId(pub [u8; 16]);
 
 /// A text that is no upload id. Clients are told that there is no such upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not an upload id")]
+#[error("invalid upload id")]
 pub struct NotAnUploadId;
 
 impl UploadId {

@@ -252,7 +252,7 @@ fn refuses_writes(state: &DriveState) -> bool {
 fn none_usable(found: &Field<'_>, class: &str) -> Error {
     if found.is_empty && class != STANDARD {
         return Error::InvalidRequest {
-            what: "no drives are set aside for this storage class",
+            what: "no drives are assigned to this storage class",
         };
     }
     if found.lacks_space {

@@ -101,8 +101,12 @@ impl Engine {
         tokio::spawn(async move {
             match engine.is_unreferenced(write).await {
                 Ok(true) => settled.delete().await,
-                Ok(false) => tracing::warn!(%write, "kept the bytes of a refused write"),
-                Err(error) => tracing::debug!(%write, %error, "left a refused write to orphans"),
+                Ok(false) => {
+                    tracing::warn!(%write, "kept the shards of a rejected write, which may be referenced")
+                }
+                Err(error) => {
+                    tracing::debug!(%write, %error, "left the shards of a rejected write for orphan collection")
+                }
             }
         });
     }
@@ -199,7 +203,7 @@ impl Error {
         let got = format!("{got:?}");
         let name: String = got.chars().take_while(|c| c.is_alphanumeric()).collect();
         Self::Internal {
-            what: format!("the index answered {name} where {expected} belongs"),
+            what: format!("the index returned {name} instead of {expected}"),
         }
     }
 }

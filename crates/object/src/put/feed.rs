@@ -98,7 +98,7 @@ async fn run(
 fn gone(drive: DriveId) -> ShardError {
     ShardError::Failed {
         drive,
-        reason: "the upload was given up".to_owned(),
+        reason: "the upload was aborted".to_owned(),
     }
 }
 

@@ -112,8 +112,8 @@ pub(super) fn no_quorum(got: u8, quorum: u8, last: Option<&ShardError>) -> Error
     if let Some(ShardError::Full { .. }) = last {
         return Error::OutOfSpace;
     }
-    let last = last.map_or_else(String::new, |e| format!("; the last failure: {e}"));
+    let last = last.map_or_else(String::new, |e| format!("; last error: {e}"));
     Error::Unavailable {
-        what: format!("{got} drives take part in the write, {quorum} are needed{last}"),
+        what: format!("no write quorum: {got} drives are available, {quorum} are needed{last}"),
     }
 }

@@ -70,7 +70,7 @@ impl Cleanup {
             let store = &self.store;
             async move {
                 if let Err(error) = store.delete(*drive, &[*shard]).await {
-                    tracing::debug!(%drive, %shard, %error, "left a shard to the collection of orphans");
+                    tracing::debug!(%drive, %shard, %error, "left a shard for orphan collection");
                 }
             }
         });

@@ -308,7 +308,7 @@ impl StripeWriter {
         for index in 0..layout.geometry.width() {
             let len = self.shards[usize::from(index)].len;
             if len != layout.shard_len(index) {
-                return Err(internal(&"a shard is not as long as the layout says"));
+                return Err(internal(&"a shard's length does not match the layout"));
             }
             if len == 0 {
                 continue;
@@ -416,7 +416,7 @@ impl StripeWriter {
             return Ok(());
         };
         let (drive, busy_ms) = (feed.drive, busy.as_millis());
-        tracing::warn!(%drive, write = %self.write, shard = index, busy_ms, "left a slow drive out of a write");
+        tracing::warn!(%drive, write = %self.write, shard = index, busy_ms, "skipped a slow drive in a write");
         drop(feed);
         self.late |= 1 << index;
         self.leave_out(index, "slow")
@@ -433,7 +433,7 @@ impl StripeWriter {
             return Ok(());
         };
         if let Err(error) = feed.outcome().await {
-            tracing::warn!(write = %self.write, shard = index, %error, "left a shard out of a write");
+            tracing::warn!(write = %self.write, shard = index, %error, "skipped a failed shard in a write");
             self.last_failure = Some(error);
         }
         self.leave_out(index, "failed")

@@ -103,7 +103,7 @@ impl Engine {
     ) -> Result<Vec<ShardCheck>, Error> {
         let (engine, target) = (self.clone(), target.clone());
         let checking = async move { Ok(engine.check_each(&target, depth, shards).await) };
-        apart("looking at a write", checking).await
+        apart("verifying a write", checking).await
     }
 
     async fn check_each(&self, target: &Target, depth: Depth, shards: u32) -> Vec<ShardCheck> {

@@ -33,7 +33,7 @@ impl Engine {
                     let told = store.set_epochs(drive, epochs).await;
                     told.err().map(|error| {
                         tracing::info!(
-                            %drive, %error, "a drive could not be told the epoch of a group"
+                            %drive, %error, "could not send a placement epoch to a drive"
                         );
                         drive
                     })
@@ -75,7 +75,7 @@ impl Engine {
             for (drive, epochs) in by_drive {
                 if let Err(error) = store.set_epochs(drive, &epochs).await {
                     tracing::warn!(
-                        %drive, %error, "a drive could not be told the epochs of its groups"
+                        %drive, %error, "could not send placement epochs to a drive"
                     );
                     untold.push(drive);
                 }

@@ -72,7 +72,10 @@ impl Engine {
         found.map_err(|miss| {
             NotCopied::Home(ShardError::Failed {
                 drive: home,
-                reason: format!("what was just written is {}", miss.as_str()),
+                reason: format!(
+                    "read-back verification failed: the shard is {}",
+                    miss.as_str()
+                ),
             })
         })?;
         Ok(len)

@@ -170,7 +170,7 @@ impl Engine {
         for item in items {
             let write = item.write.unwrap_or_default();
             let Some((id, shards)) = shards_of(&map, &write) else {
-                tracing::warn!(write = %hex::encode(&write.write_id), "garbage in a place that is not on the map");
+                tracing::warn!(write = %hex::encode(&write.write_id), "garbage refers to a placement group that is not in the cluster map");
                 step.kept += 1;
                 continue;
             };
@@ -204,7 +204,7 @@ impl Engine {
             async move {
                 let deleted = store.delete(drive, &shards).await;
                 deleted.err().map(|error| {
-                    tracing::info!(%drive, %error, "garbage stays on a drive for now");
+                    tracing::info!(%drive, %error, "could not delete garbage from a drive; will retry");
                     drive
                 })
             }
@@ -239,7 +239,7 @@ fn end_of(page: &index::GarbagePage) -> Result<Option<(u64, WriteId)>, Error> {
         return Ok(None);
     };
     let write = WriteId::from_bytes(write).ok_or_else(|| Error::Internal {
-        what: "the index does not say where its garbage goes on".to_owned(),
+        what: "the index returned a garbage page without a continuation key".to_owned(),
     })?;
     Ok(Some((queued_ms, write)))
 }

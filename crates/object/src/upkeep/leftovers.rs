@@ -47,7 +47,7 @@ impl Engine {
             let store = self.shards();
             let listed = store.shards_of(drive, group, after, SHARDS_PER_STEP).await;
             let listed = listed.map_err(|answer| Error::Unavailable {
-                what: format!("drive {drive} does not list its shards: {answer}"),
+                what: format!("could not list the shards of drive {drive}: {answer}"),
             })?;
             let last = listed.last().map(|(shard, _)| shard.write);
             if last.is_none() {

@@ -58,7 +58,7 @@ impl Engine {
             let store = self.shards();
             let listed = store.shards_of(drive, group, after, LISTED_AT_ONCE).await;
             let listed = listed.map_err(|answer| Error::Unavailable {
-                what: format!("drive {drive} does not say what it has: {answer}"),
+                what: format!("could not list the shards of drive {drive}: {answer}"),
             })?;
             let is_all = listed.len() < LISTED_AT_ONCE;
             after = listed.last().map(|(shard, _)| shard.write);

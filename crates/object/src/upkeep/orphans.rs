@@ -40,7 +40,7 @@ impl Engine {
             let max = max.clamp(1, WRITES_PER_QUESTION);
             let listed = self.shards().shards_of(drive, group, after, max).await;
             let listed = listed.map_err(|answer| Error::Unavailable {
-                what: format!("drive {drive} does not list its shards: {answer}"),
+                what: format!("could not list the shards of drive {drive}: {answer}"),
             })?;
             let mut step = OrphanStep {
                 looked_at: listed.len(),
@@ -110,7 +110,7 @@ impl Engine {
         };
         if states.len() != n {
             return Err(Error::Internal {
-                what: "the index answered for another number of writes".to_owned(),
+                what: "the index returned the wrong number of write states".to_owned(),
             });
         }
         // One that this version does not know says nothing.

@@ -168,7 +168,7 @@ impl Engine {
         size: u64,
     ) -> Result<(index::Striped, Hold), Error> {
         let key = ObjectKey::new(&body.key).map_err(|_| Error::Corrupt {
-            what: "the index holds a key that is none".to_owned(),
+            what: "the index contains an invalid key".to_owned(),
         })?;
         let get = GetRequest {
             bucket,
@@ -193,7 +193,10 @@ impl Engine {
         let received = self.receive(spec, source_stream(answer.body)).await?;
         if body.has_crc64nvme && received.crc64nvme != body.crc64nvme {
             return Err(Error::Corrupt {
-                what: format!("the bytes of '{}' are not those that were stored", body.key),
+                what: format!(
+                    "the data of '{}' does not match its stored checksum",
+                    body.key
+                ),
             });
         }
         match received.bytes {
@@ -202,7 +205,7 @@ impl Engine {
                 Ok((stripes.to_record(), hold))
             }
             StoredBytes::Inline(_) => Err(Error::Internal {
-                what: "a small object that lies on drives".to_owned(),
+                what: "a striped object is small enough to be inline".to_owned(),
             }),
         }
     }

@@ -25,7 +25,10 @@ impl Engine {
             Ok(trailer) => Ok(Arc::new(trailer)),
             // A parity shard that doesn't say may bring it back another time.
             Err(Error::Corrupt { .. }) if miss == Miss::Unknown => Err(Error::Unavailable {
-                what: format!("write {} lacks a good trailer now", target.stripes.write),
+                what: format!(
+                    "no valid trailer of write {} is reachable",
+                    target.stripes.write
+                ),
             }),
             Err(error) => Err(error),
         }
@@ -64,7 +67,7 @@ impl Engine {
             self.codec(layout.geometry)
                 .reconstruct(&present, &mut want)
                 .map_err(|error| Error::Internal {
-                    what: format!("making parity again: {error}"),
+                    what: format!("recomputing parity: {error}"),
                 })?;
             let data = present.iter().take(usize::from(k)).copied();
             let cells = data.chain(parity.iter().map(|cell| Some(&cell[..])));
@@ -78,7 +81,7 @@ impl Engine {
             if shard_root(&stripes.write, shard, layout.shard_len(shard), blocks) != *root {
                 return Err(Error::Corrupt {
                     what: format!(
-                        "write {}: its data shards are not those written",
+                        "the data shards of write {} do not match their checksums",
                         stripes.write
                     ),
                 });
@@ -108,7 +111,7 @@ impl Engine {
                 }
             }
         }
-        let what = format!("write {} lacks a good trailer", stripes.write);
+        let what = format!("write {} has no valid trailer", stripes.write);
         Err(match worst {
             Miss::Unknown => Error::Unavailable { what },
             Miss::Absent | Miss::Damaged => Error::Corrupt { what },

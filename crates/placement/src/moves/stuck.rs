@@ -27,19 +27,19 @@ impl fmt::Display for WhyStuck {
         f.write_str(match self {
             Self::NoFreeDrive => {
                 "every other drive has a shard of the same objects; \
-                 add drives, or make new placement groups over those that stay"
+                 add drives, or create new placement groups on the remaining drives"
             }
             Self::NodesAreFull => {
-                "the nodes with free drives have as many shards of the same objects as a node may; \
-                 add a node, or make new placement groups over those that stay"
+                "the nodes with free drives already hold the maximum number of shards per object; \
+                 add a node, or create new placement groups on the remaining drives"
             }
             Self::NoFreeDriveOnItsNode => {
                 "they were laid out on a single node, which has no other drive for them; \
                  add drives to that node"
             }
             Self::ItsNodeLeaves => {
-                "they were laid out on a single node, which leaves as a whole; \
-                 make new placement groups over the others"
+                "they were laid out on a single node, which is being drained; \
+                 create new placement groups on the other nodes"
             }
         })
     }

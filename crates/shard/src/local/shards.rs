@@ -80,7 +80,7 @@ impl LocalShards {
         };
         let answer = match timeout(deadline, in_turn).await {
             Ok(answer) => answer,
-            Err(_) => Err(Answer::unknown("the drive did not answer in time")),
+            Err(_) => Err(Answer::unknown("the drive did not respond in time")),
         };
         record(operation, label(&answer), started);
         answer
@@ -140,7 +140,7 @@ impl ShardStore for LocalShards {
         let slot = self.slot_to_read(drive)?;
         let answer = match timeout(self.limits.verify_deadline, slot.drive.verify(shard)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Answer::unknown("the drive did not answer in time")),
+            Err(_) => Err(Answer::unknown("the drive did not respond in time")),
         };
         record("verify", label(&answer), started);
         answer

@@ -38,7 +38,7 @@ pub(super) fn take_answer(no: wire::No) -> Answer {
         Some(Kind::Deleted(_)) => Answer::Deleted,
         Some(Kind::Corrupt(corrupt)) => match take_damage(corrupt) {
             Some(damage) => Answer::Corrupt { damage },
-            None => Answer::unknown("a kind of damage that this version does not know"),
+            None => Answer::unknown("a kind of corruption unknown to this release"),
         },
         Some(Kind::Unknown(reason)) => Answer::Unknown { reason },
         Some(Kind::Failed(reason)) => Answer::Failed { reason },
@@ -47,7 +47,7 @@ pub(super) fn take_answer(no: wire::No) -> Answer {
             n_blocks: out.n_blocks,
             shard_len: out.shard_len,
         },
-        None => Answer::unknown("an answer that this version does not know"),
+        None => Answer::unknown("a response unknown to this release"),
     }
 }
 
@@ -109,8 +109,10 @@ pub(super) fn take_error(drive: DriveId, failure: wire::Failure) -> Error {
         Some(Kind::Full(_)) => Error::Full { drive },
         Some(Kind::Misuse(rule)) => failed(format!("misuse: {rule}")),
         Some(Kind::Failed(reason)) => failed(reason),
-        Some(Kind::Deadline(operation)) => failed(format!("{operation} took too long there")),
-        None => failed("an error that this version does not know".to_owned()),
+        Some(Kind::Deadline(operation)) => {
+            failed(format!("{operation} timed out on the remote node"))
+        }
+        None => failed("an error unknown to this release".to_owned()),
     }
 }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 /// A message that makes no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a message about shards has no {0}")]
+#[error("malformed shard message: missing {0}")]
 pub(super) struct Malformed(pub(super) &'static str);
 
 pub(super) fn drive_bytes(drive: DriveId) -> Bytes {

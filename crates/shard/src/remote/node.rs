@@ -47,7 +47,7 @@ impl RemoteNode<'_> {
             .call_aligned(self.node, lane, (SERVICE, ASK), request, allowed);
         let answer = answer.await.map_err(|e| e.to_string())?;
         let reply = wire::Reply::decode(answer.head).map_err(|e| e.to_string())?;
-        let kind = reply.kind.ok_or("an empty answer")?;
+        let kind = reply.kind.ok_or("empty response")?;
         Ok((kind, answer.body))
     }
 
@@ -71,7 +71,7 @@ impl RemoteNode<'_> {
         match self.ask(Some(drive), kind, how).await {
             Ok((reply::Kind::Done(_), _)) => Ok(()),
             Ok((reply::Kind::Failure(failure), _)) => Err(take_error(drive, failure)),
-            Ok(_) => Err(failed("an answer that makes no sense".to_owned())),
+            Ok(_) => Err(failed("malformed response".to_owned())),
             Err(reason) => Err(failed(reason)),
         }
     }

@@ -150,7 +150,7 @@ impl ShardService {
                 of_done(store.set_epochs(drive, &epochs).await)
             }
             ask::Kind::Read(_) | ask::Kind::Drives(_) => {
-                return Err(Malformed("question of its own").into());
+                return Err(Malformed("request").into());
             }
         })
     }
@@ -199,7 +199,7 @@ async fn append_all(writer: &mut dyn ShardWrite, frames: &mut Frames) -> Result<
                 return Ok(Appended::All(take_trailer(&trailer)?));
             }
             Some((piece::Kind::Begin(_), _)) => return Err(Malformed("end").into()),
-            None => return Err(Refusal::NotNow("the shard was given up".into())),
+            None => return Err(Refusal::NotNow("the shard write was aborted".into())),
         }
     }
 }
@@ -223,8 +223,8 @@ impl Service for ShardService {
     ) -> Result<Frame, Refusal> {
         match (caller, method) {
             (Caller::Node(_), ASK) => self.ask(&request).await,
-            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("no method {method}"))),
-            (Caller::Joining, _) => Err(Refusal::NotAllowed("only nodes read shards")),
+            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("unknown method {method}"))),
+            (Caller::Joining, _) => Err(Refusal::NotAllowed("only cluster nodes may read shards")),
         }
     }
 
@@ -237,8 +237,8 @@ impl Service for ShardService {
     ) -> Result<Frame, Refusal> {
         match (caller, method) {
             (Caller::Node(_), WRITE) => self.write(frames).await.map(reply),
-            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("no stream {method}"))),
-            (Caller::Joining, _) => Err(Refusal::NotAllowed("only nodes write shards")),
+            (Caller::Node(_), _) => Err(Refusal::NotUnderstood(format!("unknown stream {method}"))),
+            (Caller::Joining, _) => Err(Refusal::NotAllowed("only cluster nodes may write shards")),
         }
     }
 }

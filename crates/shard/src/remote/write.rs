@@ -84,7 +84,7 @@ impl RemoteWrite {
     async fn send(&mut self, piece: Frame, is_cell: bool, after: Duration) -> Result<(), Error> {
         let Some(pieces) = &self.pieces else {
             return Err(Error::Misuse {
-                rule: "nothing follows the end of a shard",
+                rule: "a finished shard cannot be appended to",
             });
         };
         let sending = async {
@@ -98,7 +98,7 @@ impl RemoteWrite {
             Ok(Ok(())) => Ok(()),
             // Nobody takes more: the answer is there, and says why.
             Ok(Err(())) => match self.outcome(after).await {
-                Ok(()) => Err(self.failed("the shard was ended by the other node")),
+                Ok(()) => Err(self.failed("the remote node closed the shard write")),
                 Err(error) => Err(error),
             },
             Err(_) => Err(Error::Deadline {
@@ -130,7 +130,7 @@ impl RemoteWrite {
         match reply.kind {
             Some(reply::Kind::Done(_)) => Ok(()),
             Some(reply::Kind::Failure(failure)) => Err(take_error(drive, failure)),
-            _ => Err(self.failed("an answer that makes no sense")),
+            _ => Err(self.failed("malformed response")),
         }
     }
 }

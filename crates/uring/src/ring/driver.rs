@@ -39,7 +39,7 @@ impl Driver {
             self.queue.wake_up();
             if let Err(error) = entered.and_then(|()| self.reap()) {
                 // Dropping the driver answers everybody.
-                tracing::error!(%error, "a drive's ring is broken, all its operations fail");
+                tracing::error!(%error, "io_uring failed; all further operations on this drive will fail");
                 return;
             }
         }

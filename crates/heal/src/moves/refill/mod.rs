@@ -200,7 +200,7 @@ impl Refills {
             Ok(ended) => ended,
             // The group is begun anew only by the next process: what made it panic would again.
             Err(error) => {
-                tracing::error!(%error, "refilling a placement group ended");
+                tracing::error!(%error, "the task rebuilding a placement group failed");
                 return;
             }
         };
@@ -221,7 +221,7 @@ impl Refills {
             }
             Ok(Reached::TooEarly) => Some(attempt.seen + SETTLE),
             Err(error) => {
-                tracing::info!(%group, %error, "a new drive still lacks shards");
+                tracing::info!(%group, %error, "rebuild of a replacement drive incomplete; will retry");
                 if let Some(job) = &self.job {
                     job.update(|view| view.message = format!("placement group {group}: {error}"));
                 }

@@ -197,7 +197,7 @@ fn operators_are_told() {
     assert_eq!(
         stuck(1, WhyStuck::NoFreeDrive),
         "1 position has nowhere to go: every other drive has a shard of the same objects; \
-         add drives, or make new placement groups over those that stay"
+         add drives, or create new placement groups on the remaining drives"
     );
     assert!(stuck(7, WhyStuck::ItsNodeLeaves).starts_with("7 positions have nowhere to go: "));
 }
