@@ -7,10 +7,10 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Nothing was ever founded in this metadata store.
-    #[error("this metadata store belongs to no cluster: found one, or join one")]
+    #[error("the metadata store is not initialised: bootstrap a cluster or join one")]
     NotFounded,
     /// Founding was asked for where there is a cluster already.
-    #[error("this metadata store belongs to node {node} of cluster {cluster} already")]
+    #[error("the metadata store already belongs to node {node} of cluster {cluster}")]
     AlreadyFounded {
         /// Its cluster.
         cluster: ClusterId,
@@ -18,13 +18,13 @@ pub enum Error {
         node: NodeId,
     },
     /// What was to be founded makes no sense.
-    #[error("the founding is refused: {reason}")]
+    #[error("bootstrap refused: {reason}")]
     FoundingRefused {
         /// Why.
         reason: String,
     },
     /// The cluster does not let this node begin a life: it was removed, or is too old.
-    #[error("the cluster does not take this node: {reason}")]
+    #[error("the cluster rejected this node: {reason}")]
     NotWanted {
         /// Why.
         reason: String,
@@ -33,7 +33,7 @@ pub enum Error {
     #[error("metadata store: {0}")]
     Kv(#[from] lakeport_kv::Error),
     /// A row of the Raft log or its marks is damaged.
-    #[error("{plane}: {source}. Put a good copy of the metadata back, or remove this node")]
+    #[error("{plane}: {source}. Restore an intact copy of the metadata, or remove this node")]
     Damaged {
         /// The group.
         plane: Plane,
@@ -41,12 +41,12 @@ pub enum Error {
         source: FormatError,
     },
     /// A row of the node itself is damaged.
-    #[error("the identity of this node is damaged: {0}")]
+    #[error("the node's identity record is corrupt: {0}")]
     IdentityDamaged(FormatError),
     /// Entries are missing inside the log: this node must not vote.
     #[error(
-        "{plane}: entry {missing} is missing from the log, though entry {beyond} is there. \
-         This node does not take part until a good copy of its metadata is back"
+        "{plane}: entry {missing} is missing from the log, but entry {beyond} exists. \
+         This node can't start until an intact copy of its metadata is restored"
     )]
     Hole {
         /// The group.
@@ -59,10 +59,10 @@ pub enum Error {
     /// The log has lost entries that this node acknowledged: it must not vote.
     #[error(
         "E-META-001: {plane}: the log ends at {found}, but this node had flushed it up to \
-         {recorded}: acknowledged entries are lost here, so this node does not take part. Put the \
-         newest copy of the metadata back: another metadata drive of this node may hold it. \
-         Without one, remove the node from its cluster and join it anew; a single node can be \
-         started once with the loss accepted, and what was written last is then gone"
+         {recorded}: acknowledged entries are lost here, so this node can't start. Restore the \
+         newest copy of the metadata: another metadata drive of this node may hold it. \
+         Otherwise remove the node from its cluster and add it again. A single node can be \
+         started once with --accept-log-loss, which loses the latest writes"
     )]
     Amnesiac {
         /// The group.
@@ -73,7 +73,7 @@ pub enum Error {
         recorded: String,
     },
     /// A vote guard of another node: a drive in the wrong machine, or a copied directory.
-    #[error("{} is the vote guard of node {node} of cluster {cluster}", path.display())]
+    #[error("{} is the Raft vote file of another node: node {node} of cluster {cluster}", path.display())]
     GuardForeign {
         /// The file.
         path: PathBuf,
@@ -83,13 +83,13 @@ pub enum Error {
         node: NodeId,
     },
     /// Guard directories were given, and none can be used.
-    #[error("no vote guard can be used: {reason}")]
+    #[error("no Raft vote file is usable: {reason}")]
     GuardUnusable {
         /// The last error met.
         reason: String,
     },
     /// More groups on one node than it is built for.
-    #[error("{n} groups on one node are more than {max}")]
+    #[error("{n} Raft groups on one node exceed the limit of {max}")]
     TooManyGroups {
         /// Groups there would be.
         n: usize,

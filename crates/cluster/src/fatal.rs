@@ -52,7 +52,7 @@ impl FatalHook {
     pub(crate) fn report_taken_out(&self) {
         self.tell(FatalReport {
             plane: None,
-            reason: "this node was taken out of the cluster: its drives can be emptied".to_owned(),
+            reason: "this node was taken out of the cluster: its drives can be wiped".to_owned(),
             taken_out: true,
         });
     }
@@ -66,7 +66,7 @@ impl FatalHook {
             tracing::error!(error = %later, "another fatal error");
             return;
         }
-        tracing::error!(error = %first, "fatal: this node must end");
+        tracing::error!(error = %first, "fatal error: the node is stopping");
         (self.callback)(first);
     }
 

@@ -81,13 +81,13 @@ pub struct RecoveryStep {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// Files of two clusters.
-    #[error("these are nodes of different clusters: {0} and {1}")]
+    #[error("the nodes belong to different clusters: {0} and {1}")]
     OtherCluster(Uuid, Uuid),
     /// Two files of one node.
-    #[error("node {0} is there twice")]
+    #[error("node {0} is listed twice")]
     Twice(u64),
     /// Nothing to plan with.
-    #[error("no node has a copy of the control plane")]
+    #[error("no node has a replica of the control plane")]
     NoControl,
 }
 

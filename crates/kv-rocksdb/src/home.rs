@@ -173,7 +173,7 @@ impl Home {
             && let Err(error) = self.remove_store(old.active)
         {
             // It is out of use; the next open removes it.
-            tracing::warn!(dir = %self.dir.display(), %error, "replaced store not removed");
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to remove a replaced store");
         }
         Ok(())
     }
@@ -235,7 +235,7 @@ impl Home {
             }
             return Err(Error::Corrupt {
                 store: self.name(),
-                reason: "the pointer file is missing beside a store".into(),
+                reason: "the store exists, but its pointer file is missing".into(),
             });
         };
         for number in stores.into_iter().filter(|n| *n != pointer.active) {

@@ -80,7 +80,7 @@ fn manifest_number(database: &Path) -> io::Result<u64> {
         .ok()
         .and_then(|text| text.trim_end().strip_prefix("MANIFEST-"))
         .and_then(|number| number.parse().ok());
-    number.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "CURRENT is damaged"))
+    number.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "CURRENT is corrupt"))
 }
 
 fn file_name(number: u64) -> String {

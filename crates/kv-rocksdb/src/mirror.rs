@@ -97,7 +97,7 @@ impl RocksPlace {
         }
         // Opening would add the mirror's families to it.
         if !RocksKv::holds(home, MIRROR, &self.options)? {
-            let reason = "not a copy of a mirror".into();
+            let reason = "not a metadata copy".into();
             return Ok(Look::Foreign { reason });
         }
         let kv = RocksKv::open_active(home, &self.families, &self.options)?;

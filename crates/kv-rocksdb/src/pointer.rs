@@ -62,11 +62,11 @@ impl Pointer {
             return Err(damaged("not a pointer file"));
         }
         if blake3::hash(&bytes[..HASHED]).as_bytes() != &bytes[HASHED..] {
-            return Err(damaged("checksum differs"));
+            return Err(damaged("checksum mismatch"));
         }
         let version = u32::from_le_bytes(field(bytes, 8));
         if version != VERSION {
-            return Err(damaged("of a version that this program does not know"));
+            return Err(damaged("unsupported format version"));
         }
         Ok(Self {
             secret: field(bytes, 16),

@@ -64,7 +64,7 @@ impl Store {
             return Err(Error::Corrupt {
                 store: name,
                 reason: format!(
-                    "the log was flushed up to {reach}, but only {recovered} could be recovered"
+                    "the write-ahead log was flushed up to sequence {reach}, but only {recovered} could be recovered"
                 ),
             });
         }
@@ -182,12 +182,12 @@ impl Store {
         if let Ok(Some(n)) = errors
             && n > 0
         {
-            return self.mark_failed(format!("{n} errors in background work"));
+            return self.mark_failed(format!("{n} flushes or compactions failed"));
         }
         let grown = !manifest_len(&self.database).is_ok_and(|found| found == background.sealed);
         if grown && let Err(error) = self.seal(&mut background) {
             // The seal before stays true; the drive will tell by itself if it has died.
-            tracing::warn!(store = %self.name, %error, "manifest not sealed");
+            tracing::warn!(store = %self.name, %error, "failed to record the MANIFEST checksum");
         }
     }
 
@@ -227,7 +227,7 @@ impl Drop for Store {
             return;
         }
         if let Err(error) = self.seal_now() {
-            tracing::warn!(store = %self.name, %error, "clean close not recorded");
+            tracing::warn!(store = %self.name, %error, "failed to record a clean shutdown");
         }
     }
 }
@@ -286,7 +286,9 @@ fn open_database(
         if let Some(unknown) = unknown {
             return Err(Error::Open {
                 store: name.to_owned(),
-                reason: format!("holds family {unknown}, which this program does not know"),
+                reason: format!(
+                    "has the unknown column family {unknown}; a newer release may have written it"
+                ),
             });
         }
     }

@@ -4,13 +4,13 @@ use lakeport_types::{ErrorClass, HasClass};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The store was opened without this family: a mistake of the program.
-    #[error("family {family} is not open in this store")]
+    #[error("column family {family} is not open in this store")]
     UnknownFamily {
         /// The family asked for.
         family: &'static str,
     },
     /// A batch over [`crate::MAX_BATCH_BYTES`]. Nothing was changed.
-    #[error("a batch of {bytes} bytes is over the limit of {limit}")]
+    #[error("a batch of {bytes} bytes exceeds the limit of {limit}")]
     BatchTooLarge {
         /// Size of the refused batch.
         bytes: usize,
@@ -19,7 +19,7 @@ pub enum Error {
     },
     /// Too little space is left on the file system. Nothing was changed, and writes go on once
     /// there is space.
-    #[error("{store}: {free_bytes} bytes are free, under the floor of {floor_bytes}")]
+    #[error("{store}: out of space: {free_bytes} bytes are free, {floor_bytes} are required")]
     OutOfSpace {
         /// The store's directory.
         store: String,
@@ -46,7 +46,7 @@ pub enum Error {
         reason: String,
     },
     /// Bytes are not what was written.
-    #[error("{store} is damaged: {reason}")]
+    #[error("{store} is corrupt: {reason}")]
     Corrupt {
         /// The store's directory.
         store: String,
@@ -68,7 +68,7 @@ pub enum Error {
         store: String,
     },
     /// None of the directories of a mirror holds a copy, and founding one was not allowed.
-    #[error("no copy of the store in {places}")]
+    #[error("no metadata copy found in {places}")]
     NotFormatted {
         /// The directories.
         places: String,
@@ -86,7 +86,7 @@ pub enum Error {
         other_set: String,
     },
     /// Two copies went on without each other. None was changed; an operator must say which counts.
-    #[error("{store} and {other_store} went on without each other since generation {generation}")]
+    #[error("{store} and {other_store} have diverged since generation {generation}")]
     Parted {
         /// One copy's directory.
         store: String,
@@ -96,7 +96,7 @@ pub enum Error {
         generation: u64,
     },
     /// The copies that are there are older than one that is not, or it can't be told.
-    #[error("generation {generation} of the store needs a copy that is not there: {reason}")]
+    #[error("the current metadata copy (generation {generation}) is missing: {reason}")]
     CurrentCopyMissing {
         /// The highest generation known of.
         generation: u64,

@@ -13,7 +13,7 @@ const HEADER_LEN: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// Not even a header and a checksum.
-    #[error("a {what} of {len} bytes is too short")]
+    #[error("{what} is truncated ({len} bytes)")]
     TooShort {
         /// Kind of record.
         what: &'static str,
@@ -21,19 +21,19 @@ pub enum FormatError {
         len: usize,
     },
     /// Something else.
-    #[error("these bytes are no {what}")]
+    #[error("not a valid {what}")]
     Magic {
         /// Kind of record expected.
         what: &'static str,
     },
     /// Not what was written.
-    #[error("the checksum of a {what} does not match")]
+    #[error("checksum mismatch in {what}")]
     Checksum {
         /// Kind of record.
         what: &'static str,
     },
     /// Written by a newer version of Lakeport.
-    #[error("a {what} of format version {found} is newer than this program ({known})")]
+    #[error("{what} has format version {found}, but this release supports up to {known}")]
     Version {
         /// Kind of record.
         what: &'static str,
@@ -43,7 +43,7 @@ pub enum FormatError {
         known: u8,
     },
     /// Whole, but a field makes no sense.
-    #[error("the {field} of a {what} makes no sense")]
+    #[error("invalid {field} in {what}")]
     Malformed {
         /// Kind of record.
         what: &'static str,

@@ -136,7 +136,7 @@ impl Steward {
         for attempt in 0u32.. {
             self.transport.until_gone(leader).await;
             if attempt == 0 {
-                tracing::info!(plane = %self.state.plane(), %leader, "the leader is gone");
+                tracing::info!(plane = %self.state.plane(), %leader, "the leader's process has exited; starting an election");
             }
             // To openraft it is a leader that hands over, though to nobody who could take it: that ends its
             // lease here. Both calls fail only when the group has ended, which the metrics tell too.
@@ -153,7 +153,7 @@ impl Steward {
         let plane = self.state.plane();
         let wrong_by = clocks::wrong_by(plane, &self.raft, &*self.clock, &*self.transport).await;
         if let Some(ms) = wrong_by {
-            tracing::error!(%plane, wrong_by_ms = ms, "the clock of this node is wrong: another one has to lead");
+            tracing::error!(%plane, wrong_by_ms = ms, "this node's clock is wrong; transferring leadership");
         }
         wrong_by.is_none()
     }
@@ -193,14 +193,14 @@ impl Steward {
             Leadership::Following { leader } => {
                 metrics::counter!("lakeport_raft_leader_changes_total", "group" => group)
                     .increment(1);
-                tracing::info!(%plane, %leader, "another node leads");
+                tracing::info!(%plane, %leader, "following a leader");
             }
             Leadership::Leading { leader, .. } => {
                 metrics::counter!("lakeport_raft_leader_changes_total", "group" => group)
                     .increment(1);
                 metrics::gauge!("lakeport_raft_term", "group" => plane.to_string())
                     .set(leader.term as f64);
-                tracing::info!(%plane, term = leader.term, "this node leads");
+                tracing::info!(%plane, term = leader.term, "elected leader");
             }
         }
     }

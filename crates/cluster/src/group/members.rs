@@ -198,7 +198,7 @@ impl RaftGroup {
         let taken = tokio::time::timeout(HAND_OVER_TIMEOUT, taken).await;
         // Another one may have been elected.
         let is_taken = matches!(&taken, Ok(Ok(now)) if now.current_leader == Some(next));
-        tracing::info!(plane = %self.plane(), to = next, is_taken, "handed over");
+        tracing::info!(plane = %self.plane(), to = next, is_taken, "leadership transfer finished");
         is_taken
     }
 }

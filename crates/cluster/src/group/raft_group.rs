@@ -221,7 +221,7 @@ impl RaftGroup {
         // begins after it was told to stop, so a view that was taken before the question is whole.
         match self.is_stopping() {
             false => Ok(rows),
-            true => Err(self.stopped("the copy is given up".into())),
+            true => Err(self.stopped("the replica is being removed".into())),
         }
     }
 

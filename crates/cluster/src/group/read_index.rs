@@ -135,9 +135,11 @@ impl<T: Clone + Send + 'static> ReadIndex<T> {
             let rounds = self.clone();
             self.runtime.spawn(async move { rounds.run().await });
         }
-        answer
-            .await
-            .unwrap_or_else(|_| Err(ReadIndexError::Fatal("the rounds have ended".into())))
+        answer.await.unwrap_or_else(|_| {
+            Err(ReadIndexError::Fatal(
+                "the read index task has stopped".into(),
+            ))
+        })
     }
 
     async fn run(&self) {
@@ -172,7 +174,7 @@ async fn follow(
     let applied = progress.wait_until(|m| m.last_applied.is_some_and(|id| id.index >= index));
     match tokio::time::timeout(ROUND_TIMEOUT, applied).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(ReadIndexError::Fatal("the group has ended".into())),
+        Ok(Err(_)) => Err(ReadIndexError::Fatal("the Raft group has stopped".into())),
         Err(_) => Err(ReadIndexError::NoQuorum),
     }
 }

@@ -37,7 +37,9 @@ impl Retention {
                         return;
                     }
                 }
-                Err(e) => tracing::warn!(plane = %self.plane, error = %e, "log not cut"),
+                Err(e) => {
+                    tracing::warn!(plane = %self.plane, error = %e, "failed to truncate the Raft log")
+                }
             }
         }
     }

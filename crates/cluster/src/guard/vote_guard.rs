@@ -79,7 +79,7 @@ impl VoteGuard {
                     }
                 }
                 Err(e) => {
-                    tracing::error!(dir = %dir.display(), error = %e, "vote guard left out");
+                    tracing::error!(dir = %dir.display(), error = %e, "skipping an unusable Raft vote file");
                     reason = format!("{}: {e}", dir.display());
                 }
             }
@@ -199,7 +199,7 @@ impl GuardDir {
             let timed_out = self.changed.wait_until(&mut state, until).timed_out();
             if timed_out && state.done < ticket.0 {
                 let limit = self.limit.as_millis();
-                self.fail(&mut state, &format_args!("no answer within {limit} ms"));
+                self.fail(&mut state, &format_args!("no response within {limit} ms"));
             }
         }
     }
@@ -211,7 +211,7 @@ impl GuardDir {
         }
         metrics::gauge!("lakeport_raft_vote_guards", "state" => "working").decrement(1.0);
         metrics::gauge!("lakeport_raft_vote_guards", "state" => "failed").increment(1.0);
-        tracing::error!(path = %self.path.display(), %error, "vote guard failed");
+        tracing::error!(path = %self.path.display(), %error, "failed to write the Raft vote file");
     }
 
     fn next(&self) -> Option<(u64, Arc<[u8]>)> {

@@ -153,14 +153,14 @@ pub(crate) fn check_against_guard(
         if !accept_loss {
             return Err(error);
         }
-        tracing::error!(%error, "log loss accepted: acknowledged changes may be gone");
+        tracing::error!(%error, "log loss accepted: acknowledged changes may be lost");
     }
     let vote = match (log.vote(), guarded.vote) {
         (Some(own), Some(guarded)) if own >= guarded => Some(own),
         (own, guarded) => guarded.or(own),
     };
     if let Some(vote) = vote.filter(|vote| Some(*vote) != log.vote()) {
-        tracing::warn!(%plane, %vote, "vote taken over from the vote guard");
+        tracing::warn!(%plane, %vote, "restored the vote from the Raft vote file");
         let mut batch = WriteBatch::new();
         let key = keys::meta(plane, MetaTag::Vote);
         batch.put(keys::META, key, encode_vote(plane, &vote));

@@ -33,7 +33,7 @@ impl Patience {
             };
             if !waited {
                 metrics::counter!("lakeport_raft_space_waits_total").increment(1);
-                tracing::warn!(%error, "no space for metadata: changes wait until there is some");
+                tracing::warn!(%error, "no space for metadata; changes wait until space is freed");
                 waited = true;
             }
             if !blocking(|| self.pause()) {

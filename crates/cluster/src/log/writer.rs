@@ -249,7 +249,7 @@ impl Drop for LogWriter {
 }
 
 fn gone() -> io::Error {
-    io::Error::other("the log writer has ended")
+    io::Error::other("the Raft log writer has stopped")
 }
 
 impl Op {
@@ -447,7 +447,7 @@ impl Worker {
         }
         if !batch.is_empty() {
             let result = self.insist(&batch, durability);
-            result.map_err(|e| self.fail("writing the log", &e))?;
+            result.map_err(|e| self.fail("writing the Raft log", &e))?;
         }
         if let Some(ticket) = self.behind.take() {
             self.guard.wait(ticket);
@@ -492,7 +492,7 @@ impl Worker {
             self.guard.wait(ticket);
         }
         let result = self.insist(batch, Durability::Synced);
-        result.map_err(|e| self.fail("shortening a log", &e))
+        result.map_err(|e| self.fail("truncating the Raft log", &e))
     }
 
     fn insist(&self, batch: &WriteBatch, durability: Durability) -> Result<(), lakeport_kv::Error> {

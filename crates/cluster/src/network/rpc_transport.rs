@@ -64,7 +64,7 @@ fn snapshot_frames(head: Vec<u8>, snapshot: SnapshotData) -> BoxStream<'static, 
             body,
         }),
         Err(error) => {
-            tracing::error!(%error, "snapshot can't be read");
+            tracing::error!(%error, "failed to read the snapshot");
             None
         }
     };

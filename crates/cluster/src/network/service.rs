@@ -59,7 +59,8 @@ impl PeerService {
 
     fn raft(&self, plane: Plane) -> Result<RaftHandle, Refusal> {
         let group = self.group(plane);
-        let group = group.ok_or_else(|| Refusal::NotNow(format!("{plane} does not run here")))?;
+        let group =
+            group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))?;
         Ok(group.raft().clone())
     }
 
@@ -70,7 +71,7 @@ impl PeerService {
         let is_empty = metrics_of(&raft).last_log_index.is_none();
         match is_empty {
             true => Err(Refusal::NotNow(format!(
-                "the copy of {plane} here is empty"
+                "this node's replica of {plane} is empty"
             ))),
             false => Ok(raft),
         }
@@ -133,7 +134,9 @@ impl Service for PeerService {
         allowed: Duration,
     ) -> Result<Frame, Refusal> {
         if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only nodes take part in groups"));
+            return Err(Refusal::NotAllowed(
+                "only cluster members may send Raft messages",
+            ));
         }
         let answer = match method {
             "append" => {
@@ -158,7 +161,7 @@ impl Service for PeerService {
                 encode_transferred(&answer.map_err(|e| stopped(&e))?)
             }
             ASK => return self.ask(request, allowed).await,
-            _ => return Err(Refusal::NotUnderstood(format!("no method {method}"))),
+            _ => return Err(Refusal::NotUnderstood(format!("unknown method {method}"))),
         };
         Ok(Frame::of(answer))
     }
@@ -172,18 +175,21 @@ impl Service for PeerService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         if caller == Caller::Joining || method != "snapshot" {
-            return Err(Refusal::NotAllowed("only nodes send snapshots"));
+            return Err(Refusal::NotAllowed(
+                "only cluster members may send snapshots",
+            ));
         }
         let first = frames.next().await.map_err(Refusal::NotNow)?;
-        let first = first.ok_or_else(|| Refusal::NotUnderstood("an empty snapshot".into()))?;
+        let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;
         let (plane, vote, meta) = decode_snapshot_head(&first.head).map_err(unread)?;
         let group = self.group(plane);
-        let group = group.ok_or_else(|| Refusal::NotNow(format!("{plane} does not run here")))?;
+        let group =
+            group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))?;
         // Whole and checked before openraft hears of it: to it a snapshot that breaks off is a store that
         // fails, and the end of the node.
         let snapshot = stage(group.clone(), meta.clone(), frames).await;
-        let snapshot = snapshot
-            .map_err(|e| Refusal::NotNow(format!("the snapshot did not arrive whole: {e}")))?;
+        let snapshot =
+            snapshot.map_err(|e| Refusal::NotNow(format!("incomplete snapshot: {e}")))?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
         let installed = group.raft().install_full_snapshot(vote, snapshot).await;
         let installed = installed.map_err(|e| stopped(&e))?;

@@ -25,7 +25,7 @@ pub struct Peer {
 
 /// Why a peer gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("node {node} gave no answer: {reason}")]
+#[error("node {node} did not respond: {reason}")]
 pub struct PeerError {
     /// The node asked.
     pub node: NodeId,

@@ -50,7 +50,7 @@ pub(super) async fn step(groups: &Groups, map: &ClusterMap) {
             None => groups.close_copy(Plane::Index(row.id)).await,
         };
         if let Err(error) = done {
-            tracing::warn!(group = %row.id, %error, "a new index group is not begun yet");
+            tracing::warn!(group = %row.id, %error, "a new index group is not initialised yet");
         }
     }
 }
@@ -94,9 +94,11 @@ async fn set_state(groups: &Groups, row: &IndexGroup, state: IndexGroupState) {
     });
     match groups.propose_control(change).await {
         Ok(Outcome::Refused(why)) => {
-            tracing::info!(group = %row.id, why = why.detail, "a new index group stays as it is");
+            tracing::info!(group = %row.id, why = why.detail, "the state of a new index group was not changed");
         }
-        Ok(_) => tracing::info!(group = %row.id, ?state, "a new index group"),
-        Err(error) => tracing::warn!(group = %row.id, %error, "a new index group has to wait"),
+        Ok(_) => tracing::info!(group = %row.id, ?state, "changed the state of a new index group"),
+        Err(error) => {
+            tracing::warn!(group = %row.id, %error, "failed to change the state of a new index group; will retry")
+        }
     }
 }

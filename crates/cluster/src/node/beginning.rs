@@ -99,7 +99,7 @@ impl Groups {
             }),
             _ => Err(Error::Raft {
                 plane: Plane::Control,
-                reason: "an incarnation was asked for, and something else came".into(),
+                reason: "unexpected response to a request for an incarnation".into(),
             }),
         }
     }
@@ -117,7 +117,7 @@ impl Groups {
                         source,
                     });
                 }
-                Err(error) => tracing::info!(%error, "waiting for a copy of control state"),
+                Err(error) => tracing::info!(%error, "waiting for a replica of the control state"),
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -134,9 +134,7 @@ impl Groups {
         loop {
             if said.elapsed() > SAY_EVERY {
                 said = tokio::time::Instant::now();
-                tracing::info!(
-                    "waiting for a majority of the nodes that vote in the control plane"
-                );
+                tracing::info!("waiting for a majority of the control plane's voters");
             }
             match self.propose_control(command()).await {
                 Ok(outcome) => return Ok(outcome),

@@ -47,7 +47,7 @@ pub(crate) fn open(
         None => VoteGuard::open(&settings.guard_dirs, cluster, node)?,
     };
     if settings.guard_dirs.is_empty() && simulated.is_none() {
-        tracing::warn!("no vote guard: a log that loses its end would not be noticed");
+        tracing::warn!("no Raft vote file: a truncated log would not be detected");
     }
     let before = found.unwrap_or_else(|| GuardRecord::new(cluster, node));
     let mut record = GuardRecord::new(cluster, node);

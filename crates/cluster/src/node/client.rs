@@ -141,7 +141,7 @@ impl Groups {
         Ok(Some(control::outcome::Kind::Refused(control::Refused {
             reason: control::Reason::WrongState.into(),
             detail: format!(
-                "some node runs a version without feature level {needed}: upgrade all nodes"
+                "this needs feature level {needed}, which the cluster has not reached: upgrade all nodes"
             ),
         })))
     }

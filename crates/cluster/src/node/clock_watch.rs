@@ -25,9 +25,9 @@ impl ClockError {
         let before = self.0.swap(wrong_by.unwrap_or(0), Ordering::Relaxed);
         match (before, wrong_by) {
             (0, Some(ms)) => {
-                tracing::error!(wrong_by_ms = ms, "the clock of this node is wrong");
+                tracing::error!(wrong_by_ms = ms, "this node's clock is wrong");
             }
-            (1.., None) => tracing::info!("the clock of this node is right again"),
+            (1.., None) => tracing::info!("this node's clock is correct again"),
             _ => {}
         }
     }

@@ -344,7 +344,7 @@ impl ClusterNode {
                 group.shutdown().await;
             }
             if let Err(e) = writer.end().await {
-                tracing::warn!(error = %e, "log writer at shutdown");
+                tracing::warn!(error = %e, "failed to flush the Raft log at shutdown");
             }
         })
     }
@@ -423,14 +423,14 @@ async fn keep_write_ids(groups: Arc<Groups>, write_ids: Arc<WriteIds>, interval:
         let mut left = Vec::new();
         for group in pending {
             if let Err(e) = write_ids.end_earlier_lives(group).await {
-                tracing::warn!(%group, error = %e, "earlier lives of this node not ended");
+                tracing::warn!(%group, error = %e, "failed to close this node's earlier incarnations");
                 left.push(group);
             }
         }
         pending = left;
         tokio::time::sleep(interval).await;
         if let Err(e) = write_ids.renew_all().await {
-            tracing::warn!(error = %e, "write epochs not renewed");
+            tracing::warn!(error = %e, "failed to renew write epochs");
         }
     }
 }

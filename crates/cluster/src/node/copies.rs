@@ -43,7 +43,7 @@ pub(super) async fn run(groups: Arc<Groups>) {
             }
         }
         if let Err(error) = follow(&groups, &map).await {
-            tracing::warn!(%error, "copies of index groups are not as they should be");
+            tracing::warn!(%error, "failed to update this node's index group replicas");
         }
         adding::step(&groups, &map).await;
     }
@@ -74,7 +74,7 @@ impl Groups {
         let group = Arc::new(RaftGroup::start(log, state, &self.deps).await?);
         self.running.write().insert(plane, Arc::clone(&group));
         self.service.add(group);
-        tracing::info!(%plane, "this node gets a copy");
+        tracing::info!(%plane, "adding a replica on this node");
         Ok(())
     }
 
@@ -91,7 +91,7 @@ impl Groups {
             reason: e.to_string(),
         })?;
         blocking(|| self.keep_planes(|planes| planes.retain(|known| *known != plane)))?;
-        tracing::info!(%plane, "this node has no copy any more");
+        tracing::info!(%plane, "removed a replica from this node");
         Ok(())
     }
 

@@ -24,8 +24,10 @@ impl Groups {
     pub(super) async fn say_farewell(&self) {
         match tokio::time::timeout(SAID_WITHIN, self.record_down()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the others were not told of the stop"),
-            Err(_) => tracing::warn!("nobody took the word that this node stops"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to announce the shutdown to other nodes")
+            }
+            Err(_) => tracing::warn!("no node acknowledged the shutdown announcement"),
         }
     }
 

@@ -33,10 +33,10 @@ pub(super) fn identity_of(founding: &Founding) -> Result<IdentityRow, Error> {
     };
     let command = &founding.command;
     let cluster = Uuid::from_slice(&command.cluster_id);
-    let cluster = cluster.map_err(|_| refused("the cluster id is no UUID"))?;
+    let cluster = cluster.map_err(|_| refused("the cluster id is not a UUID"))?;
     let node = founding.node;
     if node.0 == 0 || command.nodes.iter().all(|n| n.node_id != node.0) {
-        return Err(refused("the founding node is not among the nodes"));
+        return Err(refused("the bootstrapping node is not in the node list"));
     }
     let mut groups = vec![Plane::Control];
     for group in &command.index_groups {

@@ -65,7 +65,7 @@ impl ControlFreshness {
                         self.tell_addresses(&view);
                         self.keep(at, &view);
                     }
-                    Err(e) => tracing::warn!(error = %e, "control state can't be read"),
+                    Err(e) => tracing::warn!(error = %e, "failed to read the control state"),
                 }
             }
             let is_rare = Mutant::RareConfirmation.is_on();

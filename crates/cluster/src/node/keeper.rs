@@ -75,12 +75,11 @@ async fn raise_level(groups: &Groups, map: &ClusterMap, is_left: bool) {
         .propose_control(Command::RaiseFeatureLevel(raise))
         .await
     {
-        Ok(_) if level > now => tracing::info!(
-            level,
-            "all nodes understand a newer feature level: it is used"
-        ),
+        Ok(_) if level > now => {
+            tracing::info!(level, "all nodes support a newer feature level; raised it")
+        }
         Ok(_) => {}
-        Err(error) => tracing::warn!(level, %error, "feature level not raised"),
+        Err(error) => tracing::warn!(level, %error, "failed to raise the feature level"),
     }
 }
 
@@ -141,14 +140,14 @@ async fn judge(
                 }
             }
         }
-        tracing::warn!(%node, ?state, ?signs, "a node changed");
+        tracing::warn!(%node, ?state, ?signs, "node state changed");
         let command = Command::SetNodeState(SetNodeState {
             node_id: node.0,
             state: state.into(),
             based_on: basis_revision(known.revision),
         });
         if let Err(error) = groups.propose_control(command).await {
-            tracing::warn!(%node, %error, "the state of a node could not be recorded");
+            tracing::warn!(%node, %error, "failed to record a node's state");
         }
     }
 }

@@ -54,12 +54,17 @@ impl Leading {
             let address = map.nodes.get(new).map(|node| node.cluster_address.clone());
             let address = address.unwrap_or_default();
             let added = group.add_learner(*new, PeerNode { address }).await;
-            report(row.id, *new, "a node gets a copy of an index group", added);
+            report(row.id, *new, "adding a replica of an index group", added);
         } else if voters != target || !group.votes_are_settled().await {
             change_voters(groups, group, row.id, &voters, &target).await;
         } else if let Some(former) = members.difference(&target).next() {
             let removed = group.remove_learner(*former).await;
-            report(row.id, *former, "a node leaves an index group", removed);
+            report(
+                row.id,
+                *former,
+                "removing a replica of an index group",
+                removed,
+            );
         } else if !row.former_voters.is_empty() {
             release_former(groups, row).await;
         } else {
@@ -121,11 +126,13 @@ async fn name_voters(groups: &Groups, row: &IndexGroup, voters: &BTreeSet<NodeId
     });
     match groups.propose_control(change).await {
         Ok(Outcome::Refused(why)) => {
-            tracing::info!(group = %row.id, why = why.detail, "lost voters stay on the map for now");
+            tracing::info!(group = %row.id, why = why.detail, "failed to remove lost voters from the cluster map; will retry");
         }
-        Ok(_) => tracing::info!(group = %row.id, ?voters, "lost voters are off the map"),
+        Ok(_) => {
+            tracing::info!(group = %row.id, ?voters, "removed lost voters from the cluster map")
+        }
         Err(error) => {
-            tracing::warn!(group = %row.id, %error, "lost voters stay on the map for now")
+            tracing::warn!(group = %row.id, %error, "failed to remove lost voters from the cluster map; will retry")
         }
     }
 }
@@ -155,8 +162,8 @@ async fn change_voters(
         }
     }
     match group.change_voters(target).await {
-        Ok(()) => tracing::info!(group = %id, ?target, "other nodes vote in an index group"),
-        Err(error) => tracing::warn!(group = %id, %error, "the voters were not changed"),
+        Ok(()) => tracing::info!(group = %id, ?target, "changed the voters of an index group"),
+        Err(error) => tracing::warn!(group = %id, %error, "failed to change the voters"),
     }
 }
 
@@ -166,13 +173,13 @@ async fn release_former(groups: &Groups, row: &IndexGroup) {
         based_on: basis_revision(row.revision),
     });
     if let Err(error) = groups.propose_control(release).await {
-        tracing::warn!(group = %row.id, %error, "former voters keep their copies for now");
+        tracing::warn!(group = %row.id, %error, "failed to release former voters; will retry");
     }
 }
 
 fn report(group: IndexGroupId, node: NodeId, what: &str, result: Result<(), String>) {
     match result {
         Ok(()) => tracing::info!(%group, %node, "{what}"),
-        Err(error) => tracing::warn!(%group, %node, %error, "{what}: not yet"),
+        Err(error) => tracing::warn!(%group, %node, %error, "{what} failed; will retry"),
     }
 }

@@ -44,7 +44,9 @@ pub(super) async fn run(groups: Arc<Groups>) {
         }
         match end_lives(&groups, &map, &gone).await {
             Ok(()) => away.ended(&gone),
-            Err(error) => tracing::warn!(?gone, %error, "lives of lost nodes not ended"),
+            Err(error) => {
+                tracing::warn!(?gone, %error, "failed to close the incarnations of lost nodes")
+            }
         }
     }
 }
@@ -121,7 +123,7 @@ async fn end_lives_in(
     let answer::Kind::Status(status) = status else {
         return Err(MetadataError::Corrupt {
             plane: Plane::Index(group),
-            what: "an answer to a question for its status".to_owned(),
+            what: "unexpected response to a status query".to_owned(),
         });
     };
     for life in status.lives {
@@ -134,7 +136,7 @@ async fn end_lives_in(
         let incarnation = life.incarnation;
         let end = command::Kind::EndIncarnation(EndIncarnation { incarnation });
         groups.propose_index(group, end).await?;
-        tracing::info!(%node, %group, incarnation, "ended the life of a lost node");
+        tracing::info!(%node, %group, incarnation, "closed the incarnation of a lost node");
     }
     Ok(())
 }

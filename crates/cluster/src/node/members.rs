@@ -64,7 +64,7 @@ impl Members {
         for node in there.iter().filter(|node| !members.contains(&node.id)) {
             let address = node.cluster_address.clone();
             let added = control.add_learner(node.id, PeerNode { address }).await;
-            report("a node gets a copy of the control plane", node.id, added);
+            report("adding a replica of the control plane", node.id, added);
         }
         if !self.votes_are_settled(control).await {
             return;
@@ -81,7 +81,11 @@ impl Members {
             let since = *self.removed.entry(*gone).or_insert_with(Instant::now);
             if since.elapsed() > FAREWELL {
                 let removed = control.remove_learner(*gone).await;
-                report("a removed node leaves the control plane", *gone, removed);
+                report(
+                    "removing a node's replica of the control plane",
+                    *gone,
+                    removed,
+                );
             }
         }
     }
@@ -99,7 +103,7 @@ impl Members {
             let settled = control.settle_votes().await;
             tracing::info!(
                 ?settled,
-                "a change of votes in the control plane was cut off"
+                "completing an interrupted change of the control plane's voters"
             );
         }
         false
@@ -116,13 +120,13 @@ impl Members {
             });
             match groups.propose_control(command).await {
                 Ok(Outcome::Refused(why)) => {
-                    tracing::info!(node = %node.id, why = why.detail, "a node can't go yet");
+                    tracing::info!(node = %node.id, why = why.detail, "a decommissioned node can't be removed yet");
                 }
                 Ok(_) => {
-                    tracing::info!(node = %node.id, "a node that was told to leave is removed");
+                    tracing::info!(node = %node.id, "removed a decommissioned node");
                 }
                 Err(error) => {
-                    tracing::warn!(node = %node.id, %error, "a node is not removed yet");
+                    tracing::warn!(node = %node.id, %error, "failed to remove a node; will retry");
                 }
             }
         }
@@ -162,9 +166,9 @@ async fn change_voters(control: &RaftGroup, before: &BTreeSet<NodeId>, after: &B
         return;
     }
     match control.change_voters(after).await {
-        Ok(()) => tracing::info!(?after, "other nodes vote in the control plane"),
+        Ok(()) => tracing::info!(?after, "changed the voters of the control plane"),
         Err(error) => {
-            tracing::warn!(%error, ?after, "the voters of the control plane were not changed");
+            tracing::warn!(%error, ?after, "failed to change the voters of the control plane");
         }
     }
 }
@@ -227,10 +231,10 @@ async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
         });
         match groups.propose_control(change).await {
             Ok(Outcome::Refused(why)) => {
-                tracing::info!(group = %id, why = why.detail, "votes of an index group stay");
+                tracing::info!(group = %id, why = why.detail, "the voters of an index group were not changed");
             }
-            Ok(_) => tracing::info!(group = %id, ?voters, "an index group gets other voters"),
-            Err(error) => tracing::warn!(group = %id, %error, "votes not moved"),
+            Ok(_) => tracing::info!(group = %id, ?voters, "assigned new voters to an index group"),
+            Err(error) => tracing::warn!(group = %id, %error, "failed to assign new voters"),
         }
     }
 }
@@ -238,7 +242,7 @@ async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
 fn report(what: &str, node: NodeId, result: Result<(), String>) {
     match result {
         Ok(()) => tracing::info!(%node, "{what}"),
-        Err(error) => tracing::warn!(%node, %error, "{what}: not yet"),
+        Err(error) => tracing::warn!(%node, %error, "{what} failed; will retry"),
     }
 }
 

@@ -212,7 +212,7 @@ impl Groups {
                 Ok(Some(reply))
             }
             Err(error) => {
-                tracing::debug!(%plane, %error, "asked in vain");
+                tracing::debug!(%plane, %error, "request to a peer failed");
                 self.hints.set(plane, None);
                 match error.undone {
                     true => Ok(None),

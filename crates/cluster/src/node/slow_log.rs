@@ -35,7 +35,7 @@ pub(super) async fn run(groups: Arc<Groups>) {
                 continue;
             }
             if let Some(faster) = group.faster_voter(own).await {
-                tracing::warn!(%plane, to = %faster, ?own, "the log of this node is slow: another one leads");
+                tracing::warn!(%plane, to = %faster, ?own, "this node's Raft log is slow; transferring leadership");
                 group.hand_over_to(faster).await;
                 led.begin(plane, groups.deps.clock.monotonic());
             }

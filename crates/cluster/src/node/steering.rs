@@ -54,14 +54,14 @@ impl Groups {
             return Ok(());
         }
         if !group.voters().contains(&to) {
-            return Err(format!("node {to} has no vote in {plane}"));
+            return Err(format!("node {to} is not a voter of {plane}"));
         }
         if !group.is_caught_up(to) {
             return Err(format!("node {to} is still behind in {plane}"));
         }
         match group.hand_over_to(to).await {
             true => Ok(()),
-            false => Err(format!("node {to} did not take {plane} over")),
+            false => Err(format!("node {to} did not become the leader of {plane}")),
         }
     }
 
@@ -69,18 +69,18 @@ impl Groups {
     pub(super) async fn exchange_vote(&self, from: NodeId, to: NodeId) -> Result<(), String> {
         let group = self.led(Plane::Control)?;
         if !group.votes_are_settled().await {
-            return Err("votes in the control plane are moving already".to_owned());
+            return Err("a change of the control plane's voters is already in progress".to_owned());
         }
         let mut voters: BTreeSet<NodeId> = group.voters().into_iter().collect();
         if !voters.remove(&from) {
-            return Err(format!("node {from} has no vote in the control plane"));
+            return Err(format!("node {from} is not a voter of the control plane"));
         }
         if !voters.insert(to) {
-            return Err(format!("node {to} votes in the control plane already"));
+            return Err(format!("node {to} is already a voter of the control plane"));
         }
         if from == self.node {
             return Err(format!(
-                "node {from} leads the control plane: have another one lead it first"
+                "node {from} leads the control plane: transfer leadership first"
             ));
         }
         if !group.is_caught_up(to) {
@@ -94,6 +94,6 @@ impl Groups {
 
     fn led(&self, plane: Plane) -> Result<Arc<RaftGroup>, String> {
         let group = self.local(plane).filter(|group| group.leads());
-        group.ok_or_else(|| format!("node {} does not lead {plane} any more", self.node))
+        group.ok_or_else(|| format!("node {} no longer leads {plane}", self.node))
     }
 }

@@ -309,7 +309,9 @@ impl GroupState {
             turn: _turn,
         } = staged;
         if generation != old.generation.wrapping_add(1) {
-            return Err(io::Error::other("the snapshot was made for other rows"));
+            return Err(io::Error::other(
+                "the snapshot was staged for an earlier state",
+            ));
         }
         let applied = Applied {
             log_id: meta.last_log_id,
@@ -353,7 +355,7 @@ impl GroupState {
     /// Writes the rows of a snapshot beside those in use.
     fn receive(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<Staged> {
         let turn = StagingTurn::take(&self.staging);
-        let turn = turn.ok_or_else(|| io::Error::other("another snapshot is on its way"))?;
+        let turn = turn.ok_or_else(|| io::Error::other("another snapshot is being received"))?;
         let generation = self.applied.lock().generation.wrapping_add(1);
         let prefix = keys::rows(self.plane, generation);
         let end = keys::after(&prefix).expect("a plane is no 255");
@@ -370,7 +372,7 @@ impl GroupState {
         }
         let header = decoder.finish().map_err(io::Error::other)?;
         if header.applied.log_id != meta.last_log_id {
-            return Err(io::Error::other("the snapshot is not the one announced"));
+            return Err(io::Error::other("the snapshot does not match its header"));
         }
         self.write_received(batch)?;
         Ok(Staged {

@@ -70,7 +70,7 @@ pub(super) fn choose(
         .max_by_key(|(index, rows)| (rows.sequence, std::cmp::Reverse(*index)));
     let Some((winner, current)) = winner else {
         return Err(missing_copy(
-            "the copies there were given up in that generation".into(),
+            "the available copies were dropped in that generation".into(),
         ));
     };
     check_one_history(seats, witnesses, winner, &current.members)?;
@@ -98,7 +98,7 @@ pub(super) fn choose(
         .collect();
     if missing == Missing::Refuse && !lost.is_empty() {
         return Err(missing_copy(format!(
-            "{} of {} live copies are not there, and none may be assumed lost",
+            "{} of {} live copies are missing, and none may be assumed lost",
             lost.len(),
             current.members.live.len()
         )));
@@ -175,7 +175,7 @@ fn check_one_history(
             return Err(Error::CurrentCopyMissing {
                 generation: witness.generation.number,
                 reason: format!(
-                    "{name} bears witness of it, and the newest copy there is of {newest}"
+                    "the witness file in {name} records it, but the newest available copy has generation {newest}"
                 ),
             });
         }
@@ -212,16 +212,16 @@ fn choose_without_copies(
     let not_blank = seats.iter().find(|s| !matches!(s.seen, Seen::Blank));
     if let Some(seat) = not_blank {
         let what = match seat.seen {
-            Seen::Absent => "is not there",
-            _ => "holds a store that can't be used",
+            Seen::Absent => "is missing",
+            _ => "holds an unusable store",
         };
         return Err(Error::CurrentCopyMissing {
             generation: witnessed.unwrap_or(0),
-            reason: format!("no copy is there, and {} {what}", seat.name),
+            reason: format!("no copy was found, and {} {what}", seat.name),
         });
     }
     if let Some(generation) = witnessed {
-        let reason = "all places are blank, but a witness file says that there was one".into();
+        let reason = "all directories are empty, but a witness file records an earlier copy".into();
         return Err(Error::CurrentCopyMissing { generation, reason });
     }
     if found_if_blank {

@@ -77,7 +77,7 @@ impl Shared {
         let with_reason = |member: Member| {
             let reason = match self.places[member.place].place.is_in_place() {
                 true => "a read failed",
-                false => "its directory is gone, or another one is in its place",
+                false => "its directory was removed, unmounted or replaced",
             };
             (member, reason.to_owned())
         };
@@ -128,7 +128,7 @@ impl Shared {
         for (member, reason) in &lost {
             counter!("lakeport_kv_mirror_lost_copies_total").increment(1);
             let place = &self.places[member.place];
-            tracing::error!(place = %place.place.name(), %reason, "copy of the metadata lost");
+            tracing::error!(place = %place.place.name(), %reason, "dropped a metadata copy");
             let reason = reason.clone();
             self.set_state(member.place, CopyState::Lost { reason });
         }
@@ -174,7 +174,11 @@ impl Shared {
         commit.members = commit.members.next(self.options.random.next_u64(), live);
         let failed = self.write_members(commit);
         let generation = commit.members.generation().number;
-        tracing::info!(generation, n_live = commit.live.len(), "generation raised");
+        tracing::info!(
+            generation,
+            n_live = commit.live.len(),
+            "raised the metadata generation"
+        );
         failed
     }
 

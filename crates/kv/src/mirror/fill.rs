@@ -130,7 +130,7 @@ impl Shared {
             let found = found.inspect_err(|_| self.blame(source))?;
             let (touched, last) = found.ok_or_else(|| Error::Corrupt {
                 store: "copy".into(),
-                reason: format!("touched rows after {at} are missing"),
+                reason: format!("change records after {at} are missing"),
             })?;
             let mut target_failed = false;
             let done = touched.changes(&*source.kv, |op| {
@@ -209,7 +209,7 @@ impl Shared {
 fn lost_meanwhile() -> FillError {
     FillError::Failed(Error::ReadFailed {
         store: "copy".into(),
-        reason: "a live copy was lost while this one was filled".into(),
+        reason: "a live copy was lost during the rebuild".into(),
     })
 }
 

@@ -94,7 +94,7 @@ pub(super) fn keep(shared: &Weak<Shared>) {
 /// Tends every place without a live copy, each on a thread of its own, because a drive may hang.
 fn tend_all(shared: &Arc<Shared>) {
     if let Err(error) = shared.drop_suspects_now() {
-        return tracing::error!(%error, "mirror failed");
+        return tracing::error!(%error, "no metadata copy is usable");
     }
     for index in 0..shared.places.len() {
         let place = &shared.places[index];
@@ -112,7 +112,7 @@ fn tend_all(shared: &Arc<Shared>) {
         let thread = std::thread::Builder::new().name("kv-fill".into());
         if let Err(error) = thread.spawn(tend) {
             leaver.leave();
-            tracing::warn!(%error, "no thread to fill a copy");
+            tracing::warn!(%error, "failed to start a thread to rebuild a metadata copy");
         }
     }
 }
@@ -155,7 +155,7 @@ impl Shared {
             Judgement::Wait => return,
             Judgement::Fill(state) => state,
         };
-        tracing::info!(place = %place.name(), ?found, "filling a copy of the metadata");
+        tracing::info!(place = %place.name(), ?found, "rebuilding a metadata copy");
         if found != CopyState::Blank {
             // The old copy is back, and must know that it is old before it can go away again.
             self.tell(index);
@@ -165,10 +165,10 @@ impl Shared {
         let label = if result.is_ok() { "ok" } else { "failed" };
         counter!("lakeport_kv_mirror_fills_total", "result" => label).increment(1);
         match result {
-            Ok(()) => tracing::info!(place = %place.name(), "copy of the metadata is live"),
+            Ok(()) => tracing::info!(place = %place.name(), "metadata copy is in sync"),
             Err(FillError::Closed) => self.set_state(index, found),
             Err(FillError::Failed(error)) => {
-                tracing::warn!(place = %place.name(), %error, "copy of the metadata not filled");
+                tracing::warn!(place = %place.name(), %error, "failed to rebuild a metadata copy");
                 let reason = error.to_string();
                 self.set_state(index, CopyState::Lost { reason });
             }
@@ -180,7 +180,7 @@ impl Shared {
         let place = &self.places[index].place;
         let witness = self.commit.lock().witness();
         if let Err(error) = place.write_witness(&witness.encode()) {
-            tracing::warn!(place = %place.name(), %error, "witness file not written");
+            tracing::warn!(place = %place.name(), %error, "failed to write a witness file");
         }
     }
 
@@ -219,7 +219,7 @@ impl Shared {
                     return Judgement::Fill(CopyState::Damaged { reason });
                 }
                 Ok(None) | Err(_) => {
-                    let reason = "not a copy of a mirror".into();
+                    let reason = "not a metadata copy".into();
                     return Judgement::Leave(CopyState::Refused { reason });
                 }
             },
@@ -229,8 +229,8 @@ impl Shared {
             return Judgement::Leave(CopyState::Refused { reason });
         }
         if members.parted_from(generation) {
-            let reason = format!("went on by itself in generation {}", generation.number);
-            tracing::error!(place = %place.place.name(), %reason, "copy not touched");
+            let reason = format!("diverged in generation {}", generation.number);
+            tracing::error!(place = %place.place.name(), %reason, "leaving a diverged metadata copy unchanged");
             return Judgement::Leave(CopyState::Refused { reason });
         }
         place.ours.store(true, Ordering::Release);

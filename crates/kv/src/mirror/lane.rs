@@ -53,7 +53,7 @@ impl Lane {
         let thread = std::thread::Builder::new().name("kv-copy".into());
         thread.spawn(worker).map_err(|error| Error::Open {
             store: place.to_owned(),
-            reason: format!("no thread: {error}"),
+            reason: format!("failed to start a thread: {error}"),
         })?;
         Ok(Self { jobs })
     }
@@ -93,6 +93,6 @@ impl Lane {
 pub(super) fn no_answer(limit: Duration) -> Error {
     Error::WriteUnknown {
         store: "copy".into(),
-        reason: format!("no answer within {} ms", limit.as_millis()),
+        reason: format!("no response within {} ms", limit.as_millis()),
     }
 }

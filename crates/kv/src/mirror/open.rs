@@ -54,7 +54,9 @@ pub(super) fn open(parts: Parts) -> Result<Arc<Shared>, Error> {
     if n_places == 0 || n_places > MAX_COPIES {
         return Err(Error::Open {
             store: "mirror".into(),
-            reason: format!("{n_places} places; 1 to {MAX_COPIES} are possible"),
+            reason: format!(
+                "{n_places} metadata directories given; 1 to {MAX_COPIES} are supported"
+            ),
         });
     }
     let looked = look_at_all(&parts)?;
@@ -104,7 +106,7 @@ fn start_keeper(shared: &Arc<Shared>) -> Result<(), Error> {
             shared.bell.leave();
             Err(Error::Open {
                 store: "mirror".into(),
-                reason: format!("no thread: {error}"),
+                reason: format!("failed to start a thread: {error}"),
             })
         }
     }
@@ -126,7 +128,7 @@ fn look_at_all(parts: &Parts) -> Result<Vec<Looked>, Error> {
         let thread = std::thread::Builder::new().name("kv-look".into());
         thread.spawn(look).map_err(|error| Error::Open {
             store: "mirror".into(),
-            reason: format!("no thread: {error}"),
+            reason: format!("failed to start a thread: {error}"),
         })?;
     }
     drop(done);
@@ -147,7 +149,7 @@ fn look_at_all(parts: &Parts) -> Result<Vec<Looked>, Error> {
 
 impl Looked {
     fn silent(name: String) -> Self {
-        let reason = "no answer".into();
+        let reason = "no response".into();
         Self {
             seat: Seat {
                 name,
@@ -175,7 +177,7 @@ fn look_at(place: &dyn CopyPlace) -> Result<Looked, Error> {
                 (Seen::Copy(rows), Some(kv), CopyState::Stale { generation })
             }
             Ok(None) => {
-                let reason = "not a copy of a mirror".into();
+                let reason = "not a metadata copy".into();
                 (Seen::Unusable, None, CopyState::Refused { reason })
             }
             Err(error) => {
@@ -199,12 +201,12 @@ fn read_witness<P: WitnessPlace + ?Sized>(place: &P) -> Option<Witness> {
             let content = content?;
             let witness = Witness::decode(&content);
             if witness.is_none() {
-                tracing::warn!(place = %place.name(), "witness file does not decode");
+                tracing::warn!(place = %place.name(), "witness file is corrupt");
             }
             witness
         }
         Err(error) => {
-            tracing::warn!(place = %place.name(), %error, "witness file can't be read");
+            tracing::warn!(place = %place.name(), %error, "failed to read a witness file");
             None
         }
     }
@@ -270,7 +272,7 @@ fn rejoin(
             }
             Err(error) => {
                 let place = &seats[*index].name;
-                tracing::warn!(%place, %error, behind, "copy can't be brought forward");
+                tracing::warn!(%place, %error, behind, "metadata copy can't catch up and will be rebuilt");
             }
         }
     }

@@ -159,7 +159,7 @@ pub(super) fn put_sequence(batch: &mut WriteBatch, sequence: u64) {
 pub(super) fn read_rows(store: &str, rows: &dyn Rows) -> Result<Option<CopyRows>, Error> {
     let damaged = |what: &str| Error::Corrupt {
         store: store.to_owned(),
-        reason: format!("mirror row {what:?} does not decode"),
+        reason: format!("mirror row {what:?} is corrupt"),
     };
     let Some(copy) = rows.get(COPY_KEY)? else {
         return Ok(None);

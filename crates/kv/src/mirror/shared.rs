@@ -134,7 +134,7 @@ impl Target {
             Self::Apart(place) => (place.name(), place.write_witness(content)),
         };
         if let Err(error) = result {
-            tracing::warn!(place = %name, %error, "witness file not written");
+            tracing::warn!(place = %name, %error, "failed to write a witness file");
         }
     }
 }
@@ -156,14 +156,14 @@ fn write_witnesses(targets: Vec<Target>, witness: Witness, inline: bool) {
         let thread = std::thread::Builder::new().name("kv-witness".into());
         match thread.spawn(write) {
             Ok(_) => under_way += 1,
-            Err(error) => tracing::warn!(%error, "no thread for a witness file"),
+            Err(error) => tracing::warn!(%error, "failed to start a thread for a witness file"),
         }
     }
     let until = Instant::now() + WITNESS_LIMIT;
     for _ in 0..under_way {
         let left = until.saturating_duration_since(Instant::now());
         if finished.recv_timeout(left).is_err() {
-            return tracing::warn!("a witness file was not written in time");
+            return tracing::warn!("timed out writing a witness file");
         }
     }
 }

@@ -84,7 +84,7 @@ impl Touched {
             let decoded = open(&value).and_then(|body| touched.decode(body, &value, families));
             decoded.ok_or_else(|| Error::Corrupt {
                 store: "copy".into(),
-                reason: format!("touched row {} does not decode", last + 1),
+                reason: format!("change record {} is corrupt", last + 1),
             })?;
             last += 1;
             if touched.bytes >= limit_bytes {
