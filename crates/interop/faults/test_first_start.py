@@ -1,5 +1,7 @@
 """What a new user types and sees at the first start."""
 
+import socket
+
 import requests
 
 
@@ -32,3 +34,32 @@ def test_the_banner_has_no_secret(make_store):
     store = make_store(n_drives=1, env={"LAKEPORT_ROOT_USER": "operator", "LAKEPORT_ROOT_PASSWORD": "not-for-the-log"}).start()
     store.terminate()
     assert "ACCESS_KEY SECRET_KEY" in store.log() and "not-for-the-log" not in store.log()
+
+
+def test_a_first_start_logs_no_warning(make_store):
+    store = make_store(args=["--io", "threads"]).start()
+    assert [line for line in store.log().splitlines() if " WARN " in line or " ERROR " in line] == []
+
+
+def test_nothing_is_formatted_when_the_port_is_in_use(make_store):
+    store = make_store()
+    with socket.create_server(("127.0.0.1", store.port)):
+        store.spawn()
+        assert store.exit_code() == 1
+    assert "can't listen on" in store.log()
+    assert not any(drive.exists() for drive in store.drives)
+
+
+def test_a_minio_drive_is_initialised_only_when_forced(make_store):
+    store = make_store(n_drives=1)
+    [drive] = store.drives
+    (drive / ".minio.sys").mkdir(parents=True)
+    store.spawn()
+    assert store.exit_code() == 1
+    assert "is a MinIO drive" in store.log() and "--force-init" in store.log()
+    assert [entry.name for entry in drive.iterdir()] == [".minio.sys"]
+    store.args = ["--force-init"]
+    assert "MinIO's data is not imported" in store.start().log()
+    other = store.home / "other"
+    (other / ".minio.sys").mkdir(parents=True)
+    assert "is a MinIO drive" in store.cli("admin", "drive", "add", "it", "1", str(other), check=False).stderr

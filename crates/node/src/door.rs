@@ -42,20 +42,23 @@ pub(crate) fn peer_route(cluster_address: &str) -> Router {
 }
 
 impl Door {
-    /// Binds and serves. Until [`Door::hand_over`] it says that the node is starting.
-    pub(crate) fn open(
+    /// Binds the address. Connections wait in the kernel's backlog until [`Door::open`].
+    pub(crate) fn bind(
         address: SocketAddr,
         settings: ListenerSettings,
         tls: Option<Arc<TlsReloader>>,
-        cluster_address: Option<String>,
         random: Arc<dyn Randomness>,
-    ) -> Result<Self> {
-        let listener = Listener::bind(address, settings, tls, random).map_err(|error| {
+    ) -> Result<Listener> {
+        Listener::bind(address, settings, tls, random).map_err(|error| {
             anyhow!(
-                "{address} can't be listened on: {error}\n  fix: end what listens there, or name another address \
-                 with --address"
+                "can't listen on {address}: {error}\n  fix: stop the process that uses this port, or choose another \
+                 --address"
             )
-        })?;
+        })
+    }
+
+    /// Starts serving. Until [`Door::hand_over`] it responds that the node is starting.
+    pub(crate) fn open(listener: Listener, cluster_address: Option<String>) -> Result<Self> {
         let address = listener.address()?;
         let behind = Arc::new(ArcSwap::from_pointee(starting(cluster_address)));
         let (stop, shutdown) = Shutdown::new();
@@ -91,7 +94,7 @@ fn said_to_operators() -> serde_json::Value {
     serde_json::json!({ "error": {
         "code": "NodeStarting",
         "message": "this node is starting",
-        "remedy": "its log says what it waits for; another node may answer meanwhile",
+        "remedy": "check its log to see what it is waiting for, or use another node",
     } })
 }
 

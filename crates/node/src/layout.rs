@@ -90,6 +90,11 @@ impl Layout {
         Ok(occupancy)
     }
 
+    /// Whether MinIO has used this directory.
+    pub(crate) fn has_minio_data(&self) -> bool {
+        self.mount.join(".minio.sys").exists()
+    }
+
     /// What is in the directory already.
     pub(crate) fn occupancy(&self) -> std::io::Result<Occupancy> {
         match std::fs::read_dir(&self.mount) {

@@ -106,7 +106,7 @@ impl Replacer {
         }
         self.kv.look_now();
         self.upkeep.drive_was_replaced();
-        tracing::info!(old = %lost, %new, path = %drive.label, "drive replaced, heal follows");
+        tracing::info!(old = %lost, %new, path = %drive.label, "drive replaced; healing starts");
         Ok(new)
     }
 
@@ -168,7 +168,7 @@ fn told_again(known: &Drive, layout: &Layout) -> Result<DriveId, AdminError> {
     let (id, path) = (known.id, &known.label);
     let message = format!("drive {id} belongs at {path}, and is {state}");
     Err(refuse(ErrorClass::AlreadyExists, "DriveExists", message).with_remedy(
-        "name another path; for a lost drive there is `lakeport admin drive replace ALIAS DRIVE`",
+        "use another path, or replace a lost drive with `lakeport admin drive replace ALIAS DRIVE`",
     ))
 }
 
@@ -178,7 +178,7 @@ fn internal(layout: &Layout, error: &anyhow::Error) -> AdminError {
     let failed = refuse(ErrorClass::Internal, "FormatFailed", message);
     match is_denied(error) {
         // A file system that was just made belongs to root.
-        true => failed.with_remedy("give the folder to the user that the server runs as: `chown`"),
+        true => failed.with_remedy("`chown` the directory to the user that runs the server"),
         false => failed,
     }
 }
@@ -270,20 +270,25 @@ impl Replacer {
 
     fn check_place(&self, layout: &Layout, is_empty: bool) -> Result<(), AdminError> {
         let path = layout.mount.display();
+        if layout.has_minio_data() {
+            let message = format!("{path} is a MinIO drive (it contains .minio.sys)");
+            let refused = refuse(ErrorClass::PreconditionFailed, "DriveNotEmpty", message);
+            return Err(refused.with_remedy("mount an empty drive there"));
+        }
         if !is_empty {
             return Err(refuse(
                 ErrorClass::PreconditionFailed,
                 "DriveNotEmpty",
-                format!("{path} is not empty: only an empty drive is taken"),
+                format!("{path} is not empty"),
             )
-            .with_remedy("mount an empty drive there; nothing is ever formatted over"));
+            .with_remedy("mount an empty drive there; existing data is never overwritten"));
         }
         let is_mount = lakeport_uring::is_mount_point(&layout.mount).unwrap_or(false);
         if !is_mount && !self.allow_folders {
             return Err(refuse(
                 ErrorClass::PreconditionFailed,
                 "DriveNotMounted",
-                format!("{path} is no mount point"),
+                format!("{path} is not a mount point"),
             )
             .with_remedy("mount the new drive there"));
         }

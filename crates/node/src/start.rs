@@ -16,7 +16,7 @@ use crate::store::Opener;
 use crate::survey::{Caution, Plan, survey};
 use crate::watchdog::Watchdog;
 use anyhow::{Context, Result};
-use futures::future::LocalBoxFuture;
+use futures::future::{Either, LocalBoxFuture};
 use lakeport_cluster::NodeIdentity;
 use lakeport_env::{Clock, Mutant, Randomness, SystemClock, SystemRandom};
 use lakeport_gateway::{ListenerSettings, TlsFiles, TlsReloader, TrustedProxies};
@@ -112,7 +112,7 @@ fn raise_file_limit() {
         maximum: limit.maximum,
     };
     if setrlimit(Resource::Nofile, raised).is_err() {
-        tracing::warn!("the limit of open files can't be raised");
+        tracing::warn!("could not raise the open file limit");
     }
 }
 
@@ -154,7 +154,7 @@ impl Choices {
         let has_others = |nodes: &Others| nodes.nodes.iter().any(|node| !node.is_loopback());
         if is_loopback && nodes.is_some_and(has_others) {
             tracing::warn!(
-                "only this machine reaches {address}: nodes on others will not find this one. Name another --address"
+                "{address} is a loopback address, which other nodes can't reach: set another --address"
             );
         }
         let given = root_from_environment()?;
@@ -162,15 +162,15 @@ impl Choices {
             Some((user, password)) => {
                 if !is_loopback && user == QUICKSTART && password.expose() == QUICKSTART {
                     tracing::warn!(
-                        "WELL-KNOWN ROOT CREDENTIALS on {address}: everybody knows them. Set \
-                         LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD to others"
+                        "WELL-KNOWN ROOT CREDENTIALS on {address}: anyone can log in. Change \
+                         LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD"
                     );
                 }
                 Some((user, password))
             }
             None if is_loopback => {
-                tracing::warn!(
-                    "root credentials are {QUICKSTART}/{QUICKSTART}, for this machine only"
+                tracing::info!(
+                    "using the default root credentials {QUICKSTART}/{QUICKSTART} (loopback only)"
                 );
                 Some((QUICKSTART.to_owned(), Secret::new(QUICKSTART.to_owned())))
             }
@@ -206,7 +206,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let opener = Opener::new(args.io, Arc::clone(&random));
     let tls = load_tls(args, &clock)?;
     if let Some(address) = &args.console_address {
-        tracing::warn!(%address, "the console is not part of this version: nothing listens there");
+        tracing::warn!(%address, "--console-address is ignored: this version has no console");
     }
     let links = match &nodes {
         Some(nodes) => Some(open_links(args, nodes, &choices, clock.as_ref(), quick).await?),
@@ -216,19 +216,13 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         trusted_proxies: choices.trusted_proxies.clone(),
         ..ListenerSettings::default()
     };
-    let open_door = || {
-        let cluster_address = links.as_ref().map(|links| links.address.clone());
-        let (tls, random) = (tls.clone(), Arc::clone(&random));
-        Door::open(
-            choices.address,
-            listener.clone(),
-            tls,
-            cluster_address,
-            random,
-        )
+    // Before anything is formatted, so that a port in use leaves the drives untouched.
+    let listener = Door::bind(choices.address, listener, tls.clone(), Arc::clone(&random))?;
+    // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
+    let door = match &links {
+        Some(links) => Either::Left(Door::open(listener, Some(links.address.clone()))?),
+        None => Either::Right(listener),
     };
-    // Nodes find each other by their doors. A node alone opens its own when there is something behind.
-    let early = nodes.is_some().then(open_door).transpose()?;
     let endpoint = match &nodes {
         Some(nodes) => nodes.own().origin.clone(),
         None => address::endpoint(choices.address, tls.is_some()),
@@ -252,9 +246,9 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         admission.open(formed);
     }
     let service = Service::build(&setup, store, root)?;
-    let door = match early {
-        Some(door) => door,
-        None => open_door()?,
+    let door = match door {
+        Either::Left(door) => door,
+        Either::Right(listener) => Door::open(listener, None)?,
     };
     let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
     service.run(door, tls, origin, started, banner).await
@@ -271,7 +265,7 @@ async fn open_links(
     let secret = std::env::var("LAKEPORT_JOIN_SECRET").unwrap_or_default();
     if secret.is_empty() {
         anyhow::bail!(
-            "several nodes need a join secret\n  fix: make one with `openssl rand -hex 32` and set \
+            "a cluster needs a join secret\n  fix: generate one with `openssl rand -hex 32` and set \
              LAKEPORT_JOIN_SECRET to it on every node"
         );
     }
@@ -286,10 +280,10 @@ fn check_scheme(nodes: &Others, args: &ServerArgs) -> Result<()> {
     let own = &nodes.own().origin;
     match (nodes.own().is_secure, args.certs_dir.is_some()) {
         (true, false) => anyhow::bail!(
-            "{own} is to speak TLS, and has no certificate\n  fix: pass --certs-dir, or list the nodes with http://"
+            "{own} uses TLS but has no certificate\n  fix: pass --certs-dir, or list the nodes with http://"
         ),
         (false, true) => anyhow::bail!(
-            "{own} is listed without TLS, and --certs-dir makes it speak TLS only\n  fix: list the nodes with \
+            "{own} is listed without TLS, but --certs-dir disables plain HTTP\n  fix: list the nodes with \
              https://"
         ),
         _ => Ok(()),
@@ -332,8 +326,7 @@ async fn open_store(
                 tracing::error!(
                     drive = %layout.mount.display(),
                     found = ?occupancy,
-                    "this drive is not part of the store now: mount it, or replace it with \
-                     `lakeport admin drive replace`"
+                    "drive is missing: mount it, or replace it with `lakeport admin drive replace`"
                 );
             }
             let absent: Vec<Layout> = absent.into_iter().map(|(layout, _)| layout).collect();

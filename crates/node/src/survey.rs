@@ -79,7 +79,7 @@ fn begun_over(layouts: &[Layout], caution: &Caution<'_>) -> Result<Option<Foundi
         here.check_same_places(&Founding::new(here.cluster, &mounts, caution.meta_dirs)?)?;
         if begun.as_ref().is_some_and(|b| b.cluster != here.cluster) {
             bail!(
-                "{} was part of another founding than the other drives\n  fix: empty the drives if \
+                "{} belongs to a different interrupted bootstrap than the other drives\n  fix: empty the drives if \
                  they never held data",
                 layout.mount.display()
             );
@@ -106,14 +106,14 @@ fn check_founding(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Resu
     }
     for (layout, occupancy) in looked {
         let path = layout.mount.display();
+        check_minio(layout, *occupancy, caution.found_new)?;
         match occupancy {
             Occupancy::Foreign => bail!(
-                "{path} holds files of others: a new store takes empty drives only\n  fix: name an \
-                 empty directory"
+                "{path} is not empty: a new store needs empty drives\n  fix: use an empty directory"
             ),
             Occupancy::Missing if !caution.allow_folders => bail!(
-                "{path} does not exist\n  fix: mount a drive there, or pass --allow-folders to take a \
-                 plain folder"
+                "{path} does not exist\n  fix: mount a drive there, or pass --allow-folders to use a \
+                 plain directory"
             ),
             _ => {}
         }
@@ -121,9 +121,8 @@ fn check_founding(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Resu
             && lakeport_uring::is_mount_point(&layout.mount).unwrap_or(false);
         if !is_drive && !caution.allow_folders {
             bail!(
-                "{path} is no mount point: a folder on the system disk would fill it, and an \
-                 unmounted drive looks just like it\n  fix: mount a drive there, or pass \
-                 --allow-folders"
+                "{path} is not a mount point: its drive may be unmounted, and data would fill the system \
+                 disk\n  fix: mount a drive there, or pass --allow-folders"
             );
         }
     }
@@ -131,11 +130,34 @@ fn check_founding(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Resu
         && let Some((one, other)) = on_one_drive(&paths)?
     {
         tracing::warn!(
-            "{} AND {} LIE ON ONE DRIVE: they are lost together, and count as two",
+            "{} and {} ARE ON THE SAME DEVICE: they count as two drives but fail together",
             one.display(),
             other.display()
         );
     }
+    Ok(())
+}
+
+/// A MinIO drive would become an empty store, which looks as if its data were gone.
+fn check_minio(layout: &Layout, occupancy: Occupancy, is_forced: bool) -> Result<()> {
+    if !layout.has_minio_data() {
+        return Ok(());
+    }
+    let path = layout.mount.display();
+    let has_buckets = occupancy == Occupancy::Foreign;
+    if has_buckets || !is_forced {
+        let or_force = match has_buckets {
+            true => "",
+            false => "; or pass --force-init to create an empty store beside it",
+        };
+        bail!(
+            "{path} is a MinIO drive (it contains .minio.sys), and Lakeport can't read MinIO's format\n  fix: use \
+             empty directories and copy the objects over S3, for example with `mc mirror` or `rclone`{or_force}"
+        );
+    }
+    tracing::warn!(
+        "{path} contains .minio.sys: creating an empty store beside it; MinIO's data is not imported"
+    );
     Ok(())
 }
 
