@@ -175,7 +175,7 @@ def test_the_authority_of_nodes_is_exchanged_under_load(make_cluster):
     second.restart()
     third.kill()
     refused = second.cli("admin", "cluster", "rotate-authority", "it", check=False)
-    assert refused.returncode != 0 and "start the node" in refused.stderr, refused.stderr
+    assert refused.returncode != 0 and "start or remove the node" in refused.stderr, refused.stderr
     third.start()
     second.cli("admin", "cluster", "rotate-authority", "it")
     third.restart()

@@ -46,7 +46,7 @@ def test_two_drives_are_lost_and_replaced(make_store, pair, hows):
     refused(content, "refused/1")
 
     store.restart()
-    assert "not part of the store now" in store.log()
+    assert "drive is missing" in store.log()
     assert not any((d / "lakeport").exists() for d in drives), "a lost drive was formatted"
     content.check()
     refused(content, "refused/2")

@@ -28,7 +28,7 @@ def test_who_was_started_wrongly_may_be_started_again(make_cluster):
     second.spawn()
     third.env["LAKEPORT_ROOT_USER"] = third.env["LAKEPORT_ROOT_PASSWORD"] = "another-root"
     third.spawn()
-    wait_for(lambda: f"{third.endpoint} was given other root credentials" in first.log(), "it is said", 60)
+    wait_for(lambda: f"{third.endpoint} has other root credentials" in first.log(), "it is said", 60)
     third.kill()
     del third.env["LAKEPORT_ROOT_USER"], third.env["LAKEPORT_ROOT_PASSWORD"]
     third.env["LAKEPORT_JOIN_SECRET"] = "0123456789abcdef" * 4
@@ -63,7 +63,7 @@ def test_drives_of_another_store_are_refused(make_cluster, is_first):
         for node in cluster.nodes[:2]:
             node.spawn()
     assert wrong.exit_code(60) in (1, 70)
-    assert "the drives here belong to store" in wrong.log() and "fix: " in wrong.log(), wrong.log()[-2000:]
+    assert "these drives belong to store" in wrong.log() and "fix: " in wrong.log(), wrong.log()[-2000:]
     for node in cluster.nodes[:2]:
         node.wait_ready()
     # With its own drives it belongs to them again.

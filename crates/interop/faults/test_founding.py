@@ -52,7 +52,7 @@ def test_what_a_founding_never_touches(make_store):
     (store.drives[1] / "photo.jpg").write_text("mine")
     store.spawn()
     assert store.exit_code() != 0
-    assert "holds files of others" in store.log()
+    assert "a new store needs empty drives" in store.log()
     assert not any((d / "lakeport").exists() for d in store.drives)
     (store.drives[1] / "photo.jpg").unlink()
     store.start()
@@ -67,7 +67,7 @@ def test_a_founding_is_begun_anew_over_its_own_drives_only(make_store):
     if (all_drives[3] / "lakeport" / "founding.json").exists():
         store.spawn()
         assert store.exit_code() != 0
-        assert "a founding over other drives was broken off here" in store.log()
+        assert "an interrupted bootstrap used a different set of drives" in store.log()
         assert all((d / "lakeport" / "founding.json").exists() for d in all_drives)
     store.drives = all_drives
     store.start()

@@ -82,7 +82,7 @@ def test_who_was_taken_out_while_it_was_away_learns_it(how, make_cluster, tmp_pa
     # It is told by the control plane, or by another node when that has forgotten it.
     # Only then, a start is in vain for good (deploy/systemd): the control plane refuses a life, and soon forgets the node.
     assert lost.exit_code(30) in (1, TAKEN_OUT)
-    assert any(said in lost.log() for said in ("the node was removed", "taken out of the cluster"))
+    assert any(said in lost.log() for said in ("the node was removed", "taken out of the cluster", "removed from the cluster"))
 
 
 def test_an_empty_node_at_a_known_address_is_told_what_to_do(make_cluster):

@@ -8,7 +8,7 @@ pub(crate) fn parse(text: &str) -> Result<SocketAddr> {
     if let Some(port) = text.strip_prefix(':') {
         let port = port
             .parse()
-            .with_context(|| format!("'{text}': no port number"))?;
+            .with_context(|| format!("'{text}': invalid port number"))?;
         let any = if has_ipv6() {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED)
         } else {
@@ -17,9 +17,9 @@ pub(crate) fn parse(text: &str) -> Result<SocketAddr> {
         return Ok(SocketAddr::new(any, port));
     }
     text.to_socket_addrs()
-        .with_context(|| format!("'{text}' is no address: write HOST:PORT"))?
+        .with_context(|| format!("'{text}' is not a valid address: use HOST:PORT"))?
         .next()
-        .with_context(|| format!("'{text}' names no address"))
+        .with_context(|| format!("'{text}' does not resolve to an address"))
 }
 
 fn has_ipv6() -> bool {

@@ -12,7 +12,7 @@ pub(crate) async fn watch_debts(metadata: Arc<dyn MetadataClient>, health: Arc<N
     loop {
         let asked = ask(&*metadata).await;
         if let Err(error) = &asked {
-            tracing::debug!(%error, "nobody says which writes lack shards");
+            tracing::debug!(%error, "could not query the heal backlog");
         }
         health.set_debts(asked.ok().flatten());
         tokio::time::sleep(health.until_next_look()).await;

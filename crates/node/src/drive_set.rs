@@ -98,7 +98,9 @@ impl DriveSet {
         for layout in layouts {
             match self.open(layout).await {
                 Ok(_) => n += 1,
-                Err(error) => tracing::error!(error = format!("{error:#}"), "drive not opened"),
+                Err(error) => {
+                    tracing::error!(error = format!("{error:#}"), "could not open the drive")
+                }
             }
         }
         if n == 0 {

@@ -73,7 +73,7 @@ impl Watch {
                     looked.unwrap_or_default()
                 }
                 Err(_) => {
-                    tracing::warn!("the drives' paths do not answer");
+                    tracing::warn!("checking the drive paths timed out: a drive may be hanging");
                     Looked::default()
                 }
             };
@@ -139,8 +139,8 @@ impl Watch {
         for drive in &looked.gone {
             tracing::error!(
                 %drive,
-                "the drive's folder is gone, or another one is in its place: unmounted? The drive \
-                 is not used until it is back"
+                "the drive's directory is missing or was replaced (unmounted?); the drive is offline until it \
+                 returns"
             );
             self.drives.let_go(*drive);
         }
@@ -165,11 +165,13 @@ impl Watch {
                     self.kv.look_now();
                     self.upkeep.drive_came_back();
                 }
-                Ok(None) => tracing::error!(%path, "a drive that is not on the map: not used"),
+                Ok(None) => {
+                    tracing::error!(%path, "ignoring a drive that is not part of this store")
+                }
                 Err(error) => {
                     let text = format!("{error:#}");
                     if said.insert(layout.mount.clone(), text.clone()).as_ref() != Some(&text) {
-                        tracing::error!(%path, error = text, "drive not opened");
+                        tracing::error!(%path, error = text, "could not open the drive");
                     }
                 }
             }
@@ -197,7 +199,7 @@ impl Watch {
         };
         let Ok(Some(map)) = view.map() else { return };
         for drive in strangers(&map) {
-            tracing::error!(%drive, "a drive that is not on the map: not used");
+            tracing::error!(%drive, "ignoring a drive that is not part of this store");
             self.drives.let_go(drive);
         }
     }
@@ -209,7 +211,7 @@ impl Watch {
             let Some((state, reason)) = wanted(drive, found) else {
                 continue;
             };
-            tracing::warn!(drive = %drive.id, path = %drive.label, ?state, %reason, "drive changed");
+            tracing::warn!(drive = %drive.id, path = %drive.label, ?state, %reason, "drive state changed");
             let change = command::Kind::SetDriveState(SetDriveState {
                 drive_id: bytes::Bytes::copy_from_slice(drive.id.0.as_bytes()),
                 state: state.into(),
@@ -217,7 +219,7 @@ impl Watch {
                 based_on: basis_revision(drive.revision),
             });
             if let Err(error) = self.metadata.propose_control(change).await {
-                tracing::warn!(%error, "the state of a drive could not be told");
+                tracing::warn!(%error, "could not record the drive's state");
             }
         }
     }

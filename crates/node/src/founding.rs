@@ -63,7 +63,7 @@ impl Founding {
                     .with_context(|| format!("{} is damaged", file.display()))?;
                 if read.version != VERSION {
                     bail!(
-                        "{} is of version {}, and this binary knows version {VERSION}",
+                        "{} has format version {}; this binary supports version {VERSION}",
                         file.display(),
                         read.version
                     );
@@ -84,7 +84,7 @@ impl Founding {
             .map(|d| d.display().to_string())
             .collect();
         bail!(
-            "a founding over other drives was broken off here: {}\n  fix: start with those drives, \
+            "an interrupted bootstrap used a different set of drives: {}\n  fix: start with those drives, \
              or empty them if they never held data",
             list.join(", ")
         )

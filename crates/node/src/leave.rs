@@ -16,7 +16,7 @@ pub(crate) const TAKEN_OUT: i32 = 77;
 /// A node that is no member any more.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node was taken out of the cluster while it was off, or cut off: empty its drives to have it join as a new one"
+    "this node was removed from the cluster while it was offline or unreachable: empty its drives to join as a new node"
 )]
 pub(crate) struct TakenOut;
 
@@ -32,7 +32,10 @@ pub fn code_of(error: &anyhow::Error) -> i32 {
 pub(crate) fn close() {
     let open = lakeport_kv_rocksdb::wait_until_closed(CLOSE_LIMIT);
     if open > 0 {
-        tracing::warn!(open, "databases were left open: a drive hangs?");
+        tracing::warn!(
+            open,
+            "databases did not close in time: a drive may be hanging"
+        );
     }
 }
 

@@ -33,6 +33,6 @@ pub(crate) fn notify(state: &str) {
         Ok(())
     };
     if let Err(error) = sent() {
-        tracing::warn!(%error, "the service manager could not be told");
+        tracing::warn!(%error, "could not notify the service manager");
     }
 }

@@ -81,13 +81,11 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
             show(&plan)?;
             match yes {
                 false if plan.steps.is_empty() => Ok(()),
-                false => {
-                    say("Nothing was changed. Add --yes to do it, on every node that is left.")
-                }
+                false => say("Nothing was changed. Run again with --yes on every surviving node."),
                 true => {
                     let n = carry_out(&plan, &kv)?;
                     say(&format!(
-                        "Done: {n} groups go on with the copy of this node."
+                        "Done: {n} groups continue from this node's replica."
                     ))
                 }
             }
@@ -110,7 +108,7 @@ impl Store {
         let absent: Vec<_> = absent.into_iter().map(|(layout, _)| layout).collect();
         let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
         let kv = open_stopped(&opener, &self.meta_dir, &present, &absent);
-        Ok(kv.context("is the server still running here? It has to be stopped first")?)
+        Ok(kv.context("could not open the metadata (stop the server first if it is running)")?)
     }
 }
 
@@ -124,12 +122,17 @@ fn plan(files: &[PathBuf], own: &NodeCopies) -> Result<RecoveryPlan> {
     let read = |path: &PathBuf| -> Result<NodeCopies> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let parsed = serde_json::from_str(&text);
-        parsed.with_context(|| format!("{} is not what `show` says", path.display()))
+        parsed.with_context(|| {
+            format!(
+                "{} is not output of `lakeport recover show`",
+                path.display()
+            )
+        })
     };
     let left: Vec<NodeCopies> = files.iter().map(read).collect::<Result<_>>()?;
     let Some(n) = left.iter().position(|node| node.node == own.node) else {
         bail!(
-            "what `show` says on this node, {}, is not among the files",
+            "the `show` output of this node ({}) is not among the files",
             own.node
         );
     };
@@ -143,7 +146,7 @@ fn plan(files: &[PathBuf], own: &NodeCopies) -> Result<RecoveryPlan> {
     });
     if left[n] != *own && !is_done {
         bail!(
-            "this node has run since {} was written\n  fix: stop all nodes, and write all files anew",
+            "this node has run since {} was written\n  fix: stop all nodes and run `show` again on each",
             Path::new(&files[n]).display()
         );
     }
@@ -152,7 +155,7 @@ fn plan(files: &[PathBuf], own: &NodeCopies) -> Result<RecoveryPlan> {
 
 fn show(plan: &RecoveryPlan) -> Result<()> {
     if plan.steps.is_empty() {
-        say("Every group has a majority among these nodes: start them, nothing is to be done.")?;
+        say("Every group has a majority among these nodes: no recovery is needed, start them.")?;
     }
     for step in &plan.steps {
         let group = match step.index_group {

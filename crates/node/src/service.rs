@@ -88,7 +88,7 @@ impl Service {
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &upkeep);
         }
-        let tables = super::doors::table_reader(&engine).context("threads of the table engine")?;
+        let tables = super::doors::table_reader(&engine).context("starting the table engine")?;
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
@@ -214,21 +214,21 @@ impl Service {
         }
         if !on_loopback && !endpoint.starts_with("https://") {
             tracing::info!(
-                "clients that come without TLS get no credentials with tables: their engines need access keys for S3"
+                "the catalog vends no credentials over plain HTTP: engines need their own S3 access keys"
             );
         }
         background.spawn(say_when_ready(Arc::clone(&self.health)));
         let mut signals = Signals::new()?;
         signals.next().await;
         notify(notify::STOPPING);
-        tracing::info!("stopping: open requests may end");
+        tracing::info!("stopping: waiting for open requests");
         self.health.drain();
         // First, so that nobody waits for an election.
         self.store.node.hand_over().await;
         self.store.node.say_farewell().await;
         tokio::select! {
             closed = door.close() => closed?,
-            () = signals.next() => tracing::warn!("told to stop once more: open requests are cut"),
+            () = signals.next() => tracing::warn!("second stop signal: aborting open requests"),
         }
         // Again, should a new leader have taken the last answers for a return, and groups have come back here.
         self.store.node.hand_over().await;
@@ -270,7 +270,7 @@ async fn close_drives(shards: &LocalShards) {
         match tokio::time::timeout(CLOSE_LIMIT, drive.close()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(drive = %id, %error, "drive not closed cleanly"),
-            Err(_) => tracing::warn!(drive = %id, "a drive hangs, and is left open"),
+            Err(_) => tracing::warn!(drive = %id, "the drive did not close in time"),
         }
     });
     futures::future::join_all(closing).await;

@@ -68,7 +68,7 @@ impl Setup<'_> {
         endpoint: &str,
     ) -> Result<lakeport_cluster::Settings> {
         let mut settings = lakeport_cluster::Settings::new(|report| {
-            tracing::error!(?report, "this node can't go on: the process ends");
+            tracing::error!(?report, "fatal error; exiting");
             super::leave::leave(match report.taken_out {
                 true => super::leave::TAKEN_OUT,
                 false => super::leave::BROKEN,
@@ -126,11 +126,11 @@ impl Setup<'_> {
             let mounts: Vec<PathBuf> = layouts.iter().map(|l| l.mount.clone()).collect();
             founded
                 .forget(&mounts)
-                .context("forgetting the old store")?;
+                .context("clearing the record of the previous store")?;
         }
         match begun {
             Some(begun) => {
-                tracing::warn!(cluster = %begun.cluster, "a founding was broken off here: it is begun anew");
+                tracing::warn!(cluster = %begun.cluster, "bootstrap was interrupted; restarting it");
                 Ok(())
             }
             None => self.check_meta_dirs_are_blank(),
@@ -168,7 +168,7 @@ impl Setup<'_> {
         hex::decode_to_slice(&package.sealing_key, &mut sealing_key).context("sealing key")?;
         let sealing_key = Secret::new(sealing_key);
         if package.drives.len() != layouts.len() {
-            bail!("the founder makes other drives than this node has");
+            bail!("the bootstrap plan does not match this node's drives");
         }
         for drive in &package.drives {
             let layout = layouts.iter().find(|l| l.mount == drive.path);
@@ -202,7 +202,7 @@ impl Setup<'_> {
             tokio::task::spawn_blocking(|| lakeport_kv_rocksdb::wait_until_closed(CLOSE_LIMIT))
                 .await;
         if closed? > 0 {
-            bail!("the new metadata store does not close: a drive hangs");
+            bail!("the new metadata store did not close in time: a drive may be hanging");
         }
         Ok(())
     }
@@ -216,8 +216,7 @@ impl Setup<'_> {
             };
             if entries.next().is_some() {
                 bail!(
-                    "{} is not empty: the metadata of a new store takes an empty directory\n  fix: \
-                     name another one",
+                    "{} is not empty\n  fix: pass an empty directory as --meta-dir for a new store",
                     dir.display()
                 );
             }
@@ -262,8 +261,8 @@ impl Setup<'_> {
             let keyring = Keyring::read(|name| stored.sealed_secret(name))?;
             if keyring.is_empty() {
                 bail!(
-                    "this store was founded by a version that knew no other nodes\n  fix: start it with \
-                     paths instead of addresses"
+                    "this store was created by a version without cluster support\n  fix: start it with \
+                     paths instead of URLs"
                 );
             }
             // Who was removed keeps its certificate, and is out from the first call on.
@@ -304,7 +303,7 @@ impl Setup<'_> {
         for node in links.look_for_members(nodes).await?.other_root {
             tracing::warn!(
                 node,
-                "this node was given other root credentials: clients are refused by one of the two"
+                "that node has different root credentials: one of the two will refuse root's requests"
             );
         }
         Ok(())
@@ -320,8 +319,8 @@ impl Setup<'_> {
         }
         let view = first_view(store).await?;
         let key = view.root_key()?.context(
-            "no root credentials: this store has none of its own. It was founded with those of the environment, or on \
-             loopback, where well-known ones do\n  \
+            "no root credentials: this store was created with credentials from the environment, or with the loopback \
+             defaults, and stores none\n  \
              fix: set LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD",
         )?;
         let sealer = Sealer::new(&store.sealing_key, Arc::clone(self.random));
@@ -419,7 +418,7 @@ pub(crate) fn remember(founded: Option<&Founded>, mounts: &[PathBuf], cluster: C
     if let Some(founded) = founded
         && let Err(error) = founded.remember(mounts, cluster)
     {
-        tracing::warn!(%error, "that a store is here could not be remembered outside the drives");
+        tracing::warn!(%error, "could not record the store's paths in the state directory (LAKEPORT_STATE_DIR)");
     }
 }
 

@@ -88,7 +88,7 @@ fn end(threads: &'static str) {
     let say = move || {
         tracing::error!(
             threads,
-            "nothing has moved on these threads for a minute: the process ends, to be started again"
+            "this thread pool has been stalled for a minute; exiting so that the process can be restarted"
         );
         let _ = said.send(());
     };

@@ -95,7 +95,7 @@ pub fn open_drive_io_with(dir: &Path, choice: Choice, settings: Settings) -> Res
     set_backend(&label, backend.as_str());
     let why_not_uring = reason.map(|reason| reason.to_string());
     match &why_not_uring {
-        None => tracing::info!(drive = label, backend = %backend, direct, "drive I/O opened"),
+        None => tracing::debug!(drive = label, backend = %backend, direct, "drive I/O opened"),
         Some(why) => tracing::warn!(
             drive = label, backend = %backend, direct, why, code = "E-DRIVE-001",
             "drive I/O opened without io_uring"

@@ -128,7 +128,7 @@ impl Forming<'_> {
             };
             tokio::select! {
                 order = orders.recv() => {
-                    let order = order.context("the cluster listener has ended")?;
+                    let order = order.context("the cluster listener has stopped")?;
                     let is_formed = self.obey(order, layouts, &mut offer).await?;
                     formed.announce(offer.clone());
                     if is_formed {
@@ -149,7 +149,7 @@ impl Forming<'_> {
                     }
                     if waiting != said {
                         match &waiting {
-                            None => tracing::info!("all nodes are there: the first one founds the store"),
+                            None => tracing::info!("all nodes are up; the first one bootstraps the store"),
                             Some(Waiting { what, is_odd: false }) => tracing::info!("{what}"),
                             Some(Waiting { what, is_odd: true }) => tracing::error!("{what}"),
                         }
@@ -171,11 +171,11 @@ impl Forming<'_> {
                     Ok(()) => {
                         let cluster = package.cluster;
                         offer.standing = Standing::Prepared { cluster };
-                        tracing::info!(%cluster, node = %package.node, "drives are made");
+                        tracing::info!(%cluster, node = %package.node, "drives formatted");
                     }
                     Err(error) => {
                         offer.standing = Standing::Blank;
-                        tracing::error!(%error, "drives could not be made");
+                        tracing::error!(%error, "could not format the drives");
                     }
                 }
                 let _ = answer.send(said);
@@ -183,7 +183,9 @@ impl Forming<'_> {
             Order::Start(cluster, answer) => {
                 let is_ours = offer.standing == Standing::Prepared { cluster };
                 if !is_ours {
-                    let _ = answer.send(Err(format!("nothing is made here for cluster {cluster}")));
+                    let _ = answer.send(Err(format!(
+                        "this node is not prepared for cluster {cluster}"
+                    )));
                     return Ok(false);
                 }
                 Founding::end(layouts)?;
@@ -217,7 +219,7 @@ impl Forming<'_> {
                 return Ok(true);
             }
             bail!(
-                "the other nodes are cluster {formed}, and the drives here were made for {cluster}\n  \
+                "the other nodes belong to cluster {formed}, but these drives were formatted for {cluster}\n  \
                  fix: empty them if they never held data"
             );
         }
@@ -259,8 +261,8 @@ impl Forming<'_> {
                     tracing::info!(%cluster, %node, "this node joined the cluster");
                     return Ok(true);
                 }
-                Ok(Welcome::Refused(why)) => bail!("the cluster does not take this node: {why}"),
-                Err(error) => tracing::info!(%address, %error, "a member does not take nodes now"),
+                Ok(Welcome::Refused(why)) => bail!("the cluster refused this node: {why}"),
+                Err(error) => tracing::info!(%address, %error, "a member can't admit nodes yet"),
             }
         }
         Ok(false)
@@ -293,7 +295,7 @@ impl Forming<'_> {
         let mut failures = others_made.into_iter().filter_map(Result::err);
         if let Some(error) = failures.next() {
             let error = format!("{error:#}");
-            tracing::error!(%error, "the founding was broken off, and is begun anew");
+            tracing::error!(%error, "bootstrap was interrupted; restarting it");
             return Ok(false);
         }
         new.show_root();
@@ -305,7 +307,7 @@ impl Forming<'_> {
             async move {
                 let told = self.links.ask(&address, START, encode(&cluster), ASK_TIMEOUT);
                 if let Err(error) = told.await {
-                    tracing::info!(%address, %error, "a node will find out by itself that the store exists");
+                    tracing::info!(%address, %error, "could not tell a node that bootstrap is complete; it will ask");
                 }
             }
         });
@@ -321,7 +323,7 @@ impl Forming<'_> {
             .ask(address, PREPARE, encode(package), PREPARE_TIMEOUT);
         let sent = sent.await.map_err(|e| anyhow::anyhow!("{e}"));
         sent.map(drop)
-            .with_context(|| format!("{address} could not make its drives"))
+            .with_context(|| format!("{address} could not format its drives"))
     }
 }
 
@@ -355,8 +357,8 @@ fn waits_for(nodes: &Others, others: &[Heard], own: &Offer) -> Option<Waiting> {
     if !wrong.is_empty() {
         is_odd = true;
         what.push(format!(
-            "no store is founded: {}\n  fix: start all nodes with the same version, the same words in the same order, \
-             and the same environment",
+            "can't bootstrap the store: {}\n  fix: start all nodes with the same version, the same drive list in the \
+             same order, and the same environment",
             wrong.join("; ")
         ));
     }
@@ -380,7 +382,7 @@ fn difference(other: &Offer, own: &Offer) -> Option<String> {
         });
     }
     let has_other_root = is_other(&other.root_mark, &own.root_mark);
-    has_other_root.then(|| "was given other root credentials".to_owned())
+    has_other_root.then(|| "has other root credentials".to_owned())
 }
 
 fn new_node(offer: &Offer) -> NewNode {

@@ -52,7 +52,9 @@ impl Admission {
                 why.detail
             )),
             outcome::Kind::Refused(why) => Err(why.detail),
-            other => Err(format!("control state answered {other:?}")),
+            other => Err(format!(
+                "unexpected response from the control plane: {other:?}"
+            )),
         })
     }
 
@@ -113,7 +115,7 @@ impl Host for Admission {
             Err(why) => return Ok(Welcome::Refused(why)),
         };
         let introduction = self.introduction().await.map_err(|e| e.to_string())?;
-        tracing::info!(%node, address = wish.offer.door_address, "a node joins");
+        tracing::info!(%node, address = wish.offer.door_address, "admitting a node");
         Ok(Welcome::Taken(Box::new(Package {
             cluster: self.cluster,
             node,

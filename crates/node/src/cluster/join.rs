@@ -126,7 +126,7 @@ pub(super) struct JoinService {
 
 impl JoinService {
     async fn pass<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Result<T, Refusal> {
-        let busy = || Refusal::NotNow("this node takes no orders now".to_owned());
+        let busy = || Refusal::NotNow("this node is not accepting bootstrap requests".to_owned());
         let (answer, answered) = oneshot::channel();
         let sent = self.orders.send(order(answer)).await;
         sent.map_err(|_| busy())?;
@@ -152,7 +152,7 @@ impl Service for JoinService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         if caller != Caller::Joining {
-            return Err(Refusal::NotAllowed("members don't join"));
+            return Err(Refusal::NotAllowed("the caller is already a member"));
         }
         let offer = self.offer.lock().clone();
         let mut offer = offer.ok_or_else(|| Refusal::NotNow("this node is starting".to_owned()))?;
@@ -172,7 +172,9 @@ impl Service for JoinService {
                 let welcome = host.take_in(wish).await.map_err(Refusal::NotNow)?;
                 Ok(encode(&welcome))
             }
-            _ if is_member => Err(Refusal::NotNow("this node is in a cluster".to_owned())),
+            _ if is_member => Err(Refusal::NotNow(
+                "this node is already in a cluster".to_owned(),
+            )),
             PREPARE => {
                 let package = Box::new(decode::<Package>(&request)?);
                 let done = self.pass(|answer| Order::Prepare(package, answer)).await?;

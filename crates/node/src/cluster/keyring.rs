@@ -68,7 +68,7 @@ impl Keyring {
         let open = |sealed: &Bytes| {
             let key = sealer.open(AUTHORITY, sealed)?;
             let authority = Authority::from_key(&authority_name(cluster), key.expose());
-            authority.context("the key of an authority")
+            authority.context("invalid certificate authority key")
         };
         self.0.iter().map(open).collect()
     }
@@ -128,8 +128,8 @@ impl Links {
             let renewed = self.be_node(&member, keyring);
             let renewed = renewed.and_then(|()| Ok(self.tls.allow_joining(&self.secret, now)?));
             match renewed {
-                Ok(()) => tracing::info!(authorities = ?names, "this node has a new certificate"),
-                Err(error) => tracing::error!(%error, "no new certificate for this node"),
+                Ok(()) => tracing::info!(authorities = ?names, "renewed this node's certificate"),
+                Err(error) => tracing::error!(%error, "could not renew this node's certificate"),
             }
         }
     }
@@ -162,7 +162,7 @@ impl Service for KeyringService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         if caller == Caller::Joining || method != TELL {
-            return Err(Refusal::NotAllowed("only nodes ask this"));
+            return Err(Refusal::NotAllowed("only cluster members may call this"));
         }
         let names = self.0.load().names();
         let answer = serde_json::to_vec(&names);

@@ -50,7 +50,7 @@ impl Leaders {
         let peers = self.peers.as_deref();
         peers
             .map(Some)
-            .ok_or_else(|| "this node is alone".to_owned())
+            .ok_or_else(|| "this is a single-node store".to_owned())
     }
 }
 

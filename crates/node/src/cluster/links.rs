@@ -57,8 +57,9 @@ impl Links {
             Some(address) => super::super::address::parse(address)?,
             None => {
                 let port = door.port().checked_add(PORT_OFFSET);
-                let port =
-                    port.context("no port is left above the door's: use --cluster-address")?;
+                let port = port.context(
+                    "the port of --address plus 10 is out of range: set --cluster-address",
+                )?;
                 SocketAddr::new(door.ip(), port)
             }
         };
@@ -79,8 +80,8 @@ impl Links {
         );
         let server = server.await.map_err(|error| {
             anyhow!(
-                "{address} can't be listened on for other nodes: {error}\n  fix: end what listens there, or give \
-                 this node another --cluster-address"
+                "can't listen on {address} for other nodes: {error}\n  fix: stop the process that uses this port, or \
+                 choose another --cluster-address"
             )
         })?;
         let bound = server.address()?;

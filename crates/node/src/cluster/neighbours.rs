@@ -91,7 +91,7 @@ impl Links {
             },
             Error::Unreachable { .. } => odd(error.to_string()),
             // What exactly broke is another thing each time.
-            Error::Lost { peer, .. } => odd(format!("{peer} breaks off: its log may say why")),
+            Error::Lost { peer, .. } => odd(format!("{peer} closed the connection: check its log")),
         })?;
         serde_json::from_slice(&frame.head).map_err(|error| odd(error.to_string()))
     }
@@ -119,7 +119,7 @@ impl Links {
             if began.elapsed() > SILENT_FOR && missing != said {
                 if !missing.is_empty() {
                     let missing = missing.join(", ");
-                    tracing::warn!("this node waits for others; not there: {missing}");
+                    tracing::warn!("waiting for other nodes: {missing}");
                 }
                 said = missing;
             }
@@ -214,9 +214,8 @@ fn check_store(
         return Ok(());
     };
     bail!(
-        "the drives here belong to store {mine}, and the other nodes listed to store {other}\n  fix: put the drives \
-         of this node back in their place; if what these hold is not needed any more, empty them, and the node can \
-         join as a new one"
+        "these drives belong to store {mine}, but the other nodes belong to store {other}\n  fix: put this node's \
+         own drives back; or, if the data on these is not needed, empty them to join as a new node"
     )
 }
 
@@ -226,13 +225,13 @@ async fn cluster_address(doors: &reqwest::Client, origin: &str) -> Result<String
     let answer = answer.map_err(|error| not_there(&error))?;
     let info = answer.json::<PeerInfo>().await;
     info.map(|info| info.cluster_address)
-        .map_err(|_| "no node answers there".to_owned())
+        .map_err(|_| "not a Lakeport cluster node".to_owned())
 }
 
 /// Why a door does not answer, in an operator's words.
 fn not_there(error: &reqwest::Error) -> String {
     if error.is_timeout() {
-        return "no answer".to_owned();
+        return "timed out".to_owned();
     }
     let mut cause: &(dyn std::error::Error + 'static) = error;
     while let Some(deeper) = cause.source() {

@@ -80,16 +80,16 @@ impl NodeList {
         if !places.iter().any(is_url) {
             if let Some(place) = places.iter().find(|p| is_almost_url(p)) {
                 bail!(
-                    "'{place}' is neither a path nor an address\n  fix: write http://NODE:PORT/PATH for a drive of \
-                     a node, or ./{place} for a folder of that name"
+                    "'{place}' is neither a path nor a URL\n  fix: use http://NODE:PORT/PATH for a node's drive, \
+                     or ./{place} for a directory of that name"
                 );
             }
             return Ok(Self::Alone(places));
         }
         if let Some(path) = places.iter().find(|p| !is_url(p)) {
             bail!(
-                "'{path}' is a path among addresses of nodes\n  fix: name every drive as \
-                 http://NODE:PORT/PATH, or only paths for a store of one node"
+                "'{path}' is a path, but other drives are URLs\n  fix: list every drive as \
+                 http://NODE:PORT/PATH, or use only paths for a single node"
             );
         }
         let mut nodes: Vec<NodeUrl> = Vec::new();
@@ -101,7 +101,7 @@ impl NodeList {
             }
         }
         if nodes.iter().any(|n| n.is_secure != nodes[0].is_secure) {
-            bail!("some nodes are named by http and some by https: all must speak the same");
+            bail!("the node list mixes http and https: use one scheme for all nodes");
         }
         Ok(Self::Many(nodes))
     }
@@ -116,7 +116,7 @@ fn is_almost_url(place: &str) -> bool {
 
 impl NodeUrl {
     fn parse(text: &str) -> Result<Self> {
-        let url = Url::parse(text).with_context(|| format!("'{text}' is no address"))?;
+        let url = Url::parse(text).with_context(|| format!("'{text}' is not a valid URL"))?;
         let is_secure = match url.scheme() {
             "http" => false,
             "https" => true,
@@ -124,15 +124,15 @@ impl NodeUrl {
         };
         let host = url
             .host_str()
-            .with_context(|| format!("'{text}' names no node"))?;
+            .with_context(|| format!("'{text}' has no host"))?;
         // The usual ones count as none, unless they are written out.
         let usual = url.port_or_known_default();
         let written = usual.filter(|port| text.contains(&format!(":{port}/")));
         let port = url.port().or(written);
-        let port = port.with_context(|| format!("'{text}' names no port: write {host}:9000"))?;
+        let port = port.with_context(|| format!("'{text}' has no port: use {host}:9000"))?;
         let is_plain = url.query().is_none() && url.fragment().is_none() && url.username() == "";
         if url.path() == "/" || !is_plain {
-            bail!("'{text}' names no drive: write http://{host}:{port}/PATH");
+            bail!("'{text}' has no drive path: use http://{host}:{port}/PATH");
         }
         let path = percent_encoding::percent_decode_str(url.path()).decode_utf8()?;
         Ok(Self {
@@ -186,15 +186,12 @@ pub(crate) async fn find_me_in_time(
         }
         if Instant::now() > until {
             bail!(
-                "this machine may be one of the nodes listed, but nobody knows these names: {unknown}\n  fix: \
-                 correct them, or make them known by DNS or /etc/hosts"
+                "can't find this machine in the node list; these host names do not resolve: {unknown}\n  fix: \
+                 correct them, or add them to DNS or /etc/hosts"
             );
         }
         if !has_said {
-            tracing::warn!(
-                names = unknown,
-                "waiting for names of nodes to become known"
-            );
+            tracing::warn!(names = unknown, "waiting for host names to resolve");
             has_said = true;
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -238,14 +235,13 @@ fn the_one(nodes: Vec<NodeUrl>, here: &[usize]) -> Result<Others> {
         [] => {
             let names: Vec<&str> = nodes.iter().map(|n| n.origin.as_str()).collect();
             bail!(
-                "none of the nodes listed is this machine: {}\n  fix: name this one by a host name or \
-                 address that it has itself, and by the port of --address",
+                "none of the nodes listed is this machine: {}\n  fix: list it by one of its own host names or \
+                 addresses, with the port of --address",
                 names.join(", ")
             )
         }
         _ => bail!(
-            "several of the nodes listed are on this machine\n  fix: say which one this is with \
-             --address HOST:PORT"
+            "several of the nodes listed are on this machine\n  fix: select one with --address HOST:PORT"
         ),
     }
 }

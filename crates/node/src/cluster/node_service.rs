@@ -82,7 +82,7 @@ impl Service for NodeService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed("only nodes ask this"));
+            return Err(Refusal::NotAllowed("only cluster members may call this"));
         }
         match method {
             REPLACE_DRIVE => {
@@ -139,7 +139,7 @@ async fn make_on(
         AdminError::new(
             ErrorClass::Unavailable,
             "NodeUnreachable",
-            format!("node {node} has the drive, and does not answer: {why}"),
+            format!("the drive's node {node} does not respond: {why}"),
         )
     };
     let request = Frame::of(serde_json::to_vec(what).map_err(|e| failed(e.to_string()))?);
@@ -220,7 +220,7 @@ pub(crate) async fn not_ready(peers: &Peers, nodes: impl Iterator<Item = NodeId>
             Ok(_) => Some(format!("node {node} is not ready")),
             // One of an older version, which answers all the same.
             Err(Error::Refused { .. }) => None,
-            Err(error) => Some(format!("node {node} does not answer: {error}")),
+            Err(error) => Some(format!("node {node} does not respond: {error}")),
         }
     });
     join_all(asked).await.into_iter().flatten().collect()

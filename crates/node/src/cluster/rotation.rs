@@ -44,7 +44,7 @@ impl AuthorityRotation for Rotation {
         let authority = self.row(AUTHORITY).await?.ok_or_else(|| {
             refuse(
                 "NoAuthority",
-                "this store has no authority: it has one node",
+                "a single-node store has no certificate authority",
             )
         })?;
         let next = self.row(NEXT).await?;
@@ -80,7 +80,10 @@ impl Rotation {
             .await?;
         let former = self.row(FORMER).await?;
         self.put(FORMER, authority, former.as_ref()).await?;
-        tracing::info!(authority = name, "a new authority certifies the nodes");
+        tracing::info!(
+            authority = name,
+            "rotated the cluster's certificate authority"
+        );
         Ok(name)
     }
 
@@ -96,7 +99,12 @@ impl Rotation {
 
     async fn must(&self, name: &str) -> Result<Row, AdminError> {
         let row = self.row(name).await?;
-        row.ok_or_else(|| refuse("Conflict", "the authorities were changed by somebody else"))
+        row.ok_or_else(|| {
+            refuse(
+                "Conflict",
+                "the certificate authority was changed concurrently",
+            )
+        })
     }
 
     async fn row(&self, name: &str) -> Result<Option<Row>, AdminError> {
@@ -149,10 +157,11 @@ impl Rotation {
             match waits_for {
                 None => return Ok(()),
                 Some(node) if Instant::now() > deadline => {
-                    let what =
-                        format!("node {node} does not follow: it is down, or not up to date");
+                    let what = format!(
+                        "node {node} has not picked up the new certificate authority: it is down or behind"
+                    );
                     return Err(refuse("NodeUnreachable", &what).with_remedy(
-                        "start the node, or take it out of the cluster, and repeat: the exchange goes on",
+                        "start or remove the node, then run the command again to resume the rotation",
                     ));
                 }
                 Some(_) => tokio::time::sleep(PAUSE).await,
