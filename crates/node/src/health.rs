@@ -145,7 +145,7 @@ impl NodeHealth {
         let suspects = up.filter(|node| self.is_suspect(node.id));
         let suspects = suspects.map(|node| {
             let (id, address) = (node.id, &node.door_address);
-            format!("node {id} ({address}) is suspect: it says nothing to this node")
+            format!("node {id} ({address}) is suspect: it does not respond to this node")
         });
         suspects.collect()
     }
@@ -182,7 +182,11 @@ fn silent_nodes(map: &ClusterMap) -> impl Iterator<Item = String> {
     let nodes = map.nodes.values();
     let down = nodes.filter(|node| node.state == control::NodeState::NodeDown);
     down.map(|node| {
-        let how = if node.lost { "was given up" } else { "is down" };
+        let how = if node.lost {
+            "was declared lost"
+        } else {
+            "is down"
+        };
         format!("node {} ({}) {how}", node.id, node.door_address)
     })
 }
@@ -231,13 +235,13 @@ impl Health for NodeHealth {
             reasons.push("the node is stopping".to_owned());
         }
         if is_emptied {
-            reasons.push("the node has given all away, and is about to be removed".to_owned());
+            reasons.push("the node is drained and about to be removed".to_owned());
         }
         if let Some(fatal) = &readiness.fatal {
             reasons.push(fatal.clone());
         } else if let Some(error) = readiness.clock_error {
             let seconds = error.as_secs();
-            reasons.push(format!("the clock of this node is {seconds} s off"));
+            reasons.push(format!("this node's clock is off by {seconds} s"));
         } else if !readiness.ready {
             reasons.push("control state is not confirmed".to_owned());
         }
@@ -273,11 +277,11 @@ impl Health for NodeHealth {
 
     async fn against_stopping(&self) -> Vec<String> {
         if self.draining.load(Ordering::Relaxed) {
-            return vec!["the node is stopping already".to_owned()];
+            return vec!["the node is already stopping".to_owned()];
         }
         let map = self.map.read().clone();
         let Some(map) = map else {
-            return vec!["it is not known yet where everything is".to_owned()];
+            return vec!["the cluster map is not loaded yet".to_owned()];
         };
         let looked = async {
             let (not_ready, standings, _) = tokio::join!(
@@ -296,11 +300,14 @@ impl Health for NodeHealth {
             let unknown = standings.unknown(&map, &voters);
             if reasons.is_empty() && !unknown.is_empty() {
                 let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
-                reasons.push(format!("nobody says now how {} stand", unknown.join(", ")));
+                reasons.push(format!(
+                    "no leader reports the state of {}",
+                    unknown.join(", ")
+                ));
             }
             reasons
         };
         let looked = tokio::time::timeout(STOPPING_LIMIT, looked).await;
-        looked.unwrap_or_else(|_| vec!["the other nodes do not answer in time".to_owned()])
+        looked.unwrap_or_else(|_| vec!["the other nodes did not respond in time".to_owned()])
     }
 }

@@ -110,9 +110,6 @@ impl Opener {
         };
         let opened = open_drive_io_with(&layout.data(), self.io, settings)
             .with_context(|| format!("drive {path}"))?;
-        if let Some(why) = &opened.why_not_uring {
-            tracing::warn!(drive = %path, %why, "no io_uring, threads are used (E-DRIVE-001)");
-        }
         Ok(Parts {
             io: opened.io,
             map: self.map(layout)?,
@@ -130,7 +127,7 @@ impl Opener {
                 tracing::warn!(
                     dir = %dir.display(),
                     %error,
-                    "extent map can't be opened: it is made anew from the extents"
+                    "the extent map can't be opened; rebuilding it from the segments"
                 );
                 std::fs::remove_dir_all(&dir)?;
                 make_dir(&dir)?;
@@ -149,14 +146,14 @@ fn remedy(error: &lakeport_kv::Error) -> &'static str {
     use lakeport_kv::Error::{CurrentCopyMissing, ForeignCopy, InUse};
     match error {
         ForeignCopy { .. } => {
-            "\n  fix: these are drives of different nodes or stores; put each back into its machine, and an empty one in \
-             the place of one that is lost"
+            "\n  fix: these drives belong to different nodes or stores; put each back into its machine, and replace a \
+             lost one with an empty drive"
         }
         CurrentCopyMissing { .. } => {
             "\n  fix: mount all drives of this node, and start again. If they are lost for good, a node of several can \
              be given up with `lakeport admin node lost`, and joins anew with empty drives"
         }
-        InUse { .. } => "\n  fix: end the server that runs over these drives",
+        InUse { .. } => "\n  fix: stop the server that is using these drives",
         _ => "",
     }
 }

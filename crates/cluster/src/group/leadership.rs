@@ -188,7 +188,10 @@ impl Steward {
         } else {
             0.0
         });
+        // A group with one voter has no elections worth reporting.
+        let is_alone = self.raft.voter_ids().eq([*self.raft.node_id()]);
         match leadership {
+            Leadership::Unknown if is_alone => {}
             Leadership::Unknown => tracing::info!(%plane, "no leader known"),
             Leadership::Following { leader } => {
                 metrics::counter!("lakeport_raft_leader_changes_total", "group" => group)
@@ -200,7 +203,9 @@ impl Steward {
                     .increment(1);
                 metrics::gauge!("lakeport_raft_term", "group" => plane.to_string())
                     .set(leader.term as f64);
-                tracing::info!(%plane, term = leader.term, "elected leader");
+                if !is_alone {
+                    tracing::info!(%plane, term = leader.term, "elected leader");
+                }
             }
         }
     }

@@ -62,7 +62,7 @@ impl VoteGuard {
         for dir in dirs {
             match GuardFile::open(dir) {
                 Ok((file, Found::Nothing)) => {
-                    tracing::info!(dir = %dir.display(), "created the Raft vote file");
+                    tracing::debug!(dir = %dir.display(), "created the Raft vote file");
                     files.push(file);
                 }
                 Ok((file, Found::Record(record))) => {

@@ -222,7 +222,7 @@ impl ClusterNode {
                 groups.get_control_state(&settings).await?;
                 end_beginning(&row, &*deps.kv)?;
             }
-            tracing::info!(
+            tracing::debug!(
                 cluster = %identity.cluster, node = %identity.node, incarnation, "node started"
             );
             let write_ids = WriteIds::new(groups.clone(), identity.node, incarnation);
