@@ -2,13 +2,13 @@
 
 use crate::grace::Space;
 use crate::job::{JobKind, JobState};
-use crate::tuning::{parse_orphans, set_value};
-use crate::upkeep::{Shared, Upkeep};
+use crate::upkeep::Shared;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ClusterMap;
 use lakeport_object::Error;
 use lakeport_object::upkeep::GarbageWalk;
 use lakeport_proto::control::DriveState;
+use lakeport_settings::{GARBAGE_GRACE, ORPHANS_EVERY};
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId, TimestampMs};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -59,9 +59,7 @@ impl Shared {
     async fn map_and_grace(&self) -> Option<(Arc<ClusterMap>, Duration)> {
         let view = self.metadata.control(Freshness::Confirmed).await.ok()?;
         let map = view.map().ok()??;
-        let set = view.setting_value(Upkeep::GRACE_SETTING).ok()?;
-        let set = set.and_then(|text| Upkeep::parse_grace(&text).ok());
-        Some((map, set.unwrap_or(self.settings.garbage_grace)))
+        Some((map, GARBAGE_GRACE.try_get(&view).ok()?))
     }
 
     async fn garbage_round(
@@ -133,12 +131,11 @@ impl Shared {
     pub(crate) async fn find_orphans(self: Arc<Self>) {
         let mut last = Instant::now();
         loop {
-            tokio::time::sleep(ORPHANS_LOOK_EVERY.min(self.settings.orphans_every)).await;
+            tokio::time::sleep(ORPHANS_LOOK_EVERY).await;
             let Ok(view) = self.metadata.control(Freshness::Confirmed).await else {
                 continue;
             };
-            let set = set_value(&view, Upkeep::ORPHANS_SETTING, parse_orphans);
-            if last.elapsed() < set.unwrap_or(self.settings.orphans_every) {
+            if last.elapsed() < ORPHANS_EVERY.get(&view) {
                 continue;
             }
             let Ok(Some(map)) = view.map() else { continue };

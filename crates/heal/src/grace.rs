@@ -4,7 +4,6 @@
 //! end. While space is short it waits less: a store that refuses writes hurts more than a download
 //! that is cut off. A read never gets other bytes than those of its version.
 
-use lakeport_types::parse_duration;
 use std::time::Duration;
 
 /// With less free on the fullest drive, garbage waits for [`SHORT_GRACE`] at most.
@@ -18,20 +17,6 @@ const SCARCE_PERCENT: u64 = 5;
 const SCARCE_GRACE: Duration = Duration::from_secs(60);
 /// How often garbage is looked for while space is short.
 const SHORT_PAUSE: Duration = Duration::from_secs(10);
-
-/// As little as a full store grants.
-const GRACE_MIN: Duration = SCARCE_GRACE;
-/// The longest life of a URL. Who wants to keep objects for longer turns versioning on.
-const GRACE_MAX: Duration = Duration::from_secs(7 * 86_400);
-
-/// Reads the grace that an operator sets.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let grace = parse_duration(text).map_err(|error| error.to_string())?;
-    match (GRACE_MIN..=GRACE_MAX).contains(&grace) {
-        true => Ok(grace),
-        false => Err("expected a duration between 1m and 7d".to_owned()),
-    }
-}
 
 /// How much space there is for new shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,13 +76,5 @@ mod tests {
         let short = Duration::from_secs(2);
         let scarce = Space::Scarce;
         assert_eq!((scarce.grace(short), scarce.pause(short)), (short, short));
-    }
-
-    #[test]
-    fn graces() {
-        assert_eq!(parse("90m"), Ok(Duration::from_secs(5_400)));
-        for bad in ["", "59s", "8d", "3600", "never"] {
-            assert!(parse(bad).is_err(), "{bad}");
-        }
     }
 }

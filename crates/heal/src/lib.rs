@@ -37,7 +37,6 @@ mod patience;
 mod restripe;
 mod scrub;
 mod settings;
-mod tuning;
 mod upkeep;
 
 pub use census::CensusView;

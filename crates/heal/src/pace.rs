@@ -1,3 +1,6 @@
+use crate::upkeep::Shared;
+use lakeport_metadata::Freshness;
+use lakeport_settings::HEAL_SPEED;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,6 +31,20 @@ impl Pace {
             *paid.insert(from + Duration::from_millis(ms).min(WAIT_MAX))
         };
         tokio::time::sleep_until(until).await;
+    }
+}
+
+impl Shared {
+    /// Waits until bytes that were written or read are within the speed that the operator allows.
+    pub(crate) async fn keep_pace(&self, bytes: u64) {
+        if bytes == 0 {
+            return;
+        }
+        let speed = match self.metadata.control(Freshness::Confirmed).await {
+            Ok(view) => HEAL_SPEED.get(&view),
+            Err(_) => HEAL_SPEED.default_value(),
+        };
+        self.pace.keep(bytes, speed).await;
     }
 }
 

@@ -8,10 +8,10 @@
 
 use crate::job::{JobKind, JobState};
 use crate::pass::{Pass, Scope};
-use crate::tuning::{parse_scrub, set_value};
-use crate::upkeep::{Shared, Upkeep};
+use crate::upkeep::Shared;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup};
+use lakeport_settings::SCRUB_EVERY;
 use lakeport_types::{IndexGroupId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,8 +85,7 @@ impl Shared {
     async fn map_and_interval(&self) -> Option<(Arc<ClusterMap>, Option<Duration>)> {
         let view = self.metadata.control(Freshness::Confirmed).await.ok()?;
         let map = view.map().ok()??;
-        let set = set_value(&view, Upkeep::SCRUB_SETTING, parse_scrub);
-        Some((map, set.unwrap_or(Some(self.settings.scrub_every))))
+        Some((map, SCRUB_EVERY.get(&view)))
     }
 
     /// Whether this node has a group scrubbed: the one with the first of its drives that is up. Groups are

@@ -1,16 +1,15 @@
 //! The workers, and the handle by which they are asked.
 
 use crate::duties::Duties;
-use crate::grace;
 use crate::job::{JobId, JobView, Jobs, NotStopped};
 use crate::moves::{DriveTurns, REFILLED_AT_ONCE};
 use crate::pace::Pace;
 use crate::settings::Settings;
-use crate::tuning;
 use futures::future::BoxFuture;
 use lakeport_env::Clock;
 use lakeport_metadata::MetadataClient;
 use lakeport_object::Engine;
+use lakeport_settings::{GARBAGE_GRACE, HEAL_SPEED, ORPHANS_EVERY, REBALANCE, SCRUB_EVERY};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,18 +60,18 @@ pub struct Upkeep {
 
 impl Upkeep {
     /// Setting that says how long garbage waits: a duration such as `1h` or `12h`.
-    pub const GRACE_SETTING: &'static str = "garbage.grace";
+    pub const GRACE_SETTING: &'static str = GARBAGE_GRACE.name();
     /// Setting that says how many bytes per second a node may write for heal and moves, and read for a
     /// scrub or census: `0` for no limit, or `100MB`.
-    pub const SPEED_SETTING: &'static str = "heal.speed";
+    pub const SPEED_SETTING: &'static str = HEAL_SPEED.name();
     /// Setting that says whether shards move so that drives fill evenly: `on` or `off`. What leaves a drive
     /// that is emptied moves in any case. Votes and leaders of the metadata go by it too, and objects of a former layout.
-    pub const REBALANCE_SETTING: &'static str = lakeport_metadata::control::REBALANCE_SETTING;
+    pub const REBALANCE_SETTING: &'static str = REBALANCE.name();
     /// Setting that says within which time everything is scrubbed: a duration such as `30d`, or `off`.
-    pub const SCRUB_SETTING: &'static str = "scrub.every";
+    pub const SCRUB_SETTING: &'static str = SCRUB_EVERY.name();
     /// Setting that says how often drives are searched for shards of writes that were never committed: a
     /// duration such as `6h`.
-    pub const ORPHANS_SETTING: &'static str = "orphans.every";
+    pub const ORPHANS_SETTING: &'static str = ORPHANS_EVERY.name();
 
     /// An upkeep that does nothing by itself yet. `duties` says what of the routine work is this
     /// node's; [`crate::Everything`] for one that is alone.
@@ -116,7 +115,7 @@ impl Upkeep {
     /// # Errors
     /// No duration, or one out of range: a minute to seven days.
     pub fn parse_grace(text: &str) -> Result<Duration, String> {
-        grace::parse(text)
+        GARBAGE_GRACE.parse(text)
     }
 
     /// Checks a value of [`Self::SPEED_SETTING`].
@@ -124,7 +123,7 @@ impl Upkeep {
     /// # Errors
     /// What is wrong with it, for people.
     pub fn check_speed(text: &str) -> Result<(), String> {
-        tuning::parse_speed(text).map(drop)
+        HEAL_SPEED.parse(text).map(drop)
     }
 
     /// Checks a value of [`Self::REBALANCE_SETTING`].
@@ -132,7 +131,7 @@ impl Upkeep {
     /// # Errors
     /// What is wrong with it, for people.
     pub fn check_rebalance(text: &str) -> Result<(), String> {
-        tuning::parse_switch(text).map(drop)
+        REBALANCE.parse(text).map(drop)
     }
 
     /// Checks a value of [`Self::SCRUB_SETTING`].
@@ -140,7 +139,7 @@ impl Upkeep {
     /// # Errors
     /// What is wrong with it, for people.
     pub fn check_scrub(text: &str) -> Result<(), String> {
-        tuning::parse_scrub(text).map(drop)
+        SCRUB_EVERY.parse(text).map(drop)
     }
 
     /// Checks a value of [`Self::ORPHANS_SETTING`].
@@ -148,7 +147,7 @@ impl Upkeep {
     /// # Errors
     /// What is wrong with it, for people.
     pub fn check_orphans(text: &str) -> Result<(), String> {
-        tuning::parse_orphans(text).map(drop)
+        ORPHANS_EVERY.parse(text).map(drop)
     }
 
     /// Runs the workers until the future is dropped. Every step can be cut off anywhere.

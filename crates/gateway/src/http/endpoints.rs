@@ -4,30 +4,14 @@
 use crate::files::file_url::MAX_URL_LIFE_S;
 use crate::gateway::Gateway;
 use lakeport_metadata::control::{ClusterMap, ControlView};
+use lakeport_settings::{SHARING_ENDPOINT, SHARING_URL_EXPIRY, SHARING_URLS, UrlMode, parse};
 use lakeport_types::{NodeId, TimestampMs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use url::Url;
 
 /// Setting (and environment) that names the endpoint clients reach.
-pub const SHARING_ENDPOINT_SETTING: &str = "delta_sharing.endpoint";
-
-/// Life of data-file URLs when nothing is set. Clients such as Spark take an hour for granted, and
-/// renew what has less than fifteen minutes left.
-const URL_LIFE: Duration = Duration::from_secs(3_600);
-/// Shorter ones end before a client has read a large file.
-const URL_LIFE_MIN: Duration = Duration::from_secs(60);
-
-/// Which way data-file URLs lead to the node that holds the file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum UrlMode {
-    /// All name the one endpoint that recipients reach; the balancer behind it knows the nodes.
-    #[default]
-    Balanced,
-    /// Each names the node itself, by the address that clients reach it at.
-    Direct,
-}
+pub const SHARING_ENDPOINT_SETTING: &str = SHARING_ENDPOINT.name();
 
 /// What the data-file URLs of one query name.
 #[derive(Clone, Debug)]
@@ -41,16 +25,16 @@ impl FileEndpoints {
     /// The endpoint in the URL of a file that is held by this node.
     pub fn of(&self, holder: NodeId) -> String {
         let node = self.nodes.as_ref().and_then(|map| map.nodes.get(&holder));
-        let own = node.and_then(|node| Gateway::parse_endpoint(&node.door_address).ok());
+        let own = node.and_then(|node| parse::endpoint(&node.door_address).ok());
         own.unwrap_or_else(|| self.shared.clone())
     }
 }
 
 impl Gateway {
     /// Setting that says how long data-file URLs are good for: a duration such as `1h` or `1d12h`.
-    pub const URL_LIFE_SETTING: &'static str = "delta_sharing.presigned_url_expiry";
+    pub const URL_LIFE_SETTING: &'static str = SHARING_URL_EXPIRY.name();
     /// Setting that says what data-file URLs name: see [`UrlMode`].
-    pub const URL_MODE_SETTING: &'static str = "delta_sharing.urls";
+    pub const URL_MODE_SETTING: &'static str = SHARING_URLS.name();
 
     /// Tells the gateway what it is reached at, once the listener is bound.
     pub fn set_detected_endpoint(&self, endpoint: String) {
@@ -81,23 +65,13 @@ impl Gateway {
     /// # Errors
     /// Anything but `http` or `https`, a host and perhaps a port.
     pub fn parse_endpoint(text: &str) -> Result<String, String> {
-        let url = Url::parse(text).map_err(|error| error.to_string())?;
-        let is_plain = matches!(url.scheme(), "http" | "https")
-            && url.path() == "/"
-            && url.query().is_none()
-            && url.fragment().is_none()
-            && url.username().is_empty()
-            && url.password().is_none();
-        match is_plain {
-            true => Ok(url.origin().ascii_serialization()),
-            false => Err("write http(s)://HOST[:PORT] and nothing more".to_owned()),
-        }
+        parse::endpoint(text)
     }
 
     /// The endpoint that an operator has named: by the environment, or else by the setting. Without a slash at
     /// the end.
     pub fn named_endpoint(&self, view: &ControlView) -> Option<String> {
-        let set = || view.setting_value(SHARING_ENDPOINT_SETTING).ok().flatten();
+        let set = || view.setting_value(SHARING_ENDPOINT.name()).ok().flatten();
         let named = self.settings.sharing_endpoint.clone().or_else(set);
         named.map(|endpoint| origin(&endpoint))
     }
@@ -114,11 +88,7 @@ impl Gateway {
     /// # Errors
     /// Neither `balanced` nor `direct`.
     pub fn parse_url_mode(text: &str) -> Result<UrlMode, String> {
-        match text {
-            "balanced" => Ok(UrlMode::Balanced),
-            "direct" => Ok(UrlMode::Direct),
-            _ => Err("write balanced or direct".to_owned()),
-        }
+        SHARING_URLS.parse(text)
     }
 
     /// What data-file URLs made now name, in a store of these nodes: nodes, or what the client was told to
@@ -129,9 +99,7 @@ impl Gateway {
         map: &Arc<ClusterMap>,
         shared: String,
     ) -> FileEndpoints {
-        let set = view.setting_value(Self::URL_MODE_SETTING).ok().flatten();
-        let mode = set.and_then(|text| Self::parse_url_mode(&text).ok());
-        let is_direct = mode == Some(UrlMode::Direct) && map.nodes.len() > 1;
+        let is_direct = SHARING_URLS.get(view) == UrlMode::Direct && map.nodes.len() > 1;
         FileEndpoints {
             shared,
             nodes: is_direct.then(|| Arc::clone(map)),
@@ -144,26 +112,20 @@ impl Gateway {
     /// No duration, or one out of range: a minute to seven days, the most that a presigned URL can
     /// say.
     pub fn parse_url_life(text: &str) -> Result<Duration, String> {
-        let life = lakeport_types::parse_duration(text).map_err(|error| error.to_string())?;
-        match (URL_LIFE_MIN..=Duration::from_secs(MAX_URL_LIFE_S)).contains(&life) {
-            true => Ok(life),
-            false => Err("write a duration between 1m and 7d".to_owned()),
-        }
+        SHARING_URL_EXPIRY.parse(text)
     }
 
     /// How long data-file URLs made now are good for. URLs that are out keep the life they have.
     pub fn sharing_url_life(&self, view: &ControlView) -> Duration {
-        let set = view.setting_value(Self::URL_LIFE_SETTING).ok().flatten();
-        set.and_then(|text| Self::parse_url_life(&text).ok())
-            .unwrap_or(URL_LIFE)
+        SHARING_URL_EXPIRY.get(view)
     }
 
     /// How long a data-file URL that is out now can be good for, whenever it was made: files that URLs may
     /// name have to stay until then.
     pub fn longest_url_life(&self, view: &ControlView, now: TimestampMs) -> Duration {
         let longest = Duration::from_secs(MAX_URL_LIFE_S);
-        match view.setting(Self::URL_LIFE_SETTING) {
-            Ok(None) => URL_LIFE,
+        match view.setting(SHARING_URL_EXPIRY.name()) {
+            Ok(None) => SHARING_URL_EXPIRY.default_value(),
             // Whatever it was before, those URLs have ended.
             Ok(Some(setting)) if setting.current.changed.plus(longest) < now => {
                 self.sharing_url_life(view)
@@ -175,7 +137,7 @@ impl Gateway {
 
 /// An endpoint as clients name it. One that is none was stored before endpoints were checked.
 fn origin(endpoint: &str) -> String {
-    Gateway::parse_endpoint(endpoint).unwrap_or_else(|_| endpoint.trim_end_matches('/').to_owned())
+    parse::endpoint(endpoint).unwrap_or_else(|_| endpoint.trim_end_matches('/').to_owned())
 }
 
 /// The endpoint that a client has used itself. What else may stand in a `Host` header gets into no profile and no
@@ -186,7 +148,7 @@ fn written(host: &str, secure: bool) -> Option<String> {
         return None;
     }
     let scheme = if secure { "https" } else { "http" };
-    Gateway::parse_endpoint(&format!("{scheme}://{host}")).ok()
+    parse::endpoint(&format!("{scheme}://{host}")).ok()
 }
 
 #[cfg(test)]
@@ -208,34 +170,6 @@ mod tests {
             "", ":9000", "x:y", "x/y", "x?y", "u@x", "x y", "x\ty", "%78", "[::1",
         ] {
             assert_eq!(written(bad, false), None, "{bad}");
-        }
-    }
-
-    /// A URL that is signed for `lake:443` is asked for with `Host: lake`, and refused.
-    #[test]
-    fn endpoints_are_written_as_clients_name_them() {
-        for (text, expected) in [
-            ("http://localhost:9000", "http://localhost:9000"),
-            ("https://Lake.Example.net:443/", "https://lake.example.net"),
-            ("http://lake.example.net:80", "http://lake.example.net"),
-            ("https://lake.example.net:80", "https://lake.example.net:80"),
-            ("http://[::1]:9000/", "http://[::1]:9000"),
-        ] {
-            assert_eq!(Gateway::parse_endpoint(text).as_deref(), Ok(expected));
-        }
-        for bad in [
-            "",
-            "lake.example.net",
-            "lake.example.net:9000",
-            "ftp://x",
-            "https://",
-            "https://x/path",
-            "https://u@x",
-            "https://:p@x",
-            "https://x?y",
-            "https://x#y",
-        ] {
-            assert!(Gateway::parse_endpoint(bad).is_err(), "{bad}");
         }
     }
 }

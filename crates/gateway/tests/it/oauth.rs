@@ -5,7 +5,7 @@ use axum::response::IntoResponse;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
-use lakeport_gateway::{Gateway, RequestInfo};
+use lakeport_gateway::RequestInfo;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -157,9 +157,9 @@ async fn secrets_are_taken_over_tls_where_there_is_tls() {
 async fn they_can_be_turned_off() {
     let world = World::new().await;
     world.user("anna", ALL).await;
-    world.set(Gateway::OAUTH_SETTING, "off").await;
+    world.set("iceberg.oauth", "off").await;
     assert_eq!(token(&world, "", ANNA).await.status, 404);
-    world.set(Gateway::OAUTH_SETTING, "on").await;
+    world.set("iceberg.oauth", "on").await;
     assert_eq!(token(&world, "", ANNA).await.status, 200);
 }
 

@@ -22,6 +22,9 @@ const AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// when the epoch has risen.
 type Clean = HashMap<(DriveId, PlacementGroupId), u64>;
 
+/// How often drives that were found clean are checked again.
+const RECHECK_EVERY: Duration = Duration::from_hours(6);
+
 impl Shared {
     /// Takes off what positions that were released have left behind.
     pub(crate) async fn remove_leftovers(self: Arc<Self>) {
@@ -30,7 +33,7 @@ impl Shared {
         loop {
             tokio::time::sleep(self.settings.leftovers_every).await;
             // Some shards come late, by an old map: everything is looked at again now and then.
-            if since.elapsed() > self.settings.orphans_every {
+            if since.elapsed() > RECHECK_EVERY {
                 clean.clear();
                 since = Instant::now();
             }

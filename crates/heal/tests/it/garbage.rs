@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use bytes::Bytes;
-use lakeport_heal::{Duties, Settings, Upkeep};
+use lakeport_heal::{Duties, Settings};
 use lakeport_shard::testing::ReadFault;
 use lakeport_types::{DriveId, IndexGroupId};
 use std::sync::Arc;
@@ -63,7 +63,9 @@ async fn healthy_drives_are_asked_once() {
 async fn is_collected(grace: Option<&str>, free_percent: u64, age: Duration) -> bool {
     let world = World::new(Settings::default()).await;
     if let Some(grace) = grace {
-        world.set(Upkeep::GRACE_SETTING, grace).await;
+        world
+            .set(lakeport_settings::GARBAGE_GRACE.name(), grace)
+            .await;
     }
     delete_some(&world, 1, age).await;
     world.watched.set_free(free_percent);

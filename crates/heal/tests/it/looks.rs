@@ -75,7 +75,7 @@ async fn one_census_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn what_was_asked_for_can_be_stopped() {
     let world = filled().await;
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     let begins: [fn(&Upkeep) -> JobId; 2] = [Upkeep::start_census, Upkeep::start_heal];
     for begin in begins {
         let id = begin(&world.upkeep);
@@ -137,7 +137,9 @@ async fn groups_that_lack_shards_are_found_at_once() {
 async fn rotten_after(days: u32, every: Option<&str>) -> usize {
     let world = filled().await;
     if let Some(every) = every {
-        world.set(Upkeep::SCRUB_SETTING, every).await;
+        world
+            .set(lakeport_settings::SCRUB_EVERY.name(), every)
+            .await;
     }
     let rotten = world.drives[0];
     for (drive, shard) in world.shards.all_shards() {
@@ -176,7 +178,7 @@ async fn an_operator_sets_the_speed_while_it_runs() {
         (started.elapsed(), job.bytes)
     };
     assert!(time().await.0 < Duration::from_secs(1));
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     let (took, bytes) = time().await;
     let expected = Duration::from_millis(bytes / 1_000);
     // Each write is rounded down to a millisecond.

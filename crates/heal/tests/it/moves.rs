@@ -5,7 +5,7 @@ use crate::whole::{assert_nothing_is_missed, assert_whole, body, check, fill, se
 use crate::world::{World, drive, put_request};
 use bytes::Bytes;
 use futures::StreamExt;
-use lakeport_heal::{Everything, Settings, Upkeep};
+use lakeport_heal::{Everything, Settings};
 use lakeport_metadata::WriteIds;
 use lakeport_object::{BodyStream, Deps, Engine, Error, body_of};
 use lakeport_proto::control::{DriveState, command};
@@ -26,7 +26,7 @@ async fn one_group() -> (World, DriveId) {
     let world = World::with_groups(Settings::default(), Arc::new(Everything), 1).await;
     world.add(drive(11)).await;
     // Only what a test moves.
-    world.set(Upkeep::REBALANCE_SETTING, "off").await;
+    world.set(lakeport_settings::REBALANCE.name(), "off").await;
     fill(&world).await;
     (world, drive(11))
 }
@@ -166,7 +166,7 @@ async fn a_new_drive_that_dies_is_replaced_by_another() {
 async fn a_previous_drive_that_dies_half_way_is_made_up_for() {
     let (world, new) = one_group().await;
     let previous = world.drives[1];
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     world.move_position(GROUP, 0, new).await;
     world.run(6 * SECOND).await;
     let copied = |world: &World| {
@@ -176,7 +176,7 @@ async fn a_previous_drive_that_dies_half_way_is_made_up_for() {
     let half = copied(&world);
     assert!(half > 0 && half < 16, "{half}");
     world.lose(previous).await;
-    world.set(Upkeep::SPEED_SETTING, "0").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "0").await;
     world.run(10 * MINUTE).await;
     assert_eq!(world.n_moving().await, 1, "it may come back");
     world.set_state(previous, DriveState::DriveFailed).await;
@@ -188,7 +188,7 @@ async fn a_previous_drive_that_dies_half_way_is_made_up_for() {
 #[tokio::test(start_paused = true)]
 async fn a_filler_that_is_cut_off_is_begun_anew() {
     let (world, new) = one_group().await;
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     world.move_position(GROUP, 0, new).await;
     let mut lives = 0;
     while world.n_moving().await > 0 {
@@ -248,7 +248,7 @@ async fn garbage_is_collected_from_wherever_it_is() {
     for n in 0..5u8 {
         world.delete(&format!("g{n}")).await;
     }
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     world.move_position(GROUP, 0, new).await;
     world.run(8 * SECOND).await;
     for n in 5..20u8 {

@@ -2,7 +2,7 @@
 
 use crate::whole::{assert_whole, check, fill, settle};
 use crate::world::{World, bytes_of, drive};
-use lakeport_heal::{Duties, Everything, JobKind, JobState, Settings, Upkeep};
+use lakeport_heal::{Duties, Everything, JobKind, JobState, Settings};
 use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
@@ -42,7 +42,7 @@ async fn a_drive_that_is_drained_ends_empty_and_removed() {
     let world = World::new(Settings::default()).await;
     fill(&world).await;
     world.add(drive(11)).await;
-    world.set(Upkeep::REBALANCE_SETTING, "off").await;
+    world.set(lakeport_settings::REBALANCE.name(), "off").await;
     world.run(5 * MINUTE).await;
     assert!(
         world
@@ -122,7 +122,7 @@ async fn grow(world: &World, new: DriveId) {
 async fn closed_groups_wait_for_a_drive_that_is_down() {
     let world = World::new(Settings::default()).await;
     fill(&world).await;
-    world.set(Upkeep::REBALANCE_SETTING, "off").await;
+    world.set(lakeport_settings::REBALANCE.name(), "off").await;
     let away = drive(11);
     world.add(away).await;
     world.lose(away).await;

@@ -91,7 +91,7 @@ async fn a_new_drive_is_filled_as_soon_as_it_is_found() {
 #[tokio::test(start_paused = true)]
 async fn a_refill_that_is_cut_off_goes_on() {
     let (world, new) = replaced().await;
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     let mut lives = 0;
     while world.n_moving().await > 0 {
         lives += 1;
@@ -114,7 +114,7 @@ async fn a_refill_that_is_cut_off_goes_on() {
 #[tokio::test(start_paused = true)]
 async fn a_refill_keeps_to_the_speed_that_is_set() {
     let (world, new) = replaced().await;
-    world.set(Upkeep::SPEED_SETTING, "1MB").await;
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     let started = Instant::now();
     let watch = async {
         while world.n_moving().await > 0 {

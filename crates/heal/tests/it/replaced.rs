@@ -76,12 +76,9 @@ async fn a_drive_that_does_not_answer_is_no_healthy_one() {
 /// The second replacement comes while the heal of the first is past some groups.
 #[tokio::test(start_paused = true)]
 async fn a_heal_asked_for_during_a_heal_goes_round_again() {
-    let world = filled(Settings {
-        // Slow, so that the pass takes some of the runtime's time.
-        heal_bytes_per_s: 100_000,
-        ..Settings::default()
-    })
-    .await;
+    let world = filled(Settings::default()).await;
+    // Slow, so that the pass takes some of the runtime's time.
+    world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
     let (first, second) = (world.drives[0], world.drives[1]);
     world.lose(first).await;
     world.replace(first, drive(11)).await;

@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use bytes::Bytes;
-use lakeport_heal::{JobKind, JobState, Settings, Upkeep};
+use lakeport_heal::{JobKind, JobState, Settings};
 use lakeport_object::{
     BodyChecks, CompleteUpload, CopyRequest, CopySource, CreateUpload, GetRequest, NamedPart,
     ObjectInfo, ObjectMeta, Precondition, PutPart, ReadConditions, body_of,
@@ -134,14 +134,14 @@ async fn objects_leave_a_former_layout() {
         infos.push(info(&world, name).await);
     }
     world.expand(NEW).await;
-    world.set(Upkeep::REBALANCE_SETTING, "off").await;
+    world.set(lakeport_settings::REBALANCE.name(), "off").await;
     world.run(5 * MINUTE).await;
     assert_eq!(
         stored(&world, FORMER).await,
         before,
         "not against the will of operators"
     );
-    world.set(Upkeep::REBALANCE_SETTING, "on").await;
+    world.set(lakeport_settings::REBALANCE.name(), "on").await;
     world.run(5 * MINUTE).await;
 
     assert_eq!(stored(&world, FORMER).await, BTreeMap::new());

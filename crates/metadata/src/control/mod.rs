@@ -37,9 +37,8 @@ pub use model::{
     TableSource, Token, User,
 };
 pub use names::{
-    NameProblem, REBALANCE_SETTING, check_access_key_id, check_catalog_name, check_identity_name,
-    check_setting_key, check_share_name, check_shared_name, fold_name, signing_key_id,
-    signing_key_number,
+    NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,
+    check_share_name, check_shared_name, fold_name, signing_key_id, signing_key_number,
 };
 pub use read_error::ReadError;
 pub use table_locations::{AddedLocation, LocationKind, TableLocations};

@@ -9,9 +9,6 @@ use super::limits::{
     SETTING_KEY_CHARS_MAX, SHARE_NAME_CHARS_MAX,
 };
 
-/// Setting that says whether shards, votes and leaders are evened out by themselves: `on` or `off`.
-pub const REBALANCE_SETTING: &str = "rebalance";
-
 /// Access key ids that begin so belong to URL signing keys.
 pub(crate) const SIGNING_KEY_PREFIX: &str = "LPSHARE";
 

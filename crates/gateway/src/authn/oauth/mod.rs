@@ -23,7 +23,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::ControlView;
+use lakeport_settings::ICEBERG_OAUTH;
 use request::{ClientSecret, Grant, TokenRequest};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -33,18 +33,14 @@ const TOKEN_LIFE: Duration = Duration::from_secs(3_600);
 
 impl Gateway {
     /// Setting that says whether there are tokens at all: `on` or `off`.
-    pub const OAUTH_SETTING: &'static str = "iceberg.oauth";
+    pub const OAUTH_SETTING: &'static str = ICEBERG_OAUTH.name();
 
     /// Reads whether there are tokens.
     ///
     /// # Errors
     /// Neither `on` nor `off`.
     pub fn parse_oauth(text: &str) -> Result<bool, String> {
-        match text {
-            "on" => Ok(true),
-            "off" => Ok(false),
-            _ => Err("write on or off".to_owned()),
-        }
+        ICEBERG_OAUTH.parse(text)
     }
 
     /// Answers a request for a token: the `POST` of a form. Whatever stands in the query of the
@@ -77,7 +73,7 @@ impl Gateway {
     ) -> Result<OauthToken, Problem> {
         let view = self.metadata.control(Freshness::Confirmed).await;
         let view = view.map_err(AuthError::from)?;
-        if !self.has_oauth(&view) {
+        if !ICEBERG_OAUTH.get(&view) {
             return Err(Problem::Off);
         }
         if !info.secure && self.has_tls(&view) {
@@ -114,17 +110,11 @@ impl Gateway {
         address: IpAddr,
     ) -> Result<Principal, AuthError> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
-        if !self.has_oauth(&view) {
+        if !ICEBERG_OAUTH.get(&view) {
             return Err(AuthError::InvalidToken);
         }
         let identity = self.web_identity(token, None, address).await?;
         Ok(Principal::WebIdentity(identity))
-    }
-
-    fn has_oauth(&self, view: &ControlView) -> bool {
-        let set = view.setting_value(Self::OAUTH_SETTING).ok().flatten();
-        set.and_then(|text| Self::parse_oauth(&text).ok())
-            .unwrap_or(true)
     }
 
     /// Whose access key and secret these are.

@@ -2,9 +2,17 @@ use super::ControlView;
 use crate::control::keys as key;
 use crate::control::limits::SIGNING_KEYS_MAX;
 use crate::control::model::{SealedSecret, Setting, SigningKey};
-use crate::control::names::REBALANCE_SETTING;
 use crate::control::read_error::ReadError;
 use lakeport_proto::control::{SealedSecretRow, SettingRow, SigningKeyRow, SigningKeyState};
+use lakeport_settings::{REBALANCE, Source};
+
+impl Source for ControlView {
+    type Error = ReadError;
+
+    fn setting_text(&self, name: &str) -> Result<Option<String>, ReadError> {
+        self.setting_value(name)
+    }
+}
 
 impl ControlView {
     /// The value of a setting; `None` when it was never set or set back to its default.
@@ -18,8 +26,7 @@ impl ControlView {
     /// Whether votes, leaders, positions and old objects move by themselves, or stay where an operator has put them; so
     /// they do while the setting can't be read.
     pub fn is_rebalanced(&self) -> bool {
-        let setting = self.setting_value(REBALANCE_SETTING);
-        setting.is_ok_and(|value| value.as_deref() != Some("off"))
+        REBALANCE.try_get(self).unwrap_or(false)
     }
 
     /// A setting with its history; `None` when it was never set.

@@ -1,0 +1,147 @@
+//! Every setting. A declaration has:
+//!
+//! - `name`, `help` and `parse`.
+//! - `default`: the default as an operator would write it. If no such text exists, it describes the default, and
+//!   `unset` is the value.
+//! - `stored` (optional): normalises a value before it is stored.
+
+use crate::maintenance::{Job, JobConfig};
+use crate::parse::{self, UrlMode};
+use crate::setting::settings;
+use lakeport_types::Geometry;
+use std::time::Duration;
+
+settings! {
+    SHARING_ENDPOINT: Option<String> {
+        name: "delta_sharing.endpoint",
+        default: "the address of the request",
+        help: "scheme://host[:port] that recipients use, in profiles and file URLs",
+        parse: |text| parse::endpoint(text).map(Some),
+        unset: None,
+        stored: |endpoint| endpoint,
+    }
+
+    // Clients such as Spark assume an hour, and renew URLs with less than 15 minutes left. With less than a minute a URL
+    // expires before a large file is read; a presigned URL can't state more than seven days.
+    SHARING_URL_EXPIRY: Duration {
+        name: "delta_sharing.presigned_url_expiry",
+        default: "1h",
+        help: "Lifetime of file URLs, 1m to 7d",
+        parse: |text| parse::duration(text, "1m", "7d"),
+    }
+
+    SHARING_URLS: UrlMode {
+        name: "delta_sharing.urls",
+        default: "balanced",
+        help: "Host in file URLs: balanced (the endpoint) or direct (a node that holds the file)",
+        parse: parse::url_mode,
+    }
+
+    ICEBERG_OAUTH: bool {
+        name: "iceberg.oauth",
+        default: "on",
+        help: "Whether the Iceberg catalog issues OAuth2 bearer tokens for access keys: on or off",
+        parse: parse::switch,
+    }
+
+    ICEBERG_NAMESPACE_SEPARATOR: char {
+        name: "iceberg.namespace_separator",
+        default: "%1F",
+        help: "Separator of namespace levels for Iceberg clients, such as %2E for proxies that reject %1F",
+        parse: parse::separator,
+    }
+
+    ICEBERG_COMPACTION: JobConfig {
+        name: "iceberg.compaction",
+        default: "disabled",
+        help: "Compaction of Iceberg tables, such as: enabled targetFileSizeMB=512 interval=60",
+        parse: |text| JobConfig::parse_setting(Job::Compaction, text),
+        unset: JobConfig::default(),
+        stored: |config| Some(config.line(Job::Compaction)),
+    }
+
+    ICEBERG_SNAPSHOT_MANAGEMENT: JobConfig {
+        name: "iceberg.snapshot_management",
+        default: "disabled",
+        help: "Snapshot expiry of Iceberg tables, such as: enabled maxSnapshotAgeHours=120 minSnapshotsToKeep=1",
+        parse: |text| JobConfig::parse_setting(Job::Snapshots, text),
+        unset: JobConfig::default(),
+        stored: |config| Some(config.line(Job::Snapshots)),
+    }
+
+    ICEBERG_UNREFERENCED_FILE_REMOVAL: JobConfig {
+        name: "iceberg.unreferenced_file_removal",
+        default: "disabled",
+        help: "Orphan file removal for Iceberg tables, such as: enabled unreferencedDays=3 noncurrentDays=10",
+        parse: |text| JobConfig::parse_setting(Job::Files, text),
+        unset: JobConfig::default(),
+        stored: |config| Some(config.line(Job::Files)),
+    }
+
+    // The default outlasts the longest read and a file URL. The minimum is what a full store grants, and the maximum is
+    // the longest lifetime of a URL; versioning keeps objects for longer.
+    GARBAGE_GRACE: Duration {
+        name: "garbage.grace",
+        default: "1h",
+        help: "Delay before the space of deleted objects is reclaimed, 1m to 7d; shorter on full drives",
+        parse: |text| parse::duration(text, "1m", "7d"),
+    }
+
+    HEAL_SPEED: u64 {
+        name: "heal.speed",
+        default: "0",
+        help: "Bytes per second that each node may write for heal and rebalance, and read for scrub, verify and manual \
+               heal, such as 100MB; 0 is unlimited",
+        parse: parse::speed,
+    }
+
+    // Shards leave a drive that is being drained in any case.
+    REBALANCE: bool {
+        name: "rebalance",
+        default: "on",
+        help: "Whether shards, voters and leaders are rebalanced across drives and nodes: on or off",
+        parse: parse::switch,
+    }
+
+    // More often wears drives out and finds nothing new; less often lets damage accumulate.
+    SCRUB_EVERY: Option<Duration> {
+        name: "scrub.every",
+        default: "30d",
+        help: "Time within which the scrub reads every shard, 1d to 366d, or off",
+        parse: |text| parse::duration_or_off(text, "1d", "366d"),
+    }
+
+    // A search lists every shard, so searches can't be closer than a minute; beyond a month orphans would fill drives.
+    ORPHANS_EVERY: Duration {
+        name: "orphans.every",
+        default: "6h",
+        help: "Interval of the search for shards left by failed uploads, 1m to 30d",
+        parse: |text| parse::duration(text, "1m", "30d"),
+    }
+
+    STORAGE_STANDARD: Option<Geometry> {
+        name: "storage.standard",
+        default: "chosen from the number of nodes and drives",
+        help: "Data and parity shards of new objects, such as 12+4; `admin cluster expand` applies it",
+        parse: |text| parse::geometry(text).map(Some),
+        unset: None,
+        stored: |geometry| geometry.map(|geometry| geometry.to_string()),
+    }
+
+    STORAGE_REDUCED_REDUNDANCY: Option<Geometry> {
+        name: "storage.reduced_redundancy",
+        default: "as storage.standard",
+        help: "Data and parity shards of REDUCED_REDUNDANCY objects, such as 14+2",
+        parse: |text| parse::geometry(text).map(Some),
+        unset: None,
+        stored: |geometry| geometry.map(|geometry| geometry.to_string()),
+    }
+
+    // Off by default: S3 keeps incomplete uploads, and some writers complete theirs days later.
+    MULTIPART_EXPIRY: Option<Duration> {
+        name: "multipart.expiry",
+        default: "off",
+        help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
+        parse: |text| parse::duration_or_off(text, "1m", "366d"),
+    }
+}

@@ -1,0 +1,187 @@
+//! Parsers for the values of settings. Each error is a message for the operator.
+
+use lakeport_types::{Geometry, parse_duration};
+use percent_encoding::percent_decode_str;
+use std::time::Duration;
+use url::Url;
+
+/// Below this a lost drive takes months to heal: more likely the unit is missing.
+const SPEED_MIN: u64 = 1_000_000;
+
+/// With more parity than this times the data, the trailers of large objects exceed their size limit.
+const PARITY_MAX: u8 = 2;
+
+/// Which host the URLs of data files name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UrlMode {
+    /// The one endpoint that recipients use; the load balancer behind it knows the nodes.
+    Balanced,
+    /// A node that holds the file.
+    Direct,
+}
+
+/// `on` or `off`.
+pub fn switch(text: &str) -> Result<bool, String> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("expected on or off".to_owned()),
+    }
+}
+
+/// A duration such as `1d12h`, from `min` to `max`.
+pub fn duration(text: &str, min: &str, max: &str) -> Result<Duration, String> {
+    within(text, min, max)?.ok_or_else(|| format!("expected a duration between {min} and {max}"))
+}
+
+/// As [`duration`], or `None` for `off`.
+pub fn duration_or_off(text: &str, min: &str, max: &str) -> Result<Option<Duration>, String> {
+    if text == "off" {
+        return Ok(None);
+    }
+    let out_of_range = || format!("expected off, or a duration between {min} and {max}");
+    within(text, min, max)?.ok_or_else(out_of_range).map(Some)
+}
+
+fn within(text: &str, min: &str, max: &str) -> Result<Option<Duration>, String> {
+    let parse = |text| parse_duration(text).map_err(|error| error.to_string());
+    let value = parse(text)?;
+    Ok((parse(min)?..=parse(max)?)
+        .contains(&value)
+        .then_some(value))
+}
+
+/// Bytes: a whole number with an optional unit, such as `100MB` or `4GiB`.
+pub fn bytes(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit());
+    let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
+    let unit: u64 = match unit.trim() {
+        "" | "B" => 1,
+        "kB" | "KB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => return None,
+    };
+    number.parse::<u64>().ok()?.checked_mul(unit)
+}
+
+/// Bytes per second; `0` is unlimited.
+pub fn speed(text: &str) -> Result<u64, String> {
+    if text.trim() == "0" {
+        return Ok(0);
+    }
+    bytes(text)
+        .filter(|speed| *speed >= SPEED_MIN)
+        .ok_or_else(|| "expected 0 (no limit) or at least 1MB, such as 100MB".to_owned())
+}
+
+/// `http(s)://HOST[:PORT]`, normalised as clients write it in the signed `Host` header: in lower case, and without the
+/// default port.
+pub fn endpoint(text: &str) -> Result<String, String> {
+    let url = Url::parse(text).map_err(|error| error.to_string())?;
+    let is_plain = matches!(url.scheme(), "http" | "https")
+        && url.path() == "/"
+        && url.query().is_none()
+        && url.fragment().is_none()
+        && url.username().is_empty()
+        && url.password().is_none();
+    match is_plain {
+        true => Ok(url.origin().ascii_serialization()),
+        false => Err("expected http(s)://HOST[:PORT] and nothing more".to_owned()),
+    }
+}
+
+/// `balanced` or `direct`.
+pub fn url_mode(text: &str) -> Result<UrlMode, String> {
+    match text {
+        "balanced" => Ok(UrlMode::Balanced),
+        "direct" => Ok(UrlMode::Direct),
+        _ => Err("expected balanced or direct".to_owned()),
+    }
+}
+
+/// One character, which may be percent-encoded, that has no other meaning in names and URLs.
+pub fn separator(text: &str) -> Result<char, String> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    let mut chars = decoded.iter().flat_map(|text| text.chars());
+    match (chars.next(), chars.next()) {
+        (Some(one), None) if !"/%?#&=+, ".contains(one) && !one.is_alphanumeric() => Ok(one),
+        _ => Err(
+            "use one character that is not a letter, a digit or reserved in URLs, such as %2E"
+                .into(),
+        ),
+    }
+}
+
+/// Data and parity shards, such as `8+4`.
+pub fn geometry(text: &str) -> Result<Geometry, String> {
+    let geometry = Geometry::parse(text).filter(|g| g.parity <= PARITY_MAX * g.data);
+    geometry.ok_or_else(|| {
+        format!(
+            "expected data+parity, such as 8+4: {} shards at most, with parity at most twice the data",
+            Geometry::MAX_WIDTH
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn speeds() {
+        let check = |text, expected| assert_eq!(speed(text).ok(), expected, "{text}");
+        check("0", Some(0));
+        check("100MB", Some(100_000_000));
+        check("100 MB", Some(100_000_000));
+        check("64MiB", Some(64 << 20));
+        check("2GB", Some(2_000_000_000));
+        check("1500000", Some(1_500_000));
+        for bad in ["", "MB", "100", "-1", "1.5GB", "10Mbit", "0MB"] {
+            check(bad, None);
+        }
+        check("99999999999GB", None);
+    }
+
+    /// A URL that is signed for `lake:443` is requested with `Host: lake`, and rejected.
+    #[test]
+    fn endpoints_are_normalised_as_clients_write_them() {
+        for (text, expected) in [
+            ("http://localhost:9000", "http://localhost:9000"),
+            ("https://Lake.Example.net:443/", "https://lake.example.net"),
+            ("http://lake.example.net:80", "http://lake.example.net"),
+            ("https://lake.example.net:80", "https://lake.example.net:80"),
+            ("http://[::1]:9000/", "http://[::1]:9000"),
+        ] {
+            assert_eq!(endpoint(text).as_deref(), Ok(expected));
+        }
+        for bad in [
+            "",
+            "lake.example.net",
+            "lake.example.net:9000",
+            "ftp://x",
+            "https://",
+            "https://x/path",
+            "https://u@x",
+            "https://:p@x",
+            "https://x?y",
+            "https://x#y",
+        ] {
+            assert!(endpoint(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn separators() {
+        assert_eq!(separator("%2E"), Ok('.'));
+        assert_eq!(separator("."), Ok('.'));
+        assert_eq!(separator("%1F"), Ok('\u{1f}'));
+        for bad in ["", "ab", "%2F", "a", "%", "%FF", "&", " "] {
+            assert!(separator(bad).is_err(), "{bad}");
+        }
+    }
+}
