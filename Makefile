@@ -116,7 +116,7 @@ suite-pyiceberg:
 	@$(PYTHON) crates/interop/pyiceberg/run.py --binary "$(BIN)"
 suite-chaos:
 	@$(PYTEST) chaos
-	@$(PYTHON) chaos/run.py --loopback --scenario kill --seed 1 --seconds 10
+	@$(PYTHON) chaos/run.py --loopback --scenario kill --topology 4x2 --seed 1 --seconds 10
 suite-kill:
 	@$(PYTHON) $(SUITES)/kill_nine.py --binary "$(BIN)" --kills 5
 
@@ -177,9 +177,9 @@ PAUSE ?= 0
 SECONDS ?= 60
 SEED ?= 1
 SCENARIO ?= mixed
-chaos: build venv ## Four nodes, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
+chaos: build venv ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables libfaketime
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" --pause "$(PAUSE)"
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
 mutants: build venv ## Deliberate faults, each of which the chaos checks must find (as root; half an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables libfaketime

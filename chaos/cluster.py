@@ -18,6 +18,7 @@ from botocore.credentials import Credentials
 import network
 from disks import DISK_BYTES, Disk
 from faults import clocks
+from topology import TOPOLOGIES
 
 sys.path.append(str(Path(__file__).parents[1] / "crates/interop/faults"))
 from store import BINARY, READY_WITHIN_S, ROOT, Store, free_port, wait_for  # noqa: E402
@@ -170,8 +171,9 @@ class Cluster:
     """`jumps`: clocks can be set, which makes every look at them slower. `metadata_apart`: they have drives of their own.
     `volatile`: a power cut takes all that was not flushed."""
 
-    def __init__(self, home, n_nodes=4, n_drives=2, loopback=False, jumps=False, metadata_apart=False, volatile=False, disk_bytes=DISK_BYTES):
+    def __init__(self, home, topology=TOPOLOGIES["4x2"], loopback=False, jumps=False, metadata_apart=False, volatile=False, disk_bytes=DISK_BYTES):
         self.secret, self.jumps, self.metadata_apart, self.volatile = secrets.token_hex(32), jumps, metadata_apart, volatile
+        self.topology, n_nodes, n_drives = topology, topology.nodes, topology.drives
         # Held by who takes a drive out of the store, or puts another one in its place.
         self.renewal = threading.Lock()
         # Held by who gives power back.
@@ -182,6 +184,8 @@ class Cluster:
 
     def words(self):
         """How every node is told of all drives."""
+        if len(self.nodes) == 1:
+            return [str(drive) for drive in self.nodes[0].drives]
         return [f"{node.endpoint}{drive}" for node in self.nodes for drive in node.drives]
 
     def start(self):
@@ -214,8 +218,8 @@ class Cluster:
             status, text = node.get("/_lakeport/health/cluster")
             if status != 200 or node.get("/_lakeport/health/ready")[0] != 200:
                 return f"{node.name}: {status} {text}"
-            health = node.health()
-            if health["reasons"] or health["can_lose_nodes"] != 1 or health["can_lose_drives"] != 2:
+            health, wanted = node.health(), self.topology
+            if health["reasons"] or health["can_lose_nodes"] < wanted.can_lose_nodes or health["can_lose_drives"] < wanted.can_lose_drives:
                 return f"{node.name}: {text}"
         return None
 

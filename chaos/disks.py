@@ -177,5 +177,8 @@ class Disk:
             finally:
                 os.close(filler)
 
+    def has_metadata(self):
+        return any((self.path / "lakeport/meta").glob("store-*"))
+
     def free(self):
         (self.path / FILLER).unlink(missing_ok=True)

@@ -8,6 +8,8 @@ import sys
 import time
 from pathlib import Path
 
+import judge
+
 # Where each fault shows: the scenario that does what it can't bear.
 MUTANTS = {
     "UnflushedShards": "power",
@@ -37,17 +39,24 @@ SECONDS = 150
 RUN = Path(__file__).with_name("run.py")
 
 
+def finding_in(output):
+    """The first finding of a named check in the output of a run. A run that breaks off has caught nothing."""
+    names = "|".join(check.__name__.removeprefix("checks.") for check in judge.CHECKS)
+    found = re.search(rf"^({names}): (.*)", output, re.MULTILINE)
+    return found and found.groups()
+
+
 def hunt(name, seconds, attempts):
     """The check that finds it, and after how many seconds; `None` for one that nothing finds."""
     began = time.monotonic()
     for seed in range(1, attempts + 1):
-        command = [sys.executable, RUN, "--scenario", MUTANTS[name], "--seed", str(seed), "--seconds", str(seconds), "--sweep"]
+        command = [sys.executable, RUN, "--scenario", MUTANTS[name], "--seed", str(seed), "--seconds", str(seconds), "--sweep",
+                   "--topology", "4x2"]
         done = subprocess.run(command, env=os.environ | {"LAKEPORT_MUTANT": name}, capture_output=True, text=True)
-        if done.returncode:
-            # What no check found ended the load, in the last line.
-            found = re.search(r"^(\w+): (.*)", done.stdout, re.MULTILINE)
-            found = found.groups() if found else ("load", done.stderr.strip().splitlines()[-1])
+        if found := finding_in(done.stdout):
             return found, time.monotonic() - began
+        if done.returncode:
+            print(f"{name}, seed {seed}: the run failed, but no check did: {done.stderr.strip().splitlines()[-1]}", file=sys.stderr)
     return None, time.monotonic() - began
 
 

@@ -12,6 +12,7 @@ from collections import Counter
 import judge
 import losses
 import schedule
+import topology
 from bars.stalls import Stalls
 from cluster import Cluster, trim, wait_for
 from faults import throttles
@@ -45,9 +46,10 @@ class Run:
     def __init__(self, args, home):
         scenario = schedule.read(args.scenario)
         self.home, self.seconds, self.pause, self.began = home, args.seconds, args.pause, time.monotonic()
-        self.schedule = schedule.Schedule(scenario, args.seed, args.loopback)
-        self.cluster = Cluster(home, loopback=args.loopback, jumps="clock" in self.schedule.weights, metadata_apart=scenario.metadata_apart,
-                               volatile=scenario.volatile)
+        shape = topology.choose(args.seed, [args.topology] if args.topology else scenario.topologies)
+        self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape)
+        self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
+                               metadata_apart=scenario.metadata_apart, volatile=scenario.volatile)
         self.history = History(home / "history.jsonl")
         self.clients, self.load = Clients(self.cluster, random.Random(args.seed)), Load()
         self.registers, self.archive, self.tables = (kind(self.clients, self.history, args.seed) for kind in (Registers, Archive, Tables))
@@ -106,7 +108,7 @@ class Run:
         planned = self.schedule.round(self.number)
         schedule.inflict(planned, self.cluster, self.history)
         self.faults.update(fault.fault for fault in planned)
-        names = " ".join(fault.fault for fault in planned)
+        names = " ".join(fault.fault + (f" for {fault.lasts:.0f} s" if fault.is_outage else "") for fault in planned)
         took, left = self.settle()
         with self.load.held():
             if not left and schedule.DAMAGE.intersection(fault.fault for fault in planned):
@@ -235,5 +237,5 @@ class Run:
         """This run as a row of the record."""
         faults = ", ".join(f"{name} {n}" if n > 1 else name for name, n in sorted(self.faults.items()))
         found = ", ".join(sorted({finding["check"] for finding in self.findings})) or "none"
-        return [args.scenario, args.seed, f"{self.lasted():.0f}", self.history.count,
+        return [args.scenario, args.seed, self.cluster.topology.name, f"{self.lasted():.0f}", self.history.count,
                 f"{faults} in {self.n_rounds} rounds, {self.moved} positions moved", f"{self.slowest:.0f} s", found]

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import judge
 import network
+from topology import TOPOLOGIES
 
 SHOWN = 10
 # Above what clients wait for an answer.
@@ -77,6 +78,7 @@ def main():
     parser.add_argument("--scenario", default="mixed", help="a file of scenarios/")
     parser.add_argument("--seconds", type=int, default=60, help="how long new faults begin")
     parser.add_argument("--seed", type=int, default=1, help="chooses everything that is left to chance")
+    parser.add_argument("--topology", choices=TOPOLOGIES, help="nodes x drives (default: chosen by the seed)")
     parser.add_argument("--pause", type=float, default=0, help="seconds that a client rests between two operations, for long runs beside other work")
     parser.add_argument("--loopback", action="store_true", help="no namespaces: faults of the network and of drives are left out")
     parser.add_argument("--record", type=Path, help="a file to which the run is added, a row of a table")

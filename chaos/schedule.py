@@ -6,8 +6,10 @@ import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 
-from faults import clocks, drives, network, nodes, process, throttles
+import outages
+from faults import clocks, drive_sets, drives, network, nodes, process, throttles
 from together import together
+from topology import TOPOLOGIES
 
 FAULTS = {fault.__name__: fault for fault in (
     process.kill, process.pause, process.restart, process.kill_all, process.flapping,
@@ -16,12 +18,14 @@ FAULTS = {fault.__name__: fault for fault in (
     network.large_lost, network.slow_link, network.far_away, network.spoiled,
     drives.unmounted, drives.failed, drives.worn, drives.stuck, drives.power_cut, drives.blackout, drives.full, drives.lost, drives.returned,
     drives.flips, nodes.wiped, nodes.rewound,
+    drive_sets.set_failed, drive_sets.set_full, drive_sets.set_stuck, drive_sets.set_lost,
     clocks.clock, throttles.slow_drive, throttles.slow_node,
 )}
 # They destroy what a drive held, and the store bears that of one drive at a time, or of one node.
-DAMAGE = {"lost", "returned", "flips", "wiped", "rewound"}
+DAMAGE = {"lost", "returned", "flips", "wiped", "rewound", "set_lost"}
 # Only drives with a cache of their own can do so.
-OF_CACHES = {"worn", "stuck"}
+OF_CACHES = {"worn", "stuck", "set_stuck"}
+NEED_PEERS = {name for name, fault in FAULTS.items() if fault.__module__ in (network.__name__, nodes.__name__)}
 # A round: some quiet, then faults that begin within a few seconds of each other and overlap.
 QUIET_S = 4
 BEGINS_WITHIN_S = 8
@@ -43,6 +47,11 @@ class Scenario:
     drains_s: tuple = (20, 120)
     # How long clients of objects rest between two operations, where the machine is to be there for others.
     objects_rest_s: float = 0
+    # The seed chooses one of these.
+    topologies: tuple = tuple(TOPOLOGIES)
+    # The share of rounds with a single long fault that the store says it tolerates, and its length.
+    outages: float = 0
+    outage_s: tuple = (25, 180)
 
 
 def read(name):
@@ -56,20 +65,29 @@ class Planned:
     lasts: float
     fault: str
     seed: str
+    is_outage: bool = False
 
 
 class Schedule:
-    def __init__(self, scenario, seed, loopback=False):
+    def __init__(self, scenario, seed, loopback=False, topology=TOPOLOGIES["4x2"]):
         # Without namespaces there is nothing to be done to the network, and drives are folders.
         possible = {process.__name__, clocks.__name__} if loopback else {fault.__module__ for fault in FAULTS.values()}
         if not throttles.possible():
             possible -= {throttles.__name__}
         self.weights = {name: weight for name, weight in scenario.faults.items() if FAULTS[name].__module__ in possible}
+        if topology.nodes == 1:
+            self.weights = {name: weight for name, weight in self.weights.items() if name not in NEED_PEERS}
+        self.tolerated = {name: weight for name, weight in self.weights.items() if name in outages.tolerated(topology.can_lose_nodes)}
         self.scenario, self.seed = scenario, seed
 
     def round(self, number):
         """The faults of a round: the same for the same seed."""
         chance = random.Random(f"{self.seed}/{number}")
+        if self.tolerated and self.scenario.outages and chance.random() < self.scenario.outages:
+            [name] = chance.choices(list(self.tolerated), self.tolerated.values())
+            # Short ones are more frequent: each doubling of the length is as likely.
+            shortest, longest = self.scenario.outage_s
+            return [Planned(QUIET_S, shortest * (longest / shortest) ** chance.random(), name, f"{self.seed}/{number}/0", is_outage=True)]
         weights, names = dict(self.weights), []
         for _ in range(chance.randint(*self.scenario.at_once)):
             names += chance.choices(list(weights), weights.values())
@@ -89,8 +107,13 @@ def inflict(planned, cluster, history):
 def inflict_one(planned, cluster, history):
     time.sleep(planned.at)
     fault = FAULTS[planned.fault](cluster, random.Random(planned.seed))
+    metadata = outages.metadata_drives(cluster) if planned.is_outage else None
     start = history.now()
     hit = next(fault)
+    began = history.now()
     time.sleep(planned.lasts)
+    if planned.is_outage:
+        promise = outages.promise(cluster, planned.fault, hit, metadata)
+        history.add(op="outage", fault=planned.fault, node=hit, result="ok", start=began, end=history.now(), **promise)
     next(fault, None)
     history.add(op="fault", fault=planned.fault, node=hit, result="ok", start=start, end=history.now())

@@ -5,12 +5,14 @@ import threading
 from pathlib import Path
 
 import cluster
+import mutants
 import pytest
 import schedule
 from cluster import wait_for
 from faults import volatile
 from load.clients import Load
 from run import record
+from topology import TOPOLOGIES, choose
 from together import together
 
 SCENARIOS = [file.stem for file in Path(__file__).parent.glob("scenarios/*.toml")]
@@ -24,6 +26,18 @@ def test_a_seed_chooses_the_faults(name):
     assert one.scenario.volatile or not schedule.OF_CACHES & one.weights.keys()
     for planned in rounds:
         assert planned and sum(fault.fault in schedule.DAMAGE for fault in planned) <= 1
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_seed_chooses_the_topology_and_faults_that_fit_it(name):
+    scenario = schedule.read(name)
+    topologies = [choose(seed, scenario.topologies) for seed in range(1, 6)]
+    assert {topology.name for topology in topologies} == set(scenario.topologies)
+    for topology in topologies:
+        plan = schedule.Schedule(scenario, 1, topology=topology)
+        for planned in (plan.round(n) for n in range(50)):
+            assert topology.nodes > 1 or not {fault.fault for fault in planned} & schedule.NEED_PEERS
+            assert not planned[0].is_outage or len(planned) == 1 and planned[0].lasts >= scenario.outage_s[0]
 
 
 def test_a_load_that_is_held_does_nothing():
@@ -46,6 +60,11 @@ def test_a_load_that_is_held_does_nothing():
     load.stop()
 
 
+def test_only_a_named_check_catches_a_mutant():
+    assert mutants.finding_in("round 1: kill\ntorn: a read ended early\n") == ("torn", "a read ended early")
+    assert not mutants.finding_in("error: the binary is missing\nidle: no put was done\nin all: kill; 1\n")
+
+
 def test_together():
     assert together(lambda n: n * n, range(30), at_once=3) == [n * n for n in range(30)]
     assert together(print, []) == []
@@ -65,7 +84,7 @@ def test_a_node_that_stands_still_while_it_stops_can_be_killed(tmp_path, monkeyp
     monkeypatch.setattr(cluster, "BINARY", "/bin/sleep")
     monkeypatch.setattr(cluster, "STOPS_WITHIN_S", 10)
     monkeypatch.setattr(cluster.Node, "command", lambda _: ["60"])
-    node = cluster.Cluster(tmp_path, n_nodes=1, loopback=True).nodes[0]
+    node = cluster.Cluster(tmp_path, TOPOLOGIES["1x12"], loopback=True).nodes[0]
     node.spawn()
     node.pause()
     # Another fault has it stand still again before it has ended.

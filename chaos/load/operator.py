@@ -6,8 +6,8 @@ import time
 
 # Between two drives.
 PAUSE_S = 20
-# One after the other, each for so many drives: of four nodes with two drives any one may go.
-GEOMETRIES, DRIVES_EACH = ("3+3", "2+2"), 2
+# Drives that are drained between two changes of geometry.
+DRIVES_EACH = 2
 
 
 class Operator:
@@ -54,7 +54,7 @@ class Operator:
             self.until = time.monotonic() + self.chance.uniform(*self.drains_s)
 
     def cut_otherwise(self):
-        node, geometry = self.clients.pick(), GEOMETRIES[self.n_geometries % len(GEOMETRIES)]
+        node, geometry = self.clients.pick(), self.cluster.topology.geometries[self.n_geometries % 2]
 
         def expand():
             node.admin("PUT", "config/storage.standard", {"value": geometry})

@@ -1,0 +1,36 @@
+"""The cluster shapes that a run may have, and what each must tolerate when it is healthy."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Topology:
+    nodes: int
+    drives: int
+    # The operator alternates between these while the load runs. The last one is the default.
+    geometries: tuple[str, str]
+    can_lose_nodes: int
+    can_lose_drives: int
+
+    @property
+    def writable_without(self) -> int:
+        """Failed drives that leave a write quorum, which is at least k + 1 shards."""
+        return self.can_lose_drives - 1
+
+    @property
+    def name(self) -> str:
+        return f"{self.nodes}x{self.drives}"
+
+
+TOPOLOGIES = {topology.name: topology for topology in (
+    Topology(3, 4, ("4+4", "5+4"), can_lose_nodes=1, can_lose_drives=4),
+    Topology(4, 4, ("6+4", "8+4"), can_lose_nodes=1, can_lose_drives=4),
+    Topology(6, 2, ("4+3", "3+3"), can_lose_nodes=1, can_lose_drives=3),
+    Topology(1, 12, ("6+4", "8+4"), can_lose_nodes=0, can_lose_drives=4),
+    Topology(4, 2, ("3+3", "2+2"), can_lose_nodes=1, can_lose_drives=2),
+)}
+
+
+def choose(seed: int, allowed: list[str]) -> Topology:
+    """Consecutive seeds go through the allowed topologies in turn, so a few runs cover all of them."""
+    return TOPOLOGIES[allowed[(seed - 1) % len(allowed)]]
