@@ -5,7 +5,8 @@ use crate::{RocksKv, RocksOptions};
 use lakeport_kv::{CopyPlace, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessPlace};
 use lakeport_kv::{Error, Family, Kv};
 use parking_lot::Mutex;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const WITNESS_FILE: &str = "witness.lp";
@@ -32,14 +33,50 @@ pub fn open_mirror(
     families: &[Family],
     options: RocksMirrorOptions,
 ) -> Result<(MirroredKv, MirrorReport), Error> {
-    let stored: Vec<Family> = families.iter().copied().chain([MIRROR]).collect();
-    let place = |dir| -> Arc<dyn CopyPlace> {
-        Arc::new(RocksPlace::new(dir, stored.clone(), options.rocks.clone()))
-    };
+    let place = |dir| RocksKv::copy_place(dir, families, options.rocks.clone());
     let places = copies.into_iter().map(place).collect();
-    let witness = |dir| -> Arc<dyn WitnessPlace> { Arc::new(WitnessDir::new(dir)) };
-    let witnesses = options.witness_dirs.into_iter().map(witness).collect();
+    let witnesses = options
+        .witness_dirs
+        .into_iter()
+        .map(RocksKv::witness_place)
+        .collect();
     MirroredKv::open_places(places, witnesses, families, options.mirror)
+}
+
+impl RocksKv {
+    /// A directory as a place for a copy, for [`MirroredKv::set_place`]. Touches nothing.
+    pub fn copy_place(
+        dir: PathBuf,
+        families: &[Family],
+        options: RocksOptions,
+    ) -> Arc<dyn CopyPlace> {
+        let stored = families.iter().copied().chain([MIRROR]).collect();
+        Arc::new(RocksPlace::new(dir, stored, options))
+    }
+
+    /// A directory as a place for a witness file, for [`MirroredKv::add_witness`].
+    pub fn witness_place(dir: PathBuf) -> Arc<dyn WitnessPlace> {
+        Arc::new(WitnessDir::new(dir))
+    }
+
+    /// Deletes the copy in a directory, and then its witness file. Other files stay.
+    ///
+    /// # Errors
+    /// [`Error::InUse`] while the copy is open; [`Error::Open`] when it can't be deleted.
+    pub fn clear_copy(dir: &Path) -> Result<(), Error> {
+        Home::clear(dir)?;
+        match std::fs::remove_file(dir.join(WITNESS_FILE)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed_in(dir, &error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn failed_in(dir: &Path, error: &io::Error) -> Error {
+    Error::Open {
+        store: dir.display().to_string(),
+        reason: error.to_string(),
+    }
 }
 
 /// A directory, on a drive that may come and go, for a copy in RocksDB. The directory itself is
@@ -182,5 +219,13 @@ impl CopyPlace for RocksPlace {
         })?;
         home.activate()?;
         built.seal()
+    }
+
+    fn discard(&self) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        *state = State::default();
+        let dir = &self.witness.dir;
+        RocksKv::clear_copy(dir)?;
+        std::fs::remove_dir_all(dir).map_err(|error| failed_in(dir, &error))
     }
 }

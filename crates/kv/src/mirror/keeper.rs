@@ -1,5 +1,5 @@
-//! Looks after places without a live copy: fills what may be filled, and leaves alone what may
-//! not.
+//! Looks after places without a live copy: fills or deletes what may be overwritten, and leaves
+//! alone what may not.
 
 use super::fill::FillError;
 use super::open::read_copy;
@@ -12,8 +12,12 @@ use crate::Error;
 use metrics::counter;
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+/// How long the keeper waits to learn whether copies are still in place.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Wakes the keeper.
 #[derive(Default)]
@@ -93,7 +97,8 @@ pub(super) fn keep(shared: &Weak<Shared>) {
 
 /// Tends every place without a live copy, each on a thread of its own, because a drive may hang.
 fn tend_all(shared: &Arc<Shared>) {
-    if let Err(error) = shared.drop_suspects_now() {
+    probe_all(shared);
+    if let Err(error) = shared.drop_unfit() {
         return tracing::error!(%error, "no metadata copy is usable");
     }
     for index in 0..shared.places.len() {
@@ -117,23 +122,57 @@ fn tend_all(shared: &Arc<Shared>) {
     }
 }
 
+/// Checks that the live copies are still in place, each on a thread of its own. One that hangs is not waited for: the
+/// next write drops it.
+fn probe_all(shared: &Arc<Shared>) {
+    let (done, finished) = channel::<()>();
+    for (index, place) in shared.places.iter().enumerate() {
+        if !place.state.lock().is_live() || place.probing.swap(true, Ordering::AcqRel) {
+            continue;
+        }
+        let (weak, target, done) = (Arc::downgrade(shared), place.place.clone(), done.clone());
+        let probe = move || {
+            let is_moved = !target.is_in_place();
+            drop(target);
+            if let Some(shared) = weak.upgrade() {
+                let place = &shared.places[index];
+                place.moved.store(is_moved, Ordering::Release);
+                place.probing.store(false, Ordering::Release);
+            }
+            drop(done);
+        };
+        let thread = std::thread::Builder::new().name("kv-probe".into());
+        if thread.spawn(probe).is_err() {
+            place.probing.store(false, Ordering::Release);
+        }
+    }
+    drop(done);
+    // Returns when the last sender is dropped.
+    let _ = finished.recv_timeout(PROBE_LIMIT);
+}
+
 impl Shared {
     /// Does all there is to do, on this thread.
     pub(super) fn maintain(&self) -> Result<(), Error> {
-        self.drop_suspects_now()?;
+        for place in self.places.iter() {
+            let is_moved = !place.place.is_in_place();
+            place.moved.store(is_moved, Ordering::Release);
+        }
+        self.drop_unfit()?;
         (0..self.places.len()).for_each(|index| self.tend(index));
         Ok(())
     }
 
-    fn drop_suspects_now(&self) -> Result<(), Error> {
-        // Looked at without the lock: a drive may hang.
-        let moved: Vec<bool> = self.places.iter().map(|p| !p.place.is_in_place()).collect();
+    /// Drops live copies that failed a read, have moved, or are not wanted.
+    fn drop_unfit(&self) -> Result<(), Error> {
+        let is_moved = |place: usize| self.places[place].moved.load(Ordering::Acquire);
         let mut commit = self.commit.lock();
         commit.check()?;
-        for member in commit.live.iter().filter(|m| moved[m.place]) {
+        for member in commit.live.iter().filter(|m| is_moved(m.place)) {
             member.suspect.store(true, Ordering::Release);
         }
-        self.drop_suspects(&mut commit)
+        self.drop_suspects(&mut commit)?;
+        self.drop_unwanted(&mut commit)
     }
 
     /// Looks at a place without a live copy, and fills it when that is right.
@@ -155,7 +194,15 @@ impl Shared {
             Judgement::Wait => return,
             Judgement::Fill(state) => state,
         };
-        tracing::info!(place = %place.name(), ?found, "rebuilding a metadata copy");
+        let entry = &self.places[index];
+        if !entry.is_wanted() {
+            return self.discard(index);
+        }
+        entry.moved.store(false, Ordering::Release);
+        let is_retry = entry.lacks_space.swap(false, Ordering::AcqRel);
+        if !is_retry {
+            tracing::info!(place = %place.name(), "rebuilding a metadata copy");
+        }
         if found != CopyState::Blank {
             // The old copy is back, and must know that it is old before it can go away again.
             self.tell(index);
@@ -168,7 +215,11 @@ impl Shared {
             Ok(()) => tracing::info!(place = %place.name(), "metadata copy is in sync"),
             Err(FillError::Closed) => self.set_state(index, found),
             Err(FillError::Failed(error)) => {
-                tracing::warn!(place = %place.name(), %error, "failed to rebuild a metadata copy");
+                let lacks_space = matches!(error, Error::OutOfSpace { .. });
+                entry.lacks_space.store(lacks_space, Ordering::Release);
+                if !(is_retry && lacks_space) {
+                    tracing::warn!(place = %place.name(), %error, "failed to rebuild a metadata copy");
+                }
                 let reason = error.to_string();
                 self.set_state(index, CopyState::Lost { reason });
             }

@@ -44,7 +44,9 @@ impl MirroredKv {
             options,
         })?;
         let report = shared.report();
-        tracing::info!(copies = report.copies.len(), "metadata store is open");
+        if !report.founded {
+            tracing::info!(copies = report.copies.len(), "metadata store is open");
+        }
         tracing::debug!(?report, "copies of the metadata store");
         Ok((Self { shared }, report))
     }
@@ -52,6 +54,26 @@ impl MirroredKv {
     /// Returns what stands where now.
     pub fn report(&self) -> MirrorReport {
         self.shared.report()
+    }
+
+    /// Says whether a place is to hold a copy. Places are known by name, and a new one is added. In the background, a
+    /// wanted place is filled. The copy in an unwanted one is dropped once a sound wanted copy is live, and deleted
+    /// unless it could not be overwritten either. Which places are wanted is not stored.
+    ///
+    /// # Errors
+    /// When over a thousand places were named.
+    pub fn set_place(&self, place: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
+        self.shared.places.set(place, is_wanted)?;
+        self.shared.bell.ring();
+        Ok(())
+    }
+
+    /// Keeps a witness file in one more place, or updates it in a known one. Blocks.
+    ///
+    /// # Errors
+    /// When the place can't be read, or its file is of another set or history.
+    pub fn add_witness(&self, place: Arc<dyn WitnessPlace>) -> Result<(), Error> {
+        self.shared.add_witness(place)
     }
 
     /// Has places without a live copy looked at now: a drive was replaced.

@@ -29,6 +29,7 @@ mod mirrored_kv;
 mod open;
 mod options;
 mod place;
+mod places;
 mod records;
 mod report;
 mod rows;

@@ -7,6 +7,7 @@ use super::group::GroupQueue;
 use super::keeper::{Bell, keep};
 use super::options::MirrorOptions;
 use super::place::{CopyPlace, Look, WitnessPlace};
+use super::places::Places;
 use super::records::{
     CopyRecord, CopyRows, Generation, Id, MAX_COPIES, MIRROR, Members, put_copy, put_members,
     put_sequence, read_rows,
@@ -77,7 +78,7 @@ pub(super) fn open(parts: Parts) -> Result<Arc<Shared>, Error> {
     };
     let generation = shared.commit.lock().members.generation();
     let beside = seats.iter().map(|s| s.witness.as_ref());
-    let apart = shared.witnesses.len() == witnesses.len();
+    let apart = shared.witnesses.read().len() == witnesses.len();
     let told = apart
         && beside
             .chain(witnesses.iter().map(|w| Some(&w.1)))
@@ -349,8 +350,8 @@ fn share(
         failed: None,
     };
     let shared = Shared {
-        places,
-        witnesses: parts.witnesses,
+        places: Places::new(places),
+        witnesses: RwLock::new(parts.witnesses),
         families: parts.families,
         options: parts.options,
         founded,

@@ -1,3 +1,4 @@
+use super::witness::Witness;
 use crate::{Error, Kv};
 use std::sync::Arc;
 
@@ -48,6 +49,12 @@ pub trait WitnessPlace: Send + Sync + 'static {
     /// # Errors
     /// When the place can't be written.
     fn write_witness(&self, content: &[u8]) -> Result<(), Error>;
+
+    /// The set that the file names, as in [`crate::MirrorReport::set`]; `None` without a readable file.
+    fn witnessed_set(&self) -> Option<String> {
+        let witness = Witness::decode(&self.read_witness().ok()??)?;
+        Some(witness.set.to_string())
+    }
 }
 
 /// A configured place for one copy: in the real world a directory on a drive.
@@ -76,4 +83,10 @@ pub trait CopyPlace: WitnessPlace {
     /// # Errors
     /// When the place can't be written; `look` may then find either store.
     fn activate(&self) -> Result<(), Error>;
+
+    /// Deletes the copy and the witness file, and lets go of the place.
+    ///
+    /// # Errors
+    /// [`Error::InUse`] while the store is still open.
+    fn discard(&self) -> Result<(), Error>;
 }

@@ -20,6 +20,10 @@ pub struct CopyReport {
     pub place: String,
     /// What it holds.
     pub state: CopyState,
+    /// Whether it is to hold a copy: see [`crate::MirroredKv::set_place`].
+    pub is_wanted: bool,
+    /// `false` for a live copy whose directory was removed or unmounted. The last copy stays live even then.
+    pub is_in_place: bool,
 }
 
 /// What a place holds.

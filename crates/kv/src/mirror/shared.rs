@@ -5,6 +5,7 @@ use super::keeper::Bell;
 use super::lane::Lane;
 use super::options::MirrorOptions;
 use super::place::{CopyPlace, WitnessPlace};
+use super::places::Places;
 use super::records::Id;
 use super::report::{CopyReport, CopyState, MirrorReport};
 use super::witness::Witness;
@@ -12,7 +13,7 @@ use crate::{Error, Family};
 use metrics::gauge;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
@@ -22,9 +23,9 @@ const WITNESS_LIMIT: Duration = Duration::from_secs(2);
 
 /// All that writers, readers and the keeper of a mirrored store share.
 pub(super) struct Shared {
-    pub(super) places: Vec<Place>,
+    pub(super) places: Places,
     /// Places on other drives, with nothing but a witness file.
-    pub(super) witnesses: Vec<Arc<dyn WitnessPlace>>,
+    pub(super) witnesses: RwLock<Vec<Arc<dyn WitnessPlace>>>,
     pub(super) families: Vec<Family>,
     pub(super) options: MirrorOptions,
     pub(super) founded: bool,
@@ -43,6 +44,14 @@ pub(super) struct Place {
     pub(super) tended: AtomicBool,
     /// Whether a copy of this set was ever seen there: a blank place gets no witness file.
     pub(super) ours: AtomicBool,
+    /// Whether it is to hold a copy. Otherwise its copy is dropped and deleted.
+    pub(super) wanted: AtomicBool,
+    /// The directory of its live copy was found removed or replaced.
+    pub(super) moved: AtomicBool,
+    /// A check for that has not returned yet.
+    pub(super) probing: AtomicBool,
+    /// The last fill failed for lack of space, so retries are not logged.
+    pub(super) lacks_space: AtomicBool,
 }
 
 impl Place {
@@ -52,6 +61,10 @@ impl Place {
             state: Mutex::new(state),
             tended: AtomicBool::new(false),
             ours: AtomicBool::new(ours),
+            wanted: AtomicBool::new(true),
+            moved: AtomicBool::new(false),
+            probing: AtomicBool::new(false),
+            lacks_space: AtomicBool::new(false),
         }
     }
 }
@@ -66,6 +79,8 @@ impl Shared {
         let copies = self.places.iter().map(|place| CopyReport {
             place: place.place.name(),
             state: place.state.lock().clone(),
+            is_wanted: place.is_wanted(),
+            is_in_place: !place.moved.load(Ordering::Acquire),
         });
         MirrorReport {
             set: set.to_string(),
@@ -110,7 +125,7 @@ impl Shared {
     pub(super) fn bear_witness(&self, commit: &Commit) {
         let ours = self.places.iter().filter(|place| place.is_ours());
         let beside = ours.map(|place| Target::Beside(place.place.clone()));
-        let apart = self.witnesses.iter().map(|w| Target::Apart(w.clone()));
+        let apart = self.witnesses.read().clone().into_iter().map(Target::Apart);
         let targets = beside.chain(apart).collect();
         write_witnesses(targets, commit.witness(), self.options.inline);
     }
@@ -118,7 +133,11 @@ impl Shared {
 
 impl Place {
     fn is_ours(&self) -> bool {
-        self.ours.load(std::sync::atomic::Ordering::Acquire)
+        self.ours.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.wanted.load(Ordering::Acquire)
     }
 }
 

@@ -2,5 +2,6 @@ mod choose;
 mod crash;
 mod failover;
 mod golden;
+mod moving;
 mod script;
 mod world;

@@ -275,6 +275,13 @@ impl CopyPlace for DiskPlace {
             Ok(())
         })
     }
+
+    fn discard(&self) -> Result<(), Error> {
+        self.0.step(|state| {
+            (state.active, state.building, state.witness) = (None, None, None);
+            Ok(())
+        })
+    }
 }
 
 /// A store on a disk.

@@ -1,0 +1,130 @@
+//! The places of a mirror, which change while it serves: copies are added, and retired when they are no longer wanted.
+
+use super::commit::Commit;
+use super::copies::Member;
+use super::place::{CopyPlace, WitnessPlace};
+use super::report::CopyState;
+use super::shared::{Place, Shared};
+use super::witness::Witness;
+use crate::Error;
+use parking_lot::Mutex;
+use std::ops::Index;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Distinct directories that one open store can ever use: twice the drives that a node may have.
+const MAX_PLACES: usize = 1024;
+
+/// An append-only list, so that the index of a place stays valid and reading takes no lock.
+pub(super) struct Places {
+    slots: Box<[OnceLock<Box<Place>>]>,
+    len: AtomicUsize,
+    adding: Mutex<()>,
+}
+
+impl Places {
+    pub(super) fn new(places: Vec<Place>) -> Self {
+        let len = places.len();
+        let mut slots: Vec<_> = places.into_iter().map(|p| Box::new(p).into()).collect();
+        slots.resize_with(MAX_PLACES.max(len), OnceLock::new);
+        Self {
+            slots: slots.into(),
+            len: AtomicUsize::new(len),
+            adding: Mutex::new(()),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len.load(Ordering::Acquire)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Place> {
+        (0..self.len()).map(|index| &self[index])
+    }
+
+    /// Says whether a place is to hold a copy, and adds it unless one of that name is known.
+    pub(super) fn set(&self, place: Arc<dyn CopyPlace>, is_wanted: bool) -> Result<(), Error> {
+        let _adding = self.adding.lock();
+        let name = place.name();
+        if let Some(known) = self.iter().find(|known| known.place.name() == name) {
+            known.wanted.store(is_wanted, Ordering::Release);
+            return Ok(());
+        }
+        let slot = self.slots.get(self.len()).ok_or_else(|| Error::Open {
+            store: name,
+            reason: format!(
+                "{MAX_PLACES} directories were used since the start; restart the server"
+            ),
+        })?;
+        let new = slot.get_or_init(|| Box::new(Place::new(place, CopyState::Blank, false)));
+        new.wanted.store(is_wanted, Ordering::Release);
+        self.len.fetch_add(1, Ordering::AcqRel);
+        Ok(())
+    }
+}
+
+impl Index<usize> for Places {
+    type Output = Place;
+
+    fn index(&self, index: usize) -> &Place {
+        self.slots[index].get().expect("an index below the length")
+    }
+}
+
+impl Shared {
+    /// Goes on without live copies that are no longer wanted, provided that a sound one is left.
+    pub(super) fn drop_unwanted(&self, commit: &mut Commit) -> Result<(), Error> {
+        // Decided once, because the flags may change meanwhile.
+        let stays = |member: &&Member| self.places[member.place].is_wanted();
+        let staying: Vec<&Member> = commit.live.iter().filter(stays).collect();
+        if staying.len() == commit.live.len() || staying.iter().all(|m| m.is_suspect()) {
+            return Ok(());
+        }
+        let staying: Vec<usize> = staying.iter().map(|member| member.place).collect();
+        let generation = commit.members.generation().number;
+        for member in commit.live.extract_if(.., |m| !staying.contains(&m.place)) {
+            self.set_state(member.place, CopyState::Stale { generation });
+        }
+        self.go_on_without(commit, Vec::new())
+    }
+
+    /// Deletes a retired copy. One that a snapshot still reads is deleted by a later call.
+    pub(super) fn discard(&self, index: usize) {
+        let place = &self.places[index];
+        let name = place.place.name();
+        match place.place.discard() {
+            Ok(()) => {
+                place.ours.store(false, Ordering::Release);
+                let reason = "retired".into();
+                self.set_state(index, CopyState::Absent { reason });
+                tracing::info!(place = %name, "removed a surplus metadata copy");
+            }
+            Err(Error::InUse { .. }) => {}
+            Err(error) => tracing::warn!(place = %name, %error, "failed to remove a metadata copy"),
+        }
+    }
+
+    /// Keeps a witness file in this place from now on.
+    pub(super) fn add_witness(&self, place: Arc<dyn WitnessPlace>) -> Result<(), Error> {
+        let name = place.name();
+        let found = place.read_witness()?;
+        let found = found.and_then(|bytes| Witness::decode(&bytes));
+        let commit = self.commit.lock();
+        commit.check()?;
+        if found.is_some_and(|w| w.set != commit.set || commit.members.parted_from(w.generation)) {
+            return Err(Error::Open {
+                store: name,
+                reason: "its witness file belongs to another store, or to a diverged copy".into(),
+            });
+        }
+        let mut witnesses = self.witnesses.write();
+        if witnesses.iter().all(|known| known.name() != name) {
+            witnesses.push(place);
+        }
+        drop(witnesses);
+        if found != Some(commit.witness()) {
+            self.bear_witness(&commit);
+        }
+        Ok(())
+    }
+}
