@@ -102,7 +102,7 @@ pub(crate) async fn create(
         .unwrap_or_else(|| random_text(&admin, 40, SECRET_ALPHABET));
     if secret.len() < SECRET_MIN {
         return Err(AdminError::invalid(
-            "a secret key has at least 8 characters",
+            "a secret key must have at least 8 characters",
         ));
     }
     let expires = match spec.expires.as_deref() {

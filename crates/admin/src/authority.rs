@@ -32,7 +32,7 @@ pub(crate) async fn rotate(
 ) -> Result<Json<Value>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let rotation = admin.authority.as_ref().ok_or_else(|| {
-        let message = "this store has one node, and nothing certifies it";
+        let message = "a single-node store has no certificate authority";
         AdminError::new(ErrorClass::PreconditionFailed, "NoAuthority", message)
     })?;
     let authority = rotation.rotate().await?;

@@ -20,19 +20,20 @@ pub(crate) fn basis_of(headers: &HeaderMap) -> Result<Option<Basis>, AdminError>
         let value = value.to_str().map(str::trim);
         value
             .map(Some)
-            .map_err(|_| AdminError::invalid(format!("{name} can't be read")))
+            .map_err(|_| AdminError::invalid(format!("invalid {name} header")))
     };
     match (text(IF_NONE_MATCH)?, text(IF_MATCH)?) {
         (None, None | Some("*")) => Ok(None),
         (Some("*"), None) => Ok(basis_absent()),
         (None, Some(tag)) => {
             let revision = tag.trim_matches('"').parse().ok().filter(|r| *r != 0);
-            let revision = revision
-                .ok_or_else(|| AdminError::invalid(format!("if-match: '{tag}' is no revision")))?;
+            let revision = revision.ok_or_else(|| {
+                AdminError::invalid(format!("if-match: '{tag}' is not a revision"))
+            })?;
             Ok(basis_revision(revision))
         }
         _ => Err(AdminError::invalid(
-            "write if-none-match: * or if-match: \"REVISION\", not both",
+            "use either if-none-match: * or if-match: \"REVISION\", not both",
         )),
     }
 }
@@ -53,7 +54,7 @@ pub(crate) fn basis_seen(
     };
     let refused = Refused {
         reason: reason.into(),
-        detail: "the change is for a new one".to_owned(),
+        detail: "the request has if-none-match: *".to_owned(),
     };
     Err(AdminError::refused(&refused, subject))
 }

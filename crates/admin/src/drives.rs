@@ -44,7 +44,7 @@ pub(crate) async fn get(
 pub(crate) fn no_such_drive(id: &str) -> AdminError {
     let message = format!("there is no drive {id}");
     AdminError::new(ErrorClass::NotFound, "NoSuchDrive", message)
-        .with_remedy("`lakeport admin drive list ALIAS` shows the drives there are")
+        .with_remedy("`lakeport admin drive list ALIAS` lists the drives")
 }
 
 /// Every drive of the map, those that are gone included.
@@ -95,7 +95,7 @@ pub(crate) async fn add(
     let path = path.trim_end_matches('/');
     let is_plain = path.starts_with('/') && !path.split('/').any(|part| part == "..");
     if !is_plain {
-        let message = format!("'{path}' is no absolute path of a directory");
+        let message = format!("'{path}' is not an absolute directory path");
         return Err(AdminError::invalid(message));
     }
     let node = find_node(&*admin.map().await?, &node)?.id;
@@ -122,10 +122,10 @@ pub(crate) async fn remove(
         DriveState::DriveDraining | DriveState::DriveFailed
     );
     if !is_told {
-        let message = format!("drive {id} was not told to leave");
+        let message = format!("drive {id} has not been drained or declared lost");
         return Err(
             AdminError::new(ErrorClass::PreconditionFailed, "WrongState", message)
-                .with_remedy("empty it first: `lakeport admin drive drain ALIAS DRIVE`"),
+                .with_remedy("drain it first: `lakeport admin drive drain ALIAS DRIVE`"),
         );
     }
     let command = command::Kind::SetDriveState(SetDriveState {

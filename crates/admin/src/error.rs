@@ -107,7 +107,7 @@ impl AdminError {
             Reason::NoSuchNode | Reason::NoSuchDrive => (
                 ErrorClass::NotFound,
                 "NotFound",
-                format!("{subject}: there is none any more"),
+                format!("{subject}: it no longer exists"),
             ),
             Reason::WrongState => (
                 ErrorClass::PreconditionFailed,
@@ -117,12 +117,12 @@ impl AdminError {
             Reason::AlreadyExists | Reason::TableExists => (
                 ErrorClass::AlreadyExists,
                 "AlreadyExists",
-                format!("'{subject}' exists already: {}", refused.detail),
+                format!("'{subject}' already exists: {}", refused.detail),
             ),
             Reason::StaleRevision => (
                 ErrorClass::PreconditionFailed,
                 "Changed",
-                format!("'{subject}' was changed by another meanwhile: look again"),
+                format!("'{subject}' was modified concurrently"),
             ),
             Reason::InUse => (
                 ErrorClass::PreconditionFailed,
@@ -132,7 +132,7 @@ impl AdminError {
             Reason::LimitReached => (
                 ErrorClass::InvalidInput,
                 "LimitReached",
-                format!("a limit is reached: {}", refused.detail),
+                format!("limit reached: {}", refused.detail),
             ),
             _ => (
                 ErrorClass::InvalidInput,
@@ -176,7 +176,7 @@ impl IntoResponse for AdminError {
 impl From<Denied> for AdminError {
     fn from(denied: Denied) -> Self {
         if denied.is_unavailable {
-            let message = "rights can't be checked now";
+            let message = "permissions can't be checked now";
             return Self::new(ErrorClass::Unavailable, "Unavailable", message);
         }
         Self::new(ErrorClass::Forbidden, "AccessDenied", denied.to_string())

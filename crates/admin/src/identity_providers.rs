@@ -137,14 +137,14 @@ fn check_guards(name: &str, spec: &ProviderSpec) -> Result<(), AdminError> {
     let (missing, remedy) = if !has_role && spec.allowed_policies.is_empty() {
         (
             "allowed_policies is missing: the policies that its tokens may name",
-            "write allowed_policies=NAME,… with * for any letters; \"allowed_policies=*\" lets tokens name \
+            "pass allowed_policies=NAME,… (* is a wildcard); \"allowed_policies=*\" lets tokens name \
              every policy, consoleAdmin too",
         )
     } else if has_role && spec.subjects.is_empty() {
         (
-            "subjects is missing: whose tokens give the policies of role_policy",
-            "write subjects=PATTERN,… as tokens have them in sub, such as \"subjects=repo:acme/*\"; \
-             \"subjects=*\" lets in everybody whom the provider knows",
+            "subjects is missing: the identities that are granted role_policy",
+            "pass subjects=PATTERN,… to match the sub claim, such as \"subjects=repo:acme/*\"; \
+             \"subjects=*\" accepts every identity of the provider",
         )
     } else {
         return Ok(());
@@ -173,7 +173,7 @@ async fn row(
             (Err(why), None) => {
                 let message = format!("identity provider '{name}': {why}");
                 return Err(AdminError::invalid(message).with_remedy(
-                    "config_url is the URL of its issuer, as this server reaches it",
+                    "set config_url to the issuer's URL; it must be reachable from the server",
                 ));
             }
         },

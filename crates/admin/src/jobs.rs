@@ -113,7 +113,7 @@ pub(crate) async fn list(
         match answer {
             Ok(found) => jobs.extend(found.into_iter().map(|job| on_node(job, node))),
             Err(error) => {
-                tracing::info!(%node, %error, "its jobs are not known");
+                tracing::info!(%node, %error, "could not list the jobs of a node");
                 silent.push(node.0);
             }
         }
@@ -150,12 +150,14 @@ pub(crate) async fn stop(
     match stopped.map_err(|why| silent(node, &why))? {
         None => Ok(StatusCode::NO_CONTENT),
         Some(NotStopped::Unknown) => Err(no_such_job(&id)),
-        Some(why @ NotStopped::ByItself) => {
-            let (class, message) = (ErrorClass::PreconditionFailed, format!("job {id}: {why}"));
+        Some(NotStopped::ByItself) => {
+            let (class, message) = (
+                ErrorClass::PreconditionFailed,
+                format!("job {id} is automatic and can't be stopped"),
+            );
             Err(
                 AdminError::new(class, "RunsByItself", message).with_remedy(
-                    "`lakeport admin config set ALIAS heal.speed 100MB` slows it down, and `rebalance off` begins no \
-                 move for balance",
+                    "`lakeport admin config set ALIAS heal.speed 100MB` slows it down, and `rebalance off` stops rebalancing",
                 ),
             )
         }
@@ -180,14 +182,14 @@ fn on_node(mut job: Value, node: NodeId) -> Value {
 }
 
 fn no_such_job(id: &str) -> AdminError {
-    let message = format!("there is no job {id}: its node was stopped since, or it is long over");
+    let message = format!("there is no job {id}: its node has restarted, or it finished long ago");
     AdminError::new(ErrorClass::NotFound, "NoSuchJob", message).with_remedy(
-        "`lakeport admin job list ALIAS` shows those there are; what was asked for can be asked for again",
+        "`lakeport admin job list ALIAS` lists the jobs; a heal or verify job can be started again",
     )
 }
 
 fn silent(node: NodeId, why: &str) -> AdminError {
-    let message = format!("node {node} does this job, and does not answer: {why}");
+    let message = format!("node {node} runs this job and is unreachable: {why}");
     AdminError::new(ErrorClass::Unavailable, "NodeUnreachable", message)
 }
 

@@ -10,9 +10,10 @@ use time::macros::format_description;
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     // `serde` takes a list for the fields of a type in their order: `[]` once made a user.
     if body.trim_ascii_start().first() != Some(&b'{') {
-        return Err(AdminError::invalid("the body is no JSON object"));
+        return Err(AdminError::invalid("the request body is not a JSON object"));
     }
-    serde_json::from_slice(body).map_err(|e| AdminError::invalid(format!("the body: {e}")))
+    serde_json::from_slice(body)
+        .map_err(|e| AdminError::invalid(format!("invalid request body: {e}")))
 }
 
 /// For fields that are true when nothing is said.

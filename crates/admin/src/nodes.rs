@@ -67,7 +67,7 @@ pub(crate) async fn get(
 pub(crate) fn no_such_node(id: &str) -> AdminError {
     let message = format!("there is no node {id}");
     AdminError::new(ErrorClass::NotFound, "NoSuchNode", message)
-        .with_remedy("`lakeport admin node list ALIAS` shows the nodes there are")
+        .with_remedy("`lakeport admin node list ALIAS` lists the nodes")
 }
 
 /// Every node of the map, removed ones included. One that is up by the map and says nothing to this node is suspect: either

@@ -78,9 +78,9 @@ pub(crate) async fn put(
     caller.authorize(&Resource::Server).await?;
     check_identity_name(&name).map_err(|e| AdminError::invalid(format!("policy '{name}': {e}")))?;
     let document = std::str::from_utf8(&body)
-        .map_err(|_| AdminError::invalid("a policy document is UTF-8"))?;
+        .map_err(|_| AdminError::invalid("a policy document must be UTF-8"))?;
     let malformed = |error: lakeport_iam::Error| {
-        AdminError::invalid(format!("policy '{name}' can't be read: {error}"))
+        AdminError::invalid(format!("policy '{name}' is invalid: {error}"))
     };
     let policy = Policy::parse(document).map_err(malformed)?;
     let there = admin

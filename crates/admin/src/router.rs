@@ -103,7 +103,7 @@ impl Admin {
     pub(crate) async fn map(&self) -> Result<Arc<ClusterMap>, AdminError> {
         let map = self.control(Freshness::Linearizable).await?.map()?;
         map.ok_or_else(|| {
-            let message = "no store is founded here yet";
+            let message = "the cluster has not been bootstrapped yet";
             AdminError::new(ErrorClass::Unavailable, "Unavailable", message)
         })
     }

@@ -181,7 +181,7 @@ pub(crate) async fn put(
             "NoSuchSetting",
             format!("there is no setting '{key}'"),
         )
-        .with_remedy("`lakeport admin config list ALIAS` shows the settings there are"));
+        .with_remedy("`lakeport admin config list ALIAS` lists the settings"));
     };
     let new: NewValue = parse(&body)?;
     let value = new.value.as_deref().map(check).transpose();

@@ -152,7 +152,7 @@ fn table_name(text: &str) -> Result<TableName, AdminError> {
     let (schema, table) = text
         .split_once('/')
         .filter(|(schema, table)| !schema.is_empty() && !table.is_empty())
-        .ok_or_else(|| AdminError::invalid(format!("'{text}': write SCHEMA/TABLE")))?;
+        .ok_or_else(|| AdminError::invalid(format!("'{text}': expected SCHEMA/TABLE")))?;
     Ok(TableName {
         schema: schema.to_owned(),
         table: table.to_owned(),
@@ -165,7 +165,7 @@ impl Admin {
         let view = self.control(Freshness::Linearizable).await?;
         view.share(name)?.ok_or_else(|| {
             AdminError::no_such("NoSuchShare", "share", name)
-                .with_remedy("`lakeport table share list ALIAS` shows the shares there are")
+                .with_remedy("`lakeport table share list ALIAS` lists the shares")
         })
     }
 

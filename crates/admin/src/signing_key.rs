@@ -93,7 +93,7 @@ pub(crate) async fn rotate(
     tracing::info!(
         signing_key,
         ended = spec.end_urls,
-        "another key signs URLs of shared files"
+        "rotated the key that signs the URLs of shared files"
     );
     Ok(Json(Rotated {
         signing_key,

@@ -125,17 +125,17 @@ fn unreadable(change: &TableChange, place: &str, error: &Error) -> AdminError {
         ErrorClass::NotFound => AdminError::new(ErrorClass::NotFound, "NoSuchTable", message)
             .with_remedy(match change.table.source {
                 TableRef::Delta { .. } => {
-                    "the spec is NAME:delta:BUCKET:PATH, and PATH holds the folder _delta_log"
+                    "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder"
                 }
                 TableRef::Uniform { .. } => {
-                    "the spec is NAME:uniform:WAREHOUSE:NAMESPACE:TABLE, as the catalog has them"
+                    "the spec is NAME:uniform:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog"
                 }
             }),
         class => {
             let refusal = AdminError::new(class, "TableUnreadable", message);
             match error {
                 Error::UnreadableColumns { .. } => refusal.with_remedy(format!(
-                    "to share it without these columns, write \"{}:readable\"",
+                    "to share it without these columns, use \"{}:readable\"",
                     change.table.spec()
                 )),
                 _ => refusal,

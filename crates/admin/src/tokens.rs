@@ -132,7 +132,7 @@ pub(crate) async fn remove(
     caller.authorize(&Resource::Server).await?;
     let token_id: Uuid = id
         .parse()
-        .map_err(|_| AdminError::invalid(format!("'{id}' is no token id: it is a UUID")))?;
+        .map_err(|_| AdminError::invalid(format!("'{id}' is not a token ID: expected a UUID")))?;
     let command = command::Kind::RemoveToken(RemoveToken {
         token_id: Bytes::copy_from_slice(token_id.as_bytes()),
     });

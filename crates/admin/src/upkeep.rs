@@ -45,7 +45,7 @@ pub(crate) async fn replace_drive(
     caller.authorize(&Resource::Server).await?;
     let drive = id
         .parse()
-        .map_err(|_| AdminError::invalid(format!("'{id}' is no drive id: it is a UUID")))?;
+        .map_err(|_| AdminError::invalid(format!("'{id}' is not a drive ID: expected a UUID")))?;
     let replaced = admin.drives.replace(drive).await?;
     Ok((
         StatusCode::ACCEPTED,

@@ -259,8 +259,8 @@ impl Growth {
         let is_down = |d: &&Drive| d.state != DriveState::DriveOk || !is_up(d.node, &self.map);
         let down = self.drives.iter().find(is_down)?;
         let message = format!("drive {} of node {} is down", down.label, down.node);
-        let remedy = "bring it back first, or give it up with `lost`: new placement groups are made \
-                      over the drives that stay";
+        let remedy = "bring it back, or declare it lost with `lakeport admin drive lost`: new placement groups \
+                      use all remaining drives";
         Some(Obstacle::never("DriveDown", message, remedy))
     }
 
@@ -301,7 +301,7 @@ impl Growth {
 
 /// What operators would regret of a geometry as soon as a node is gone.
 fn weakness(nodes: &[u16], asked: Geometry) -> Option<Obstacle> {
-    let remedy = "set a geometry with more parity, or say --force";
+    let remedy = "set a geometry with more parity, or pass --force";
     let chosen = match check_geometry(nodes, asked, false) {
         Ok(chosen) => chosen,
         Err(error) => {
@@ -316,8 +316,8 @@ fn weakness(nodes: &[u16], asked: Geometry) -> Option<Obstacle> {
     );
     let is_cluster = nodes.iter().filter(|drives| **drives > 0).count() > 1;
     let message = format!(
-        "{asked} puts up to {of_node} shards of an object on one node: while it is down {left} can be written and {needed} \
-         are needed, so nothing could be"
+        "{asked} puts up to {of_node} shards of an object on one node: while that node is down, writes fail, because they \
+         need {needed} shards and only {left} can be written"
     );
     (is_cluster && needed > left).then(|| Obstacle::new("NodeLossStopsWrites", message, remedy))
 }
@@ -362,11 +362,12 @@ fn per_node(drives: &[Drive]) -> Vec<u16> {
 }
 
 fn no_groups() -> AdminError {
-    let message = "no placement group takes writes";
+    let message = "no placement group accepts writes";
     AdminError::new(ErrorClass::Internal, "NoPlacementGroups", message)
 }
 
 fn impossible(error: &Error) -> AdminError {
-    AdminError::new(error.class(), "CantExpand", error.to_string())
-        .with_remedy("add drives or nodes, or have `admin config` ask for another geometry")
+    AdminError::new(error.class(), "CantExpand", error.to_string()).with_remedy(
+        "add drives or nodes, or set another geometry with `lakeport admin config set`",
+    )
 }

@@ -89,7 +89,7 @@ pub(crate) fn leave(
                 refuse(&plan.obstacles, order.force)?;
             }
             let basis = basis_of(&headers)?.or(basis_revision(plan.revision));
-            let reason = format!("told to leave by {}", caller.principal.name());
+            let reason = format!("decommissioned by {}", caller.principal.name());
             let command = leaver.command(Some(way), reason, basis)?;
             admin.propose(command, &leaver.name()).await?;
             Ok((StatusCode::ACCEPTED, Json(plan)))
@@ -195,7 +195,11 @@ impl Leaver {
     fn state_when_kept(&self, drive: &Drive) -> Result<(DriveState, String), AdminError> {
         let node = self.map.nodes.get(&drive.node);
         if node.is_some_and(|node| node.leaving_since.is_some()) {
-            let message = format!("{} leaves with its node {}", self.name(), drive.node);
+            let message = format!(
+                "{} is being removed together with node {}",
+                self.name(),
+                drive.node
+            );
             let remedy = format!("`lakeport admin node keep ALIAS {}` keeps both", drive.node);
             return Err(wrong_state(message).with_remedy(remedy));
         }
@@ -222,8 +226,7 @@ fn wrong_state(message: String) -> AdminError {
 /// A node that is part of the store.
 pub(crate) fn find_node<'a>(map: &'a ClusterMap, id: &str) -> Result<&'a Node, AdminError> {
     let number = id.parse().map(NodeId);
-    let number =
-        number.map_err(|_| AdminError::invalid(format!("'{id}' is no number of a node")))?;
+    let number = number.map_err(|_| AdminError::invalid(format!("'{id}' is not a node number")))?;
     let node = map.nodes.get(&number).ok_or_else(|| no_such_node(id))?;
     match node.state {
         NodeState::NodeRemoved => Err(wrong_state(format!("node {id} was removed"))),
@@ -234,8 +237,8 @@ pub(crate) fn find_node<'a>(map: &'a ClusterMap, id: &str) -> Result<&'a Node, A
 /// A drive that is part of the store.
 pub(crate) fn find_drive<'a>(map: &'a ClusterMap, id: &str) -> Result<&'a Drive, AdminError> {
     let uuid = id.parse::<DriveId>();
-    let uuid =
-        uuid.map_err(|_| AdminError::invalid(format!("'{id}' is no drive id: it is a UUID")))?;
+    let uuid = uuid
+        .map_err(|_| AdminError::invalid(format!("'{id}' is not a drive ID: expected a UUID")))?;
     let drive = map.drives.get(&uuid).ok_or_else(|| no_such_drive(id))?;
     match drive.is_gone() {
         true => Err(wrong_state(format!("drive {id} was removed or replaced"))),

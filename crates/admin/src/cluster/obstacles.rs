@@ -56,8 +56,8 @@ impl Obstacle {
 
     /// Positions that would stay where they are.
     pub(super) fn no_place(stuck: Stuck) -> Self {
-        let remedy = "add a node first; or say --force, and then `lakeport admin cluster expand ALIAS --apply`: \
-                      it makes new placement groups for those that stay, and the old ones may stand closer";
+        let remedy = "add a node first; or pass --force and then run `lakeport admin cluster expand ALIAS --apply`, \
+                      which creates placement groups for the remaining nodes and lets the old ones have more shards per node";
         Self::new("NoPlace", stuck.to_string(), remedy)
     }
 }
@@ -109,15 +109,15 @@ impl Departure {
         match (self.lost, is_down) {
             (true, false) => Some(Obstacle::never(
                 "NotLost",
-                format!("{name} answers: what answers is not lost"),
-                "take it out with `drain`",
+                format!("{name} is reachable, so it can't be declared lost"),
+                "use `drain` to decommission it",
             )),
             (false, true) => Some(Obstacle::new(
                 "NotAnswering",
                 format!(
-                    "{name} does not answer, so its positions could only be rebuilt from others"
+                    "{name} is unreachable, so its data could only be rebuilt from other shards"
                 ),
-                "bring it back first; if it never comes back, give it up with `lost`",
+                "bring it back first; if it is gone permanently, use `lost`",
             )),
             _ => None,
         }
@@ -131,9 +131,10 @@ impl Departure {
         let mut drives = drives.iter().filter_map(|drive| self.map.drives.get(drive));
         let drive = drives.find(|drive| drive.state == DriveState::DriveDown)?;
         let (id, path) = (drive.id, &drive.label);
-        let message = format!("drive {path} of it is down, so that what it has can't move");
-        let remedy =
-            format!("bring the drive back, or give it up: `lakeport admin drive lost ALIAS {id}`");
+        let message = format!("its drive {path} is down, so the data on it can't be moved");
+        let remedy = format!(
+            "bring the drive back, or declare it lost: `lakeport admin drive lost ALIAS {id}`"
+        );
         Some(Obstacle::new("DriveDown", message, &remedy))
     }
 
@@ -146,15 +147,14 @@ impl Departure {
         let remedy = "add another node first";
         match self.map.nodes.values().filter(stays).count() {
             0 => {
-                let message =
-                    format!("no other node is left that stays: node {leaving} is the last");
+                let message = format!("node {leaving} is the last remaining node");
                 Some(Obstacle::never("LastNode", message, remedy))
             }
             // One that is lost votes for nothing already.
             left if left < VOTERS_WANTED && !self.lost => {
                 let nodes = if left == 1 { "node" } else { "nodes" };
                 let message = format!(
-                    "{left} {nodes} would be left to vote: the store would stop as soon as one is down"
+                    "{left} {nodes} would remain as voters: one node failure would stop the cluster"
                 );
                 Some(Obstacle::new("TooFewNodes", message, remedy))
             }
@@ -170,7 +170,7 @@ impl Departure {
         });
         let groups: Vec<String> = groups.map(|group| group.id.to_string()).collect();
         let message = format!("index groups {} have no majority", groups.join(", "));
-        let remedy = "bring nodes back that are down: votes can't move before";
+        let remedy = "bring the down nodes back first: voters can't be moved without a quorum";
         (!groups.is_empty()).then(|| Obstacle::new("NoMajority", message, remedy))
     }
 
@@ -193,7 +193,7 @@ impl Departure {
         Some(Obstacle::new(
             "NoSpace",
             message,
-            "add drives, or delete what is not needed",
+            "add drives, or delete data",
         ))
     }
 }
@@ -201,10 +201,10 @@ impl Departure {
 fn data_lost(left: &Strength<'_>) -> Option<Obstacle> {
     let groups = left.unreadable_groups();
     let message = format!(
-        "{groups} placement groups would have fewer shards left than a read needs: giving this up \
-         may lose their data for good"
+        "{groups} placement groups would have too few shards to be read: declaring this lost \
+         may lose their data permanently"
     );
-    let remedy = "bring it back, or others that are down; `lakeport admin cluster info ALIAS` shows \
+    let remedy = "bring it back, or other down nodes and drives; `lakeport admin cluster info ALIAS` shows \
                   what is still being rebuilt";
     (groups > 0).then(|| Obstacle::new("DataLost", message, remedy))
 }

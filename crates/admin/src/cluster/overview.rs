@@ -133,7 +133,7 @@ impl Positions {
                 self.to_leave += positions;
                 self.stuck.push(format!(
                     "{positions} positions wait for drive {} of node {}, which is down: bring it back, \
-                     or give it up with `lost`",
+                     or declare it lost with `lakeport admin drive lost`",
                     drive.label, drive.node
                 ));
             }

@@ -115,8 +115,9 @@ pub(crate) async fn lead(
         None => (admin.control_voters)(),
     };
     if !voters.contains(&node) {
-        let message = format!("node {node} has no vote in {group}");
-        let remedy = "give it one first: `lakeport admin cluster move-vote ALIAS GROUP FROM TO`";
+        let message = format!("node {node} is not a voter of {group}");
+        let remedy =
+            "make it a voter first: `lakeport admin cluster move-vote ALIAS GROUP FROM TO`";
         return Err(refused("NoVote", message).with_remedy(remedy));
     }
     // Said before anything is changed.
@@ -164,17 +165,16 @@ pub(crate) async fn move_vote(
         return Ok(StatusCode::NO_CONTENT);
     };
     if steered.is_spread {
-        let message = "votes of index groups are spread over the nodes by themselves".to_owned();
-        let remedy =
-            "`lakeport admin config set ALIAS rebalance off` leaves them where you put them";
+        let message = "voters of index groups are rebalanced automatically".to_owned();
+        let remedy = "run `lakeport admin config set ALIAS rebalance off` first";
         return Err(refused("Rebalanced", message).with_remedy(remedy));
     }
     if !row.voters.contains(&from) || row.voters.contains(&to) {
         let message = format!(
-            "a vote in {} goes from a node that has one to a node that has none",
+            "FROM must be a voter of {}, and TO must not be",
             steered.group
         );
-        let remedy = "`lakeport admin cluster groups ALIAS` shows who votes";
+        let remedy = "`lakeport admin cluster groups ALIAS` lists the voters";
         return Err(refused("NoVote", message).with_remedy(remedy));
     }
     // It comes last, because it has yet to learn the group's records.
@@ -222,14 +222,14 @@ impl Steered {
         let group = group.ok_or_else(|| {
             let message = format!("there is no group {name}");
             AdminError::new(ErrorClass::NotFound, "NoSuchGroup", message)
-                .with_remedy("`lakeport admin cluster groups ALIAS` shows those there are")
+                .with_remedy("`lakeport admin cluster groups ALIAS` lists the groups")
         })?;
         let voters = (admin.control_voters)();
         let standings = Standings::ask(&*admin.groups, &map, &voters).await;
         let leader = standings.get(group).ok_or_else(|| {
-            let message = format!("nobody leads {group} now");
+            let message = format!("{group} has no leader now");
             AdminError::new(ErrorClass::Unavailable, "NoLeader", message).with_remedy(
-                "try again; `lakeport admin cluster health ALIAS` says whether nodes are missing",
+                "try again; `lakeport admin cluster health ALIAS` shows whether nodes are down",
             )
         })?;
         let view = admin.control(Freshness::Confirmed).await?;
@@ -264,7 +264,7 @@ impl Steered {
         match node.may_take() {
             true => Ok(node.id),
             false => {
-                let message = format!("node {} is down, or leaves", node.id);
+                let message = format!("node {} is down or being removed", node.id);
                 Err(refused("NotAble", message).with_remedy("choose another node"))
             }
         }
