@@ -68,7 +68,8 @@ def admin_page(store: Store) -> str:
     for path, methods in document["paths"].items():
         for method, route in methods.items():
             success = {code: response for code, response in route["responses"].items() if code.startswith("2")}
-            cells = f"`{method.upper()} {path.removeprefix('/_lakeport/admin/v1')}`", route["summary"]
+            permission = re.findall(r"`[^`]+`", route["description"])[0]
+            cells = f"`{method.upper()} {path}`", route["summary"], permission
             rows += f"| {' | '.join((*cells, schema_names(route.get('requestBody')), schema_names(success)))} |\n"
     return f"""# Admin API
 
@@ -83,8 +84,11 @@ curl --aws-sigv4 aws:amz:us-east-1:s3 --user minioadmin:minioadmin \\
   -H "x-amz-content-sha256: $(sha256sum </dev/null | cut -c1-64)" http://localhost:9000/_lakeport/admin/v1/openapi.json
 ```
 
-| Route | Description | Request | Response |
-| --- | --- | --- | --- |
+Newer servers may add response fields and enum values, so clients must accept unknown ones. Some requests need a second
+permission, such as attaching a policy to a user.
+
+| Route | Description | Permission | Request | Response |
+| --- | --- | --- | --- | --- |
 {rows}"""
 
 

@@ -1,13 +1,14 @@
 //! Access keys of users: the secret is made here, shown once, and stored sealed.
 
 use crate::error::AdminError;
-use crate::json::{parse, print_time};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_gateway::{
     Caller, FILE_KEY_PREFIX, Resource, TEMPORARY_KEY_PREFIX, access_key_purpose,
 };
@@ -17,75 +18,32 @@ use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, PutAccessKey, Sealed, SetKeyStatus, command,
 };
 use lakeport_types::parse_duration;
-use serde::{Deserialize, Serialize};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::CREATE_ACCESS_KEY, create)
+        .on(&api::SET_ACCESS_KEY_STATUS, set_status)
+        .on(&api::DELETE_ACCESS_KEY, remove)
+}
 
 /// Names the one sealing key of a store; rotation brings others.
 pub(crate) const SEALING_KEY_ID: &str = "1";
 /// Shortest secret a caller may choose, in characters (S3 clients ask for 8).
 const SECRET_MIN: usize = 8;
 
-/// What a new key is asked for with. What is absent is made.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct KeySpec {
-    #[serde(default)]
-    access_key: Option<String>,
-    #[serde(default)]
-    secret_key: Option<String>,
-    #[serde(default)]
-    description: String,
-    #[serde(default)]
-    expires: Option<String>,
-}
-
-pub(crate) const KEY_SPEC: Schema = Schema {
-    name: "AccessKeySpec",
-    fields: &[
-        ("accessKey?", Kind::Text),
-        ("secretKey?", Kind::Text),
-        ("description?", Kind::Text),
-        ("expires?", Kind::Text),
-    ],
-};
-
-/// A key just made: the only place where its secret is.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct KeyIssued {
-    access_key: String,
-    secret_key: String,
-    user: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<String>,
-}
-
-pub(crate) const KEY_ISSUED: Schema = Schema {
-    name: "AccessKeyIssued",
-    fields: &[
-        ("accessKey", Kind::Text),
-        ("secretKey", Kind::Text),
-        ("user", Kind::Text),
-        ("expiresAt?", Kind::Text),
-    ],
-};
-
-pub(crate) async fn create(
+async fn create(
     State(admin): State<Admin>,
     caller: Caller,
     Path(user): Path<String>,
-    body: Bytes,
-) -> Result<(StatusCode, Json<KeyIssued>), AdminError> {
+    body: Body<api::AccessKeySpec>,
+) -> Result<(StatusCode, Json<api::AccessKeyIssued>), AdminError> {
     caller.authorize(&Resource::Server).await?;
     // A key of somebody else puts all that they may do into the caller's hands.
     if caller.principal.name() != user {
         let attach = Action::AttachPolicy;
         caller.authorize_also(attach, &Resource::Server).await?;
     }
-    let spec: KeySpec = if body.is_empty() {
-        KeySpec::default()
-    } else {
-        parse(&body)?
-    };
+    let spec = body.parse_or_default()?;
     let id = spec
         .access_key
         .unwrap_or_else(|| random_text(&admin, 20, ID_ALPHABET));
@@ -132,7 +90,7 @@ pub(crate) async fn create(
         based_on: basis_absent(),
     });
     admin.propose(command, &id).await?;
-    let issued = KeyIssued {
+    let issued = api::AccessKeyIssued {
         access_key: id,
         secret_key: secret,
         user,
@@ -155,26 +113,14 @@ fn random_text(admin: &Admin, n: usize, alphabet: &[u8]) -> String {
         .collect()
 }
 
-/// What can be changed of a key.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct KeyStatus {
-    enabled: bool,
-}
-
-pub(crate) const KEY_STATUS: Schema = Schema {
-    name: "AccessKeyStatus",
-    fields: &[("enabled", Kind::Flag)],
-};
-
-pub(crate) async fn set_status(
+async fn set_status(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
-    body: Bytes,
+    body: Body<api::AccessKeyStatus>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let status: KeyStatus = parse(&body)?;
+    let status = body.parse()?;
     let command = command::Kind::SetKeyStatus(SetKeyStatus {
         access_key_id: id.clone(),
         enabled: status.enabled,
@@ -184,7 +130,7 @@ pub(crate) async fn set_status(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,

@@ -2,13 +2,17 @@
 
 use crate::error::AdminError;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use async_trait::async_trait;
 use axum::Json;
 use axum::extract::State;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_types::ErrorClass;
-use serde_json::{Value, json};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&api::ROTATE_AUTHORITY, rotate)
+}
 
 /// Exchanges the authority of a cluster.
 #[async_trait]
@@ -21,20 +25,15 @@ pub trait AuthorityRotation: Send + Sync + 'static {
     async fn rotate(&self) -> Result<String, AdminError>;
 }
 
-pub(crate) const ROTATED: Schema = Schema {
-    name: "AuthorityRotated",
-    fields: &[("authority", Kind::Text)],
-};
-
-pub(crate) async fn rotate(
+async fn rotate(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::AuthorityRotated>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let rotation = admin.authority.as_ref().ok_or_else(|| {
         let message = "a single-node store has no certificate authority";
         AdminError::new(ErrorClass::PreconditionFailed, "NoAuthority", message)
     })?;
     let authority = rotation.rotate().await?;
-    Ok(Json(json!({ "authority": authority })))
+    Ok(Json(api::AuthorityRotated { authority }))
 }

@@ -2,42 +2,34 @@
 
 use crate::cluster::{find_drive, find_node, positions_by};
 use crate::error::AdminError;
-use crate::json::{parse, print_time};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::control::{ClusterMap, Drive, Node, basis_revision};
 use lakeport_proto::control::{DriveState, NodeState, SetDriveState, command};
 use lakeport_types::ErrorClass;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-pub(crate) const DRIVE: Schema = Schema {
-    name: "Drive",
-    fields: &[
-        ("id", Kind::Text),
-        ("node", Kind::Number),
-        ("path", Kind::Text),
-        ("state", Kind::Text),
-        ("reason", Kind::Text),
-        ("since", Kind::Text),
-        ("capacityBytes", Kind::Number),
-        ("positions", Kind::Number),
-    ],
-};
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::GET_DRIVE, get)
+        .on(&api::ADD_DRIVE, add)
+        .on(&api::REMOVE_DRIVE, remove)
+}
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::Drive>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let drives = describe(&*admin.map().await?);
-    let drive = drives.into_iter().find(|drive| drive["id"] == id.as_str());
+    let drive = drives.into_iter().find(|drive| drive.id == id);
     drive.map(Json).ok_or_else(|| no_such_drive(&id))
 }
 
@@ -48,50 +40,33 @@ pub(crate) fn no_such_drive(id: &str) -> AdminError {
 }
 
 /// Every drive of the map, those that are gone included.
-pub(crate) fn describe(map: &ClusterMap) -> Vec<Value> {
+pub(crate) fn describe(map: &ClusterMap) -> Vec<api::Drive> {
     let positions = positions_by(map, |drive| drive.id);
     let one = |drive: &Drive| {
         let (state, reason) = state_of(drive, map.nodes.get(&drive.node));
-        json!({
-            "id": drive.id.to_string(),
-            "node": drive.node.0,
-            "path": drive.label,
-            "state": state,
-            "reason": reason,
-            "since": print_time(drive.state_since),
-            "capacityBytes": drive.capacity_bytes,
-            "positions": positions.get(&drive.id).copied().unwrap_or(0),
-        })
+        api::Drive {
+            id: drive.id.to_string(),
+            node: drive.node.0,
+            path: drive.label.clone(),
+            state,
+            reason,
+            since: print_time(drive.state_since),
+            capacity_bytes: drive.capacity_bytes,
+            positions: positions.get(&drive.id).copied().unwrap_or(0),
+        }
     };
     map.drives.values().map(one).collect()
 }
 
-/// Where a new drive is.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewDrive {
-    path: String,
-}
-
-pub(crate) const NEW_DRIVE: Schema = Schema {
-    name: "NewDrive",
-    fields: &[("path", Kind::Text)],
-};
-
-pub(crate) const DRIVE_ADDED: Schema = Schema {
-    name: "DriveAdded",
-    fields: &[("id", Kind::Text)],
-};
-
 /// Makes an empty drive of a running node part of the store.
-pub(crate) async fn add(
+async fn add(
     State(admin): State<Admin>,
     caller: Caller,
     Path(node): Path<String>,
-    body: Bytes,
-) -> Result<(StatusCode, Json<Value>), AdminError> {
+    body: Body<api::NewDrive>,
+) -> Result<(StatusCode, Json<api::DriveAdded>), AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let NewDrive { path } = parse(&body)?;
+    let api::NewDrive { path } = body.parse()?;
     let path = path.trim_end_matches('/');
     let is_plain = path.starts_with('/') && !path.split('/').any(|part| part == "..");
     if !is_plain {
@@ -100,12 +75,12 @@ pub(crate) async fn add(
     }
     let node = find_node(&*admin.map().await?, &node)?.id;
     let id = admin.drives.add(node, path).await?;
-    let added = json!({ "id": id.to_string() });
+    let added = api::DriveAdded { id: id.to_string() };
     Ok((StatusCode::CREATED, Json(added)))
 }
 
 /// Takes a drive that has been emptied off the map, so that its node lets go of it.
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
@@ -139,13 +114,23 @@ pub(crate) async fn remove(
 }
 
 /// The state of a drive, and why. One whose node is silent can't be fine, whatever was last said of it.
-fn state_of(drive: &Drive, node: Option<&Node>) -> (String, String) {
+fn state_of(drive: &Drive, node: Option<&Node>) -> (api::DriveState, String) {
     let is_silent = node.is_some_and(|node| node.state == NodeState::NodeDown);
     if is_silent && drive.state == DriveState::DriveOk {
-        return ("down".to_owned(), format!("node {} is down", drive.node));
+        return (
+            api::DriveState::Down,
+            format!("node {} is down", drive.node),
+        );
     }
-    let state = format!("{:?}", drive.state);
-    let state = state.trim_start_matches("Drive").to_lowercase();
+    let state = match drive.state {
+        DriveState::DriveOk => api::DriveState::Ok,
+        DriveState::DriveDown => api::DriveState::Down,
+        DriveState::DriveFailed => api::DriveState::Failed,
+        DriveState::DriveDraining => api::DriveState::Draining,
+        DriveState::DriveReplaced => api::DriveState::Replaced,
+        DriveState::DriveRemoved => api::DriveState::Removed,
+        DriveState::Unspecified => api::DriveState::Other("unspecified".to_owned()),
+    };
     (state, drive.reason.clone())
 }
 
@@ -172,7 +157,7 @@ mod tests {
             };
             let (drive, node) = (Drive::try_from(drive), Node::try_from(node));
             let found = state_of(&drive.unwrap(), Some(&node.unwrap()));
-            assert_eq!(found, (state.to_owned(), reason.to_owned()));
+            assert_eq!(found, (state.to_owned().into(), reason.to_owned()));
         };
         check(DriveState::DriveOk, NodeState::NodeUp, "ok", "");
         check(DriveState::DriveFailed, NodeState::NodeDown, "failed", "");

@@ -1,41 +1,14 @@
 //! Errors of the admin API: a stable code, what is wrong, and what to do about it.
 
-use crate::schema::{Kind, Schema};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use lakeport_admin_api::{ErrorBody, ErrorResponse};
 use lakeport_gateway::{AuthError, Denied, RequestInfo};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
 use lakeport_proto::control::{Reason, Refused};
 use lakeport_types::{ErrorClass, HasClass};
-use serde::{Deserialize, Serialize};
-
-/// The body of every error.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorBody {
-    /// Stable, for programs: `NoSuchShare`, `AccessDenied`, …
-    pub code: String,
-    /// For people.
-    pub message: String,
-    /// What to do; empty when there is nothing to say.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub remedy: String,
-}
-
-pub(crate) const ERROR: Schema = Schema {
-    name: "Error",
-    fields: &[("error", Kind::One(&ERROR_BODY))],
-};
-
-pub(crate) const ERROR_BODY: Schema = Schema {
-    name: "ErrorBody",
-    fields: &[
-        ("code", Kind::Text),
-        ("message", Kind::Text),
-        ("remedy?", Kind::Text),
-    ],
-};
 
 /// An error of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,11 +138,7 @@ impl IntoResponse for AdminError {
         if self.status().is_server_error() {
             tracing::warn!(error = %self, "admin request failed");
         }
-        (
-            self.status(),
-            Json(serde_json::json!({ "error": self.body })),
-        )
-            .into_response()
+        (self.status(), Json(ErrorResponse { error: self.body })).into_response()
     }
 }
 

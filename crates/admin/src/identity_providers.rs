@@ -3,13 +3,14 @@
 
 use crate::condition::basis_seen;
 use crate::error::AdminError;
-use crate::json::{parse, print_time, yes};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, role_arn};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -17,106 +18,32 @@ use lakeport_metadata::control::{IdentityProvider, check_identity_name};
 use lakeport_proto::control::{
     DeleteIdentityProvider, IdentityProviderRow, PutIdentityProvider, command,
 };
-use serde::{Deserialize, Serialize};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_IDENTITY_PROVIDERS, list)
+        .on(&api::GET_IDENTITY_PROVIDER, get)
+        .on(&api::PUT_IDENTITY_PROVIDER, put)
+        .on(&api::DELETE_IDENTITY_PROVIDER, remove)
+}
 
 /// The claim that names policies when nothing is said, as with MinIO.
 const POLICY_CLAIM: &str = "policy";
 
-/// What is set of a provider.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct ProviderSpec {
-    /// Of its discovery document, or of its issuer.
-    config_url: String,
-    client_ids: Vec<String>,
-    #[serde(default)]
-    policy_claim: String,
-    #[serde(default)]
-    allowed_policies: Vec<String>,
-    #[serde(default)]
-    role_policies: Vec<String>,
-    #[serde(default)]
-    subjects: Vec<String>,
-    #[serde(default)]
-    description: String,
-    #[serde(default = "yes")]
-    enabled: bool,
-}
-
-pub(crate) const PROVIDER_SPEC: Schema = Schema {
-    name: "IdentityProviderSpec",
-    fields: &[
-        ("configUrl", Kind::Text),
-        ("clientIds", Kind::Texts),
-        ("policyClaim?", Kind::Text),
-        ("allowedPolicies?", Kind::Texts),
-        ("rolePolicies?", Kind::Texts),
-        ("subjects?", Kind::Texts),
-        ("description?", Kind::Text),
-        ("enabled?", Kind::Flag),
-    ],
-};
-
-/// What is shown of a provider.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ProviderView {
-    name: String,
-    enabled: bool,
-    config_url: String,
-    issuer: String,
-    client_ids: Vec<String>,
-    policy_claim: String,
-    allowed_policies: Vec<String>,
-    role_policies: Vec<String>,
-    subjects: Vec<String>,
-    role_arn: String,
-    description: String,
-    created_at: String,
-    updated_at: String,
-    /// For `if-match` of a change.
-    revision: u64,
-}
-
-pub(crate) const PROVIDER: Schema = Schema {
-    name: "IdentityProvider",
-    fields: &[
-        ("name", Kind::Text),
-        ("enabled", Kind::Flag),
-        ("configUrl", Kind::Text),
-        ("issuer", Kind::Text),
-        ("clientIds", Kind::Texts),
-        ("policyClaim", Kind::Text),
-        ("allowedPolicies", Kind::Texts),
-        ("rolePolicies", Kind::Texts),
-        ("subjects", Kind::Texts),
-        ("roleArn", Kind::Text),
-        ("description", Kind::Text),
-        ("createdAt", Kind::Text),
-        ("updatedAt", Kind::Text),
-        ("revision", Kind::Number),
-    ],
-};
-
-pub(crate) const PROVIDERS: Schema = Schema {
-    name: "IdentityProviderList",
-    fields: &[("identityProviders", Kind::Many(&PROVIDER))],
-};
-
-pub(crate) async fn put(
+async fn put(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<ProviderView>, AdminError> {
+    body: Body<api::IdentityProviderSpec>,
+) -> Result<Json<api::IdentityProvider>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     // Whoever signs tokens says who has which policies.
     let attach = Action::AttachPolicy;
     caller.authorize_also(attach, &Resource::Server).await?;
     check_identity_name(&name)
         .map_err(|e| AdminError::invalid(format!("identity provider '{name}': {e}")))?;
-    let spec: ProviderSpec = parse(&body)?;
+    let spec = body.parse()?;
     check_guards(&name, &spec)?;
     let view = admin.control(Freshness::Linearizable).await?;
     let there = view.identity_provider(&name)?;
@@ -132,7 +59,7 @@ pub(crate) async fn put(
 }
 
 /// Whoever adds a provider says what it may give, or to whom: nothing is open because it was forgotten.
-fn check_guards(name: &str, spec: &ProviderSpec) -> Result<(), AdminError> {
+fn check_guards(name: &str, spec: &api::IdentityProviderSpec) -> Result<(), AdminError> {
     let has_role = !spec.role_policies.is_empty();
     let (missing, remedy) = if !has_role && spec.allowed_policies.is_empty() {
         (
@@ -157,7 +84,7 @@ fn check_guards(name: &str, spec: &ProviderSpec) -> Result<(), AdminError> {
 async fn row(
     admin: &Admin,
     name: String,
-    spec: ProviderSpec,
+    spec: api::IdentityProviderSpec,
     there: Option<IdentityProvider>,
 ) -> Result<IdentityProviderRow, AdminError> {
     let known = there
@@ -205,23 +132,23 @@ async fn row(
     })
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<ProviderView>, AdminError> {
+) -> Result<Json<api::IdentityProvider>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     view_of(&admin, &name).await.map(Json)
 }
 
-async fn view_of(admin: &Admin, name: &str) -> Result<ProviderView, AdminError> {
+async fn view_of(admin: &Admin, name: &str) -> Result<api::IdentityProvider, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
     let provider = view.identity_provider(name)?.map(shown);
     provider.ok_or_else(|| AdminError::no_such("NoSuchIdentityProvider", "identity provider", name))
 }
 
-fn shown(provider: IdentityProvider) -> ProviderView {
-    ProviderView {
+fn shown(provider: IdentityProvider) -> api::IdentityProvider {
+    api::IdentityProvider {
         role_arn: role_arn(&provider.name),
         name: provider.name,
         enabled: provider.enabled,
@@ -239,17 +166,17 @@ fn shown(provider: IdentityProvider) -> ProviderView {
     }
 }
 
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<serde_json::Value>, AdminError> {
+) -> Result<Json<api::IdentityProviderList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let providers: Vec<ProviderView> = view.identity_providers()?.into_iter().map(shown).collect();
-    Ok(Json(serde_json::json!({ "identityProviders": providers })))
+    let identity_providers = view.identity_providers()?.into_iter().map(shown).collect();
+    Ok(Json(api::IdentityProviderList { identity_providers }))
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

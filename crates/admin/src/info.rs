@@ -1,89 +1,70 @@
 //! What the store is made of, and how it is.
 
-use crate::drives::{self, DRIVE};
+use crate::drives;
 use crate::error::AdminError;
 use crate::json::print_time;
-use crate::nodes::{NODE, describe};
+use crate::nodes::describe;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::State;
-use lakeport_gateway::{Caller, Resource};
+use lakeport_admin_api as api;
+use lakeport_gateway::{Caller, HealthReport, Resource};
 use lakeport_metadata::Freshness;
-use serde_json::{Value, json};
 
-pub(crate) const INFO: Schema = Schema {
-    name: "Info",
-    fields: &[
-        ("founded", Kind::Flag),
-        ("cluster?", Kind::Text),
-        ("version?", Kind::Text),
-        ("foundedAt?", Kind::Text),
-        ("geometry?", Kind::Text),
-        ("placementGroups?", Kind::Number),
-        ("indexGroups?", Kind::Number),
-        ("nodes?", Kind::Many(&NODE)),
-        ("drives?", Kind::Many(&DRIVE)),
-        ("health?", Kind::One(&HEALTH)),
-        ("counts?", Kind::One(&COUNTS)),
-    ],
-};
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&api::GET_INFO, get)
+}
 
-/// [`lakeport_gateway::HealthReport`].
-pub(crate) const HEALTH: Schema = Schema {
-    name: "Health",
-    fields: &[
-        ("ready", Kind::Flag),
-        ("cluster_ok", Kind::Flag),
-        ("reasons", Kind::Texts),
-        ("can_lose_drives", Kind::NumberOrNull),
-        ("can_lose_nodes", Kind::NumberOrNull),
-        ("control_age_ms", Kind::NumberOrNull),
-    ],
-};
-
-pub(crate) const COUNTS: Schema = Schema {
-    name: "Counts",
-    fields: &[
-        ("buckets", Kind::Number),
-        ("shares", Kind::Number),
-        ("sharedTables", Kind::Number),
-        ("tokens", Kind::Number),
-        ("users", Kind::Number),
-    ],
-};
-
-pub(crate) async fn get(
-    State(admin): State<Admin>,
-    caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Info>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let health = admin.health.report();
+    let health = health(admin.health.report());
     let map = view.map()?;
     let Some(map) = map else {
-        return Ok(Json(json!({ "founded": false })));
+        return Ok(Json(api::Info::default()));
     };
     // Of what is written now: older layouts may have another.
     let mut groups = map.placement_groups.values().rev();
     let geometry = groups.find(|g| g.open).map(|g| g.geometry.to_string());
-    Ok(Json(json!({
-        "founded": true,
-        "cluster": map.cluster.id.to_string(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "foundedAt": print_time(map.cluster.founded),
-        "geometry": geometry,
-        "placementGroups": map.placement_groups.len(),
-        "indexGroups": map.index_groups.len(),
-        "nodes": describe(&admin, &map),
-        "drives": drives::describe(&map),
-        "health": health,
-        "counts": {
-            "buckets": view.counters().n_buckets,
-            "shares": view.counters().n_shares,
-            "sharedTables": view.counters().n_shared_tables,
-            "tokens": view.counters().n_tokens,
-            "users": view.counters().n_users,
-        },
-    })))
+    let counters = view.counters();
+    Ok(Json(api::Info {
+        founded: true,
+        cluster: Some(map.cluster.id.to_string()),
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+        founded_at: Some(print_time(map.cluster.founded)),
+        geometry: Some(geometry),
+        placement_groups: Some(map.placement_groups.len()),
+        index_groups: Some(map.index_groups.len()),
+        nodes: Some(describe(&admin, &map)),
+        drives: Some(drives::describe(&map)),
+        health: Some(health),
+        counts: Some(api::Counts {
+            buckets: counters.n_buckets,
+            shares: counters.n_shares,
+            shared_tables: counters.n_shared_tables,
+            tokens: counters.n_tokens,
+            users: counters.n_users,
+        }),
+    }))
+}
+
+pub(crate) fn health(report: HealthReport) -> api::Health {
+    // No `..`: the health route serves the report itself, and clients read both as `api::Health`.
+    let HealthReport {
+        ready,
+        cluster_ok,
+        reasons,
+        can_lose_drives,
+        can_lose_nodes,
+        control_age_ms,
+    } = report;
+    api::Health {
+        ready,
+        cluster_ok,
+        reasons,
+        can_lose_drives,
+        can_lose_nodes,
+        control_age_ms,
+    }
 }

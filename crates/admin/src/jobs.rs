@@ -2,19 +2,27 @@
 
 use crate::error::AdminError;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use async_trait::async_trait;
 use axum::Json;
 use axum::extract::{Path, State};
 use futures::StreamExt;
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_heal::{JobId, NotStopped, Upkeep};
 use lakeport_metadata::control::Node;
 use lakeport_proto::control::NodeState;
 use lakeport_types::{ErrorClass, NodeId};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::sync::Arc;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_JOBS, list)
+        .on(&api::GET_JOB, get)
+        .on(&api::STOP_JOB, stop)
+}
 
 /// Nodes that are asked at a time.
 const ASKED_AT_ONCE: usize = 64;
@@ -49,61 +57,16 @@ impl JobBoard for Upkeep {
     }
 }
 
-/// [`lakeport_heal::CensusView`].
-const CENSUS: Schema = Schema {
-    name: "Census",
-    fields: &[
-        ("shards", Kind::Number),
-        ("missing", Kind::Number),
-        ("owed", Kind::Number),
-        ("damaged", Kind::Number),
-        ("unknown", Kind::Number),
-        ("onPrevious", Kind::Number),
-        ("margins", Kind::Numbers),
-        ("unreadable", Kind::Number),
-        ("leastMargin?", Kind::Number),
-    ],
-};
-
-/// [`lakeport_heal::JobView`], and the node that does it.
-pub(crate) const JOB: Schema = Schema {
-    name: "Job",
-    fields: &[
-        ("id", Kind::Text),
-        ("node", Kind::Number),
-        ("kind", Kind::Text),
-        ("state", Kind::Text),
-        ("groupsDone", Kind::Number),
-        ("groupsTotal", Kind::Number),
-        ("writes", Kind::Number),
-        ("shardsHealed", Kind::Number),
-        ("shardsLeft", Kind::Number),
-        ("writesLost", Kind::Number),
-        ("bytes", Kind::Number),
-        ("startedMs", Kind::Number),
-        ("endedMs", Kind::Number),
-        ("etaS?", Kind::Number),
-        ("message?", Kind::Text),
-        ("census?", Kind::One(&CENSUS)),
-    ],
-};
-
-/// `silentNodes` are up, and did not say what they do.
-pub(crate) const JOBS: Schema = Schema {
-    name: "JobList",
-    fields: &[("jobs", Kind::Many(&JOB)), ("silentNodes", Kind::Numbers)],
-};
-
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::JobList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
     let up = map.nodes.values().filter(|n| n.state == NodeState::NodeUp);
     let asked = up.map(|node| {
         let (board, node) = (Arc::clone(&admin.jobs), node.id);
-        async move { (node, board.jobs_of(node).await) }
+        async move { (node, jobs_on(&*board, node).await) }
     });
     // Made before they are polled, so that no borrow of the map is left in them.
     let asked: Vec<_> = asked.collect();
@@ -111,35 +74,36 @@ pub(crate) async fn list(
     let (mut jobs, mut silent) = (Vec::new(), Vec::new());
     while let Some((node, answer)) = answers.next().await {
         match answer {
-            Ok(found) => jobs.extend(found.into_iter().map(|job| on_node(job, node))),
+            Ok(found) => jobs.extend(found),
             Err(error) => {
                 tracing::info!(%node, %error, "could not list the jobs of a node");
                 silent.push(node.0);
             }
         }
     }
-    jobs.sort_by_key(|job| (job["startedMs"].as_u64(), job["node"].as_u64()));
+    jobs.sort_by_key(|job| (job.started_ms, job.node));
     silent.sort_unstable();
-    Ok(Json(json!({ "jobs": jobs, "silentNodes": silent })))
+    Ok(Json(api::JobList {
+        jobs,
+        silent_nodes: silent,
+    }))
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::Job>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let (job, node) = find(admin.map().await?.nodes.values(), &id)?;
-    let jobs = admin.jobs.jobs_of(node).await;
+    let jobs = jobs_on(&*admin.jobs, node).await;
     let mut jobs = jobs.map_err(|why| silent(node, &why))?.into_iter();
     let name = job.to_string();
-    let found = jobs.find(|job| job["id"] == name.as_str());
-    found
-        .map(|job| Json(on_node(job, node)))
-        .ok_or_else(|| no_such_job(&id))
+    let found = jobs.find(|job| job.id == name);
+    found.map(Json).ok_or_else(|| no_such_job(&id))
 }
 
-pub(crate) async fn stop(
+async fn stop(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
@@ -176,9 +140,17 @@ fn find<'a>(
     Ok((job, node.id))
 }
 
-fn on_node(mut job: Value, node: NodeId) -> Value {
-    job["node"] = node.0.into();
-    job
+async fn jobs_on(board: &dyn JobBoard, node: NodeId) -> Result<Vec<api::Job>, String> {
+    let jobs = board.jobs_of(node).await?;
+    jobs.into_iter().map(|job| on_node(job, node)).collect()
+}
+
+/// Reads a job as a node reports it. The node may run another version.
+fn on_node(mut job: Value, node: NodeId) -> Result<api::Job, String> {
+    if let Some(fields) = job.as_object_mut() {
+        fields.insert("node".to_owned(), node.0.into());
+    }
+    serde_json::from_value(job).map_err(|e| format!("invalid job report: {e}"))
 }
 
 fn no_such_job(id: &str) -> AdminError {
@@ -196,7 +168,39 @@ fn silent(node: NodeId, why: &str) -> AdminError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lakeport_heal::{CensusView, JobKind, JobState, JobView};
     use lakeport_proto::control::NodeRow;
+    use serde_json::json;
+
+    #[test]
+    fn every_field_of_a_job_reaches_the_client() {
+        let census = CensusView {
+            least_margin: Some(-1),
+            ..CensusView::default()
+        };
+        let view = JobView {
+            id: "7-3".parse().unwrap(),
+            kind: JobKind::Debts,
+            state: JobState::Running,
+            groups_done: 1,
+            groups_total: 2,
+            writes: 3,
+            shards_healed: 4,
+            shards_left: 5,
+            writes_lost: 6,
+            bytes: 7,
+            started_ms: 8,
+            ended_ms: 0,
+            eta_s: Some(9),
+            message: "slow".to_owned(),
+            census: Some(census),
+        };
+        let mut expected = json!(view);
+        let job = on_node(expected.clone(), NodeId(2)).unwrap();
+        assert_eq!(job.kind, api::JobKind::HealBacklog);
+        expected["node"] = json!(2);
+        assert_eq!(json!(job), expected);
+    }
 
     /// What a job is called says where it runs.
     #[test]

@@ -1,24 +1,61 @@
 //! JSON bodies and times as this API writes them.
 
 use crate::error::AdminError;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{FromRequest, Request};
+use bytes::Bytes;
 use lakeport_types::TimestampMs;
 use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+/// The body of a request. Handlers parse it after authorisation, so a denied caller is told nothing else.
+pub(crate) struct Body<T> {
+    bytes: Bytes,
+    parsed: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Body<T> {
+    pub(crate) fn parse(&self) -> Result<T, AdminError> {
+        parse(&self.bytes)
+    }
+
+    /// For a body that may be omitted.
+    pub(crate) fn parse_or_default(&self) -> Result<T, AdminError>
+    where
+        T: Default,
+    {
+        match self.bytes.is_empty() {
+            true => Ok(T::default()),
+            false => self.parse(),
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl<T, S: Send + Sync> FromRequest<S> for Body<T> {
+    type Rejection = BytesRejection;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Self::Rejection> {
+        Ok(Self {
+            bytes: Bytes::from_request(request, state).await?,
+            parsed: PhantomData,
+        })
+    }
+}
+
 /// Reads a body, which is an object; unknown fields are errors where the type says so.
-pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     // `serde` takes a list for the fields of a type in their order: `[]` once made a user.
     if body.trim_ascii_start().first() != Some(&b'{') {
         return Err(AdminError::invalid("the request body is not a JSON object"));
     }
     serde_json::from_slice(body)
         .map_err(|e| AdminError::invalid(format!("invalid request body: {e}")))
-}
-
-/// For fields that are true when nothing is said.
-pub(crate) fn yes() -> bool {
-    true
 }
 
 /// `2026-01-25T23:52:59Z`.

@@ -1,7 +1,7 @@
 //! The operators' API: JSON at `/_lakeport/admin/v1`, signed like S3 requests, described by an
 //! OpenAPI document at `/_lakeport/admin/v1/openapi.json`.
 //!
-//! Each route names its action and asks the one authorisation; what it then does is one command to
+//! Routes and their types are declared in [`lakeport_admin_api`]. A handler authorises, then sends one command to
 //! the control plane. A share is created only after its tables were read, so that a wrong path is
 //! said to the person who typed it and not to the recipient.
 //!
@@ -19,15 +19,13 @@ mod info;
 mod jobs;
 mod json;
 mod nodes;
-mod openapi;
 mod policies;
 mod router;
-mod schema;
+mod routes;
 mod settings;
 mod share_access;
 mod shares;
 mod signing_key;
-mod spec;
 mod table_check;
 mod tokens;
 mod upkeep;
@@ -38,12 +36,9 @@ pub use cluster::{
     Behind, Debts, DriveSpace, GroupBoard, GroupStanding, Outlook, Standings, Strength,
     against_stopping,
 };
-pub use error::{AdminError, ErrorBody};
+pub use error::AdminError;
 pub use jobs::JobBoard;
+pub use lakeport_admin_api::ErrorBody;
 pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,
-};
-pub use spec::{
-    SchemaView, ShareChange, ShareList, ShareView, TableChange, TableCheckView, TableRef,
-    TableView, TokenIssued, TokenList, TokenView,
 };

@@ -4,63 +4,43 @@ use crate::cluster::positions_by;
 use crate::error::AdminError;
 use crate::json::print_time;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Node};
 use lakeport_proto::control::NodeState;
 use lakeport_types::{ErrorClass, TimestampMs};
-use serde_json::{Value, json};
 
-pub(crate) const NODE: Schema = Schema {
-    name: "Node",
-    fields: &[
-        ("id", Kind::Number),
-        ("doorAddress", Kind::Text),
-        ("clusterAddress", Kind::Text),
-        ("state", Kind::Text),
-        ("startedAt?", Kind::Text),
-        ("incarnation", Kind::Number),
-        ("featureLevel", Kind::Number),
-        ("drives", Kind::Number),
-        ("positions", Kind::Number),
-        ("leavingSince?", Kind::Text),
-        ("lost", Kind::Flag),
-        ("votesInControl", Kind::Flag),
-        ("votesInIndexGroups", Kind::Numbers),
-    ],
-};
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&api::LIST_NODES, list).on(&api::GET_NODE, get)
+}
 
-pub(crate) const NODES: Schema = Schema {
-    name: "NodeList",
-    fields: &[("nodes", Kind::Many(&NODE))],
-};
-
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::NodeList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let nodes = match view.map()? {
         Some(map) => describe(&admin, &map),
         None => Vec::new(),
     };
-    Ok(Json(json!({ "nodes": nodes })))
+    Ok(Json(api::NodeList { nodes }))
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::Node>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
     let nodes = describe(&admin, &map);
     let number = id.parse::<u64>().ok();
-    let node = nodes.into_iter().find(|node| node["id"].as_u64() == number);
+    let node = nodes.into_iter().find(|node| Some(node.id) == number);
     node.map(Json).ok_or_else(|| no_such_node(&id))
 }
 
@@ -72,40 +52,34 @@ pub(crate) fn no_such_node(id: &str) -> AdminError {
 
 /// Every node of the map, removed ones included. One that is up by the map and says nothing to this node is suspect: either
 /// the map will learn it in a moment, or only the way between the two is broken.
-pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<Value> {
+pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
     let control_voters = (admin.control_voters)();
     let positions = positions_by(map, |drive| drive.node);
     let one = |node: &Node| {
         let drives = map.drives.values().filter(|drive| drive.node == node.id);
         let groups = map.index_groups.values();
         let groups = groups.filter(|group| group.voters.contains(&node.id));
-        let mut shown = json!({
-            "id": node.id.0,
-            "doorAddress": node.door_address,
-            "clusterAddress": node.cluster_address,
-            "state": match node.state {
-                NodeState::NodeUp if (admin.is_suspect)(node.id) => "suspect",
-                NodeState::NodeUp => "ok",
-                NodeState::NodeDown => "down",
-                NodeState::NodeRemoved => "removed",
-                NodeState::Unspecified => "unknown",
+        api::Node {
+            id: node.id.0,
+            door_address: node.door_address.clone(),
+            cluster_address: node.cluster_address.clone(),
+            state: match node.state {
+                NodeState::NodeUp if (admin.is_suspect)(node.id) => api::NodeState::Suspect,
+                NodeState::NodeUp => api::NodeState::Ok,
+                NodeState::NodeDown => api::NodeState::Down,
+                NodeState::NodeRemoved => api::NodeState::Removed,
+                NodeState::Unspecified => api::NodeState::Unknown,
             },
-            "incarnation": node.incarnation,
-            "featureLevel": node.feature_level,
-            "drives": drives.filter(|drive| !drive.is_gone()).count(),
-            "positions": positions.get(&node.id).copied().unwrap_or(0),
-            "lost": node.lost,
-            "votesInControl": control_voters.contains(&node.id),
-            "votesInIndexGroups": groups.map(|group| group.id.0).collect::<Vec<_>>(),
-        });
-        // One that was never started has no such time.
-        if node.started != TimestampMs(0) {
-            shown["startedAt"] = Value::String(print_time(node.started));
+            started_at: (node.started != TimestampMs(0)).then(|| print_time(node.started)),
+            incarnation: node.incarnation,
+            feature_level: node.feature_level,
+            drives: drives.filter(|drive| !drive.is_gone()).count(),
+            positions: positions.get(&node.id).copied().unwrap_or(0),
+            leaving_since: node.leaving_since.map(print_time),
+            lost: node.lost,
+            votes_in_control: control_voters.contains(&node.id),
+            votes_in_index_groups: groups.map(|group| group.id.0).collect(),
         }
-        if let Some(since) = node.leaving_since {
-            shown["leavingSince"] = Value::String(print_time(since));
-        }
-        shown
     };
     map.nodes.values().map(one).collect()
 }

@@ -2,64 +2,32 @@
 
 use crate::condition::basis_seen;
 use crate::error::AdminError;
-use crate::json::print_time;
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
-use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::{Action, BUILT_IN_POLICIES, Policy};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{PolicyDocument, check_identity_name};
 use lakeport_proto::control::{DeletePolicy, PutPolicy, command};
-use serde::Serialize;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_POLICIES, list)
+        .on(&api::GET_POLICY, get)
+        .on(&api::PUT_POLICY, put)
+        .on(&api::DELETE_POLICY, remove)
+}
 
 /// Policies of one list.
 const LIST_MAX: usize = 10_000;
 
-/// A policy as it is shown.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct PolicyView {
-    name: String,
-    built_in: bool,
-    document: serde_json::Value,
-    /// For `if-match` of a change; 0 for a built-in one.
-    revision: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    updated_at: Option<String>,
-}
-
-pub(crate) const POLICY: Schema = Schema {
-    name: "Policy",
-    fields: &[
-        ("name", Kind::Text),
-        ("builtIn", Kind::Flag),
-        ("document", Kind::One(&DOCUMENT)),
-        ("revision", Kind::Number),
-        ("updatedAt?", Kind::Text),
-    ],
-};
-
-pub(crate) const POLICIES: Schema = Schema {
-    name: "PolicyList",
-    fields: &[("policies", Kind::Many(&POLICY))],
-};
-
-/// As AWS writes it.
-pub(crate) const DOCUMENT: Schema = Schema {
-    name: "PolicyDocument",
-    fields: &[
-        ("Version?", Kind::Text),
-        ("Id?", Kind::Text),
-        ("Statement", Kind::Any),
-    ],
-};
-
-fn shown(policy: &PolicyDocument) -> PolicyView {
-    PolicyView {
+fn shown(policy: &PolicyDocument) -> api::Policy {
+    api::Policy {
         name: policy.name.clone(),
         built_in: policy.built_in,
         revision: policy.revision,
@@ -68,16 +36,16 @@ fn shown(policy: &PolicyDocument) -> PolicyView {
     }
 }
 
-pub(crate) async fn put(
+async fn put(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,
-    body: Bytes,
+    body: Body<api::PolicyDocument>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
     check_identity_name(&name).map_err(|e| AdminError::invalid(format!("policy '{name}': {e}")))?;
-    let document = std::str::from_utf8(&body)
+    let document = std::str::from_utf8(body.bytes())
         .map_err(|_| AdminError::invalid("a policy document must be UTF-8"))?;
     let malformed = |error: lakeport_iam::Error| {
         AdminError::invalid(format!("policy '{name}' is invalid: {error}"))
@@ -110,11 +78,11 @@ pub(crate) async fn put(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<PolicyView>, AdminError> {
+) -> Result<Json<api::Policy>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let policy = view.policy(&name)?.as_ref().map(shown);
@@ -122,10 +90,10 @@ pub(crate) async fn get(
     Ok(Json(policy))
 }
 
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<serde_json::Value>, AdminError> {
+) -> Result<Json<api::PolicyList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut policies = Vec::new();
@@ -134,10 +102,10 @@ pub(crate) async fn list(
         policies.extend(policy.as_ref().map(shown));
     }
     policies.extend(view.policies(None, LIST_MAX)?.iter().map(shown));
-    Ok(Json(serde_json::json!({ "policies": policies })))
+    Ok(Json(api::PolicyList { policies }))
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

@@ -1,27 +1,23 @@
-//! The routes, each with its action.
+//! The router, and the state that handlers share.
 
 use crate::authority::{self, AuthorityRotation};
-use crate::cluster::{self, DriveSpace, GroupBoard, Named, Way};
-use crate::error::{AdminError, auth_error};
+use crate::cluster::{self, DriveSpace, GroupBoard};
+use crate::error::AdminError;
 use crate::jobs::JobBoard;
+use crate::routes::Routes;
 use crate::{
-    access_keys, drives, identity_providers, info, jobs, nodes, openapi, policies, settings,
-    shares, signing_key, tokens, upkeep, users,
+    access_keys, drives, identity_providers, info, jobs, nodes, policies, settings, shares,
+    signing_key, tokens, upkeep, users,
 };
 use async_trait::async_trait;
 use axum::Router;
-use axum::routing::MethodFilter as M;
-use lakeport_gateway::{Gateway, Health, Proof, Routes};
+use lakeport_gateway::{Gateway, Health};
 use lakeport_heal::Upkeep;
-use lakeport_iam::Action as A;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_tables::TableReader;
 use lakeport_types::{DriveId, ErrorClass, NodeId};
 use std::sync::Arc;
-
-/// Where the API is.
-const BASE: &str = "/_lakeport/admin/v1";
 
 /// Makes empty drives part of the store: done by whoever opened the drives.
 #[async_trait]
@@ -109,35 +105,24 @@ impl Admin {
     }
 }
 
-fn at(tail: &str) -> String {
-    format!("{BASE}{tail}")
-}
-
 /// All routes of the API.
 pub fn router(settings: AdminSettings) -> Router {
-    let routes = Routes::new(Arc::clone(&settings.gateway), Proof::Signed, auth_error)
-        .on(M::GET, &at("/openapi.json"), A::ServerInfo, openapi::get)
-        .on(M::GET, &at("/info"), A::ServerInfo, info::get)
-        .on(M::GET, &at("/nodes"), A::ServerInfo, nodes::list)
-        .on(M::GET, &at("/config"), A::ConfigGet, settings::list)
-        .on(M::PUT, &at("/config/{key}"), A::ConfigUpdate, settings::put)
-        .on(
-            M::POST,
-            &at("/signing-key"),
-            A::ConfigUpdate,
-            signing_key::rotate,
-        )
-        .on(M::POST, &at("/heal"), A::Heal, upkeep::heal)
-        .on(M::POST, &at("/census"), A::Heal, upkeep::census)
-        .on(M::GET, &at("/jobs"), A::Heal, jobs::list)
-        .on(M::GET, &at("/jobs/{id}"), A::Heal, jobs::get)
-        .on(M::POST, &at("/jobs/{id}/stop"), A::Heal, jobs::stop)
-        .on(
-            M::POST,
-            &at("/drives/{id}/replace"),
-            A::DriveAdmin,
-            upkeep::replace_drive,
-        );
+    let routes = Routes::new(Arc::clone(&settings.gateway))
+        .with(access_keys::routes)
+        .with(authority::routes)
+        .with(cluster::routes)
+        .with(drives::routes)
+        .with(identity_providers::routes)
+        .with(info::routes)
+        .with(jobs::routes)
+        .with(nodes::routes)
+        .with(policies::routes)
+        .with(settings::routes)
+        .with(shares::routes)
+        .with(signing_key::routes)
+        .with(tokens::routes)
+        .with(upkeep::routes)
+        .with(users::routes);
     let admin = Admin {
         gateway: settings.gateway,
         tables: settings.tables,
@@ -151,224 +136,5 @@ pub fn router(settings: AdminSettings) -> Router {
         is_suspect: settings.is_suspect,
         authority: settings.authority,
     };
-    let routes = with_providers(with_identities(with_shares(routes)));
-    with_members(with_groups(routes)).with_state(admin)
-}
-
-/// Groups of the metadata.
-fn with_groups(routes: Routes<Admin>) -> Routes<Admin> {
-    let (look, act) = (A::ServerInfo, A::DriveAdmin);
-    routes
-        .on(M::GET, &at("/cluster/groups"), look, cluster::list_groups)
-        .on(
-            M::POST,
-            &at("/cluster/groups/{group}/leader"),
-            act,
-            cluster::lead_group,
-        )
-        .on(
-            M::POST,
-            &at("/cluster/groups/{group}/votes"),
-            act,
-            cluster::move_vote,
-        )
-}
-
-/// Nodes and drives that come and go, and what is laid out over them.
-fn with_members(routes: Routes<Admin>) -> Routes<Admin> {
-    use cluster::{keep, leave, preview_leaving};
-    let (look, act) = (A::ServerInfo, A::DriveAdmin);
-    routes
-        .on(M::GET, &at("/cluster"), look, cluster::get)
-        .on(
-            M::GET,
-            &at("/cluster/expansion"),
-            look,
-            cluster::preview_expansion,
-        )
-        .on(M::POST, &at("/cluster/expansion"), act, cluster::expand)
-        .on(M::POST, &at("/cluster/authority"), act, authority::rotate)
-        .on(M::GET, &at("/nodes/{id}"), look, nodes::get)
-        .on(
-            M::GET,
-            &at("/nodes/{id}/drain"),
-            look,
-            preview_leaving(Named::Node, Way::Drain),
-        )
-        .on(
-            M::POST,
-            &at("/nodes/{id}/drain"),
-            act,
-            leave(Named::Node, Way::Drain),
-        )
-        .on(
-            M::GET,
-            &at("/nodes/{id}/lost"),
-            look,
-            preview_leaving(Named::Node, Way::Lost),
-        )
-        .on(
-            M::POST,
-            &at("/nodes/{id}/lost"),
-            act,
-            leave(Named::Node, Way::Lost),
-        )
-        .on(M::POST, &at("/nodes/{id}/keep"), act, keep(Named::Node))
-        .on(M::POST, &at("/nodes/{id}/drives"), act, drives::add)
-        .on(M::GET, &at("/drives/{id}"), look, drives::get)
-        .on(
-            M::GET,
-            &at("/drives/{id}/drain"),
-            look,
-            preview_leaving(Named::Drive, Way::Drain),
-        )
-        .on(
-            M::POST,
-            &at("/drives/{id}/drain"),
-            act,
-            leave(Named::Drive, Way::Drain),
-        )
-        .on(
-            M::GET,
-            &at("/drives/{id}/lost"),
-            look,
-            preview_leaving(Named::Drive, Way::Lost),
-        )
-        .on(
-            M::POST,
-            &at("/drives/{id}/lost"),
-            act,
-            leave(Named::Drive, Way::Lost),
-        )
-        .on(M::POST, &at("/drives/{id}/keep"), act, keep(Named::Drive))
-        .on(M::DELETE, &at("/drives/{id}"), act, drives::remove)
-}
-
-/// Shares and their tokens.
-fn with_shares(routes: Routes<Admin>) -> Routes<Admin> {
-    routes
-        .on(
-            M::POST,
-            &at("/shares"),
-            A::DeltaSharingCreateShare,
-            shares::create,
-        )
-        .on(
-            M::GET,
-            &at("/shares"),
-            A::DeltaSharingListShares,
-            shares::list,
-        )
-        .on(
-            M::GET,
-            &at("/shares/{share}"),
-            A::DeltaSharingGetShare,
-            shares::get,
-        )
-        .on(
-            M::PATCH,
-            &at("/shares/{share}"),
-            A::DeltaSharingUpdateShare,
-            shares::update,
-        )
-        .on(
-            M::DELETE,
-            &at("/shares/{share}"),
-            A::DeltaSharingDeleteShare,
-            shares::remove,
-        )
-        .on(
-            M::POST,
-            &at("/shares/{share}/tokens"),
-            A::DeltaSharingCreateToken,
-            tokens::create,
-        )
-        .on(
-            M::GET,
-            &at("/shares/{share}/tokens"),
-            A::DeltaSharingListTokens,
-            tokens::list,
-        )
-        .on(
-            M::DELETE,
-            &at("/tokens/{id}"),
-            A::DeltaSharingDeleteToken,
-            tokens::remove,
-        )
-}
-
-/// Users, their keys and policies.
-fn with_identities(routes: Routes<Admin>) -> Routes<Admin> {
-    routes
-        .on(M::GET, &at("/users"), A::ListUsers, users::list)
-        .on(M::GET, &at("/users/{name}"), A::GetUser, users::get)
-        .on(M::PUT, &at("/users/{name}"), A::CreateUser, users::put)
-        .on(
-            M::DELETE,
-            &at("/users/{name}"),
-            A::DeleteUser,
-            users::remove,
-        )
-        .on(
-            M::POST,
-            &at("/users/{name}/keys"),
-            A::CreateAccessKey,
-            access_keys::create,
-        )
-        .on(
-            M::PUT,
-            &at("/keys/{id}/status"),
-            A::UpdateAccessKey,
-            access_keys::set_status,
-        )
-        .on(
-            M::DELETE,
-            &at("/keys/{id}"),
-            A::RemoveAccessKey,
-            access_keys::remove,
-        )
-        .on(M::GET, &at("/policies"), A::ListPolicies, policies::list)
-        .on(M::GET, &at("/policies/{name}"), A::GetPolicy, policies::get)
-        .on(
-            M::PUT,
-            &at("/policies/{name}"),
-            A::CreatePolicy,
-            policies::put,
-        )
-        .on(
-            M::DELETE,
-            &at("/policies/{name}"),
-            A::DeletePolicy,
-            policies::remove,
-        )
-}
-
-/// Identity providers. They are settings, and whoever adds one needs a right besides.
-fn with_providers(routes: Routes<Admin>) -> Routes<Admin> {
-    use identity_providers as providers;
-    routes
-        .on(
-            M::GET,
-            &at("/identity-providers"),
-            A::ConfigGet,
-            providers::list,
-        )
-        .on(
-            M::GET,
-            &at("/identity-providers/{name}"),
-            A::ConfigGet,
-            providers::get,
-        )
-        .on(
-            M::PUT,
-            &at("/identity-providers/{name}"),
-            A::ConfigUpdate,
-            providers::put,
-        )
-        .on(
-            M::DELETE,
-            &at("/identity-providers/{name}"),
-            A::ConfigUpdate,
-            providers::remove,
-        )
+    routes.finish(admin)
 }

@@ -2,20 +2,25 @@
 
 use crate::cluster::{REDUCED_REDUNDANCY_SETTING, STANDARD_SETTING, parse_geometry};
 use crate::error::AdminError;
-use crate::json::{parse, print_time};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
-use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_catalog::{COMPACTION_SETTING, FILES_SETTING, SNAPSHOTS_SETTING, parse_maintenance};
 use lakeport_gateway::{Caller, Gateway, Resource, SHARING_ENDPOINT_SETTING};
 use lakeport_heal::Upkeep;
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{SetSetting, command};
 use lakeport_types::ErrorClass;
-use serde::{Deserialize, Serialize};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_SETTINGS, list)
+        .on(&api::PUT_SETTING, put)
+}
 
 /// Gives a value as it is stored, or says what is wrong with it.
 type Check = fn(&str) -> Result<String, String>;
@@ -104,75 +109,32 @@ const SETTINGS: [(&str, &str, Check); 15] = [
     ),
 ];
 
-/// A setting as it is shown.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct SettingView {
-    key: String,
-    meaning: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    changed_by: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    changed_at: Option<String>,
-}
-
-pub(crate) const SETTING: Schema = Schema {
-    name: "Setting",
-    fields: &[
-        ("key", Kind::Text),
-        ("meaning", Kind::Text),
-        ("value?", Kind::Text),
-        ("changedBy?", Kind::Text),
-        ("changedAt?", Kind::Text),
-    ],
-};
-
-pub(crate) const SETTING_LIST: Schema = Schema {
-    name: "SettingList",
-    fields: &[("settings", Kind::Many(&SETTING))],
-};
-
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<serde_json::Value>, AdminError> {
+) -> Result<Json<api::SettingList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut settings = Vec::new();
     for (key, meaning, _) in SETTINGS {
         let found = view.setting(key)?;
         let current = found.map(|setting| setting.current);
-        settings.push(SettingView {
+        settings.push(api::Setting {
             key: key.to_owned(),
-            meaning,
+            meaning: meaning.to_owned(),
             value: current.as_ref().and_then(|c| c.value.clone()),
             changed_by: current.as_ref().map(|c| c.changed_by.clone()),
             changed_at: current.as_ref().map(|c| print_time(c.changed)),
         });
     }
-    Ok(Json(serde_json::json!({ "settings": settings })))
+    Ok(Json(api::SettingList { settings }))
 }
 
-/// A new value; absent: back to the default.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewValue {
-    #[serde(default)]
-    value: Option<String>,
-}
-
-pub(crate) const NEW_VALUE: Schema = Schema {
-    name: "SettingValue",
-    fields: &[("value?", Kind::Text)],
-};
-
-pub(crate) async fn put(
+async fn put(
     State(admin): State<Admin>,
     caller: Caller,
     Path(key): Path<String>,
-    body: Bytes,
+    body: Body<api::SettingValue>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let Some((_, _, check)) = SETTINGS.iter().find(|(name, _, _)| *name == key) else {
@@ -183,7 +145,7 @@ pub(crate) async fn put(
         )
         .with_remedy("`lakeport admin config list ALIAS` lists the settings"));
     };
-    let new: NewValue = parse(&body)?;
+    let new = body.parse()?;
     let value = new.value.as_deref().map(check).transpose();
     let value = value.map_err(|e| AdminError::invalid(format!("{key}: {e}")))?;
     let command = command::Kind::SetSetting(SetSetting {

@@ -1,17 +1,19 @@
 //! Shares: create, list, show, change, remove.
 
 use crate::error::AdminError;
-use crate::json::{parse, print_time};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
+use crate::routes::Routes;
 use crate::share_access::{may_list, may_read_table};
-use crate::spec::{
-    SchemaView, ShareChange, ShareList, ShareView, TableChange, TableCheckView, TableRef, TableView,
-};
 use crate::table_check::Source;
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api::{
+    self as api, SchemaView, ShareChange, ShareList, ShareView, TableChange, TableCheckView,
+    TableRef, TableView,
+};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -23,18 +25,27 @@ use lakeport_proto::control::{
 };
 use uuid::Uuid;
 
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::CREATE_SHARE, create)
+        .on(&api::LIST_SHARES, list)
+        .on(&api::GET_SHARE, get)
+        .on(&api::UPDATE_SHARE, update)
+        .on(&api::DELETE_SHARE, remove)
+}
+
 /// Shares read at once for a list.
 const LIST_MAX: usize = 10_000;
 /// Tables read at once for a share.
 const TABLES_MAX: usize = 10_000;
 
-pub(crate) async fn create(
+async fn create(
     State(admin): State<Admin>,
     caller: Caller,
-    body: Bytes,
+    body: Body<ShareView>,
 ) -> Result<(StatusCode, Json<ShareView>), AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let asked: ShareView = parse(&body)?;
+    let asked = body.parse()?;
     check_share_name(&asked.name)
         .map_err(|e| AdminError::invalid(format!("share name '{}': {e}", asked.name)))?;
     let mut schemas = Vec::new();
@@ -65,10 +76,7 @@ pub(crate) async fn create(
     Ok((StatusCode::CREATED, Json(view)))
 }
 
-pub(crate) async fn list(
-    State(admin): State<Admin>,
-    caller: Caller,
-) -> Result<Json<ShareList>, AdminError> {
+async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut shares = Vec::new();
@@ -78,7 +86,7 @@ pub(crate) async fn list(
     Ok(Json(ShareList { shares }))
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
@@ -87,14 +95,14 @@ pub(crate) async fn get(
     admin.share_view(&name).await.map(Json)
 }
 
-pub(crate) async fn update(
+async fn update(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
-    body: Bytes,
+    body: Body<ShareChange>,
 ) -> Result<Json<ShareView>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let change: ShareChange = parse(&body)?;
+    let change = body.parse()?;
     let share = admin.share(&name).await?;
     let (add_tables, checks) = admin.check_tables(&caller, &change.add).await?;
     let mut add_schemas: Vec<NewSchema> = Vec::new();
@@ -133,7 +141,7 @@ pub(crate) async fn update(
     Ok(Json(view))
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

@@ -2,64 +2,38 @@
 
 use crate::access_keys::SEALING_KEY_ID;
 use crate::error::AdminError;
-use crate::json::parse;
+use crate::json::Body;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, signing_key_has_ended, signing_key_purpose};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::SigningKey;
 use lakeport_proto::control::{
     AddSigningKey, RemoveSigningKey, Sealed, SetSigningKeyState, SigningKeyState, command,
 };
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&api::ROTATE_SIGNING_KEY, rotate)
+}
 
 /// Until every node that answers knows what was committed before: none goes by control state that was
 /// confirmed more than 800 ms ago.
 const KNOWN_AFTER: Duration = Duration::from_secs(1);
 
-/// How the key is to be exchanged.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct RotationSpec {
-    /// URLs that are out end now: somebody may have the old key.
-    #[serde(default)]
-    end_urls: bool,
-}
-
-pub(crate) const ROTATION_SPEC: Schema = Schema {
-    name: "SigningKeyRotation",
-    fields: &[("endUrls?", Kind::Flag)],
-};
-
-/// What became of it.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Rotated {
-    signing_key: String,
-    former_keys: Vec<String>,
-}
-
-pub(crate) const ROTATED: Schema = Schema {
-    name: "SigningKeyRotated",
-    fields: &[("signingKey", Kind::Text), ("formerKeys", Kind::Texts)],
-};
-
 /// Makes a new key, lets it sign once all nodes know it, and removes those that no URL needs any more. Cut off
 /// half way, the next call goes on with the key that was made, unless somebody may have that too.
-pub(crate) async fn rotate(
+async fn rotate(
     State(admin): State<Admin>,
     caller: Caller,
-    body: Bytes,
-) -> Result<Json<Rotated>, AdminError> {
+    body: Body<api::SigningKeyRotation>,
+) -> Result<Json<api::SigningKeyRotated>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let spec: RotationSpec = match body.is_empty() {
-        true => RotationSpec::default(),
-        false => parse(&body)?,
-    };
+    let spec = body.parse_or_default()?;
     // First, since there is room for so many: those that no URL needs any more.
     remove_former(&admin, spec.end_urls).await?;
     let view = admin.control(Freshness::Linearizable).await?;
@@ -95,7 +69,7 @@ pub(crate) async fn rotate(
         ended = spec.end_urls,
         "rotated the key that signs the URLs of shared files"
     );
-    Ok(Json(Rotated {
+    Ok(Json(api::SigningKeyRotated {
         signing_key,
         former_keys,
     }))

@@ -1,7 +1,7 @@
 //! Finds and reads a table before it is shared: a wrong name is said to the person who typed it.
 
 use crate::error::AdminError;
-use crate::spec::{TableChange, TableCheckView, TableRef};
+use lakeport_admin_api::{TableChange, TableCheckView, TableRef};
 use lakeport_metadata::control::{ControlView, IcebergSource, SHARED_BY_UUID, TableSource};
 use lakeport_proto::control::{DeltaSource, new_table};
 use lakeport_tables::{At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place};
@@ -39,6 +39,11 @@ impl Source {
                 // It is the table that has the name now, however new.
                 shared_revision: u64::MAX,
             },
+            TableRef::Other(source_type) => {
+                let message =
+                    format!("unknown sourceType '{source_type}': expected 'delta' or 'uniform'");
+                return Err(AdminError::invalid(message));
+            }
         };
         let name = source.to_string();
         let absent = || Error::NotATable {
@@ -127,7 +132,7 @@ fn unreadable(change: &TableChange, place: &str, error: &Error) -> AdminError {
                 TableRef::Delta { .. } => {
                     "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder"
                 }
-                TableRef::Uniform { .. } => {
+                TableRef::Uniform { .. } | TableRef::Other(_) => {
                     "the spec is NAME:uniform:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog"
                 }
             }),

@@ -1,52 +1,37 @@
 //! Tokens of shares: made once, seen once, ended at once.
 
 use crate::error::AdminError;
-use crate::json::{parse, print_profile_time, print_time};
+use crate::json::{Body, print_profile_time, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use crate::share_access::may_read_share;
-use crate::spec::{TokenIssued, TokenList, TokenView};
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api::{self as api, TokenIssued, TokenList, TokenView};
 use lakeport_catalog::SHARES_BASE;
 use lakeport_gateway::{Caller, Resource, issue_token};
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{CreateToken, RemoveToken, command};
 use lakeport_types::{TimestampMs, parse_duration};
-use serde::Deserialize;
-use serde_json::json;
 use uuid::Uuid;
 
-/// What a new token is asked for with.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct TokenRequest {
-    #[serde(default)]
-    description: String,
-    /// `90d`, `24h`, `30m`; absent: never.
-    #[serde(default)]
-    expires: Option<String>,
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::CREATE_TOKEN, create)
+        .on(&api::LIST_TOKENS, list)
+        .on(&api::DELETE_TOKEN, remove)
 }
 
-pub(crate) const TOKEN_REQUEST: Schema = Schema {
-    name: "TokenRequest",
-    fields: &[("description?", Kind::Text), ("expires?", Kind::Text)],
-};
-
-pub(crate) async fn create(
+async fn create(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
-    body: Bytes,
+    body: Body<api::TokenRequest>,
 ) -> Result<(StatusCode, Json<TokenIssued>), AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let request: TokenRequest = if body.is_empty() {
-        TokenRequest::default()
-    } else {
-        parse(&body)?
-    };
+    let request = body.parse_or_default()?;
     let expires = match request.expires.as_deref() {
         None | Some("") => None,
         Some(text) => {
@@ -85,21 +70,19 @@ pub(crate) async fn create(
 }
 
 /// The file a recipient's client is given.
-fn profile(endpoint: &str, token: &str, expires: Option<TimestampMs>) -> serde_json::Value {
-    let mut profile = json!({
-        "shareCredentialsVersion": 1,
-        "endpoint": format!("{endpoint}/_delta-sharing/v1"),
-        "bearerToken": token,
+fn profile(endpoint: &str, token: &str, expires: Option<TimestampMs>) -> api::Profile {
+    api::Profile {
+        share_credentials_version: 1,
+        endpoint: format!("{endpoint}/_delta-sharing/v1"),
+        bearer_token: token.to_owned(),
+        expiration_time: expires.map(print_profile_time),
         // For clients that know Iceberg and not Delta Sharing. They add the version themselves.
-        "icebergEndpoint": format!("{endpoint}{SHARES_BASE}"),
-    });
-    if let Some(at) = expires {
-        profile["expirationTime"] = json!(print_profile_time(at));
+        iceberg_endpoint: Some(format!("{endpoint}{SHARES_BASE}")),
+        ..api::Profile::default()
     }
-    profile
 }
 
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
@@ -124,7 +107,7 @@ pub(crate) async fn list(
     Ok(Json(TokenList { tokens }))
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,

@@ -2,46 +2,43 @@
 
 use crate::error::AdminError;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
-use serde_json::{Value, json};
 
-pub(crate) const JOB_STARTED: Schema = Schema {
-    name: "JobStarted",
-    fields: &[("job", Kind::Text)],
-};
-
-pub(crate) const DRIVE_REPLACED: Schema = Schema {
-    name: "DriveReplaced",
-    fields: &[("replacedBy", Kind::Text)],
-};
-
-pub(crate) async fn heal(
-    State(admin): State<Admin>,
-    caller: Caller,
-) -> Result<(StatusCode, Json<Value>), AdminError> {
-    caller.authorize(&Resource::Server).await?;
-    let job = admin.upkeep.start_heal();
-    Ok((StatusCode::ACCEPTED, Json(json!({ "job": job }))))
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::START_HEAL, heal)
+        .on(&api::START_VERIFY, census)
+        .on(&api::REPLACE_DRIVE, replace_drive)
 }
 
-pub(crate) async fn census(
+async fn heal(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<(StatusCode, Json<Value>), AdminError> {
+) -> Result<(StatusCode, Json<api::JobStarted>), AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let job = admin.upkeep.start_census();
-    Ok((StatusCode::ACCEPTED, Json(json!({ "job": job }))))
+    let job = admin.upkeep.start_heal().to_string();
+    Ok((StatusCode::ACCEPTED, Json(api::JobStarted { job })))
 }
 
-pub(crate) async fn replace_drive(
+async fn census(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<(StatusCode, Json<api::JobStarted>), AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let job = admin.upkeep.start_census().to_string();
+    Ok((StatusCode::ACCEPTED, Json(api::JobStarted { job })))
+}
+
+async fn replace_drive(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<(StatusCode, Json<Value>), AdminError> {
+) -> Result<(StatusCode, Json<api::DriveReplaced>), AdminError> {
     caller.authorize(&Resource::Server).await?;
     let drive = id
         .parse()
@@ -49,6 +46,8 @@ pub(crate) async fn replace_drive(
     let replaced = admin.drives.replace(drive).await?;
     Ok((
         StatusCode::ACCEPTED,
-        Json(json!({ "replacedBy": replaced.to_string() })),
+        Json(api::DriveReplaced {
+            replaced_by: replaced.to_string(),
+        }),
     ))
 }

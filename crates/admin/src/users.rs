@@ -2,88 +2,40 @@
 
 use crate::condition::basis_seen;
 use crate::error::AdminError;
-use crate::json::{parse, print_time, yes};
+use crate::json::{Body, print_time};
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
-use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, User, check_identity_name};
 use lakeport_proto::control::{DeleteUser, PutUser, UserRow, command};
-use serde::{Deserialize, Serialize};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_USERS, list)
+        .on(&api::GET_USER, get)
+        .on(&api::PUT_USER, put)
+        .on(&api::DELETE_USER, remove)
+}
 
 /// Users of one list.
 const LIST_MAX: usize = 10_000;
 
-/// What is set of a user.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct UserSpec {
-    #[serde(default)]
-    policies: Vec<String>,
-    #[serde(default)]
-    description: String,
-    #[serde(default = "yes")]
-    enabled: bool,
-}
-
-pub(crate) const USER_SPEC: Schema = Schema {
-    name: "UserSpec",
-    fields: &[
-        ("policies?", Kind::Texts),
-        ("description?", Kind::Text),
-        ("enabled?", Kind::Flag),
-    ],
-};
-
-/// What is shown of a user.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct UserView {
-    name: String,
-    enabled: bool,
-    policies: Vec<String>,
-    description: String,
-    created_at: String,
-    updated_at: String,
-    access_keys: Vec<String>,
-    /// For `if-match` of a change.
-    revision: u64,
-}
-
-pub(crate) const USER: Schema = Schema {
-    name: "User",
-    fields: &[
-        ("name", Kind::Text),
-        ("enabled", Kind::Flag),
-        ("policies", Kind::Texts),
-        ("description", Kind::Text),
-        ("createdAt", Kind::Text),
-        ("updatedAt", Kind::Text),
-        ("accessKeys", Kind::Texts),
-        ("revision", Kind::Number),
-    ],
-};
-
-pub(crate) const USERS: Schema = Schema {
-    name: "UserList",
-    fields: &[("users", Kind::Many(&USER))],
-};
-
-pub(crate) async fn put(
+async fn put(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<UserView>, AdminError> {
+    body: Body<api::UserSpec>,
+) -> Result<Json<api::User>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     check_identity_name(&name).map_err(|e| AdminError::invalid(format!("user '{name}': {e}")))?;
-    let spec: UserSpec = parse(&body)?;
+    let spec = body.parse()?;
     let there = admin.control(Freshness::Linearizable).await?.user(&name)?;
     for action in further_rights(there.as_ref(), &spec) {
         caller.authorize_also(action, &Resource::Server).await?;
@@ -106,7 +58,7 @@ pub(crate) async fn put(
 
 /// What a change takes beside the right to make and change users. Whoever may make them may not by
 /// that give anybody a policy, themselves included.
-fn further_rights(there: Option<&User>, spec: &UserSpec) -> Vec<Action> {
+fn further_rights(there: Option<&User>, spec: &api::UserSpec) -> Vec<Action> {
     let mut rights = Vec::new();
     let held = there.map(|user| user.policies.as_slice());
     let held = held.unwrap_or_default();
@@ -123,25 +75,25 @@ fn further_rights(there: Option<&User>, spec: &UserSpec) -> Vec<Action> {
     rights
 }
 
-pub(crate) async fn get(
+async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<UserView>, AdminError> {
+) -> Result<Json<api::User>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     view_of(&admin, &name).await.map(Json)
 }
 
-async fn view_of(admin: &Admin, name: &str) -> Result<UserView, AdminError> {
+async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
     let user = view.user(name)?;
     let user = user.ok_or_else(|| AdminError::no_such("NoSuchUser", "user", name))?;
     shown(&view, user)
 }
 
-fn shown(view: &ControlView, user: User) -> Result<UserView, AdminError> {
+fn shown(view: &ControlView, user: User) -> Result<api::User, AdminError> {
     let access_keys = view.access_keys_of(&user.name)?.into_iter();
-    Ok(UserView {
+    Ok(api::User {
         access_keys: access_keys.map(|key| key.id).collect(),
         name: user.name,
         enabled: user.enabled,
@@ -153,20 +105,20 @@ fn shown(view: &ControlView, user: User) -> Result<UserView, AdminError> {
     })
 }
 
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<serde_json::Value>, AdminError> {
+) -> Result<Json<api::UserList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut users = Vec::new();
     for user in view.users(None, LIST_MAX)? {
         users.push(shown(&view, user)?);
     }
-    Ok(Json(serde_json::json!({ "users": users })))
+    Ok(Json(api::UserList { users }))
 }
 
-pub(crate) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

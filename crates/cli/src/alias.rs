@@ -138,7 +138,7 @@ fn given_or_read(
 /// Any answer that only a proven identity gets will do: not everybody may see the server's state.
 async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
     let api = Api::new(alias.clone(), &context.trust)?;
-    match api.get::<Value>(&["info"]).await {
+    match api.get(&lakeport_admin_api::GET_INFO, []).await {
         Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => Ok(()),
         Err(ClientError::Network { url, cause }) => {
             let cause = format!("{cause} (--no-check sets the alias all the same)");

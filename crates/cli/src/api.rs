@@ -3,24 +3,29 @@
 use crate::alias_file::Alias;
 use crate::error::ClientError;
 use crate::store::{Ask, Store, Trust, harmless};
-use lakeport_admin::ErrorBody;
+use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route};
 use lakeport_gateway::sigv4::canonical::encode_path;
 use reqwest::{Method, Response};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-
-const BASE: &str = "/_lakeport/admin/v1";
-const HEALTH: &str = "/_lakeport/health/cluster";
 
 /// The admin API of one store.
 pub(crate) struct Api {
     store: Store,
 }
 
-#[derive(Deserialize)]
-struct Failure {
-    error: ErrorBody,
+/// A response of the health route.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum HealthResponse {
+    Cluster(api::Health),
+    Stop(api::StopCheck),
+    /// Made from the plain text with which a starting node responds.
+    #[serde(skip_deserializing)]
+    Starting {
+        ready: bool,
+        cluster_ok: bool,
+        reasons: Vec<String>,
+    },
 }
 
 impl Api {
@@ -47,15 +52,68 @@ impl Api {
         self.store.alias().url.trim_end_matches('/') == url.trim_end_matches('/')
     }
 
-    /// Reads something.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, ClientError> {
-        let answer = self.send(&Method::GET, path, Vec::new()).await?;
-        self.store.json(answer).await.map_err(harmless)
+    /// Calls a route that takes no body.
+    pub(crate) async fn get<R: Payload, const N: usize>(
+        &self,
+        route: &Route<(), R, N>,
+        params: [&str; N],
+    ) -> Result<R, ClientError> {
+        self.call(route, params, &()).await
     }
 
-    /// What the node at this address says of the store, or of whether it may be stopped. It does so also when nobody can
-    /// be proven to be who they are.
-    pub(crate) async fn health(&self, is_about_maintenance: bool) -> Result<Value, ClientError> {
+    /// Calls a route.
+    pub(crate) async fn call<Q: Payload, R: Payload, const N: usize>(
+        &self,
+        route: &Route<Q, R, N>,
+        params: [&str; N],
+        request: &Q,
+    ) -> Result<R, ClientError> {
+        self.call_if(route, params, request, Basis::Any).await
+    }
+
+    /// Calls a route with a precondition.
+    pub(crate) async fn call_if<Q: Payload, R: Payload, const N: usize>(
+        &self,
+        route: &Route<Q, R, N>,
+        params: [&str; N],
+        request: &Q,
+        basis: Basis,
+    ) -> Result<R, ClientError> {
+        let body = match route.has_request_body() {
+            true => encode(request)?,
+            false => Vec::new(),
+        };
+        self.call_raw(route, params, body, basis).await
+    }
+
+    /// Sends a body as the user wrote it, for the server to validate.
+    pub(crate) async fn call_raw<Q: Payload, R: Payload, const N: usize>(
+        &self,
+        route: &Route<Q, R, N>,
+        params: [&str; N],
+        body: Vec<u8>,
+        basis: Basis,
+    ) -> Result<R, ClientError> {
+        let response = self
+            .send(route.method, route.path_with(params), body, basis)
+            .await?;
+        if !route.has_response_body() {
+            // `R` is `()`.
+            return serde_json::from_str("null")
+                .map_err(|e| ClientError::local("the response", e.into()));
+        }
+        let parsed = self.store.json(response).await;
+        match route.method {
+            api::Method::Get => parsed.map_err(harmless),
+            _ => parsed,
+        }
+    }
+
+    /// The health of the cluster, or whether the node at this address can be stopped. Works without a quorum.
+    pub(crate) async fn health(
+        &self,
+        is_about_maintenance: bool,
+    ) -> Result<HealthResponse, ClientError> {
         let maintenance = ("maintenance".to_owned(), "true".to_owned());
         let query: Vec<(String, String)> = is_about_maintenance
             .then_some(maintenance)
@@ -63,8 +121,8 @@ impl Api {
             .collect();
         let ask = Ask {
             method: &Method::GET,
-            path: HEALTH,
-            signed_path: HEALTH,
+            path: HEALTH_PATH,
+            signed_path: HEALTH_PATH,
             query: &query,
             headers: &[],
             is_repeatable: true,
@@ -75,88 +133,29 @@ impl Api {
             // A node that starts says so in plain words.
             Err(ClientError::Foreign {
                 status: 503, cause, ..
-            }) => Ok(json!({ "ready": false, "cluster_ok": false, "reasons": [cause.trim()] })),
+            }) => Ok(HealthResponse::Starting {
+                ready: false,
+                cluster_ok: false,
+                reasons: vec![cause.trim().to_owned()],
+            }),
             answer => answer.map_err(harmless),
         }
     }
 
-    /// Sends something and reads the answer.
-    pub(crate) async fn send_for<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &[&str],
-        body: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        let answer = self.send(&method, path, encode(body)?).await?;
-        self.store.json(answer).await
-    }
-
-    /// Sends something whose answer says no more than that it was done.
-    pub(crate) async fn send_only(
-        &self,
-        method: Method,
-        path: &[&str],
-        body: &impl Serialize,
-    ) -> Result<(), ClientError> {
-        self.send(&method, path, encode(body)?).await.map(drop)
-    }
-
-    /// Puts a text as it is, if what there is is what the change is based on.
-    pub(crate) async fn put_text(
-        &self,
-        path: &[&str],
-        text: String,
-        basis: Basis,
-    ) -> Result<(), ClientError> {
-        self.send_on(&Method::PUT, path, text.into_bytes(), basis)
-            .await
-            .map(drop)
-    }
-
-    /// Puts something and reads the answer, if what there is is what the change is based on.
-    pub(crate) async fn put_for<T: DeserializeOwned>(
-        &self,
-        path: &[&str],
-        body: &impl Serialize,
-        basis: Basis,
-    ) -> Result<T, ClientError> {
-        let sent = self.send_on(&Method::PUT, path, encode(body)?, basis);
-        self.store.json(sent.await?).await
-    }
-
-    /// Has something done and reads the answer, if what there is is what that is based on.
-    pub(crate) async fn post_for<T: DeserializeOwned>(
-        &self,
-        path: &[&str],
-        body: &impl Serialize,
-        basis: Basis,
-    ) -> Result<T, ClientError> {
-        let sent = self.send_on(&Method::POST, path, encode(body)?, basis);
-        self.store.json(sent.await?).await
-    }
-
-    /// Removes something.
-    pub(crate) async fn delete(&self, path: &[&str]) -> Result<(), ClientError> {
-        self.send(&Method::DELETE, path, Vec::new()).await.map(drop)
-    }
-
     async fn send(
         &self,
-        method: &Method,
-        path: &[&str],
-        body: Vec<u8>,
-    ) -> Result<Response, ClientError> {
-        self.send_on(method, path, body, Basis::Any).await
-    }
-
-    async fn send_on(
-        &self,
-        method: &Method,
-        path: &[&str],
+        method: api::Method,
+        path: String,
         body: Vec<u8>,
         basis: Basis,
     ) -> Result<Response, ClientError> {
-        let path = format!("{BASE}/{}", path.join("/"));
+        let method = &match method {
+            api::Method::Get => Method::GET,
+            api::Method::Post => Method::POST,
+            api::Method::Put => Method::PUT,
+            api::Method::Patch => Method::PATCH,
+            api::Method::Delete => Method::DELETE,
+        };
         let mut headers = vec![("content-type", "application/json".to_owned())];
         headers.extend(match basis {
             Basis::Any => None,
@@ -183,7 +182,7 @@ impl Api {
     async fn refusal(&self, answer: Response) -> ClientError {
         let status = answer.status().as_u16();
         match self.store.json(answer).await {
-            Ok(Failure { error }) => ClientError::Refused {
+            Ok(ErrorResponse { error }) => ClientError::Refused {
                 status,
                 code: error.code,
                 message: error.message,
@@ -206,10 +205,12 @@ pub(crate) enum Basis {
 }
 
 impl Basis {
-    /// What was read just now.
-    pub(crate) fn of(now: &serde_json::Value) -> Self {
-        let revision = now["revision"].as_u64().filter(|revision| *revision != 0);
-        revision.map_or(Self::Any, Self::Revision)
+    /// The revision that was just read; 0 stands for none.
+    pub(crate) fn of(revision: u64) -> Self {
+        match revision {
+            0 => Self::Any,
+            revision => Self::Revision(revision),
+        }
     }
 }
 
@@ -221,6 +222,7 @@ fn encode(body: &impl Serialize) -> Result<Vec<u8>, ClientError> {
 mod tests {
     use super::*;
     use crate::store::tests::{http, serve};
+    use lakeport_admin_api::Method;
     use std::net::TcpListener;
 
     fn open(alias: Alias) -> Api {
@@ -230,15 +232,19 @@ mod tests {
     async fn failure(answer: String, method: Method) -> ClientError {
         let (alias, server) = serve(answer);
         let api = open(alias);
-        let error = api.send_only(method, &["shares"], &()).await.unwrap_err();
+        let error = api
+            .send(method, "/shares".to_owned(), Vec::new(), Basis::Any)
+            .await
+            .unwrap_err();
         server.join().unwrap();
         error
     }
 
     #[tokio::test]
     async fn a_request_is_signed_and_hides_the_secret() {
-        let (alias, server) = serve(http("200 OK", "{}"));
-        let _: serde_json::Value = open(alias).get(&["shares", "a b"]).await.unwrap();
+        let (alias, server) = serve(http("200 OK", r#"{"name":"a b","addedLater":1}"#));
+        let share = open(alias).get(&api::GET_SHARE, ["a b"]).await.unwrap();
+        assert_eq!(share.name, "a b");
         let request = server.join().unwrap();
         assert!(
             request.starts_with("GET /_lakeport/admin/v1/shares/a%20b HTTP/1.1\r\n"),
@@ -255,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn refusals_keep_the_servers_words() {
         let body = r#"{"error":{"code":"NoSuchShare","message":"no share","remedy":"do"}}"#;
-        let error = failure(http("404 Not Found", body), Method::POST).await;
+        let error = failure(http("404 Not Found", body), Method::Post).await;
         let seen = (
             error.exit_code(),
             error.code().to_owned(),
@@ -266,24 +272,22 @@ mod tests {
             seen,
             (5, "NoSuchShare".into(), "no share".into(), "do".into())
         );
-        let error = failure(http("403 Forbidden", "<html>\r\n"), Method::GET).await;
+        let error = failure(http("403 Forbidden", "<html>\r\n"), Method::Get).await;
         assert_eq!((error.exit_code(), error.code()), (4, "NotLakeport"));
     }
 
     #[tokio::test]
     async fn a_lost_answer_is_retryable_only_where_that_is_harmless() {
-        assert_eq!(failure(String::new(), Method::POST).await.exit_code(), 1);
-        assert_eq!(failure(String::new(), Method::PATCH).await.exit_code(), 1);
-        assert_eq!(failure(String::new(), Method::GET).await.exit_code(), 3);
+        assert_eq!(failure(String::new(), Method::Post).await.exit_code(), 1);
+        assert_eq!(failure(String::new(), Method::Patch).await.exit_code(), 1);
+        assert_eq!(failure(String::new(), Method::Get).await.exit_code(), 3);
         let half = "HTTP/1.1 200 OK\r\ncontent-length: 20\r\n\r\n{\"a\"";
         let (alias, server) = serve(half.to_owned());
-        let cut = open(alias).get::<serde_json::Value>(&["info"]).await;
+        let cut = open(alias).get(&api::GET_INFO, []).await;
         server.join().unwrap();
         assert_eq!(cut.unwrap_err().exit_code(), 3);
         let (alias, server) = serve(half.to_owned());
-        let cut = open(alias)
-            .send_for::<serde_json::Value>(Method::POST, &["shares"], &())
-            .await;
+        let cut = open(alias).call(&api::START_HEAL, [], &()).await;
         server.join().unwrap();
         assert_eq!(cut.unwrap_err().exit_code(), 1);
         let closed = TcpListener::bind("127.0.0.1:0")
@@ -295,7 +299,7 @@ mod tests {
             access_key: "k".into(),
             secret_key: "s".into(),
         };
-        let refused = open(alias).send_only(Method::POST, &["shares"], &()).await;
+        let refused = open(alias).call(&api::START_HEAL, [], &()).await;
         assert_eq!(refused.unwrap_err().exit_code(), 3);
     }
 }

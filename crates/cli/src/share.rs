@@ -5,8 +5,7 @@ use crate::table_spec::{parse_add, parse_remove, parse_table};
 use crate::target::{parse_alias, parse_share};
 use crate::{ClientError, Context, token};
 use clap::{Args, Subcommand};
-use lakeport_admin::{SchemaView, ShareChange, ShareList, ShareView};
-use reqwest::Method;
+use lakeport_admin_api::{self as api, SchemaView, ShareChange, ShareView};
 use serde_json::json;
 
 /// What is written for a table that is to be shared.
@@ -115,9 +114,9 @@ pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), Client
         Verb::Update(args) => update(args, context).await,
         Verb::Info(args) => {
             let (name, _) = parse_share(&args.words, 0, "table share info ALIAS/SHARE")?;
-            let share: ShareView = context
+            let share = context
                 .api(&name.alias)?
-                .get(&["shares", &name.share])
+                .get(&api::GET_SHARE, [&name.share])
                 .await?;
             context.out.result("Share", &share, || info_text(&share))?;
             for line in removed_lines(&name.alias, &share) {
@@ -130,7 +129,7 @@ pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), Client
             let (name, _) = parse_share(&args.words, 0, "table share remove ALIAS/SHARE")?;
             context
                 .api(&name.alias)?
-                .delete(&["shares", &name.share])
+                .call(&api::DELETE_SHARE, [&name.share], &())
                 .await?;
             let text = format!("Share '{}' removed with its tokens.", name.share);
             context
@@ -146,7 +145,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     let (name, rest) = parse_share(&args.words, 2, form)?;
     let [schema, spec] = &rest[..] else {
         return Err(ClientError::usage(
-            "words are missing",
+            "arguments are missing",
             format!("write {form}"),
         ));
     };
@@ -156,14 +155,15 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         description: String::new(),
         tables: vec![table],
     };
-    let asked = json!({
-        "name": name.share,
-        "description": args.description.unwrap_or_default(),
-        "schemas": [schema],
-    });
-    let share: ShareView = context
+    let request = ShareView {
+        name: name.share,
+        description: args.description.unwrap_or_default(),
+        schemas: vec![schema],
+        ..ShareView::default()
+    };
+    let share = context
         .api(&name.alias)?
-        .send_for(Method::POST, &["shares"], &asked)
+        .call(&api::CREATE_SHARE, [], &request)
         .await?;
     say_checks(&share, context);
     context
@@ -184,12 +184,12 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
         remove: parse_remove(&args.remove)?,
     };
     if change == ShareChange::default() {
-        let remedy = "give --add, --remove or --description";
+        let remedy = "pass --add, --remove or --description";
         return Err(ClientError::usage("nothing to change", remedy));
     }
-    let share: ShareView = context
+    let share = context
         .api(&name.alias)?
-        .send_for(Method::PATCH, &["shares", &name.share], &change)
+        .call(&api::UPDATE_SHARE, [&name.share], &change)
         .await?;
     say_checks(&share, context);
     context
@@ -198,7 +198,7 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
 }
 
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
-    let list: ShareList = context.api(alias)?.get(&["shares"]).await?;
+    let list = context.api(alias)?.get(&api::LIST_SHARES, []).await?;
     let headings = ["SHARE", "SCHEMAS", "TABLES", "CREATED", "DESCRIPTION"];
     context
         .out
@@ -217,7 +217,7 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
         if tables.any(|table| table.removed) {
             context.out.warning(&format!(
                 "tables of share '{name}' were removed from the catalog: `lakeport table share info \
-                 {alias}/{name}` says what to do",
+                 {alias}/{name}` shows how to fix it",
                 name = share.name
             ));
         }
@@ -228,7 +228,7 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
 /// On stderr, so that it is seen also where stdout goes to a program.
 fn say_checks(share: &ShareView, context: &Context) {
     for check in &share.checks {
-        let (line, warnings) = check_lines(check);
+        let (line, warnings) = check_lines(share, check);
         context.out.note(&line);
         for warning in warnings {
             context.out.warning(&warning);

@@ -1,7 +1,7 @@
 //! Shares and the checks of their tables as text. Words and order are AIStor's, so that what
 //! people know, and what scripts look for, stays true.
 
-use lakeport_admin::{ShareView, TableCheckView, TableRef, TableView};
+use lakeport_admin_api::{ShareView, TableCheckView, TableRef, TableView};
 
 /// What `share info` prints.
 pub(crate) fn info_text(share: &ShareView) -> String {
@@ -52,7 +52,7 @@ fn branches<T>(items: &[T]) -> impl Iterator<Item = (&'static str, &'static str,
     })
 }
 
-fn described(table: &TableView) -> (&'static str, Vec<(&'static str, &str)>) {
+fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
     match &table.source {
         TableRef::Delta { bucket, location } => {
             ("Delta", vec![("Bucket", bucket), ("Location", location)])
@@ -73,6 +73,7 @@ fn described(table: &TableView) -> (&'static str, Vec<(&'static str, &str)>) {
             }
             ("UniForm", facts)
         }
+        TableRef::Other(source_type) => (source_type.as_str(), Vec::new()),
     }
 }
 
@@ -85,9 +86,9 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
     let line = |(schema, table): (&String, &TableView)| {
         let (name, spec) = (&table.name, table.spec());
         format!(
-            "{schema}.{name} was removed from the catalog. To share the table that is called so now:\n  \
+            "{schema}.{name} was removed from the catalog. To share the table that now has this name:\n  \
              lakeport table share update {alias}/{} --remove \"{schema}/{name}\" --add \"{schema}:{spec}\"\n\
-             Without --add it is only taken out of the share.",
+             Omit --add to only remove it from the share.",
             share.name
         )
     };
@@ -95,18 +96,22 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
 }
 
 /// What the check of a table found, and its warnings.
-pub(crate) fn check_lines(check: &TableCheckView) -> (String, Vec<String>) {
+pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String, Vec<String>) {
     let readers = match (check.parquet_clients, check.delta_clients) {
         (true, true) => "readable by all Delta Sharing clients",
-        (true, false) => "readable only by clients that ask for the Parquet response format",
+        (true, false) => "readable only by clients that request the Parquet response format",
         (false, true) => {
-            "readable only by clients that know the Delta response format (Spark: set \
+            "readable only by clients that support the Delta response format (Spark: set \
              responseFormat=delta); others are refused"
         }
-        (false, false) => "readable by no Delta Sharing client",
+        (false, false) => "not readable by any Delta Sharing client",
+    };
+    let format = match is_iceberg(share, &check.table) {
+        true => "Iceberg table, shared as",
+        false => "Delta",
     };
     let line = format!(
-        "checked {}: Delta version {}, {readers}",
+        "checked {}: {format} version {}, {readers}",
         check.table, check.version
     );
     let warnings = check
@@ -117,10 +122,20 @@ pub(crate) fn check_lines(check: &TableCheckView) -> (String, Vec<String>) {
     (line, warnings)
 }
 
+/// `name` is `SCHEMA.TABLE`; names are case-insensitive.
+fn is_iceberg(share: &ShareView, name: &str) -> bool {
+    share.schemas.iter().any(|schema| {
+        schema.tables.iter().any(|table| {
+            matches!(table.source, TableRef::Uniform { .. })
+                && format!("{}.{}", schema.name, table.name).to_lowercase() == name.to_lowercase()
+        })
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lakeport_admin::SchemaView;
+    use lakeport_admin_api::SchemaView;
 
     fn table(name: &str, source: TableRef) -> TableView {
         TableView {
@@ -222,9 +237,9 @@ mod tests {
             "{text}"
         );
         insta::assert_snapshot!(removed_lines("here", &share).join("\n"), @r#"
-        tpch.customer was removed from the catalog. To share the table that is called so now:
+        tpch.customer was removed from the catalog. To share the table that now has this name:
           lakeport table share update here/test --remove "tpch/customer" --add "tpch:customer:uniform:testice:tpch:customer"
-        Without --add it is only taken out of the share.
+        Omit --add to only remove it from the share.
         "#);
     }
 
@@ -237,13 +252,21 @@ mod tests {
             delta_clients: true,
             warnings: vec!["no checkpoint".into()],
         };
-        let (line, warnings) = check_lines(&check);
+        let share = share("", vec![schema("HR", vec![customer()])]);
+        let (line, warnings) = check_lines(&share, &check);
         assert_eq!(
             line,
             "checked HR.employees: Delta version 3, readable by all Delta Sharing clients"
         );
         assert_eq!(warnings, ["HR.employees: no checkpoint"]);
         check.parquet_clients = false;
-        assert!(check_lines(&check).0.contains("responseFormat=delta"));
+        assert!(
+            check_lines(&share, &check)
+                .0
+                .contains("responseFormat=delta")
+        );
+        check.table = "hr.customer".into();
+        let (line, _) = check_lines(&share, &check);
+        assert!(line.starts_with("checked hr.customer: Iceberg table, shared as version 3,"));
     }
 }

@@ -11,7 +11,7 @@
 //! columns of an Iceberg table are shared that recipients can read. Whether names are allowed, and whether the table is there, is for the server to say.
 
 use crate::error::ClientError;
-use lakeport_admin::{TableChange, TableRef, TableView};
+use lakeport_admin_api::{TableChange, TableRef, TableView};
 
 const FORMS: &str = "write NAME:delta:BUCKET:PATH, such as \"employees:delta:analytics:employees/\", \
                      or NAME:uniform:WAREHOUSE:NAMESPACE:TABLE";
@@ -21,15 +21,13 @@ pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
     let wrong = |what: &str| ClientError::usage(format!("table '{spec}': {what}"), FORMS);
     let mut parts = spec.splitn(3, ':');
     let name = parts.next().unwrap_or_default();
-    let kind = parts.next().ok_or_else(|| wrong("it has no ':'"))?;
-    let rest = parts
-        .next()
-        .ok_or_else(|| wrong("it ends after its second field"))?;
+    let kind = parts.next().ok_or_else(|| wrong("missing ':'"))?;
+    let rest = parts.next().ok_or_else(|| wrong("too few fields"))?;
     let source = match kind {
         "delta" => {
             let (bucket, location) = rest
                 .split_once(':')
-                .ok_or_else(|| wrong("BUCKET:PATH is wanted after ':delta:'"))?;
+                .ok_or_else(|| wrong("expected BUCKET:PATH after ':delta:'"))?;
             TableRef::Delta {
                 bucket: bucket.to_owned(),
                 location: location.to_owned(),
@@ -44,7 +42,7 @@ pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
             let fields: Vec<&str> = rest.split(':').collect();
             let [warehouse, namespace, table] = fields[..] else {
                 return Err(wrong(&format!(
-                    "WAREHOUSE:NAMESPACE:TABLE is wanted after ':{kind}:'"
+                    "expected WAREHOUSE:NAMESPACE:TABLE after ':{kind}:'"
                 )));
             };
             TableRef::Uniform {
@@ -72,6 +70,7 @@ pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
         } => [warehouse, namespace, table]
             .iter()
             .all(|field| !field.is_empty()),
+        TableRef::Other(_) => false,
     };
     if name.is_empty() || !is_whole {
         return Err(wrong("a field is empty"));
@@ -91,7 +90,7 @@ pub(crate) fn parse_add(text: &str) -> Result<TableChange, ClientError> {
         .filter(|(schema, _)| !schema.is_empty())
         .ok_or_else(|| {
             let remedy = "write SCHEMA:TABLE-SPEC, such as \"HR:sales:delta:analytics:sales/\"";
-            ClientError::usage(format!("--add '{text}': it names no schema"), remedy)
+            ClientError::usage(format!("--add '{text}': the schema is missing"), remedy)
         })?;
     // Forgetting the schema is the usual slip: what is left then has one field too few.
     if matches!(
@@ -100,7 +99,7 @@ pub(crate) fn parse_add(text: &str) -> Result<TableChange, ClientError> {
     ) && parse_table(spec).is_err()
     {
         return Err(ClientError::usage(
-            format!("--add '{text}': it names no schema"),
+            format!("--add '{text}': the schema is missing"),
             format!("write SCHEMA:{text}"),
         ));
     }

@@ -4,11 +4,9 @@ use crate::local_time::local;
 use crate::target::{check_word, parse_alias, parse_share};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use lakeport_admin::{TokenIssued, TokenList};
+use lakeport_admin_api::{self as api, TokenIssued, TokenRequest};
 use lakeport_types::parse_duration;
-use reqwest::Method;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Tokens that let recipients read a share
 #[derive(Args)]
@@ -74,8 +72,10 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
         Verb::Create(args) => create(args, context).await,
         Verb::List { words } => {
             let (name, _) = parse_share(&words, 0, "table share token list ALIAS/SHARE")?;
-            let path = ["shares", &name.share, "tokens"];
-            let list: TokenList = context.api(&name.alias)?.get(&path).await?;
+            let list = context
+                .api(&name.alias)?
+                .get(&api::LIST_TOKENS, [&name.share])
+                .await?;
             let headings = ["TOKEN ID", "CREATED", "EXPIRES", "DESCRIPTION"];
             context.out.list("Token", &list.tokens, &headings, |token| {
                 let expires = token
@@ -95,12 +95,15 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
             let alias = parse_alias(&alias)?;
             if token_id.starts_with("dapi") {
                 return Err(ClientError::usage(
-                    "that is the token, not its id",
-                    "`lakeport table share token list ALIAS/SHARE` shows the ids",
+                    "that is the token's secret, not its ID",
+                    "`lakeport table share token list ALIAS/SHARE` lists the IDs",
                 ));
             }
             check_word("token", &token_id)?;
-            context.api(&alias)?.delete(&["tokens", &token_id]).await?;
+            context
+                .api(&alias)?
+                .call(&api::DELETE_TOKEN, [&token_id], &())
+                .await?;
             let text = format!("Token '{token_id}' removed.");
             context
                 .out
@@ -111,25 +114,26 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let (name, _) = parse_share(&args.words, 0, "table share token create ALIAS/SHARE")?;
-    let mut asked = json!({ "description": args.description.unwrap_or_default() });
     if let Some(life) = &args.expires {
         parse_duration(life).map_err(|e| {
             ClientError::usage(
                 format!("--expires: {e}"),
-                "leave it out for a token without end",
+                "omit it for a token that never expires",
             )
         })?;
-        asked["expires"] = Value::String(life.clone());
     }
-    let path = ["shares", &name.share, "tokens"];
-    let issued: TokenIssued = context
+    let request = TokenRequest {
+        description: args.description.unwrap_or_default(),
+        expires: args.expires,
+    };
+    let issued = context
         .api(&name.alias)?
-        .send_for(Method::POST, &path, &asked)
+        .call(&api::CREATE_TOKEN, [&name.share], &request)
         .await?;
     if issued.expires_at.is_none() {
         context
             .out
-            .note("this token never expires; --expires 90d gives it an end");
+            .note("this token never expires; pass --expires 90d to limit its lifetime");
     }
     if let Some(endpoint) = &issued.guessed_endpoint {
         context.out.note(&endpoint_note(&name.alias, endpoint));
@@ -142,8 +146,8 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
 /// Where recipients are sent when nobody has said where they should be.
 fn endpoint_note(alias: &str, endpoint: &str) -> String {
     format!(
-        "the profile leads to {endpoint}, where you have come to. If recipients need another address, set it and make a \
-         new token: lakeport admin config set {alias} delta_sharing.endpoint https://HOST"
+        "the profile's endpoint is {endpoint} (from your alias). If recipients need another address, set it and \
+         create a new token: lakeport admin config set {alias} delta_sharing.endpoint https://HOST"
     )
 }
 
@@ -163,42 +167,8 @@ fn created_text(share: &str, issued: &TokenIssued, local: impl Fn(&str) -> Strin
         lines.push(format!("Description: {}", issued.description));
     }
     lines.push("⚠️ Save this token securely. It won't be shown again.".to_owned());
-    lines.push(profile_text(&issued.profile));
+    lines.push(serde_json::to_string_pretty(&issued.profile).unwrap_or_default());
     lines.join("\n")
-}
-
-/// The profile with its fields in the order of the protocol's own samples.
-fn profile_text(profile: &Value) -> String {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Ordered<'a> {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        share_credentials_version: Option<&'a Value>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        endpoint: Option<&'a Value>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        bearer_token: Option<&'a Value>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        expiration_time: Option<&'a Value>,
-        #[serde(flatten)]
-        others: serde_json::Map<String, Value>,
-    }
-    const KNOWN: [&str; 4] = [
-        "shareCredentialsVersion",
-        "endpoint",
-        "bearerToken",
-        "expirationTime",
-    ];
-    let mut others = profile.as_object().cloned().unwrap_or_default();
-    others.retain(|name, _| !KNOWN.contains(&name.as_str()));
-    let ordered = Ordered {
-        share_credentials_version: profile.get(KNOWN[0]),
-        endpoint: profile.get(KNOWN[1]),
-        bearer_token: profile.get(KNOWN[2]),
-        expiration_time: profile.get(KNOWN[3]),
-        others,
-    };
-    serde_json::to_string_pretty(&ordered).unwrap_or_else(|_| profile.to_string())
 }
 
 #[cfg(test)]
@@ -225,7 +195,7 @@ mod tests {
             } else {
                 String::new()
             },
-            profile,
+            profile: serde_json::from_value(profile).unwrap(),
             guessed_endpoint: None,
         }
     }
@@ -271,8 +241,9 @@ mod tests {
 
     #[test]
     fn fields_of_later_profiles_are_kept() {
-        let text = profile_text(&json!({ "endpoint": "e", "icebergEndpoint": "i" }));
-        let read: Value = serde_json::from_str(&text).unwrap();
-        assert_eq!(read, json!({ "endpoint": "e", "icebergEndpoint": "i" }));
+        let mut profile = json!(issued(true).profile);
+        profile["addedLater"] = json!("x");
+        let parsed: api::Profile = serde_json::from_value(profile.clone()).unwrap();
+        assert_eq!(json!(parsed), profile);
     }
 }

@@ -141,7 +141,7 @@ def test_old_objects_are_laid_out_as_new_ones(make_cluster, tmp_path):
 
     with Load(cluster, BUCKET, prefix="load/") as load:
         applied = first.cli("admin", "cluster", "expand", "it", "--apply")
-        assert "are written anew" in applied.stdout, applied.stdout
+        assert "are re-encoded" in applied.stdout, applied.stdout
         wait_for(lambda: restriped() and all(job["state"] == "done" for job in restriped()), "old objects are written anew", 180)
     load.check(first)
     content.objects |= load.written

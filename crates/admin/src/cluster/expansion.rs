@@ -6,17 +6,18 @@
 //! An expansion that was cut off before that goes on when it is asked for again.
 
 use super::index_growth::missing_index_groups;
-use super::leaving::{Order, compute};
-use super::obstacles::{OBSTACLE, Obstacle, refuse};
+use super::leaving::compute;
+use super::obstacles::refuse;
 use super::pool::{is_leaving, is_on_one_node, place_of};
 use super::strength::is_up;
 use crate::error::AdminError;
-use crate::json::parse;
+use crate::json::Body;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
+use lakeport_admin_api::{self as api, Obstacle};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup};
@@ -29,9 +30,14 @@ use lakeport_proto::control::{
     command,
 };
 use lakeport_types::{DriveId, ErrorClass, Geometry, HasClass, NodeId, PlacementGroupId, PoolId};
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::PLAN_EXPANSION, preview)
+        .on(&api::EXPAND_CLUSTER, apply)
+}
 
 /// Groups of one command. The widest have 16 positions of 20 bytes, so that a command stays below half of
 /// [`lakeport_metadata::control::limits::COMMAND_BYTES_MAX`].
@@ -61,63 +67,21 @@ pub(crate) fn parse_geometry(text: &str) -> Result<Geometry, String> {
     })
 }
 
-pub(crate) const EXPANSION: Schema = Schema {
-    name: "Expansion",
-    fields: &[
-        ("nodes", Kind::Number),
-        ("drives", Kind::Number),
-        ("storageClass", Kind::Text),
-        ("geometryNow", Kind::Text),
-        ("groupsNow", Kind::Number),
-        ("summary", Kind::Text),
-        ("geometry", Kind::Text),
-        ("mayBeLost", Kind::Text),
-        ("newGroups", Kind::Number),
-        ("newIndexGroups", Kind::Number),
-        ("closesOlder", Kind::Flag),
-        ("obstacles", Kind::Many(&OBSTACLE)),
-    ],
-};
-
-/// An expansion as it is shown.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ExpansionView {
-    nodes: usize,
-    drives: usize,
-    storage_class: String,
-    geometry_now: String,
-    groups_now: u32,
-    summary: String,
-    geometry: String,
-    /// What new objects can bear.
-    may_be_lost: String,
-    new_groups: u32,
-    /// Groups of the metadata, for more buckets.
-    new_index_groups: usize,
-    /// The groups that there are get no new writes.
-    closes_older: bool,
-    obstacles: Vec<Obstacle>,
-}
-
-pub(crate) async fn preview(
+async fn preview(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<ExpansionView>, AdminError> {
+) -> Result<Json<api::Expansion>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     Ok(Json(Growth::next(&admin).await?.view()))
 }
 
-pub(crate) async fn apply(
+async fn apply(
     State(admin): State<Admin>,
     caller: Caller,
-    body: Bytes,
-) -> Result<Json<ExpansionView>, AdminError> {
+    body: Body<api::LeaveOrder>,
+) -> Result<Json<api::Expansion>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let order: Order = match body.is_empty() {
-        true => Order::default(),
-        false => parse(&body)?,
-    };
+    let order = body.parse_or_default()?;
     let growth = Growth::next(&admin).await?;
     let view = growth.view();
     let groups = missing_index_groups(&growth.map);
@@ -223,7 +187,7 @@ impl Growth {
         })
     }
 
-    fn view(&self) -> ExpansionView {
+    fn view(&self) -> api::Expansion {
         let now = self.now.map(|now| now.chosen);
         let (chosen, new_groups, closes_older) = match self.expansion {
             Expansion::Nothing => (now, 0, false),
@@ -234,7 +198,7 @@ impl Growth {
             |chosen: Option<Chosen>| chosen.map_or_else(String::new, |c| c.geometry.to_string());
         let nodes = per_node(&self.drives);
         let may_be_lost = chosen.map(|chosen| promised(chosen, &nodes, n_voters(nodes.len())));
-        ExpansionView {
+        api::Expansion {
             nodes: nodes.len(),
             drives: self.drives.len(),
             storage_class: self.class.clone(),

@@ -1,13 +1,12 @@
 //! What follows when a node or a drive leaves: seen before anything is done.
 
-use super::obstacles::{OBSTACLE, Obstacle};
+use super::obstacles::no_place;
 use super::pool::Pool;
 use super::strength::Strength;
-use crate::schema::{Kind, Schema};
+use lakeport_admin_api::{LeavePlan, Taker};
 use lakeport_metadata::control::{ClusterMap, Drive};
 use lakeport_placement::MovePlan;
 use lakeport_types::{DriveId, NodeId};
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -40,60 +39,6 @@ pub(super) struct Departure {
     pub(super) control_voters: Vec<NodeId>,
     pub(super) space: Vec<DriveSpace>,
 }
-
-/// What follows.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct LeavePlan {
-    /// Of the node or the drive, for `if-match`.
-    pub(super) revision: u64,
-    /// It was told to already, and goes on.
-    pub(super) is_told: bool,
-    /// Positions that are to be elsewhere.
-    pub(super) positions: usize,
-    /// Bytes that are written anew for them, about.
-    pub(super) bytes: Option<u64>,
-    pub(super) takers: Vec<Taker>,
-    /// Index groups whose votes go to other nodes.
-    pub(super) index_groups: Vec<u32>,
-    pub(super) votes_in_control: bool,
-    /// What may be lost further until everything has moved; absent when it is not known.
-    pub(super) can_lose_drives: Option<u8>,
-    pub(super) can_lose_nodes: Option<u8>,
-    /// Why it is refused.
-    pub(super) obstacles: Vec<Obstacle>,
-    /// What else there is to know.
-    pub(super) notes: Vec<String>,
-}
-
-/// A node that gets positions.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Taker {
-    node: u64,
-    positions: usize,
-}
-
-pub(crate) const LEAVE_PLAN: Schema = Schema {
-    name: "LeavePlan",
-    fields: &[
-        ("revision", Kind::Number),
-        ("isTold", Kind::Flag),
-        ("positions", Kind::Number),
-        ("bytes", Kind::NumberOrNull),
-        ("takers", Kind::Many(&TAKER)),
-        ("indexGroups", Kind::Numbers),
-        ("votesInControl", Kind::Flag),
-        ("canLoseDrives", Kind::NumberOrNull),
-        ("canLoseNodes", Kind::NumberOrNull),
-        ("obstacles", Kind::Many(&OBSTACLE)),
-        ("notes", Kind::Texts),
-    ],
-};
-
-const TAKER: Schema = Schema {
-    name: "Taker",
-    fields: &[("node", Kind::Number), ("positions", Kind::Number)],
-};
 
 impl Departure {
     /// The drives that would be emptied.
@@ -135,7 +80,7 @@ impl Departure {
             // A lost node's positions are lost already, and an empty node may come to take them.
             match self.lost {
                 true => plan.notes.push(stuck.to_string()),
-                false => plan.obstacles.push(Obstacle::no_place(stuck)),
+                false => plan.obstacles.push(no_place(stuck)),
             }
         }
         plan

@@ -1,63 +1,64 @@
 //! Nodes and drives are told to leave, or to stay after all. What follows can be read first, and what
 //! can't end well is refused unless it is forced. Workers and leaders do the rest.
 
-use super::leave_plan::{Departure, LeavePlan, Who};
+use super::leave_plan::{Departure, Who};
 use super::obstacles::refuse;
 use crate::condition::basis_of;
 use crate::drives::no_such_drive;
 use crate::error::AdminError;
-use crate::json::parse;
+use crate::json::Body;
 use crate::nodes::no_such_node;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
+use lakeport_admin_api::{self as api, LeaveOrder, LeavePlan};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::control::{ClusterMap, Drive, Node, basis_revision};
 use lakeport_proto::control::{
     Basis, DriveState, NodeState, SetDriveState, SetNodeLeaving, command,
 };
 use lakeport_types::{DriveId, ErrorClass, NodeId};
-use serde::Deserialize;
 use std::sync::Arc;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::PLAN_NODE_DRAIN, preview(Named::Node, Way::Drain))
+        .on(&api::DRAIN_NODE, leave(Named::Node, Way::Drain))
+        .on(&api::PLAN_NODE_LOSS, preview(Named::Node, Way::Lost))
+        .on(&api::DECLARE_NODE_LOST, leave(Named::Node, Way::Lost))
+        .on(&api::CANCEL_NODE_DRAIN, keep(Named::Node))
+        .on(&api::PLAN_DRIVE_DRAIN, preview(Named::Drive, Way::Drain))
+        .on(&api::DRAIN_DRIVE, leave(Named::Drive, Way::Drain))
+        .on(&api::PLAN_DRIVE_LOSS, preview(Named::Drive, Way::Lost))
+        .on(&api::DECLARE_DRIVE_LOST, leave(Named::Drive, Way::Lost))
+        .on(&api::CANCEL_DRIVE_DRAIN, keep(Named::Drive))
+}
 
 /// What the id of a route names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Named {
+enum Named {
     Node,
     Drive,
 }
 
 /// How somebody leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+enum Way {
     /// Gives away what it has.
     Drain,
     /// Is gone for good with what it had.
     Lost,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Order {
-    /// Whatever is in the way, as far as that can be.
-    #[serde(default)]
-    pub(super) force: bool,
-}
-
-pub(crate) const LEAVE_ORDER: Schema = Schema {
-    name: "LeaveOrder",
-    fields: &[("force?", Kind::Flag)],
-};
-
 type Answer<T> = BoxFuture<'static, Result<T, AdminError>>;
 type Told = (StatusCode, Json<LeavePlan>);
 
 /// The handler that says what would follow.
-pub(crate) fn preview(
+fn preview(
     named: Named,
     way: Way,
 ) -> impl Fn(State<Admin>, Caller, Path<String>) -> Answer<Json<LeavePlan>> + Clone {
@@ -71,17 +72,15 @@ pub(crate) fn preview(
 }
 
 /// The handler that tells somebody to leave.
-pub(crate) fn leave(
+fn leave(
     named: Named,
     way: Way,
-) -> impl Fn(State<Admin>, Caller, Path<String>, HeaderMap, Bytes) -> Answer<Told> + Clone {
+) -> impl Fn(State<Admin>, Caller, Path<String>, HeaderMap, Body<LeaveOrder>) -> Answer<Told> + Clone
+{
     move |State(admin), caller, Path(id), headers, body| {
         Box::pin(async move {
             caller.authorize(&Resource::Server).await?;
-            let order: Order = match body.is_empty() {
-                true => Order::default(),
-                false => parse(&body)?,
-            };
+            let order = body.parse_or_default()?;
             let leaver = Leaver::find(&admin, named, &id).await?;
             let plan = leaver.plan(&admin, way).await?;
             // Told again, it goes on.
@@ -98,7 +97,7 @@ pub(crate) fn leave(
 }
 
 /// The handler that takes it back.
-pub(crate) fn keep(
+fn keep(
     named: Named,
 ) -> impl Fn(State<Admin>, Caller, Path<String>, HeaderMap) -> Answer<StatusCode> + Clone {
     move |State(admin), caller, Path(id), headers| {

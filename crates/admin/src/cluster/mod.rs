@@ -18,20 +18,21 @@ mod stopping;
 mod strength;
 
 pub use debts::Debts;
-pub(crate) use expansion::{
-    EXPANSION, REDUCED_REDUNDANCY_SETTING, STANDARD_SETTING, apply as expand, parse_geometry,
-    preview as preview_expansion,
-};
+pub(crate) use expansion::{REDUCED_REDUNDANCY_SETTING, STANDARD_SETTING, parse_geometry};
 pub use leave_plan::DriveSpace;
-pub(crate) use leave_plan::{LEAVE_PLAN, positions_by};
-pub(crate) use leaving::{
-    LEAVE_ORDER, Named, Way, find_drive, find_node, keep, leave, preview as preview_leaving,
-};
+pub(crate) use leave_plan::positions_by;
+pub(crate) use leaving::{find_drive, find_node};
 pub use outlook::Outlook;
-pub(crate) use overview::{CLUSTER, get};
 pub use standing::{Behind, GroupBoard, GroupStanding, Standings};
-pub(crate) use steering::{
-    GROUPS, LEADER, LED, VOTE, lead as lead_group, list as list_groups, move_vote,
-};
 pub use stopping::against_stopping;
 pub use strength::Strength;
+
+use crate::routes::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .with(expansion::routes)
+        .with(leaving::routes)
+        .with(overview::routes)
+        .with(steering::routes)
+}

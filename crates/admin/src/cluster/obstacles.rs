@@ -3,73 +3,30 @@
 use super::leave_plan::{Departure, Who};
 use super::strength::{Strength, is_up, majority};
 use crate::error::AdminError;
-use crate::schema::{Kind, Schema};
+use lakeport_admin_api::Obstacle;
 use lakeport_metadata::control::{Drive, Node};
 use lakeport_placement::Stuck;
 use lakeport_proto::control::{DriveState, NodeState};
 use lakeport_types::{DriveId, ErrorClass, NodeId};
-use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Nodes below which no node may be lost without the metadata coming to a stop.
 const VOTERS_WANTED: usize = 3;
 
-/// Something in the way.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Obstacle {
-    /// Stable, for programs.
-    pub(super) code: &'static str,
-    pub(super) message: String,
-    /// What helps.
-    pub(super) remedy: String,
-    /// It may be done all the same.
-    pub(super) can_be_forced: bool,
-}
-
-pub(super) const OBSTACLE: Schema = Schema {
-    name: "Obstacle",
-    fields: &[
-        ("code", Kind::Text),
-        ("message", Kind::Text),
-        ("remedy", Kind::Text),
-        ("canBeForced", Kind::Flag),
-    ],
-};
-
-impl Obstacle {
-    pub(super) fn new(code: &'static str, message: String, remedy: &str) -> Self {
-        Self {
-            code,
-            message,
-            remedy: remedy.to_owned(),
-            can_be_forced: true,
-        }
-    }
-
-    pub(super) fn never(code: &'static str, message: String, remedy: &str) -> Self {
-        Self {
-            can_be_forced: false,
-            ..Self::new(code, message, remedy)
-        }
-    }
-
-    /// Positions that would stay where they are.
-    pub(super) fn no_place(stuck: Stuck) -> Self {
-        let remedy = "add a node first; or pass --force and then run `lakeport admin cluster expand ALIAS --apply`, \
+/// Positions that would stay where they are.
+pub(super) fn no_place(stuck: Stuck) -> Obstacle {
+    let remedy = "add a node first; or pass --force and then run `lakeport admin cluster expand ALIAS --apply`, \
                       which creates placement groups for the remaining nodes and lets the old ones have more shards per node";
-        Self::new("NoPlace", stuck.to_string(), remedy)
-    }
+    Obstacle::new("NoPlace", stuck.to_string(), remedy)
 }
 
 /// The first that counts is the error.
 pub(super) fn refuse(obstacles: &[Obstacle], force: bool) -> Result<(), AdminError> {
-    let mut obstacles = obstacles.iter().filter(|o| !o.can_be_forced || !force);
-    let Some(first) = obstacles.next() else {
+    let Some(first) = obstacles.iter().find(|obstacle| obstacle.blocks(force)) else {
         return Ok(());
     };
     let class = ErrorClass::PreconditionFailed;
-    Err(AdminError::new(class, first.code, &first.message).with_remedy(&first.remedy))
+    Err(AdminError::new(class, &first.code, &first.message).with_remedy(&first.remedy))
 }
 
 impl Departure {

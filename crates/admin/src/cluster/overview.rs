@@ -4,77 +4,41 @@ use super::leave_plan::positions_by;
 use super::leaving::compute;
 use super::pool::{Pool, is_leaving, is_waited_for};
 use crate::error::AdminError;
-use crate::info::HEALTH;
-use crate::nodes::{NODE, describe};
+use crate::info::health;
+use crate::nodes::describe;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::State;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::control::{ClusterMap, IndexGroup, Node};
 use lakeport_placement::Move;
 use lakeport_types::DriveId;
-use serde::Serialize;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) const CLUSTER: Schema = Schema {
-    name: "Cluster",
-    fields: &[
-        ("cluster", Kind::Text),
-        ("featureLevel", Kind::Number),
-        ("nodes", Kind::Many(&NODE)),
-        ("health", Kind::One(&HEALTH)),
-        ("positions", Kind::One(&POSITIONS)),
-        ("indexGroups", Kind::Number),
-        ("indexGroupsMoving", Kind::Numbers),
-        ("layouts", Kind::Many(&LAYOUT)),
-    ],
-};
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&api::GET_CLUSTER, get)
+}
 
-const POSITIONS: Schema = Schema {
-    name: "Positions",
-    fields: &[
-        ("total", Kind::Number),
-        ("moving", Kind::Number),
-        ("toLeave", Kind::Number),
-        ("toEvenOut", Kind::Number),
-        ("stuck", Kind::Texts),
-    ],
-};
-
-const LAYOUT: Schema = Schema {
-    name: "Layout",
-    fields: &[
-        ("generation", Kind::Number),
-        ("storageClass", Kind::Text),
-        ("geometry", Kind::Text),
-        ("groups", Kind::Number),
-        ("open", Kind::Number),
-    ],
-};
-
-pub(crate) async fn get(
-    State(admin): State<Admin>,
-    caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Cluster>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
     let planned = Arc::clone(&map);
-    let positions = compute(move || Positions::of(&planned)).await?;
+    let positions = compute(move || positions(&planned)).await?;
     let groups = map.index_groups.values();
     let moving = groups.filter(|group| is_moving(group, &map));
-    Ok(Json(json!({
-        "cluster": map.cluster.id.to_string(),
-        "featureLevel": map.cluster.feature_level,
-        "nodes": describe(&admin, &map),
-        "health": admin.health.report(),
-        "positions": positions,
-        "indexGroups": map.index_groups.len(),
-        "indexGroupsMoving": moving.map(|group| group.id.0).collect::<Vec<_>>(),
-        "layouts": layouts(&map),
-    })))
+    Ok(Json(api::Cluster {
+        cluster: map.cluster.id.to_string(),
+        feature_level: map.cluster.feature_level,
+        nodes: describe(&admin, &map),
+        health: health(admin.health.report()),
+        positions,
+        index_groups: map.index_groups.len(),
+        index_groups_moving: moving.map(|group| group.id.0).collect(),
+        layouts: layouts(&map),
+    }))
 }
 
 /// Whether votes of the group are on their way to other nodes, or will be.
@@ -84,65 +48,49 @@ fn is_moving(group: &IndexGroup, map: &ClusterMap) -> bool {
     !group.former_voters.is_empty() || voters.any(leaves)
 }
 
-/// Positions of all placement groups, and what becomes of them.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Positions {
-    total: usize,
-    /// On their way to another drive.
-    moving: usize,
-    /// On drives that leave, and not on their way yet.
-    to_leave: usize,
-    /// That will move for balance next; more may follow.
-    to_even_out: usize,
-    /// Why some can't leave.
-    stuck: Vec<String>,
+/// Positions of all placement groups, and their movement.
+fn positions(map: &ClusterMap) -> api::Positions {
+    let groups = map.placement_groups.values();
+    let positions = groups.flat_map(|group| &group.positions);
+    let mut found = api::Positions {
+        total: positions.clone().count(),
+        moving: positions.filter(|p| p.previous.is_some()).count(),
+        ..api::Positions::default()
+    };
+    let leaves = |made: &&Move| {
+        let from = map.drives.get(&made.from);
+        from.is_some_and(|drive| is_leaving(drive, map))
+    };
+    for pool in Pool::all(map, &BTreeSet::<DriveId>::new()) {
+        let plan = pool.next_moves();
+        let leaving = plan.moves.iter().filter(leaves).count();
+        found.to_leave += leaving + plan.waiting;
+        found.to_even_out += plan.moves.len() - leaving;
+        let stuck = plan.stuck.iter().map(ToString::to_string);
+        found.stuck.extend(stuck);
+    }
+    add_waiting(&mut found, map);
+    found
 }
 
-impl Positions {
-    fn of(map: &ClusterMap) -> Self {
-        let groups = map.placement_groups.values();
-        let positions = groups.flat_map(|group| &group.positions);
-        let mut found = Self {
-            total: positions.clone().count(),
-            moving: positions.filter(|p| p.previous.is_some()).count(),
-            ..Self::default()
-        };
-        let leaves = |made: &&Move| {
-            let from = map.drives.get(&made.from);
-            from.is_some_and(|drive| is_leaving(drive, map))
-        };
-        for pool in Pool::all(map, &BTreeSet::<DriveId>::new()) {
-            let plan = pool.next_moves();
-            let leaving = plan.moves.iter().filter(leaves).count();
-            found.to_leave += leaving + plan.waiting;
-            found.to_even_out += plan.moves.len() - leaving;
-            let stuck = plan.stuck.iter().map(ToString::to_string);
-            found.stuck.extend(stuck);
-        }
-        found.add_waiting(map);
-        found
-    }
-
-    /// Adds those on leaving drives that are down.
-    fn add_waiting(&mut self, map: &ClusterMap) {
-        let on_drive = positions_by(map, |drive| drive.id);
-        for drive in map.drives.values() {
-            let positions = on_drive.get(&drive.id).copied().unwrap_or(0);
-            if positions > 0 && is_leaving(drive, map) && is_waited_for(drive, map) {
-                self.to_leave += positions;
-                self.stuck.push(format!(
-                    "{positions} positions wait for drive {} of node {}, which is down: bring it back, \
+/// Adds those on leaving drives that are down.
+fn add_waiting(found: &mut api::Positions, map: &ClusterMap) {
+    let on_drive = positions_by(map, |drive| drive.id);
+    for drive in map.drives.values() {
+        let positions = on_drive.get(&drive.id).copied().unwrap_or(0);
+        if positions > 0 && is_leaving(drive, map) && is_waited_for(drive, map) {
+            found.to_leave += positions;
+            found.stuck.push(format!(
+                "{positions} positions wait for drive {} of node {}, which is down: bring it back, \
                      or declare it lost with `lakeport admin drive lost`",
-                    drive.label, drive.node
-                ));
-            }
+                drive.label, drive.node
+            ));
         }
     }
 }
 
 /// Groups that were made together, oldest first.
-fn layouts(map: &ClusterMap) -> Vec<Value> {
+fn layouts(map: &ClusterMap) -> Vec<api::Layout> {
     let mut layouts: BTreeMap<_, (usize, usize)> = BTreeMap::new();
     for group in map.placement_groups.values() {
         let geometry = group.geometry.to_string();
@@ -153,14 +101,12 @@ fn layouts(map: &ClusterMap) -> Vec<Value> {
     }
     let layouts = layouts
         .into_iter()
-        .map(|((generation, class, geometry), (all, open))| {
-            json!({
-                "generation": generation,
-                "storageClass": class,
-                "geometry": geometry,
-                "groups": all,
-                "open": open,
-            })
+        .map(|((generation, class, geometry), (all, open))| api::Layout {
+            generation,
+            storage_class: class.clone(),
+            geometry,
+            groups: all,
+            open,
         });
     layouts.collect()
 }

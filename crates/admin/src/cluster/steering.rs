@@ -6,74 +6,31 @@
 use super::leaving::find_node;
 use super::standing::Standings;
 use crate::error::AdminError;
-use crate::json::parse;
+use crate::json::Body;
 use crate::router::Admin;
-use crate::schema::{Kind, Schema};
+use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
-use bytes::Bytes;
 use http::StatusCode;
+use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::control::{ClusterMap, IndexGroup, basis_revision};
 use lakeport_metadata::{Freshness, Plane};
 use lakeport_proto::control::{SetIndexGroupVoters, command};
 use lakeport_types::{ErrorClass, IndexGroupId, NodeId};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::sync::Arc;
 
-const GROUP: Schema = Schema {
-    name: "MetadataGroup",
-    fields: &[
-        ("group", Kind::Text),
-        ("leader", Kind::NumberOrNull),
-        ("voters", Kind::Numbers),
-        ("behind", Kind::Numbers),
-        ("formerVoters", Kind::Numbers),
-    ],
-};
-
-pub(crate) const GROUPS: Schema = Schema {
-    name: "MetadataGroups",
-    fields: &[("groups", Kind::Many(&GROUP))],
-};
-
-pub(crate) const LEADER: Schema = Schema {
-    name: "LeaderOrder",
-    fields: &[("node", Kind::Number)],
-};
-
-pub(crate) const LED: Schema = Schema {
-    name: "LeaderChosen",
-    fields: &[
-        ("group", Kind::Text),
-        ("leader", Kind::Number),
-        ("lasts", Kind::Flag),
-    ],
-};
-
-pub(crate) const VOTE: Schema = Schema {
-    name: "VoteOrder",
-    fields: &[("from", Kind::Number), ("to", Kind::Number)],
-};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LeaderOrder {
-    node: u64,
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::LIST_METADATA_GROUPS, list)
+        .on(&api::TRANSFER_LEADERSHIP, lead)
+        .on(&api::MOVE_VOTER, move_vote)
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct VoteOrder {
-    from: u64,
-    to: u64,
-}
-
-pub(crate) async fn list(
+async fn list(
     State(admin): State<Admin>,
     caller: Caller,
-) -> Result<Json<Value>, AdminError> {
+) -> Result<Json<api::MetadataGroups>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
     let voters = (admin.control_voters)();
@@ -83,30 +40,35 @@ pub(crate) async fn list(
         let (now, before) = (&group.voters, &group.former_voters);
         describe(Plane::Index(group.id), now, before, &standings)
     }));
-    Ok(Json(json!({ "groups": groups })))
+    Ok(Json(api::MetadataGroups { groups }))
 }
 
-fn describe(group: Plane, voters: &[NodeId], former: &[NodeId], standings: &Standings) -> Value {
+fn describe(
+    group: Plane,
+    voters: &[NodeId],
+    former: &[NodeId],
+    standings: &Standings,
+) -> api::MetadataGroup {
     let standing = standings.get(group);
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<u64>>();
-    json!({
-        "group": group.to_string(),
-        "leader": standing.map(|standing| standing.leader),
-        "voters": numbers(voters),
-        "behind": standing.map_or_else(Vec::new, |standing| standing.behind.clone()),
-        "formerVoters": numbers(former),
-    })
+    api::MetadataGroup {
+        group: group.to_string(),
+        leader: standing.map(|standing| standing.leader),
+        voters: numbers(voters),
+        behind: standing.map_or_else(Vec::new, |standing| standing.behind.clone()),
+        former_voters: numbers(former),
+    }
 }
 
 /// Has another voter lead a group.
-pub(crate) async fn lead(
+async fn lead(
     State(admin): State<Admin>,
     caller: Caller,
     Path(group): Path<String>,
-    body: Bytes,
-) -> Result<Json<Value>, AdminError> {
+    body: Body<api::LeaderOrder>,
+) -> Result<Json<api::LeaderChosen>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let LeaderOrder { node } = parse(&body)?;
+    let api::LeaderOrder { node } = body.parse()?;
     let steered = Steered::find(&admin, &group).await?;
     let node = steered.able(node)?;
     let group = steered.group;
@@ -144,19 +106,23 @@ pub(crate) async fn lead(
         obeyed(handed, "NotTaken")?;
     }
     let lasts = is_first || is_named;
-    let done = json!({ "group": group.to_string(), "leader": node.0, "lasts": lasts });
+    let done = api::LeaderChosen {
+        group: group.to_string(),
+        leader: node.0,
+        lasts,
+    };
     Ok(Json(done))
 }
 
 /// Gives the vote of a node to another one, and a copy of the group with it.
-pub(crate) async fn move_vote(
+async fn move_vote(
     State(admin): State<Admin>,
     caller: Caller,
     Path(group): Path<String>,
-    body: Bytes,
+    body: Body<api::VoteOrder>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let VoteOrder { from, to } = parse(&body)?;
+    let api::VoteOrder { from, to } = body.parse()?;
     let steered = Steered::find(&admin, &group).await?;
     let (from, to) = (NodeId(from), steered.able(to)?);
     let Some(row) = steered.row() else {

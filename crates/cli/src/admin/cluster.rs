@@ -1,13 +1,14 @@
 //! `lakeport admin cluster`: how the cluster stands, and new placement groups for one that has grown.
 
 use super::info::can_lose;
-use super::{groups, items, job, text};
+use super::job::{self, JobLine};
+use super::{groups, list_text};
 use crate::api::Api;
 use crate::target::parse_alias;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, NodeState};
+use serde::Serialize;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -89,25 +90,24 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
         Verb::Groups(verb) => groups::run(verb, context).await,
         Verb::RotateAuthority { alias } => {
             let api = context.api(&parse_alias(&alias)?)?;
-            let route = ["cluster", "authority"];
-            let made: Value = api.send_for(Method::POST, &route, &json!({})).await?;
-            let name = text(&made, "authority");
+            let rotated = api.call(&api::ROTATE_AUTHORITY, [], &()).await?;
             let done = format!(
-                "Authority '{name}' certifies all nodes now; the old one is trusted no more."
+                "All nodes now use certificate authority '{}'; the old one is no longer trusted.",
+                rotated.authority
             );
-            context.out.done("AuthorityRotated", &made, &done)
+            context.out.done("AuthorityRotated", &rotated, &done)
         }
         Verb::RotateSigningKey { alias, end_urls } => {
             let api = context.api(&parse_alias(&alias)?)?;
-            let order = json!({ "endUrls": end_urls });
-            let made: Value = api.send_for(Method::POST, &["signing-key"], &order).await?;
-            let key = text(&made, "signingKey");
+            let request = api::SigningKeyRotation { end_urls };
+            let rotated = api.call(&api::ROTATE_SIGNING_KEY, [], &request).await?;
+            let key = &rotated.signing_key;
             let rest = match end_urls {
-                true => "URLs that were out have ended.",
-                false => "URLs that are out stay good until they end.",
+                true => "All earlier URLs are revoked.",
+                false => "Earlier URLs stay valid until they expire.",
             };
-            let done = format!("Key '{key}' signs the URLs of shared files now. {rest}");
-            context.out.done("SigningKeyRotated", &made, &done)
+            let done = format!("Key '{key}' now signs the URLs of shared files. {rest}");
+            context.out.done("SigningKeyRotated", &rotated, &done)
         }
         Verb::Expand {
             alias,
@@ -115,13 +115,12 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
             force,
         } => {
             let api = context.api(&parse_alias(&alias)?)?;
-            let route = ["cluster", "expansion"];
-            let plan: Value = match apply {
+            let plan = match apply {
                 true => {
-                    let order = json!({ "force": force });
-                    api.send_for(Method::POST, &route, &order).await?
+                    api.call(&api::EXPAND_CLUSTER, [], &api::LeaveOrder { force })
+                        .await?
                 }
-                false => api.get(&route).await?,
+                false => api.get(&api::PLAN_EXPANSION, []).await?,
             };
             context
                 .out
@@ -130,11 +129,19 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
     }
 }
 
-/// What there is to know, with the jobs that are at work.
-async fn look(api: &Api, context: &Context) -> Result<Value, ClientError> {
-    let mut info: Value = api.get(&["cluster"]).await?;
-    info["jobs"] = job::running(api, context).await?.into();
-    Ok(info)
+/// Cluster status with the running jobs.
+#[derive(Serialize)]
+struct Status {
+    #[serde(flatten)]
+    cluster: api::Cluster,
+    jobs: Vec<JobLine>,
+}
+
+async fn look(api: &Api, context: &Context) -> Result<Status, ClientError> {
+    Ok(Status {
+        cluster: api.get(&api::GET_CLUSTER, []).await?,
+        jobs: job::running(api, context).await?,
+    })
 }
 
 /// Shows the page until Ctrl-C. A store that can't be reached is asked again.
@@ -157,70 +164,59 @@ async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
     }
 }
 
-fn info_text(info: &Value) -> String {
-    let (health, positions) = (&info["health"], &info["positions"]);
-    let mut nodes = items(info, "nodes");
-    nodes.retain(|node| node["state"] != "removed");
+fn info_text(Status { cluster, jobs }: &Status) -> String {
+    let (health, positions) = (&cluster.health, &cluster.positions);
+    let nodes = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.state != NodeState::Removed);
+    let nodes: Vec<&api::Node> = nodes.collect();
     let mut lines = vec![
         format!(
             "Cluster: {} (feature level {})",
-            text(info, "cluster"),
-            text(info, "featureLevel")
+            cluster.cluster, cluster.feature_level
         ),
         format!("Nodes: {}", nodes_text(&nodes)),
         format!("Can lose: {}", can_lose(health, nodes.len())),
     ];
-    let reasons = items(health, "reasons");
-    let stuck = items(positions, "stuck");
-    let complaints = reasons.iter().chain(&stuck).filter_map(Value::as_str);
-    lines.extend(complaints.map(|line| format!("! {line}")));
+    let problems = health.reasons.iter().chain(&positions.stuck);
+    lines.extend(problems.map(|line| format!("! {line}")));
     lines.push(format!("Positions: {}", positions_text(positions)));
-    let jobs = items(info, "jobs");
-    lines.extend(jobs.iter().map(|job| {
-        let [id, work, node] = ["id", "work", "node"].map(|field| text(job, field));
-        format!("Job {id}: {work} on node {node}, {}", job::progress(job))
+    lines.extend(jobs.iter().map(|JobLine(job)| {
+        let (work, progress) = (job.kind.display_name(), job::progress(job));
+        format!("Job {}: {work} on node {}, {progress}", job.id, job.node)
     }));
-    let moving = text(info, "indexGroupsMoving");
-    lines.push(format!(
-        "Index groups: {}{}",
-        text(info, "indexGroups"),
-        match moving.is_empty() {
-            true => String::new(),
-            false => format!(", votes of {moving} move"),
-        }
-    ));
-    for layout in items(info, "layouts") {
-        let [generation, geometry, groups, open, class] =
-            ["generation", "geometry", "groups", "open", "storageClass"].map(|f| text(&layout, f));
-        let open = match open.as_str() {
-            "0" => "closed to new writes".to_owned(),
-            n if n == groups => "open".to_owned(),
+    let moving = match cluster.index_groups_moving.as_slice() {
+        [] => String::new(),
+        groups => format!(", voters of {} are moving", list_text(groups)),
+    };
+    lines.push(format!("Index groups: {}{moving}", cluster.index_groups));
+    for layout in &cluster.layouts {
+        let open = match layout.open {
+            0 => "closed to new writes".to_owned(),
+            n if n == layout.groups => "open".to_owned(),
             n => format!("{n} open"),
         };
         lines.push(format!(
-            "Layout {generation}: {geometry}, {groups} placement groups, {open} ({class})"
+            "Layout {}: {}, {} placement groups, {open} ({})",
+            layout.generation, layout.geometry, layout.groups, layout.storage_class
         ));
     }
     lines.join("\n")
 }
 
 /// `5 (3 ok; down: 4; leaving: 5)`.
-fn nodes_text(nodes: &[Value]) -> String {
-    let those = |which: &dyn Fn(&Value) -> bool| {
-        let those = nodes.iter().filter(|node| which(node));
-        those.map(|node| text(node, "id")).collect::<Vec<_>>()
+fn nodes_text(nodes: &[&api::Node]) -> String {
+    let ids = |which: fn(&api::Node) -> bool| {
+        let found = nodes.iter().filter(|node| which(node));
+        found.map(|node| node.id.to_string()).collect::<Vec<_>>()
     };
-    let mut parts = vec![format!("{} ok", those(&|node| node["state"] == "ok").len())];
-    let is_lost = |node: &Value| node["lost"] == Value::Bool(true);
-    let leaves = |node: &Value| !node["leavingSince"].is_null() && !is_lost(node);
+    let mut parts = vec![format!("{} ok", ids(|n| n.state == NodeState::Ok).len())];
     for (what, ids) in [
-        ("suspect", those(&|node| node["state"] == "suspect")),
-        (
-            "down",
-            those(&|node| node["state"] == "down" && !is_lost(node)),
-        ),
-        ("lost", those(&is_lost)),
-        ("leaving", those(&leaves)),
+        ("suspect", ids(|n| n.state == NodeState::Suspect)),
+        ("down", ids(|n| n.state == NodeState::Down && !n.lost)),
+        ("lost", ids(|n| n.lost)),
+        ("leaving", ids(|n| n.leaving_since.is_some() && !n.lost)),
     ] {
         if !ids.is_empty() {
             parts.push(format!("{what}: {}", ids.join(", ")));
@@ -229,76 +225,56 @@ fn nodes_text(nodes: &[Value]) -> String {
     format!("{} ({})", nodes.len(), parts.join("; "))
 }
 
-fn positions_text(positions: &Value) -> String {
-    let mut parts = vec![text(positions, "total")];
-    for (field, what) in [
-        ("moving", "moving"),
-        ("toLeave", "still to leave their drives"),
-        ("toEvenOut", "or more to even out"),
+fn positions_text(positions: &api::Positions) -> String {
+    let mut parts = vec![positions.total.to_string()];
+    for (count, what) in [
+        (positions.moving, "moving"),
+        (positions.to_leave, "waiting to be drained"),
+        (positions.to_even_out, "or more to rebalance"),
     ] {
-        if positions[field] != 0 {
-            parts.push(format!("{} {what}", text(positions, field)));
+        if count != 0 {
+            parts.push(format!("{count} {what}"));
         }
     }
     parts.join(", ")
 }
 
-fn expansion_text(plan: &Value, is_applied: bool) -> String {
-    let field = |name| text(plan, name);
-    let mut lines = vec![
-        format!(
-            "Now: {} nodes with {} drives",
-            field("nodes"),
-            field("drives")
-        ),
-        match plan["groupsNow"] == 0 {
-            true => "Written to: where all other objects are".to_owned(),
-            false => format!(
-                "Written to: {} placement groups of {}",
-                field("groupsNow"),
-                field("geometryNow")
-            ),
-        },
-        format!("Plan: {}", field("summary")),
-    ];
-    let class = field("storageClass");
-    if !["", "STANDARD"].contains(&class.as_str()) {
-        lines.insert(1, format!("Objects of the class {class}"));
+fn expansion_text(plan: &api::Expansion, is_applied: bool) -> String {
+    let mut lines = vec![format!(
+        "Now: {} nodes with {} drives",
+        plan.nodes, plan.drives
+    )];
+    if plan.storage_class != "STANDARD" {
+        lines.push(format!("Storage class: {}", plan.storage_class));
     }
-    match plan["newIndexGroups"].as_u64() {
-        None | Some(0) => {}
-        Some(1) => lines.push("Metadata: 1 more index group, which new buckets go to".to_owned()),
-        Some(n) => lines.push(format!(
-            "Metadata: {n} more index groups, which new buckets go to"
-        )),
+    lines.push(match plan.groups_now {
+        0 => "Written to: the placement groups of STANDARD".to_owned(),
+        n => format!("Written to: {n} placement groups of {}", plan.geometry_now),
+    });
+    lines.push(format!("Plan: {}", plan.summary));
+    match plan.new_index_groups {
+        0 => {}
+        1 => lines.push("Metadata: 1 more index group, for new buckets".to_owned()),
+        n => lines.push(format!("Metadata: {n} more index groups, for new buckets")),
     }
-    if plan["newGroups"] == 0 {
+    if plan.new_groups == 0 {
         return lines.join("\n");
     }
-    let tolerance = match plan["mayBeLost"] == "nothing" {
-        true => "no redundancy".to_owned(),
-        false => format!("{} may be lost", field("mayBeLost")),
+    let tolerance = match plan.may_be_lost.as_str() {
+        "nothing" => "no redundancy".to_owned(),
+        failures => format!("{failures} may be lost"),
     };
-    lines.push(format!("New objects: {}, {tolerance}", field("geometry")));
-    let are_cut_anew = plan["groupsNow"] != 0 && plan["geometryNow"] != plan["geometry"];
-    let old = match are_cut_anew {
-        true => {
-            "Old objects: are written anew in the same way, one after the other (`admin job list`)"
-        }
-        false => {
-            "Old objects: stay in the groups they are in, which are evened out over all drives"
-        }
+    lines.push(format!("New objects: {}, {tolerance}", plan.geometry));
+    let existing = match plan.groups_now != 0 && plan.geometry_now != plan.geometry {
+        true => "are re-encoded in the background (see `lakeport admin job list`)",
+        false => "stay in their placement groups, which are rebalanced over all drives",
     };
-    lines.push(old.to_owned());
-    let obstacles = items(plan, "obstacles");
-    lines.extend(
-        obstacles
-            .iter()
-            .map(|o| format!("! {}: {}", text(o, "message"), text(o, "remedy"))),
-    );
+    lines.push(format!("Existing objects: {existing}"));
+    let obstacles = plan.obstacles.iter();
+    lines.extend(obstacles.map(|o| format!("! {}: {}", o.message, o.remedy)));
     lines.push(match is_applied {
-        true => "The new groups are there and take all new writes of their kind.".to_owned(),
-        false => "Nothing was done yet: --apply does it.".to_owned(),
+        true => "The new placement groups were created and accept writes.".to_owned(),
+        false => "Nothing was changed; pass --apply to apply this plan.".to_owned(),
     });
     lines.join("\n")
 }
@@ -309,76 +285,108 @@ mod tests {
 
     #[test]
     fn a_cluster_on_the_move() {
-        let mut info = json!({
-            "cluster": "c1", "featureLevel": 2,
-            "nodes": [
-                { "id": 1, "state": "ok", "lost": false },
-                { "id": 2, "state": "down", "lost": true, "leavingSince": "x" },
-                { "id": 3, "state": "ok", "lost": false, "leavingSince": "x" },
-                { "id": 4, "state": "removed", "lost": false },
+        let node = |id, state, lost, is_leaving: bool| api::Node {
+            id,
+            state,
+            lost,
+            leaving_since: is_leaving.then(String::new),
+            ..api::Node::default()
+        };
+        let layout = |generation, geometry: &str, open| api::Layout {
+            generation,
+            storage_class: "STANDARD".into(),
+            geometry: geometry.into(),
+            groups: 64,
+            open,
+        };
+        let cluster = api::Cluster {
+            cluster: "c1".into(),
+            feature_level: 2,
+            nodes: vec![
+                node(1, NodeState::Ok, false, false),
+                node(2, NodeState::Down, true, true),
+                node(3, NodeState::Ok, false, true),
+                node(4, NodeState::Removed, false, false),
             ],
-            "health": { "reasons": ["node 2 is down"], "can_lose_drives": null, "can_lose_nodes": null },
-            "positions": { "total": 256, "moving": 4, "toLeave": 60, "toEvenOut": 0,
-                           "stuck": ["3 positions have nowhere to go"] },
-            "jobs": [{ "id": "9-2", "node": 3, "work": "move", "groupsDone": 12, "groupsTotal": 48,
-                       "bytes": 3_u64 << 40, "etaS": 1_800 }],
-            "indexGroups": 8, "indexGroupsMoving": [2, 5],
-            "layouts": [
-                { "generation": 1, "storageClass": "STANDARD", "geometry": "2+2", "groups": 64, "open": 0 },
-                { "generation": 2, "storageClass": "STANDARD", "geometry": "4+4", "groups": 64, "open": 64 },
-            ],
-        });
-        insta::assert_snapshot!(info_text(&info), @r"
+            health: api::Health {
+                reasons: vec!["node 2 is down".into()],
+                ..api::Health::default()
+            },
+            positions: api::Positions {
+                total: 256,
+                moving: 4,
+                to_leave: 60,
+                to_even_out: 8,
+                stuck: vec!["3 positions have nowhere to go".into()],
+            },
+            index_groups: 8,
+            index_groups_moving: vec![2, 5],
+            layouts: vec![layout(1, "2+2", 0), layout(2, "4+4", 64)],
+        };
+        let jobs = vec![JobLine(api::Job {
+            id: "9-2".into(),
+            node: 3,
+            kind: api::JobKind::Move,
+            groups_done: 12,
+            groups_total: 48,
+            bytes: 3 << 40,
+            eta_s: Some(1_800),
+            ..api::Job::default()
+        })];
+        insta::assert_snapshot!(info_text(&Status { cluster, jobs }), @r"
         Cluster: c1 (feature level 2)
         Nodes: 3 (2 ok; lost: 2; leaving: 3)
         Can lose: unknown
         ! node 2 is down
         ! 3 positions have nowhere to go
-        Positions: 256, 4 moving, 60 still to leave their drives
-        Job 9-2: move on node 3, 12/48 groups, 3.0 TiB moved, about 30 min to go
-        Index groups: 8, votes of 2,5 move
+        Positions: 256, 4 moving, 60 waiting to be drained, 8 or more to rebalance
+        Job 9-2: move on node 3, 12/48 groups, 3.0 TiB moved, about 30 min left
+        Index groups: 8, voters of 2,5 are moving
         Layout 1: 2+2, 64 placement groups, closed to new writes (STANDARD)
         Layout 2: 4+4, 64 placement groups, open (STANDARD)
         ");
-        info["positions"] = json!({ "total": 256, "moving": 0, "toLeave": 0, "toEvenOut": 8 });
-        let text = info_text(&info);
-        assert!(
-            text.contains("Positions: 256, 8 or more to even out"),
-            "{text}"
-        );
     }
 
     #[test]
     fn an_expansion() {
-        let mut plan = json!({
-            "nodes": 8, "drives": 16, "geometryNow": "2+2", "groupsNow": 64,
-            "summary": "64 new placement groups of 4+4, which replace those there are",
-            "geometry": "4+4", "mayBeLost": "any 4 drives or any 4 nodes", "newGroups": 64,
-            "closesOlder": true,
-            "obstacles": [{ "message": "drive /d1 is down", "remedy": "bring it back" }],
-        });
+        let obstacle =
+            api::Obstacle::never("DriveDown", "drive /d1 is down".into(), "bring it back");
+        let mut plan = api::Expansion {
+            nodes: 8,
+            drives: 16,
+            storage_class: "STANDARD".into(),
+            geometry_now: "2+2".into(),
+            groups_now: 64,
+            summary: "64 new placement groups of 4+4".into(),
+            geometry: "4+4".into(),
+            may_be_lost: "any 4 drives or any 4 nodes".into(),
+            new_groups: 64,
+            new_index_groups: 0,
+            closes_older: true,
+            obstacles: vec![obstacle],
+        };
         insta::assert_snapshot!(expansion_text(&plan, false), @r"
         Now: 8 nodes with 16 drives
         Written to: 64 placement groups of 2+2
-        Plan: 64 new placement groups of 4+4, which replace those there are
+        Plan: 64 new placement groups of 4+4
         New objects: 4+4, any 4 drives or any 4 nodes may be lost
-        Old objects: are written anew in the same way, one after the other (`admin job list`)
+        Existing objects: are re-encoded in the background (see `lakeport admin job list`)
         ! drive /d1 is down: bring it back
-        Nothing was done yet: --apply does it.
+        Nothing was changed; pass --apply to apply this plan.
         ");
-        plan["storageClass"] = json!("REDUCED_REDUNDANCY");
-        plan["groupsNow"] = json!(0);
+        plan.storage_class = "REDUCED_REDUNDANCY".into();
+        plan.groups_now = 0;
         let text = expansion_text(&plan, false);
         let lines: Vec<&str> = text.lines().skip(1).take(2).collect();
         assert_eq!(
             lines,
             [
-                "Objects of the class REDUCED_REDUNDANCY",
-                "Written to: where all other objects are"
+                "Storage class: REDUCED_REDUNDANCY",
+                "Written to: the placement groups of STANDARD"
             ]
         );
-        plan["storageClass"] = json!("STANDARD");
-        plan["newGroups"] = json!(0);
+        plan.storage_class = "STANDARD".into();
+        plan.new_groups = 0;
         assert_eq!(expansion_text(&plan, true).lines().count(), 3);
     }
 }

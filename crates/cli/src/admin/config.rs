@@ -1,12 +1,11 @@
 //! `lakeport admin config`: settings that change while the store runs.
 
-use super::{items, text};
 use crate::api::Api;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, Setting, SettingValue};
+use serde_json::json;
 
 /// Settings that change while the store runs
 #[derive(Args)]
@@ -69,20 +68,22 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
     match args.verb {
         Verb::List { alias } => {
             let settings = list(&open(&alias)?).await?;
-            let headings = ["SETTING", "VALUE", "CHANGED BY", "CHANGED", "MEANING"];
+            let headings = ["SETTING", "VALUE", "CHANGED BY", "CHANGED", "DESCRIPTION"];
             context
                 .out
                 .list("Setting", &settings, &headings, |setting| {
-                    let [key, by, at, meaning] =
-                        ["key", "changedBy", "changedAt", "meaning"].map(|f| text(setting, f));
-                    vec![key, value_text(setting), by, at, meaning]
+                    vec![
+                        setting.key.clone(),
+                        value_text(setting),
+                        setting.changed_by.clone().unwrap_or_default(),
+                        setting.changed_at.clone().unwrap_or_default(),
+                        setting.meaning.clone(),
+                    ]
                 })
         }
         Verb::Get { alias, key } => {
             let settings = list(&open(&alias)?).await?;
-            let setting = settings
-                .into_iter()
-                .find(|setting| setting["key"] == key.as_str());
+            let setting = settings.into_iter().find(|setting| setting.key == key);
             let setting = setting.ok_or(ClientError::NotFound {
                 what: "setting",
                 name: key,
@@ -94,8 +95,10 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
         Verb::Update { alias, key, value } => {
             check_word("setting", &key)?;
             let api = open(&alias)?;
-            api.send_only(Method::PUT, &["config", &key], &json!({ "value": value }))
-                .await?;
+            let request = SettingValue {
+                value: Some(value.clone()),
+            };
+            api.call(&api::PUT_SETTING, [&key], &request).await?;
             let text = format!("{key} is now {value}.");
             context
                 .out
@@ -104,22 +107,18 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
         Verb::Delete { alias, key } => {
             check_word("setting", &key)?;
             open(&alias)?
-                .send_only(Method::PUT, &["config", &key], &json!({}))
+                .call(&api::PUT_SETTING, [&key], &SettingValue::default())
                 .await?;
-            let text = format!("{key} is back to its default.");
+            let text = format!("{key} is reset to its default.");
             context.out.done("Setting", &json!({ "key": key }), &text)
         }
     }
 }
 
-async fn list(api: &Api) -> Result<Vec<Value>, ClientError> {
-    Ok(items(&api.get::<Value>(&["config"]).await?, "settings"))
+async fn list(api: &Api) -> Result<Vec<Setting>, ClientError> {
+    Ok(api.get(&api::LIST_SETTINGS, []).await?.settings)
 }
 
-fn value_text(setting: &Value) -> String {
-    if setting["value"].is_null() {
-        "(default)".to_owned()
-    } else {
-        text(setting, "value")
-    }
+fn value_text(setting: &Setting) -> String {
+    setting.value.as_deref().unwrap_or("(default)").to_owned()
 }

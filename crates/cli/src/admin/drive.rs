@@ -1,12 +1,11 @@
 //! `lakeport admin drive add`, `drain`, `lost`, `keep` and `remove`: drives that come and go.
 
-use super::leaving::{BEFORE_UNMOUNTING, LeaveArgs, Leaver};
-use super::text;
+use super::leaving::{BEFORE_UNMOUNTING, Kind, LeaveArgs, Leaver, Way};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api as api;
+use serde_json::json;
 
 #[derive(Subcommand)]
 pub(super) enum Verb {
@@ -69,45 +68,36 @@ pub(super) enum Verb {
 
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<(), ClientError> {
     let open = |alias: &str| context.api(&parse_alias(alias)?);
-    let leaver = |id: String, way| {
-        check_word("drive", &id)?;
-        Ok::<_, ClientError>(Leaver {
-            kind: "drive",
-            list: "drives",
-            id,
-            way,
-        })
-    };
     match verb {
         Verb::Add { alias, node, path } => {
             check_word("node", &node)?;
-            let new = json!({ "path": path });
-            let route = ["nodes", &node, "drives"];
-            let added: Value = open(&alias)?.send_for(Method::POST, &route, &new).await?;
-            let id = text(&added, "id");
+            let new = api::NewDrive { path: path.clone() };
+            let id = open(&alias)?.call(&api::ADD_DRIVE, [&node], &new).await?.id;
             let done = format!(
-                "Drive {id} at {path} is part of node {node}; data moves to it by itself.\nName {path} \
-                 in the command line of the node too, so that it is there from the first moment of the next start."
+                "Drive {id} at {path} was added to node {node}; data is rebalanced automatically.\nAdd {path} \
+                 to the node's command line too, so that it is available as soon as the node restarts."
             );
             let object = json!({ "id": id, "node": node, "path": path });
             context.out.done("DriveAdded", &object, &done)
         }
         Verb::Drain { alias, id, how } => {
-            let leaver = leaver(id, "drain")?;
-            leaver.leave(&open(&alias)?, &how, context).await
+            let leaver = Leaver::new(Kind::Drive, id)?;
+            leaver
+                .leave(Way::Drain, &open(&alias)?, &how, context)
+                .await
         }
         Verb::Lost { alias, id, how } => {
-            let leaver = leaver(id, "lost")?;
-            leaver.leave(&open(&alias)?, &how, context).await
+            let leaver = Leaver::new(Kind::Drive, id)?;
+            leaver.leave(Way::Lost, &open(&alias)?, &how, context).await
         }
         Verb::Keep { alias, id } => {
-            let leaver = leaver(id, "keep")?;
+            let leaver = Leaver::new(Kind::Drive, id)?;
             leaver.stay(&open(&alias)?, context).await
         }
         Verb::Remove { alias, id } => {
             check_word("drive", &id)?;
-            open(&alias)?.delete(&["drives", &id]).await?;
-            let done = format!("Drive {id} is out. {BEFORE_UNMOUNTING}");
+            open(&alias)?.call(&api::REMOVE_DRIVE, [&id], &()).await?;
+            let done = format!("Drive {id} was removed. {BEFORE_UNMOUNTING}");
             context.out.done("Removed", &json!({ "id": id }), &done)
         }
     }

@@ -2,12 +2,13 @@
 //! metadata.
 
 use super::info::can_lose;
-use super::{items, text};
+use super::{list_text, yes_no};
+use crate::api::HealthResponse;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api as api;
+use serde_json::json;
 
 /// Verbs of `lakeport admin cluster`.
 #[derive(Subcommand)]
@@ -70,25 +71,23 @@ pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), Client
             verdict(&health, maintenance)
         }
         GroupVerb::Groups { alias } => {
-            let groups: Value = open(&alias)?.get(&["cluster", "groups"]).await?;
-            let groups = items(&groups, "groups");
+            let groups = open(&alias)?
+                .get(&api::LIST_METADATA_GROUPS, [])
+                .await?
+                .groups;
             context
                 .out
                 .list("MetadataGroup", &groups, &HEADINGS, group_row)
         }
         GroupVerb::Lead { alias, group, node } => {
             check_word("group", &group)?;
-            let (route, order) = (
-                ["cluster", "groups", &group, "leader"],
-                json!({ "node": node }),
-            );
-            let led: Value = open(&alias)?.send_for(Method::POST, &route, &order).await?;
-            let mut done = format!("Node {node} leads {} now.", text(&led, "group"));
-            if led["lasts"] == false {
-                done.push_str(
-                    " It hands it back by itself: `lakeport admin config set ALIAS rebalance off` leaves leaders \
-                     where you put them.",
-                );
+            let request = api::LeaderOrder { node };
+            let led = open(&alias)?
+                .call(&api::TRANSFER_LEADERSHIP, [&group], &request)
+                .await?;
+            let mut done = format!("Node {node} is now the leader of {}.", led.group);
+            if !led.lasts {
+                done.push_str(&format!(" Rebalancing will undo this unless you run `lakeport admin config set {alias} rebalance off`."));
             }
             context.out.done("LeaderChosen", &led, &done)
         }
@@ -99,13 +98,12 @@ pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), Client
             to,
         } => {
             check_word("group", &group)?;
-            let route = ["cluster", "groups", &group, "votes"];
-            let order = json!({ "from": from, "to": to });
+            let request = api::VoteOrder { from, to };
             open(&alias)?
-                .send_only(Method::POST, &route, &order)
+                .call(&api::MOVE_VOTER, [&group], &request)
                 .await?;
             let done = format!(
-                "The vote of node {from} goes to node {to}; `lakeport admin cluster groups` shows when it has."
+                "Moving the voter from node {from} to node {to}; check with `lakeport admin cluster groups {alias}`."
             );
             let moved = json!({ "group": group, "from": from, "to": to });
             context.out.done("VoteMoved", &moved, &done)
@@ -113,92 +111,98 @@ pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), Client
     }
 }
 
-const HEADINGS: [&str; 5] = [
-    "GROUP",
-    "LEADER",
-    "VOTERS",
-    "BEHIND",
-    "GIVE UP THEIR COPIES",
-];
+const HEADINGS: [&str; 5] = ["GROUP", "LEADER", "VOTERS", "BEHIND", "FORMER VOTERS"];
 
-fn group_row(group: &Value) -> Vec<String> {
-    let leader = match group["leader"].as_u64() {
-        Some(leader) => leader.to_string(),
-        None => "nobody".to_owned(),
-    };
-    let [name, voters, behind, former] =
-        ["group", "voters", "behind", "formerVoters"].map(|field| text(group, field));
-    vec![name, leader, voters, behind, former]
+fn group_row(group: &api::MetadataGroup) -> Vec<String> {
+    let leader = group
+        .leader
+        .map_or_else(|| "none".to_owned(), |node| node.to_string());
+    vec![
+        group.group.clone(),
+        leader,
+        list_text(&group.voters),
+        list_text(&group.behind),
+        list_text(&group.former_voters),
+    ]
 }
 
-fn health_text(health: &Value) -> String {
-    let is_yes = |field: &str| health[field] == true;
-    let mut lines = Vec::new();
-    if health["can_stop"].is_null() {
-        let all = match is_yes("cluster_ok") {
-            true => "everything can be read and written",
-            false => "NOT everything can be read and written",
+fn health_text(health: &HealthResponse) -> String {
+    let summary = |health: &api::Health| {
+        let state = match health.cluster_ok {
+            true => "all data can be read and written",
+            false => "NOT all data can be read and written",
         };
-        lines.push(format!("Store: {all}"));
-        lines.push(format!("Can lose: {}", can_lose(health, 2)));
-    } else {
-        let may = if is_yes("can_stop") { "yes" } else { "no" };
-        lines.push(format!("May be stopped: {may}"));
-    }
-    let reasons = items(health, "reasons");
-    let reasons = reasons.iter().filter_map(Value::as_str);
-    lines.extend(reasons.map(|reason| format!("! {reason}")));
+        format!("Store: {state}\nCan lose: {}", can_lose(health, 2))
+    };
+    let (summary, reasons) = match health {
+        HealthResponse::Cluster(health) => (summary(health), &health.reasons),
+        HealthResponse::Starting { reasons, .. } => (summary(&api::Health::default()), reasons),
+        HealthResponse::Stop(check) => (
+            format!("Safe to stop: {}", yes_no(check.can_stop)),
+            &check.reasons,
+        ),
+    };
+    let mut lines = vec![summary];
+    lines.extend(reasons.iter().map(|reason| format!("! {reason}")));
     lines.join("\n")
 }
 
-/// The exit code that scripts branch on: 3 for a store that is not well, 6 for a node that has to stay.
-fn verdict(health: &Value, is_about_maintenance: bool) -> Result<(), ClientError> {
-    let (field, status, code, message) = match is_about_maintenance {
-        true => ("can_stop", 412, "MustStay", "the node can't be spared now"),
-        false => ("cluster_ok", 503, "NotWell", "the store is not well"),
+/// The exit code that scripts branch on: 3 for an unhealthy store, 6 for a node that must keep running.
+fn verdict(health: &HealthResponse, is_about_maintenance: bool) -> Result<(), ClientError> {
+    let (status, code, message) = match (health, is_about_maintenance) {
+        (HealthResponse::Cluster(health), false) if health.cluster_ok => return Ok(()),
+        (HealthResponse::Stop(check), true) if check.can_stop => return Ok(()),
+        (_, true) => (412, "MustStay", "the node can't be stopped safely now"),
+        (_, false) => (503, "NotWell", "the store is unhealthy"),
     };
-    match health[field] == true {
-        true => Ok(()),
-        false => Err(ClientError::Refused {
-            status,
-            code: code.to_owned(),
-            message: message.to_owned(),
-            remedy: "the lines with ! say what is wrong".to_owned(),
-        }),
-    }
+    Err(ClientError::Refused {
+        status,
+        code: code.to_owned(),
+        message: message.to_owned(),
+        remedy: "resolve the problems marked with !".to_owned(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
 
     #[test]
-    fn a_store_that_is_not_well_fails_the_command() {
+    fn an_unhealthy_store_fails_the_command() {
+        let parse = |json: &Value| serde_json::from_value::<HealthResponse>(json.clone()).unwrap();
+        let exit = |json: &Value, maintenance| {
+            verdict(&parse(json), maintenance).map_err(|e| e.exit_code())
+        };
         let mut health = json!({ "ready": true, "cluster_ok": false, "can_lose_drives": null,
             "can_lose_nodes": null, "reasons": ["node 3 is down"] });
-        insta::assert_snapshot!(health_text(&health), @r"
-        Store: NOT everything can be read and written
+        insta::assert_snapshot!(health_text(&parse(&health)), @r"
+        Store: NOT all data can be read and written
         Can lose: unknown
         ! node 3 is down
         ");
-        assert_eq!(verdict(&health, false).map_err(|e| e.exit_code()), Err(3));
+        assert_eq!(exit(&health, false), Err(3));
         health["cluster_ok"] = json!(true);
-        assert!(verdict(&health, false).is_ok());
+        assert_eq!(exit(&health, false), Ok(()));
 
         let mut node = json!({ "can_stop": false, "reasons": ["no other node is up"] });
-        insta::assert_snapshot!(health_text(&node), @r"
-        May be stopped: no
+        insta::assert_snapshot!(health_text(&parse(&node)), @r"
+        Safe to stop: no
         ! no other node is up
         ");
-        assert_eq!(verdict(&node, true).map_err(|e| e.exit_code()), Err(6));
+        assert_eq!(exit(&node, true), Err(6));
         node["can_stop"] = json!(true);
-        assert!(verdict(&node, true).is_ok());
+        assert_eq!(exit(&node, true), Ok(()));
     }
 
     #[test]
     fn a_group_without_a_leader() {
-        let group = json!({ "group": "index-4", "leader": null, "voters": [1, 2, 4], "behind": [],
-            "formerVoters": [3] });
-        assert_eq!(group_row(&group), ["index-4", "nobody", "1,2,4", "", "3"]);
+        let group = api::MetadataGroup {
+            group: "index-4".into(),
+            voters: vec![1, 2, 4],
+            former_voters: vec![3],
+            ..api::MetadataGroup::default()
+        };
+        assert_eq!(group_row(&group), ["index-4", "none", "1,2,4", "", "3"]);
     }
 }

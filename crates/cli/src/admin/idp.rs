@@ -3,12 +3,13 @@
 mod params;
 
 use self::params::wanted;
-use super::{items, text};
+use super::{list_text, yes_no};
 use crate::api::{Api, Basis};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, IdentityProvider, IdentityProviderSpec};
+use serde_json::json;
 
 /// Identity providers: who they know gets temporary credentials
 #[derive(Args)]
@@ -109,11 +110,14 @@ pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientEr
         }
         Verb::Add(args) => {
             let api = open(&args.alias, &args.name, context)?;
-            let wanted = wanted(&args.params, &json!({}))?;
-            for (key, field) in [("config_url", "configUrl"), ("client_id", "clientIds")] {
-                if text(&wanted, field).is_empty() {
+            let wanted = wanted(&args.params, None)?;
+            for (key, is_missing) in [
+                ("config_url", wanted.config_url.is_empty()),
+                ("client_id", wanted.client_ids.is_empty()),
+            ] {
+                if is_missing {
                     let message = format!("{key}= is missing");
-                    return Err(ClientError::usage(message, "--help shows what is needed"));
+                    return Err(ClientError::usage(message, "--help lists the parameters"));
                 }
             }
             let basis = Basis::Absent;
@@ -122,15 +126,16 @@ pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientEr
         Verb::Update(args) => {
             let api = open(&args.alias, &args.name, context)?;
             let now = get(&api, &args.name).await?;
-            let wanted = wanted(&args.params, &now)?;
-            let basis = Basis::of(&now);
+            let wanted = wanted(&args.params, Some(&now))?;
+            let basis = Basis::of(now.revision);
             put(&api, &args.name, &wanted, basis, "updated", context).await
         }
         Verb::Enable(args) => switch(&args, true, context).await,
         Verb::Disable(args) => switch(&args, false, context).await,
         Verb::Delete(args) => {
             let api = open(&args.alias, &args.name, context)?;
-            api.delete(&["identity-providers", &args.name]).await?;
+            api.call(&api::DELETE_IDENTITY_PROVIDER, [&args.name], &())
+                .await?;
             let done = format!("Identity provider '{}' deleted.", args.name);
             let object = json!({ "name": args.name });
             context.out.done("IdentityProviderDeleted", &object, &done)
@@ -144,35 +149,40 @@ fn open(alias: &str, name: &str, context: &Context) -> Result<Api, ClientError> 
 }
 
 async fn list(api: &Api, context: &Context) -> Result<(), ClientError> {
-    let answer: Value = api.get(&["identity-providers"]).await?;
-    let providers = items(&answer, "identityProviders");
+    let list = api.get(&api::LIST_IDENTITY_PROVIDERS, []).await?;
+    let providers = list.identity_providers;
     let headings = ["PROVIDER", "ENABLED", "ISSUER", "CLIENT IDS", "POLICIES"];
     context
         .out
         .list("IdentityProvider", &providers, &headings, |provider| {
-            let [name, enabled, issuer, clients] =
-                ["name", "enabled", "issuer", "clientIds"].map(|field| text(provider, field));
-            vec![name, enabled, issuer, clients, policies_text(provider)]
+            vec![
+                provider.name.clone(),
+                yes_no(provider.enabled),
+                provider.issuer.clone(),
+                list_text(&provider.client_ids),
+                policies_text(provider),
+            ]
         })
 }
 
-async fn get(api: &Api, name: &str) -> Result<Value, ClientError> {
-    api.get(&["identity-providers", name]).await
+async fn get(api: &Api, name: &str) -> Result<IdentityProvider, ClientError> {
+    api.get(&api::GET_IDENTITY_PROVIDER, [name]).await
 }
 
 async fn put(
     api: &Api,
     name: &str,
-    wanted: &Value,
+    wanted: &IdentityProviderSpec,
     basis: Basis,
     done: &str,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let path = ["identity-providers", name];
-    let provider: Value = api.put_for(&path, wanted, basis).await?;
+    let provider = api
+        .call_if(&api::PUT_IDENTITY_PROVIDER, [name], wanted, basis)
+        .await?;
     let done = format!(
-        "Identity provider '{name}' {done}. Its role: {}",
-        text(&provider, "roleArn")
+        "Identity provider '{name}' {done}. Role ARN: {}",
+        provider.role_arn
     );
     context.out.done("IdentityProvider", &provider, &done)
 }
@@ -180,40 +190,37 @@ async fn put(
 async fn switch(args: &NameArgs, enabled: bool, context: &Context) -> Result<(), ClientError> {
     let api = open(&args.alias, &args.name, context)?;
     let now = get(&api, &args.name).await?;
-    let mut wanted = wanted(&[], &now)?;
-    wanted["enabled"] = json!(enabled);
+    let mut wanted = wanted(&[], Some(&now))?;
+    wanted.enabled = enabled;
     let done = if enabled { "enabled" } else { "disabled" };
-    let basis = Basis::of(&now);
+    let basis = Basis::of(now.revision);
     put(&api, &args.name, &wanted, basis, done, context).await
 }
 
-fn policies_text(provider: &Value) -> String {
-    match text(provider, "policyClaim").as_str() {
-        "" => text(provider, "rolePolicies"),
-        claim => format!("{} (claim {claim})", text(provider, "allowedPolicies")),
+fn policies_text(provider: &IdentityProvider) -> String {
+    match provider.policy_claim.as_str() {
+        "" => list_text(&provider.role_policies),
+        claim => format!("{} (claim {claim})", list_text(&provider.allowed_policies)),
     }
 }
 
-fn provider_text(provider: &Value) -> String {
-    let fields = [
-        ("Provider", "name"),
-        ("Enabled", "enabled"),
-        ("Issuer", "issuer"),
-        ("Configuration", "configUrl"),
-        ("Client ids", "clientIds"),
-        ("Role", "roleArn"),
-        ("Comment", "description"),
-        ("Created", "createdAt"),
-        ("Updated", "updatedAt"),
-    ];
-    let mut lines: Vec<String> = fields
-        .map(|(label, field)| format!("{label}: {}", text(provider, field)))
-        .into();
-    lines.insert(5, format!("Policies: {}", policies_text(provider)));
-    let subjects = match text(provider, "subjects") {
-        all if all.is_empty() => "*".to_owned(),
-        some => some,
+fn provider_text(provider: &IdentityProvider) -> String {
+    let subjects = match provider.subjects.as_slice() {
+        [] => "*".to_owned(),
+        subjects => list_text(subjects),
     };
-    lines.insert(6, format!("Subjects: {subjects}"));
-    lines.join("\n")
+    [
+        format!("Provider: {}", provider.name),
+        format!("Enabled: {}", yes_no(provider.enabled)),
+        format!("Issuer: {}", provider.issuer),
+        format!("Configuration: {}", provider.config_url),
+        format!("Client ids: {}", list_text(&provider.client_ids)),
+        format!("Policies: {}", policies_text(provider)),
+        format!("Subjects: {subjects}"),
+        format!("Role: {}", provider.role_arn),
+        format!("Comment: {}", provider.description),
+        format!("Created: {}", provider.created_at),
+        format!("Updated: {}", provider.updated_at),
+    ]
+    .join("\n")
 }

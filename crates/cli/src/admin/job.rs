@@ -1,12 +1,14 @@
 //! `lakeport admin job`: what looks after the drives, on any node, and how far it is.
 
-use super::{human_bytes, items, text};
+use super::{human_bytes, list_text};
 use crate::api::Api;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, Census, Job, JobKind, JobState, Route};
+use serde::{Serialize, Serializer};
+use serde_json::json;
 use std::time::Duration;
 
 /// Between two looks at a job that is waited for.
@@ -30,12 +32,17 @@ pub(crate) struct JobArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    #[command(before_help = "Examples:\n  lakeport admin job list here")]
+    #[command(
+        before_help = "Examples:\n  lakeport admin job list here\n  lakeport admin job list here --work heal-backlog"
+    )]
     /// List running and recent jobs of all nodes
     #[command(visible_alias = "ls")]
     List {
         /// Alias of the store
         alias: String,
+        /// List only jobs of this kind. In JSON, heal-backlog is `debts` and verify is `census`; both names are accepted
+        #[arg(long, value_name = "KIND", value_parser = work_parser())]
+        work: Option<String>,
     },
     #[command(
         before_help = "Examples:\n  lakeport admin job get here 7-3\n  lakeport admin job get here 7-3 --wait"
@@ -68,23 +75,53 @@ enum Verb {
     },
 }
 
+fn work_parser() -> PossibleValuesParser {
+    PossibleValuesParser::new([
+        PossibleValue::new("heal"),
+        PossibleValue::new("heal-backlog").alias("debts"),
+        PossibleValue::new("move"),
+        PossibleValue::new("orphans"),
+        PossibleValue::new("restripe"),
+        PossibleValue::new("scrub"),
+        PossibleValue::new("verify").alias("census"),
+    ])
+}
+
+/// A job in JSON output. Every line has a `kind` of its own, so the job's is called `work`.
+pub(super) struct JobLine(pub(super) Job);
+
+impl Serialize for JobLine {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut line = json!(self.0);
+        if let Some(fields) = line.as_object_mut() {
+            fields.remove("kind");
+            fields.insert("work".to_owned(), json!(self.0.kind));
+        }
+        line.serialize(serializer)
+    }
+}
+
 const HEADINGS: [&str; 11] = [
-    "JOB", "NODE", "WORK", "STATE", "GROUPS", "WRITES", "HEALED", "LEFT", "LOST", "TO GO",
-    "MESSAGE",
+    "JOB", "NODE", "WORK", "STATE", "GROUPS", "WRITES", "HEALED", "LEFT", "LOST", "ETA", "MESSAGE",
 ];
 
 pub(super) async fn run(args: JobArgs, context: &Context) -> Result<(), ClientError> {
     let open = |alias: &str| context.api(&parse_alias(alias)?);
     match args.verb {
-        Verb::List { alias } => {
-            let jobs = all(&open(&alias)?, context).await?;
+        Verb::List { alias, work } => {
+            let mut jobs = all(&open(&alias)?, context).await?;
+            if let Some(work) = work {
+                jobs.retain(|JobLine(job)| {
+                    work == job.kind.display_name() || work == job.kind.as_str()
+                });
+            }
             context.out.list("Job", &jobs, &HEADINGS, row)
         }
         Verb::Get {
             alias,
             id,
             wait: false,
-        } => show(&find(&open(&alias)?, &id).await?, context),
+        } => show(find(&open(&alias)?, &id).await?, context),
         Verb::Get {
             alias,
             id,
@@ -92,14 +129,12 @@ pub(super) async fn run(args: JobArgs, context: &Context) -> Result<(), ClientEr
         }
         | Verb::Watch { alias, id } => {
             let api = open(&alias)?;
-            show(&wait(&api, &id, context).await?, context)
+            show(wait(&api, &id, context).await?, context)
         }
         Verb::Stop { alias, id } => {
             check_word("job", &id)?;
-            let route = ["jobs", &id, "stop"];
-            let api = open(&alias)?;
-            api.send_only(Method::POST, &route, &json!({})).await?;
-            let done = format!("Job {id} is stopped.");
+            open(&alias)?.call(&api::STOP_JOB, [&id], &()).await?;
+            let done = format!("Job {id} stopped.");
             context.out.done("JobStopped", &json!({ "id": id }), &done)
         }
     }
@@ -107,7 +142,7 @@ pub(super) async fn run(args: JobArgs, context: &Context) -> Result<(), ClientEr
 
 /// Starts a job by its route, and waits for it if asked to.
 pub(super) async fn start(
-    route: &str,
+    route: &Route<(), api::JobStarted, 0>,
     name: &str,
     alias: &str,
     is_waited_for: bool,
@@ -115,59 +150,51 @@ pub(super) async fn start(
 ) -> Result<(), ClientError> {
     let alias = parse_alias(alias)?;
     let api = context.api(&alias)?;
-    let answer: Value = api.send_for(Method::POST, &[route], &json!({})).await?;
-    let id = text(&answer, "job");
+    let id = api.call(route, [], &()).await?.job;
     if is_waited_for {
         context.out.note(&format!(
-            "job {id} started; `lakeport admin job watch {alias} {id}` follows it, and `stop` stops it"
+            "job {id} started; stop it with `lakeport admin job stop {alias} {id}`"
         ));
-        return show(&wait(&api, &id, context).await?, context);
+        return show(wait(&api, &id, context).await?, context);
     }
     let text = format!("{name} started as job {id}.");
     context.out.done("JobStarted", &json!({ "id": id }), &text)
 }
 
-async fn all(api: &Api, context: &Context) -> Result<Vec<Value>, ClientError> {
-    let answer: Value = api.get(&["jobs"]).await?;
-    let silent = text(&answer, "silentNodes");
-    if !silent.is_empty() {
-        let silent = format!("nodes {silent} do not say what they do: their jobs are not shown");
-        context.out.warning(&silent);
+async fn all(api: &Api, context: &Context) -> Result<Vec<JobLine>, ClientError> {
+    let list = api.get(&api::LIST_JOBS, []).await?;
+    if !list.silent_nodes.is_empty() {
+        let nodes = list_text(&list.silent_nodes);
+        context.out.warning(&format!(
+            "nodes {nodes} did not respond: their jobs are not listed"
+        ));
     }
-    Ok(items(&answer, "jobs").into_iter().map(renamed).collect())
+    Ok(list.jobs.into_iter().map(JobLine).collect())
 }
 
-/// Jobs that are at work; none for who may not see them.
-pub(super) async fn running(api: &Api, context: &Context) -> Result<Vec<Value>, ClientError> {
+/// The running jobs; none for a caller without the permission to list them.
+pub(super) async fn running(api: &Api, context: &Context) -> Result<Vec<JobLine>, ClientError> {
     let mut jobs = match all(api, context).await {
         Err(error) if error.code() == "AccessDenied" => Vec::new(),
         jobs => jobs?,
     };
-    jobs.retain(|job| job["state"] == "running");
+    jobs.retain(|JobLine(job)| job.state == JobState::Running);
     Ok(jobs)
 }
 
-/// `kind` is what every JSON line calls its own kind, so what a job does goes as `work`.
-fn renamed(mut job: Value) -> Value {
-    if let Some(kind) = job.as_object_mut().and_then(|fields| fields.remove("kind")) {
-        job["work"] = kind;
-    }
-    job
-}
-
-async fn find(api: &Api, id: &str) -> Result<Value, ClientError> {
+async fn find(api: &Api, id: &str) -> Result<Job, ClientError> {
     check_word("job", id)?;
-    Ok(renamed(api.get(&["jobs", id]).await?))
+    api.get(&api::GET_JOB, [id]).await
 }
 
 /// Looks at a job until it ends. While the store or its node can't be reached it is asked again; a job that is gone with
 /// the process that did it has failed.
-async fn wait(api: &Api, id: &str, context: &Context) -> Result<Value, ClientError> {
+async fn wait(api: &Api, id: &str, context: &Context) -> Result<Job, ClientError> {
     let mut said = String::new();
     let mut n_unreached = 0;
     loop {
         match find(api, id).await {
-            Ok(job) if job["state"] == "running" => {
+            Ok(job) if job.state == JobState::Running => {
                 n_unreached = 0;
                 let line = progress(&job);
                 if line != said {
@@ -179,8 +206,7 @@ async fn wait(api: &Api, id: &str, context: &Context) -> Result<Value, ClientErr
             Err(error) if error.code() == "NoSuchJob" && !said.is_empty() => {
                 return Err(ClientError::JobFailed {
                     job: format!("job {id}"),
-                    message: "its node was stopped before it came to its end; start it again"
-                        .to_owned(),
+                    message: "its node restarted before it finished; start it again".to_owned(),
                 });
             }
             other => return other,
@@ -189,146 +215,141 @@ async fn wait(api: &Api, id: &str, context: &Context) -> Result<Value, ClientErr
     }
 }
 
-/// `12/48 groups, 7 shards healed, about 5 min to go`.
-pub(super) fn progress(job: &Value) -> String {
-    let to_go = match to_go(job) {
-        left if left.is_empty() => left,
-        left => format!(", about {left} to go"),
-    };
-    let done = match text(job, "work").as_str() {
-        "census" => format!("{} shards read", text(&job["census"], "shards")),
-        "move" => format!(
-            "{} moved",
-            human_bytes(job["bytes"].as_u64().unwrap_or_default())
+/// `12/48 groups, 7 shards healed, about 5 min left`.
+pub(super) fn progress(job: &Job) -> String {
+    let eta = job.eta_s.map_or_else(String::new, |s| {
+        format!(", about {} left", duration_text(s))
+    });
+    let done = match job.kind {
+        JobKind::Verify => format!(
+            "{} shards read",
+            job.census.as_ref().map_or(0, |c| c.shards)
         ),
-        "restripe" => format!(
-            "{} written anew",
-            human_bytes(job["bytes"].as_u64().unwrap_or_default())
-        ),
-        _ => format!("{} shards healed", text(job, "shardsHealed")),
+        JobKind::Move => format!("{} moved", human_bytes(job.bytes)),
+        JobKind::Restripe => format!("{} re-encoded", human_bytes(job.bytes)),
+        _ => format!("{} shards healed", job.shards_healed),
     };
-    format!("{} groups, {done}{to_go}", groups(job))
+    format!("{} groups, {done}{eta}", groups(job))
 }
 
-/// How long it will take, in the largest unit that says enough.
-fn to_go(job: &Value) -> String {
-    match job["etaS"].as_u64() {
-        None => String::new(),
-        Some(s) if s < 2 * 60 => format!("{s} s"),
-        Some(s) if s < 2 * 3_600 => format!("{} min", s / 60),
-        Some(s) if s < 2 * 86_400 => format!("{} h", s / 3_600),
-        Some(s) => format!("{} days", s / 86_400),
+/// Seconds in the largest unit that is precise enough.
+fn duration_text(seconds: u64) -> String {
+    match seconds {
+        s if s < 2 * 60 => format!("{s} s"),
+        s if s < 2 * 3_600 => format!("{} min", s / 60),
+        s if s < 2 * 86_400 => format!("{} h", s / 3_600),
+        s => format!("{} days", s / 86_400),
     }
 }
 
-fn groups(job: &Value) -> String {
-    format!("{}/{}", text(job, "groupsDone"), text(job, "groupsTotal"))
+fn groups(job: &Job) -> String {
+    format!("{}/{}", job.groups_done, job.groups_total)
 }
 
-fn row(job: &Value) -> Vec<String> {
-    let field = |name| text(job, name);
+fn row(JobLine(job): &JobLine) -> Vec<String> {
     vec![
-        field("id"),
-        field("node"),
-        field("work"),
-        field("state"),
+        job.id.clone(),
+        job.node.to_string(),
+        job.kind.display_name().to_owned(),
+        job.state.to_string(),
         groups(job),
-        field("writes"),
-        field("shardsHealed"),
-        field("shardsLeft"),
-        field("writesLost"),
-        to_go(job),
-        field("message"),
+        job.writes.to_string(),
+        job.shards_healed.to_string(),
+        job.shards_left.to_string(),
+        job.writes_lost.to_string(),
+        job.eta_s.map(duration_text).unwrap_or_default(),
+        job.message.clone(),
     ]
 }
 
-/// Prints a job; one that did not end well is an error, after it was shown.
-fn show(job: &Value, context: &Context) -> Result<(), ClientError> {
-    context.out.result("Job", job, || job_text(job))?;
+/// Prints a job, then fails if it did not succeed.
+fn show(job: Job, context: &Context) -> Result<(), ClientError> {
+    let line = JobLine(job);
+    let job = &line.0;
+    context.out.result("Job", &line, || job_text(job))?;
     shortfall(job).map_or(Ok(()), |message| {
-        let job = format!("job {}", text(job, "id"));
+        let job = format!("job {}", job.id);
         Err(ClientError::JobFailed { job, message })
     })
 }
 
-/// Why all is not well after a job, in words. One that runs says nothing yet.
-fn shortfall(job: &Value) -> Option<String> {
-    let count = |object: &Value, fields: &[(&str, &str)]| {
-        let found = fields.iter().filter_map(|(field, what)| {
-            let n = object[*field].as_u64().filter(|n| *n > 0)?;
-            Some(format!("{n} {what}"))
-        });
-        let found: Vec<String> = found.collect();
-        (!found.is_empty()).then(|| found.join(", "))
+/// Why a finished job did not succeed.
+fn shortfall(job: &Job) -> Option<String> {
+    let problems = |summary: &str, counts: &[(u64, &str)]| {
+        let found = counts.iter().filter(|(n, _)| *n > 0);
+        let found: Vec<String> = found.map(|(n, what)| format!("{n} {what}")).collect();
+        (!found.is_empty()).then(|| format!("{summary}: {}", found.join(", ")))
     };
-    match job["state"].as_str() {
-        Some("failed") => Some(text(job, "message")),
-        Some("stopped") => Some("it was stopped before it came to its end".to_owned()),
-        Some("done") if job["census"].is_object() => {
-            let fields = ["missing", "damaged", "unknown"].map(|field| (field, field));
-            let found = count(&job["census"], &fields)?;
-            Some(format!("not every shard was found: {found}"))
-        }
-        Some("done") => {
-            let fields = [
-                ("writesLost", "writes that can't be made whole"),
-                (
-                    "shardsLeft",
-                    "shards that could not be looked at or written",
-                ),
-            ];
-            let found = count(job, &fields)?;
-            Some(format!("not all is well: {found}"))
-        }
-        _ => None,
+    match (&job.state, &job.census) {
+        (JobState::Failed, _) => Some(job.message.clone()),
+        (JobState::Stopped, _) => Some("it was stopped before it finished".to_owned()),
+        (JobState::Done, Some(census)) => problems(
+            "not all shards are intact",
+            &[
+                (census.missing, "missing"),
+                (census.damaged, "corrupt"),
+                (census.unknown, "unreachable"),
+            ],
+        ),
+        (JobState::Done, None) => problems(
+            "problems remain",
+            &[
+                (job.writes_lost, "objects or parts can't be rebuilt"),
+                (job.shards_left, "shards could not be checked or rebuilt"),
+            ],
+        ),
+        (JobState::Running | JobState::Other(_), _) => None,
     }
 }
 
-fn job_text(job: &Value) -> String {
-    let bytes = job["bytes"].as_u64().map(human_bytes).unwrap_or_default();
+fn job_text(job: &Job) -> String {
+    let bytes = human_bytes(job.bytes);
     let mut lines = vec![
         format!(
             "Job: {} ({}, on node {})",
-            text(job, "id"),
-            text(job, "work"),
-            text(job, "node")
+            job.id,
+            job.kind.display_name(),
+            job.node
         ),
-        format!("State: {}", text(job, "state")),
-        format!("Groups: {}", groups(job)),
-        format!("Writes looked at: {}", text(job, "writes")),
+        format!("State: {}", job.state),
+        format!("Placement groups: {}", groups(job)),
+        format!("Objects or parts checked: {}", job.writes),
     ];
-    if job["census"].is_object() {
-        lines.extend(census_lines(&job["census"], &bytes));
-    } else {
-        lines.extend([
-            format!("Shards healed: {} ({bytes})", text(job, "shardsHealed")),
-            format!("Shards left: {}", text(job, "shardsLeft")),
-            format!("Writes lost: {}", text(job, "writesLost")),
-        ]);
+    match &job.census {
+        Some(census) => lines.extend(census_lines(census, &bytes)),
+        None => lines.extend([
+            format!("Shards healed: {} ({bytes})", job.shards_healed),
+            format!("Shards not healed: {}", job.shards_left),
+            format!("Objects or parts lost: {}", job.writes_lost),
+        ]),
     }
-    for (name, value) in [("To go", to_go(job)), ("Message", text(job, "message"))] {
-        if !value.is_empty() {
-            lines.push(format!("{name}: {value}"));
-        }
+    lines.extend(
+        job.eta_s
+            .map(|s| format!("Time left: {}", duration_text(s))),
+    );
+    if !job.message.is_empty() {
+        lines.push(format!("Message: {}", job.message));
     }
     lines.join("\n")
 }
 
-fn census_lines(census: &Value, bytes: &str) -> Vec<String> {
-    let mut lines = vec![format!("Shards read: {} ({bytes})", text(census, "shards"))];
-    for (name, field) in [
-        ("Missing", "missing"),
-        ("Known to be missing", "owed"),
-        ("Damaged", "damaged"),
-        ("Unknown", "unknown"),
-        ("On the drive they move away from", "onPrevious"),
-        ("Writes that can't be read now", "unreadable"),
-    ] {
-        lines.push(format!("{name}: {}", text(census, field)));
-    }
-    let margins = items(census, "margins");
-    let margins = margins.iter().enumerate().filter(|(_, n)| **n != 0);
-    lines.extend(margins.map(|(margin, n)| format!("Writes that can lose {margin} more: {n}")));
+fn census_lines(census: &Census, bytes: &str) -> Vec<String> {
+    let mut lines = vec![
+        format!("Shards read: {} ({bytes})", census.shards),
+        format!(
+            "Missing: {} ({} in the heal backlog)",
+            census.missing, census.owed
+        ),
+        format!("Corrupt: {}", census.damaged),
+        format!("Unreachable: {}", census.unknown),
+        format!("Waiting to move: {}", census.on_previous),
+        format!("Unreadable objects or parts: {}", census.unreadable),
+    ];
+    let margins = census.margins.iter().enumerate().filter(|(_, n)| **n != 0);
+    lines.extend(margins.map(|(margin, n)| {
+        let failures = if margin == 1 { "failure" } else { "failures" };
+        format!("Objects or parts that tolerate {margin} more drive {failures}: {n}")
+    }));
     lines
 }
 
@@ -337,82 +358,105 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_census() {
-        let mut job = renamed(json!({
-            "id": "7-4", "node": 2, "kind": "census", "state": "done", "groupsDone": 8, "groupsTotal": 8,
-            "writes": 100, "bytes": 4096, "census": {
-                "shards": 400, "missing": 1, "owed": 1, "damaged": 0, "unknown": 2, "onPrevious": 0,
-                "margins": [0, 3, 97], "unreadable": 0, "leastMargin": 1,
-            },
-        }));
+    fn a_verify_job() {
+        let census = Census {
+            shards: 400,
+            missing: 1,
+            owed: 1,
+            unknown: 2,
+            margins: vec![0, 3, 97],
+            ..Census::default()
+        };
+        let mut job = Job {
+            id: "7-4".into(),
+            node: 2,
+            kind: JobKind::Verify,
+            state: JobState::Done,
+            groups_done: 8,
+            groups_total: 8,
+            writes: 100,
+            bytes: 4096,
+            census: Some(census),
+            ..Job::default()
+        };
         insta::assert_snapshot!(job_text(&job), @r"
-        Job: 7-4 (census, on node 2)
+        Job: 7-4 (verify, on node 2)
         State: done
-        Groups: 8/8
-        Writes looked at: 100
+        Placement groups: 8/8
+        Objects or parts checked: 100
         Shards read: 400 (4.0 KiB)
-        Missing: 1
-        Known to be missing: 1
-        Damaged: 0
-        Unknown: 2
-        On the drive they move away from: 0
-        Writes that can't be read now: 0
-        Writes that can lose 1 more: 3
-        Writes that can lose 2 more: 97
+        Missing: 1 (1 in the heal backlog)
+        Corrupt: 0
+        Unreachable: 2
+        Waiting to move: 0
+        Unreadable objects or parts: 0
+        Objects or parts that tolerate 1 more drive failure: 3
+        Objects or parts that tolerate 2 more drive failures: 97
         ");
-        let said = shortfall(&job);
         assert_eq!(
-            said.as_deref(),
-            Some("not every shard was found: 1 missing, 2 unknown")
+            shortfall(&job).as_deref(),
+            Some("not all shards are intact: 1 missing, 2 unreachable")
         );
-        job["census"]["missing"] = json!(0);
-        job["census"]["unknown"] = json!(0);
+        job.census = Some(Census::default());
         assert_eq!(shortfall(&job), None);
-        // Half a census proves nothing.
-        job["state"] = json!("stopped");
+        // A partial check proves nothing.
+        job.state = JobState::Stopped;
         assert!(shortfall(&job).is_some());
     }
 
-    /// Scripts were told that all was well when shards were left, and when writes were lost.
     #[test]
     fn a_heal_that_leaves_something_has_not_succeeded() {
-        let mut job = renamed(json!({
-            "id": "7-3", "node": 1, "kind": "heal", "state": "running", "groupsDone": 2, "groupsTotal": 8,
-            "writes": 100, "shardsHealed": 7, "shardsLeft": 0, "writesLost": 0, "bytes": 2048, "etaS": 7_300,
-        }));
+        let mut job = Job {
+            id: "7-3".into(),
+            node: 1,
+            kind: JobKind::Heal,
+            state: JobState::Running,
+            groups_done: 2,
+            groups_total: 8,
+            writes: 100,
+            shards_healed: 7,
+            bytes: 2048,
+            eta_s: Some(7_300),
+            ..Job::default()
+        };
         assert_eq!(
             progress(&job),
-            "2/8 groups, 7 shards healed, about 2 h to go"
+            "2/8 groups, 7 shards healed, about 2 h left"
         );
-        (job["state"], job["etaS"]) = (json!("done"), Value::Null);
+        (job.state, job.eta_s) = (JobState::Done, None);
         insta::assert_snapshot!(job_text(&job), @r"
         Job: 7-3 (heal, on node 1)
         State: done
-        Groups: 2/8
-        Writes looked at: 100
+        Placement groups: 2/8
+        Objects or parts checked: 100
         Shards healed: 7 (2.0 KiB)
-        Shards left: 0
-        Writes lost: 0
+        Shards not healed: 0
+        Objects or parts lost: 0
         ");
-        assert!(job.get("kind").is_none());
         assert_eq!(shortfall(&job), None);
-        job["shardsLeft"] = json!(3);
-        let said = "not all is well: 3 shards that could not be looked at or written";
-        assert_eq!(shortfall(&job).as_deref(), Some(said));
-        job["writesLost"] = json!(1);
-        assert!(shortfall(&job).is_some_and(|said| said.contains("1 writes")));
-        job["state"] = json!("running");
+        job.shards_left = 3;
+        let message = "problems remain: 3 shards could not be checked or rebuilt";
+        assert_eq!(shortfall(&job).as_deref(), Some(message));
+        job.writes_lost = 1;
+        assert!(shortfall(&job).is_some_and(|message| message.contains("1 objects")));
+        job.state = JobState::Running;
         assert_eq!(shortfall(&job), None, "it is not over");
     }
 
     #[test]
+    fn json_keeps_the_released_name_of_the_heal_backlog() {
+        let line = JobLine(Job {
+            kind: JobKind::HealBacklog,
+            ..Job::default()
+        });
+        assert_eq!(row(&line)[2], "heal-backlog");
+        assert_eq!(json!(line)["work"], "debts");
+        assert!(json!(line).get("kind").is_none());
+    }
+
+    #[test]
     fn how_long_it_takes() {
-        let check = |s: u64, expected: &str| assert_eq!(to_go(&json!({ "etaS": s })), expected);
-        check(0, "0 s");
-        check(119, "119 s");
-        check(120, "2 min");
-        check(7_200, "2 h");
-        check(172_800, "2 days");
-        assert_eq!(to_go(&json!({})), "");
+        let texts = [0, 119, 120, 7_200, 172_800].map(duration_text);
+        assert_eq!(texts, ["0 s", "119 s", "2 min", "2 h", "2 days"]);
     }
 }

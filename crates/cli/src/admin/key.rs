@@ -1,13 +1,14 @@
 //! `lakeport admin key`: access keys of users. A secret is shown once, when it is made.
 
-use super::{items, read_input, text};
+use super::read_input;
 use crate::local_time::local;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
+use lakeport_admin_api as api;
 use lakeport_types::parse_duration;
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 /// Access keys of users
 #[derive(Args)]
@@ -96,9 +97,8 @@ pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientEr
         } => {
             check_word("access key", &key)?;
             let api = context.api(&parse_alias(&alias)?)?;
-            let body = json!({ "enabled": enable });
-            api.send_only(Method::PUT, &["keys", &key, "status"], &body)
-                .await?;
+            let body = api::AccessKeyStatus { enabled: enable };
+            api.call(&api::SET_ACCESS_KEY_STATUS, [&key], &body).await?;
             let word = if enable { "enabled" } else { "disabled" };
             let object = json!({ "accessKey": key, "enabled": enable });
             context
@@ -109,7 +109,7 @@ pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientEr
             check_word("access key", &key)?;
             context
                 .api(&parse_alias(&alias)?)?
-                .delete(&["keys", &key])
+                .call(&api::DELETE_ACCESS_KEY, [&key], &())
                 .await?;
             let object = json!({ "accessKey": key });
             context.out.done(
@@ -121,64 +121,69 @@ pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientEr
     }
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyLine<'a> {
+    access_key: &'a str,
+    user: &'a str,
+}
+
 async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), ClientError> {
     let api = context.api(alias)?;
     let users = match user {
         Some(user) => {
             check_word("user", user)?;
-            vec![api.get::<Value>(&["users", user]).await?]
+            vec![api.get(&api::GET_USER, [user]).await?]
         }
-        None => items(&api.get::<Value>(&["users"]).await?, "users"),
+        None => api.get(&api::LIST_USERS, []).await?.users,
     };
     let mut keys = Vec::new();
     for user in &users {
-        let ids = items(user, "accessKeys");
-        keys.extend(
-            ids.into_iter()
-                .map(|id| json!({ "accessKey": id, "user": user["name"] })),
-        );
+        keys.extend(user.access_keys.iter().map(|id| KeyLine {
+            access_key: id,
+            user: &user.name,
+        }));
     }
     context
         .out
         .list("AccessKey", &keys, &["ACCESS KEY", "USER"], |key| {
-            vec![text(key, "accessKey"), text(key, "user")]
+            vec![key.access_key.to_owned(), key.user.to_owned()]
         })
 }
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     check_word("user", &args.user)?;
-    let mut asked = json!({ "description": args.description.unwrap_or_default() });
-    if let Some(life) = args.expires {
-        parse_duration(&life).map_err(|e| {
+    if let Some(life) = &args.expires {
+        parse_duration(life).map_err(|e| {
             ClientError::usage(
                 format!("--expires: {e}"),
-                "leave it out for a key without end",
+                "omit it for a key that never expires",
             )
         })?;
-        asked["expires"] = Value::String(life);
     }
-    if let Some(id) = args.access_key {
-        asked["accessKey"] = Value::String(id);
-    }
-    if let Some(path) = args.secret_file {
-        let secret = read_input(&path)?.trim_end_matches(['\n', '\r']).to_owned();
-        asked["secretKey"] = Value::String(secret);
-    }
+    let secret = args.secret_file.as_deref().map(read_input).transpose()?;
+    let request = api::AccessKeySpec {
+        access_key: args.access_key,
+        secret_key: secret.map(|text| text.trim_end_matches(['\n', '\r']).to_owned()),
+        description: args.description.unwrap_or_default(),
+        expires: args.expires,
+    };
     let api = context.api(&parse_alias(&args.alias)?)?;
-    let key: Value = api
-        .send_for(Method::POST, &["users", &args.user, "keys"], &asked)
+    let key = api
+        .call(&api::CREATE_ACCESS_KEY, [&args.user], &request)
         .await?;
     context.out.result("AccessKey", &key, || created_text(&key))
 }
 
-fn created_text(key: &Value) -> String {
-    let expires = key["expiresAt"]
-        .as_str()
+fn created_text(key: &api::AccessKeyIssued) -> String {
+    let expires = key
+        .expires_at
+        .as_deref()
         .map_or_else(|| "never".to_owned(), local);
     [
-        format!("Access key created for user '{}'.", text(key, "user")),
-        format!("Access key: {}", text(key, "accessKey")),
-        format!("Secret key: {}", text(key, "secretKey")),
+        format!("Access key created for user '{}'.", key.user),
+        format!("Access key: {}", key.access_key),
+        format!("Secret key: {}", key.secret_key),
         format!("Expires: {expires}"),
         "⚠️ Save the secret key securely. It won't be shown again.".to_owned(),
     ]

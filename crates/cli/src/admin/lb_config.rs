@@ -3,12 +3,13 @@
 //! The texts stand beside this file as what they are, with their reasons; only what depends on the
 //! nodes is filled in here. Tests run both balancers with them.
 
-use super::{node, text};
+use super::node;
 use crate::store::parse_url;
 use crate::target::parse_alias;
 use crate::{ClientError, Context};
 use clap::{Args, ValueEnum};
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, NodeState};
+use serde_json::json;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -88,7 +89,7 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
     let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     if let Some(node) = nodes.iter().find(|node| node.is_loopback()) {
         context.out.note(&format!(
-            "node {} is reached as {}: this balancer works on its machine only",
+            "node {} has the loopback address {}: the load balancer must run on the same machine",
             node.id, node.host
         ));
     }
@@ -114,8 +115,8 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
 
 /// Whether a node will go on serving. The process of one that leaves ends as soon as it holds nothing, so no client
 /// should be sent there any more.
-fn stays(node: &Value) -> bool {
-    node["state"] != "removed" && node["leavingSince"].is_null()
+fn stays(node: &api::Node) -> bool {
+    node.state != NodeState::Removed && node.leaving_since.is_none()
 }
 
 /// The address goes into the configuration as it is.
@@ -129,7 +130,7 @@ fn check_address(address: &str) -> Result<(), ClientError> {
         return Ok(());
     }
     Err(ClientError::usage(
-        format!("'{address}' is no address to listen on"),
+        format!("'{address}' is not a valid listen address"),
         "write HOST:PORT, :PORT for all IPv4 addresses of the machine, or [::]:PORT for all",
     ))
 }
@@ -141,8 +142,8 @@ fn check_name(name: &str) -> Result<(), ClientError> {
         return Ok(());
     }
     Err(ClientError::usage(
-        format!("'{name}' is no name of a host"),
-        "write a name that the certificates of all nodes have, such as lake.example.net",
+        format!("'{name}' is not a host name"),
+        "use a name that is in every node's certificate, such as lake.example.net",
     ))
 }
 
@@ -154,8 +155,11 @@ fn file_name(path: &Path) -> Result<String, ClientError> {
     let plain = whole.filter(|path| path.chars().all(is_plain));
     plain.ok_or_else(|| {
         ClientError::usage(
-            format!("no configuration takes the file '{}'", path.display()),
-            "give it a path of letters, digits and . _ + @ -",
+            format!(
+                "the path '{}' can't be used in the configuration",
+                path.display()
+            ),
+            "use a path with only letters, digits and . _ + @ -",
         )
     })
 }
@@ -172,19 +176,21 @@ impl Front<'_> {
 
 impl Node {
     /// `tls_name`: what the certificates of all nodes have in common.
-    fn read(node: &Value, tls_name: Option<&str>) -> Result<Self, ClientError> {
-        let url = parse_url(&text(node, "doorAddress"))?;
+    fn read(node: &api::Node, tls_name: Option<&str>) -> Result<Self, ClientError> {
+        let url = parse_url(&node.door_address)?;
         let tls_name = match url.scheme() {
             "https" => Some(tls_name.or_else(|| url.domain()).ok_or_else(|| {
                 ClientError::usage(
-                    format!("a node is listed as {url}, and balancers check names only"),
-                    "give one that the certificates of all nodes have with --tls-name",
+                    format!(
+                        "a node has the address {url}, but load balancers verify only host names"
+                    ),
+                    "pass --tls-name with a name that is in every node's certificate",
                 )
             })?),
             _ => None,
         };
         Ok(Self {
-            id: node["id"].as_u64().unwrap_or_default(),
+            id: node.id,
             host: url.host_str().unwrap_or_default().to_owned(),
             port: url.port_or_known_default().unwrap_or_default(),
             tls_name: tls_name.map(str::to_owned),
@@ -298,7 +304,12 @@ mod tests {
     use super::*;
 
     fn read(id: u64, url: &str, tls_name: Option<&str>) -> Result<Node, ClientError> {
-        Node::read(&json!({ "id": id, "doorAddress": url }), tls_name)
+        let node = api::Node {
+            id,
+            door_address: url.to_owned(),
+            ..api::Node::default()
+        };
+        Node::read(&node, tls_name)
     }
 
     fn nodes(scheme: &str) -> Vec<Node> {
@@ -316,11 +327,15 @@ mod tests {
 
     #[test]
     fn nobody_is_sent_to_a_node_that_leaves() {
-        assert!(stays(&json!({ "id": 1, "state": "ok" })));
-        assert!(stays(&json!({ "id": 1, "state": "down" })));
-        assert!(!stays(&json!({ "id": 1, "state": "removed" })));
-        let leaves = json!({ "id": 1, "state": "ok", "leavingSince": "2026-12-23T19:39:00Z" });
-        assert!(!stays(&leaves));
+        let node = |state, is_leaving: bool| api::Node {
+            state,
+            leaving_since: is_leaving.then(String::new),
+            ..api::Node::default()
+        };
+        assert!(stays(&node(NodeState::Ok, false)));
+        assert!(stays(&node(NodeState::Down, false)));
+        assert!(!stays(&node(NodeState::Removed, false)));
+        assert!(!stays(&node(NodeState::Ok, true)));
     }
 
     #[test]

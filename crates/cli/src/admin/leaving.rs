@@ -1,13 +1,15 @@
 //! Takes a node or a drive out: shows what follows, asks, tells the store, and waits.
 
 use super::info::can_lose;
-use super::{human_bytes, items, text};
+use super::{human_bytes, list_text};
 use crate::api::{Api, Basis};
 use crate::confirm::confirm;
+use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use reqwest::Method;
+use lakeport_admin_api::{self as api, DriveState, LeavePlan, NodeState};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -17,7 +19,7 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Looks in a row that may fail to reach the store: longer than the restart of a node.
 const UNREACHED_MAX: u32 = 30;
 /// What is to be done about a drive that is out: the server has files open on it for as long as it runs.
-pub(super) const BEFORE_UNMOUNTING: &str = "Before you unmount it, restart its node without it in the command line: metadata may lie on it too.";
+pub(super) const BEFORE_UNMOUNTING: &str = "Before you unmount it, remove it from its node's command line and restart the node: it may also hold a copy of the metadata.";
 
 /// How to go about it.
 #[derive(Args)]
@@ -36,43 +38,80 @@ pub(super) struct LeaveArgs {
     wait: bool,
 }
 
-/// Who leaves, and how, or stays after all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Node,
+    Drive,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Drive => "drive",
+        }
+    }
+}
+
+/// Whether data is moved or rebuilt.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Way {
+    Drain,
+    Lost,
+}
+
+/// A node or a drive to decommission.
 pub(super) struct Leaver {
-    /// `node` or `drive`.
-    pub(super) kind: &'static str,
-    /// Where the API has it.
-    pub(super) list: &'static str,
-    pub(super) id: String,
-    /// `drain`, `lost` or `keep`, as in the API.
-    pub(super) way: &'static str,
+    kind: Kind,
+    id: String,
+}
+
+/// What is still on a node or a drive.
+struct Remaining {
+    /// A number for a node, a string for a drive.
+    id: Value,
+    is_removed: bool,
+    positions: usize,
+    votes: String,
 }
 
 impl Leaver {
-    /// Tells it to leave, after a look at what follows.
+    pub(super) fn new(kind: Kind, id: String) -> Result<Self, ClientError> {
+        check_word(kind.name(), &id)?;
+        Ok(Self { kind, id })
+    }
+
+    /// Shows the plan, then applies it.
     pub(super) async fn leave(
         &self,
+        way: Way,
         api: &Api,
         args: &LeaveArgs,
         context: &Context,
     ) -> Result<(), ClientError> {
-        let path = [self.list, &self.id, self.way];
-        let plan: Value = api.get(&path).await?;
+        let (preview, apply) = match (self.kind, way) {
+            (Kind::Node, Way::Drain) => (api::PLAN_NODE_DRAIN, api::DRAIN_NODE),
+            (Kind::Node, Way::Lost) => (api::PLAN_NODE_LOSS, api::DECLARE_NODE_LOST),
+            (Kind::Drive, Way::Drain) => (api::PLAN_DRIVE_DRAIN, api::DRAIN_DRIVE),
+            (Kind::Drive, Way::Lost) => (api::PLAN_DRIVE_LOSS, api::DECLARE_DRIVE_LOST),
+        };
+        let plan = api.get(&preview, [&self.id]).await?;
         context
             .out
-            .result("LeavePlan", &plan, || plan_text(&plan, self.way == "lost"))?;
-        let is_told = plan["isTold"] == Value::Bool(true);
-        if !is_told {
+            .result("LeavePlan", &plan, || plan_text(&plan, way))?;
+        if !plan.is_told {
             refuse(&plan, args.force)?;
         }
         if args.dry_run {
             return Ok(());
         }
-        if !is_told {
+        if !plan.is_told {
             if !args.yes {
-                confirm(&format!("{}?", self.order()), "--yes").await?;
+                confirm(&self.question(way), "--yes").await?;
             }
-            let order = json!({ "force": args.force });
-            api.post_for::<Value>(&path, &order, Basis::of(&plan))
+            let order = api::LeaveOrder { force: args.force };
+            api.call_if(&apply, [&self.id], &order, Basis::of(plan.revision))
                 .await?;
         }
         if args.wait {
@@ -81,67 +120,81 @@ impl Leaver {
                 .wait(other.as_ref().unwrap_or(api), &plan, context)
                 .await;
         }
-        let object = json!({ "id": self.id, "way": self.way });
+        let object = json!({ "id": self.id, "way": way });
         let text = format!(
-            "{} leaves; --wait, or `lakeport admin cluster info`, shows how far it is.",
+            "{} is being removed; follow the progress with --wait or `lakeport admin cluster info`.",
             self.name()
         );
         context.out.done("Leaving", &object, &text)
     }
 
-    /// Lets it stay.
+    /// Cancels the drain.
     pub(super) async fn stay(&self, api: &Api, context: &Context) -> Result<(), ClientError> {
-        let path = [self.list, &self.id, self.way];
-        api.send_only(Method::POST, &path, &json!({})).await?;
-        let text = format!("{} stays.", self.name());
+        let route = match self.kind {
+            Kind::Node => api::CANCEL_NODE_DRAIN,
+            Kind::Drive => api::CANCEL_DRIVE_DRAIN,
+        };
+        api.call(&route, [&self.id], &()).await?;
+        let text = format!("{} stays in the cluster.", self.name());
         let object = json!({ "id": self.id });
         context.out.done("Kept", &object, &text)
     }
 
     fn name(&self) -> String {
-        let kind = if self.kind == "node" { "Node" } else { "Drive" };
-        format!("{kind} {}", self.id)
+        match self.kind {
+            Kind::Node => format!("Node {}", self.id),
+            Kind::Drive => format!("Drive {}", self.id),
+        }
     }
 
-    fn order(&self) -> String {
-        match self.way {
-            "lost" => format!("Give up {} {} with all that is on it", self.kind, self.id),
-            _ => format!("Take {} {} out", self.kind, self.id),
+    fn question(&self, way: Way) -> String {
+        let (kind, id) = (self.kind.name(), &self.id);
+        match way {
+            Way::Lost => format!("Declare {kind} {id} and all data on it permanently lost?"),
+            Way::Drain => format!("Drain and remove {kind} {id}?"),
         }
     }
 
     /// Another node to be asked, when the one that leaves is asked itself: its process ends as soon as it has left.
     async fn who_stays(&self, api: &Api, context: &Context) -> Result<Option<Api>, ClientError> {
-        if self.kind != "node" {
+        if self.kind != Kind::Node {
             return Ok(None);
         }
         let nodes = super::node::list(api).await?;
-        let (leaving, others): (Vec<&Value>, Vec<&Value>) =
-            nodes.iter().partition(|node| text(node, "id") == self.id);
-        let is_asked = |node: &&Value| api.is_at(&text(node, "doorAddress"));
-        if !leaving.iter().any(is_asked) {
+        let (leaving, others): (Vec<_>, Vec<_>) = nodes
+            .into_iter()
+            .partition(|node| node.id.to_string() == self.id);
+        if !leaving.iter().any(|node| api.is_at(&node.door_address)) {
             return Ok(None);
         }
-        let other = others.into_iter().find(|node| node["state"] == "ok");
-        let url = other.map(|node| text(node, "doorAddress"));
-        url.map(|url| api.at(&url, &context.trust)).transpose()
+        let other = others.iter().find(|node| node.state == NodeState::Ok);
+        other
+            .map(|node| api.at(&node.door_address, &context.trust))
+            .transpose()
     }
 
     /// Looks until nothing is left on it.
-    async fn wait(&self, api: &Api, plan: &Value, context: &Context) -> Result<(), ClientError> {
-        let total = plan["positions"].as_u64().unwrap_or_default();
-        let mut progress = Progress::new(total, context);
+    async fn wait(
+        &self,
+        api: &Api,
+        plan: &LeavePlan,
+        context: &Context,
+    ) -> Result<(), ClientError> {
+        let mut progress = Progress::new(plan.positions as u64, context);
         let mut n_unreached = 0;
         loop {
-            match api.get::<Value>(&[self.list, &self.id]).await {
+            match self.remaining(api).await {
                 Ok(now) if self.is_out(api, &now).await? => {
                     progress.end();
                     let object = json!({ "id": self.id });
                     let next = match self.kind {
-                        "drive" => BEFORE_UNMOUNTING,
-                        _ => "Its service can be disabled, and its drives wiped.",
+                        Kind::Drive => BEFORE_UNMOUNTING,
+                        Kind::Node => "You can disable its service and wipe its drives.",
                     };
-                    let text = format!("{} is out: no object needs it. {next}", self.name());
+                    let text = format!(
+                        "{} was removed; no object depends on it. {next}",
+                        self.name()
+                    );
                     return context.out.done("Removed", &object, &text);
                 }
                 Ok(now) => {
@@ -157,80 +210,94 @@ impl Leaver {
         }
     }
 
+    async fn remaining(&self, api: &Api) -> Result<Remaining, ClientError> {
+        Ok(match self.kind {
+            Kind::Node => {
+                let node = api.get(&api::GET_NODE, [&self.id]).await?;
+                Remaining {
+                    id: node.id.into(),
+                    is_removed: node.state == NodeState::Removed,
+                    positions: node.positions,
+                    votes: votes(node.votes_in_control, &node.votes_in_index_groups),
+                }
+            }
+            Kind::Drive => {
+                let drive = api.get(&api::GET_DRIVE, [&self.id]).await?;
+                Remaining {
+                    id: drive.id.into(),
+                    is_removed: drive.state == DriveState::Removed,
+                    positions: drive.positions,
+                    votes: String::new(),
+                }
+            }
+        })
+    }
+
     /// Whether it is gone. A node goes by itself; a drive is let go of when it is empty.
-    async fn is_out(&self, api: &Api, now: &Value) -> Result<bool, ClientError> {
-        if self.kind == "drive" && now["positions"] == 0 && now["state"] != "removed" {
-            api.delete(&[self.list, &self.id]).await?;
+    async fn is_out(&self, api: &Api, now: &Remaining) -> Result<bool, ClientError> {
+        if self.kind == Kind::Drive && now.positions == 0 && !now.is_removed {
+            api.call(&api::REMOVE_DRIVE, [&self.id], &()).await?;
             return Ok(true);
         }
-        Ok(now["state"] == "removed")
+        Ok(now.is_removed)
     }
 }
 
-/// The server's own no, before it is asked.
-fn refuse(plan: &Value, force: bool) -> Result<(), ClientError> {
-    let obstacles = items(plan, "obstacles");
-    let mut in_the_way = obstacles
-        .iter()
-        .filter(|obstacle| !force || obstacle["canBeForced"] == Value::Bool(false));
-    let Some(first) = in_the_way.next() else {
+/// The error that the server would return for this plan.
+fn refuse(plan: &LeavePlan, force: bool) -> Result<(), ClientError> {
+    let Some(first) = plan.obstacles.iter().find(|o| o.blocks(force)) else {
         return Ok(());
     };
     Err(ClientError::Refused {
         status: 412,
-        code: text(first, "code"),
-        message: text(first, "message"),
-        remedy: text(first, "remedy"),
+        code: first.code.clone(),
+        message: first.message.clone(),
+        remedy: first.remedy.clone(),
     })
 }
 
-fn plan_text(plan: &Value, is_lost: bool) -> String {
-    let bytes = match plan["bytes"].as_u64() {
-        Some(bytes) => human_bytes(bytes),
-        None => "bytes unknown".to_owned(),
-    };
-    let what = if is_lost { "rebuild" } else { "move" };
-    let positions = text(plan, "positions");
-    let mut lines = vec![format!("To {what}: {positions} positions ({bytes})")];
-    let takers: Vec<String> = items(plan, "takers")
+fn plan_text(plan: &LeavePlan, way: Way) -> String {
+    let bytes = plan
+        .bytes
+        .map_or_else(|| "size unknown".to_owned(), human_bytes);
+    let what = if way == Way::Lost { "rebuild" } else { "move" };
+    let mut lines = vec![format!("To {what}: {} positions ({bytes})", plan.positions)];
+    let takers = plan
+        .takers
         .iter()
-        .map(|taker| {
-            format!(
-                "node {} ({})",
-                text(taker, "node"),
-                text(taker, "positions")
-            )
-        })
-        .collect();
+        .map(|taker| format!("node {} ({})", taker.node, taker.positions));
+    let takers: Vec<String> = takers.collect();
     if !takers.is_empty() {
-        lines.push(format!("They go to: {}", takers.join(", ")));
+        lines.push(format!("Destinations: {}", takers.join(", ")));
     }
-    let votes = votes(plan, "indexGroups");
+    let votes = votes(plan.votes_in_control, &plan.index_groups);
     if !votes.is_empty() {
-        lines.push(format!("Votes to move: {votes}"));
+        lines.push(format!("Voters to move: {votes}"));
     }
-    let health = json!({
-        "can_lose_drives": plan["canLoseDrives"],
-        "can_lose_nodes": plan["canLoseNodes"],
-    });
-    lines.push(format!("Meanwhile can be lost: {}", can_lose(&health, 2)));
-    let notes = items(plan, "notes");
-    let notes = notes.iter().filter_map(Value::as_str).map(str::to_owned);
-    let obstacles = items(plan, "obstacles");
-    let obstacles = obstacles.iter().map(|obstacle| text(obstacle, "message"));
-    lines.extend(notes.chain(obstacles).map(|line| format!("! {line}")));
+    let health = api::Health {
+        can_lose_drives: plan.can_lose_drives.map(u32::from),
+        can_lose_nodes: plan.can_lose_nodes.map(u32::from),
+        ..api::Health::default()
+    };
+    lines.push(format!("Can lose meanwhile: {}", can_lose(&health, 2)));
+    let obstacles = plan.obstacles.iter().map(|obstacle| &obstacle.message);
+    lines.extend(
+        plan.notes
+            .iter()
+            .chain(obstacles)
+            .map(|line| format!("! {line}")),
+    );
     lines.join("\n")
 }
 
 /// What a node votes in: `control, index 1,3`.
-pub(super) fn votes(object: &Value, groups: &str) -> String {
+pub(super) fn votes(in_control: bool, index_groups: &[u32]) -> String {
     let mut votes = Vec::new();
-    if object["votesInControl"] == Value::Bool(true) {
+    if in_control {
         votes.push("control".to_owned());
     }
-    let groups = text(object, groups);
-    if !groups.is_empty() {
-        votes.push(format!("index {groups}"));
+    if !index_groups.is_empty() {
+        votes.push(format!("index {}", list_text(index_groups)));
     }
     votes.join(", ")
 }
@@ -262,12 +329,11 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn show(&mut self, now: &Value) -> Result<(), ClientError> {
-        let left = now["positions"].as_u64().unwrap_or_default();
-        let votes = votes(now, "votesInIndexGroups");
+    fn show(&mut self, now: &Remaining) -> Result<(), ClientError> {
+        let (left, votes) = (now.positions as u64, &now.votes);
         let waits_for = match votes.is_empty() {
             true => String::new(),
-            false => format!(", votes to move: {votes}"),
+            false => format!(", voters to move: {votes}"),
         };
         if let Some(bar) = &self.bar {
             // More than there were at first, when some were on their way to it.
@@ -276,11 +342,11 @@ impl<'a> Progress<'a> {
             bar.set_message(match bar.position() {
                 _ if !waits_for.is_empty() => waits_for,
                 0 => String::new(),
-                _ => format!(", about {} s to go", bar.eta().as_secs()),
+                _ => format!(", about {} s left", bar.eta().as_secs()),
             });
             return Ok(());
         }
-        let line = json!({ "id": now["id"], "positionsLeft": left, "votes": votes });
+        let line = json!({ "id": now.id, "positionsLeft": left, "votes": votes });
         if self.said == line {
             return Ok(());
         }
@@ -304,26 +370,30 @@ impl<'a> Progress<'a> {
 mod tests {
     use super::*;
 
-    fn plan() -> Value {
-        json!({
-            "revision": 7, "isTold": false, "positions": 32, "bytes": 3_u64 << 40,
-            "takers": [{ "node": 1, "positions": 20 }, { "node": 2, "positions": 12 }],
-            "indexGroups": [1, 3], "votesInControl": true, "canLoseDrives": 2, "canLoseNodes": 1,
-            "notes": ["it is late"],
-            "obstacles": [
-                { "code": "TooFewNodes", "message": "2 nodes would be left", "remedy": "add one",
-                  "canBeForced": true },
-            ],
-        })
+    fn plan() -> LeavePlan {
+        let takers = [(1, 20), (2, 12)].map(|(node, positions)| api::Taker { node, positions });
+        let obstacle = api::Obstacle::new("TooFewNodes", "2 nodes would be left".into(), "add one");
+        LeavePlan {
+            positions: 32,
+            bytes: Some(3 << 40),
+            takers: takers.into(),
+            index_groups: vec![1, 3],
+            votes_in_control: true,
+            can_lose_drives: Some(2),
+            can_lose_nodes: Some(1),
+            obstacles: vec![obstacle],
+            notes: vec!["it is late".into()],
+            ..LeavePlan::default()
+        }
     }
 
     #[test]
     fn what_follows() {
-        insta::assert_snapshot!(plan_text(&plan(), false), @r"
+        insta::assert_snapshot!(plan_text(&plan(), Way::Drain), @r"
         To move: 32 positions (3.0 TiB)
-        They go to: node 1 (20), node 2 (12)
-        Votes to move: control, index 1,3
-        Meanwhile can be lost: 2 more drives or 1 more node
+        Destinations: node 1 (20), node 2 (12)
+        Voters to move: control, index 1,3
+        Can lose meanwhile: 2 more drives or 1 more node
         ! it is late
         ! 2 nodes would be left
         ");
@@ -332,13 +402,13 @@ mod tests {
     #[test]
     fn what_is_in_the_way_can_be_forced_or_not() {
         let mut plan = plan();
-        let code = |plan: &Value, force| refuse(plan, force).err().map(|e| e.code().to_owned());
+        let code = |plan: &LeavePlan, force| refuse(plan, force).err().map(|e| e.code().to_owned());
         assert_eq!(code(&plan, false).as_deref(), Some("TooFewNodes"));
         assert_eq!(code(&plan, true), None);
-        plan["obstacles"][0]["canBeForced"] = json!(false);
+        plan.obstacles[0].can_be_forced = false;
         assert_eq!(code(&plan, true).as_deref(), Some("TooFewNodes"));
         assert_eq!(refuse(&plan, true).unwrap_err().exit_code(), 6);
-        plan["obstacles"] = json!([]);
+        plan.obstacles.clear();
         assert_eq!(code(&plan, false), None);
     }
 }

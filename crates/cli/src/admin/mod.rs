@@ -91,6 +91,16 @@ pub async fn run(args: AdminArgs, context: &Context) -> Result<(), ClientError> 
     }
 }
 
+/// Items separated by commas.
+fn list_text(items: &[impl ToString]) -> String {
+    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    items.join(",")
+}
+
+fn yes_no(value: bool) -> String {
+    (if value { "yes" } else { "no" }).to_owned()
+}
+
 /// A field as text for people; empty when it is absent.
 pub(super) fn text(object: &Value, field: &str) -> String {
     match &object[field] {

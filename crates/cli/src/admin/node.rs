@@ -1,12 +1,11 @@
 //! `lakeport admin node`: the nodes of a store, and how they are taken out. They join by themselves.
 
-use super::leaving::{LeaveArgs, Leaver, votes};
-use super::{items, text};
+use super::leaving::{Kind, LeaveArgs, Leaver, Way, votes};
 use crate::api::Api;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use lakeport_admin_api::{self as api, Node, NodeState};
 
 /// Nodes
 #[derive(Args)]
@@ -78,39 +77,31 @@ pub(super) async fn run(args: NodeArgs, context: &Context) -> Result<(), ClientE
         }
         Verb::Info { alias, node } => {
             check_word("node", &node)?;
-            let node: Value = open(&alias)?.get(&["nodes", &node]).await?;
+            let node = open(&alias)?.get(&api::GET_NODE, [&node]).await?;
             context.out.result("Node", &node, || node_text(&node))
         }
         Verb::Drain { alias, node, how } => {
-            let leaver = leaver(node, "drain")?;
-            leaver.leave(&open(&alias)?, &how, context).await
+            let leaver = Leaver::new(Kind::Node, node)?;
+            leaver
+                .leave(Way::Drain, &open(&alias)?, &how, context)
+                .await
         }
         Verb::Lost { alias, node, how } => {
-            let leaver = leaver(node, "lost")?;
-            leaver.leave(&open(&alias)?, &how, context).await
+            let leaver = Leaver::new(Kind::Node, node)?;
+            leaver.leave(Way::Lost, &open(&alias)?, &how, context).await
         }
         Verb::Keep { alias, node } => {
-            let leaver = leaver(node, "keep")?;
+            let leaver = Leaver::new(Kind::Node, node)?;
             leaver.stay(&open(&alias)?, context).await
         }
     }
-}
-
-fn leaver(id: String, way: &'static str) -> Result<Leaver, ClientError> {
-    check_word("node", &id)?;
-    Ok(Leaver {
-        kind: "node",
-        list: "nodes",
-        id,
-        way,
-    })
 }
 
 const HEADINGS: [&str; 9] = [
     "NODE",
     "STATE",
     "ADDRESS",
-    "FOR OTHER NODES",
+    "CLUSTER ADDRESS",
     "DRIVES",
     "POSITIONS",
     "LEAVING",
@@ -119,38 +110,37 @@ const HEADINGS: [&str; 9] = [
 ];
 
 /// The nodes that a store has or had.
-pub(super) async fn list(api: &Api) -> Result<Vec<Value>, ClientError> {
-    Ok(items(&api.get::<Value>(&["nodes"]).await?, "nodes"))
+pub(super) async fn list(api: &Api) -> Result<Vec<Node>, ClientError> {
+    Ok(api.get(&api::LIST_NODES, []).await?.nodes)
 }
 
-fn row(node: &Value) -> Vec<String> {
-    let field = |name| text(node, name);
+fn row(node: &Node) -> Vec<String> {
     vec![
-        field("id"),
-        field("state"),
-        field("doorAddress"),
-        field("clusterAddress"),
-        field("drives"),
-        field("positions"),
+        node.id.to_string(),
+        node.state.to_string(),
+        node.door_address.clone(),
+        node.cluster_address.clone(),
+        node.drives.to_string(),
+        node.positions.to_string(),
         leaving(node),
-        field("startedAt"),
-        votes(node, "votesInIndexGroups"),
+        node.started_at.clone().unwrap_or_default(),
+        votes(node.votes_in_control, &node.votes_in_index_groups),
     ]
 }
 
 /// Since when a node leaves, or that it was given up.
-fn leaving(node: &Value) -> String {
-    let since = text(node, "leavingSince");
-    if node["state"] == "removed" {
+fn leaving(node: &Node) -> String {
+    if node.state == NodeState::Removed {
         return String::new();
     }
-    match node["lost"] == Value::Bool(true) {
+    let since = node.leaving_since.clone().unwrap_or_default();
+    match node.lost {
         true => format!("lost, since {since}"),
         false => since,
     }
 }
 
-fn node_text(node: &Value) -> String {
+fn node_text(node: &Node) -> String {
     let lines = HEADINGS.iter().zip(row(node));
     let lines = lines.filter(|(_, value)| !value.is_empty());
     let lines: Vec<String> = lines
@@ -169,27 +159,28 @@ mod tests {
 
     #[test]
     fn a_node_and_its_votes() {
-        let mut node = json!({
+        let node = json!({
             "id": 2, "state": "ok", "doorAddress": "http://node2:9000", "clusterAddress": "node2:9010",
             "startedAt": "2026-11-20T00:00:00Z", "incarnation": 7, "featureLevel": 1, "drives": 4,
             "positions": 128, "leavingSince": "2026-11-21T00:00:00Z", "lost": false,
             "votesInControl": true, "votesInIndexGroups": [1, 2, 4],
         });
+        let mut node: Node = serde_json::from_value(node).unwrap();
         insta::assert_snapshot!(node_text(&node), @r"
         Node: 2
         State: ok
         Address: http://node2:9000
-        For other nodes: node2:9010
+        Cluster address: node2:9010
         Drives: 4
         Positions: 128
         Leaving: 2026-11-21T00:00:00Z
         Started: 2026-11-20T00:00:00Z
         Votes in: control, index 1,2,4
         ");
-        node["lost"] = json!(true);
+        node.lost = true;
         assert_eq!(row(&node)[6], "lost, since 2026-11-21T00:00:00Z");
-        node["votesInControl"] = json!(false);
-        node["votesInIndexGroups"] = json!([]);
+        node.votes_in_control = false;
+        node.votes_in_index_groups.clear();
         assert_eq!(row(&node)[8], "");
     }
 }

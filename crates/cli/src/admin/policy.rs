@@ -1,11 +1,12 @@
 //! `lakeport admin policy`: AWS-style policy documents.
 
-use super::{items, read_input, text};
+use super::{read_input, yes_no};
 use crate::api::{Api, Basis};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use lakeport_admin_api as api;
+use serde_json::json;
 
 /// Policies
 #[derive(Args)]
@@ -66,23 +67,25 @@ struct PutArgs {
 pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::List { alias } => {
-            let answer: Value = context
+            let list = context
                 .api(&parse_alias(&alias)?)?
-                .get(&["policies"])
+                .get(&api::LIST_POLICIES, [])
                 .await?;
             let headings = ["POLICY", "BUILT IN", "UPDATED"];
             context
                 .out
-                .list("Policy", &items(&answer, "policies"), &headings, |policy| {
-                    ["name", "builtIn", "updatedAt"]
-                        .map(|field| text(policy, field))
-                        .into()
+                .list("Policy", &list.policies, &headings, |policy| {
+                    vec![
+                        policy.name.clone(),
+                        yes_no(policy.built_in),
+                        policy.updated_at.clone().unwrap_or_default(),
+                    ]
                 })
         }
         Verb::Get(args) => {
             let policy = get(&open(&args.alias, &args.name, context)?, &args.name).await?;
             context.out.result("Policy", &policy, || {
-                serde_json::to_string_pretty(&policy["document"]).unwrap_or_default()
+                serde_json::to_string_pretty(&policy.document).unwrap_or_default()
             })
         }
         Verb::Create(args) => {
@@ -92,11 +95,11 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), Clien
         Verb::Update(args) => {
             let api = open(&args.alias, &args.name, context)?;
             let now = get(&api, &args.name).await?;
-            put(&api, args, Basis::of(&now), "updated", context).await
+            put(&api, args, Basis::of(now.revision), "updated", context).await
         }
         Verb::Delete(args) => {
             open(&args.alias, &args.name, context)?
-                .delete(&["policies", &args.name])
+                .call(&api::DELETE_POLICY, [&args.name], &())
                 .await?;
             let text = format!("Policy '{}' deleted.", args.name);
             context
@@ -111,8 +114,8 @@ fn open(alias: &str, name: &str, context: &Context) -> Result<Api, ClientError> 
     context.api(&parse_alias(alias)?)
 }
 
-async fn get(api: &Api, name: &str) -> Result<Value, ClientError> {
-    api.get(&["policies", name]).await
+async fn get(api: &Api, name: &str) -> Result<api::Policy, ClientError> {
+    api.get(&api::GET_POLICY, [name]).await
 }
 
 /// The document goes as it is: the server says what is wrong with it.
@@ -124,8 +127,8 @@ async fn put(
     context: &Context,
 ) -> Result<(), ClientError> {
     let document = read_input(&args.file)?;
-    let path = ["policies", &args.name];
-    api.put_text(&path, document, basis).await?;
+    api.call_raw(&api::PUT_POLICY, [&args.name], document.into_bytes(), basis)
+        .await?;
     let text = format!("Policy '{}' {word}.", args.name);
     context
         .out

@@ -1,12 +1,12 @@
 //! `lakeport admin heal`, `census` and `drive`: looking after the drives.
 
 use super::info::drive_row;
-use super::{items, job, text};
+use super::job;
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::{Value, json};
+use lakeport_admin_api as api;
+use serde_json::json;
 
 /// Reads every shard, and writes anew what is missing or damaged
 #[derive(Args)]
@@ -68,32 +68,43 @@ enum DriveVerb {
 }
 
 pub(super) async fn heal(args: HealArgs, context: &Context) -> Result<(), ClientError> {
-    job::start("heal", "Heal", &args.alias, args.wait, context).await
+    job::start(&api::START_HEAL, "Heal", &args.alias, args.wait, context).await
 }
 
 pub(super) async fn census(args: CensusArgs, context: &Context) -> Result<(), ClientError> {
-    job::start("census", "Census", &args.alias, args.wait, context).await
+    job::start(
+        &api::START_VERIFY,
+        "Verification",
+        &args.alias,
+        args.wait,
+        context,
+    )
+    .await
 }
 
 pub(super) async fn drive(args: DriveArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         DriveVerb::Member(verb) => super::drive::run(verb, context).await,
         DriveVerb::List { alias } => {
-            let info: Value = context.api(&parse_alias(&alias)?)?.get(&["info"]).await?;
+            let info = context
+                .api(&parse_alias(&alias)?)?
+                .get(&api::GET_INFO, [])
+                .await?;
             let headings = [
                 "DRIVE", "NODE", "PATH", "STATE", "CAPACITY", "SINCE", "REASON",
             ];
-            context
-                .out
-                .list("Drive", &items(&info, "drives"), &headings, drive_row)
+            context.out.list(
+                "Drive",
+                &info.drives.unwrap_or_default(),
+                &headings,
+                drive_row,
+            )
         }
         DriveVerb::Replace { alias, id } => {
             check_word("drive", &id)?;
             let api = context.api(&parse_alias(&alias)?)?;
-            let path = ["drives", &id, "replace"];
-            let answer: Value = api.send_for(Method::POST, &path, &json!({})).await?;
-            let by = text(&answer, "replacedBy");
-            let done = format!("Drive '{id}' is replaced by '{by}'; heal follows.");
+            let by = api.call(&api::REPLACE_DRIVE, [&id], &()).await?.replaced_by;
+            let done = format!("Drive '{id}' was replaced by '{by}'; its data is being rebuilt.");
             context.out.done(
                 "DriveReplaced",
                 &json!({ "id": id, "replacedBy": by }),

@@ -1,11 +1,12 @@
 //! `lakeport admin user`: users and the policies attached to them.
 
-use super::{items, text};
+use super::{list_text, yes_no};
 use crate::api::{Api, Basis};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use lakeport_admin_api::{self as api, User, UserSpec};
+use serde_json::json;
 
 /// Users
 #[derive(Args)]
@@ -82,16 +83,20 @@ struct ChangeArgs {
 pub(super) async fn run(args: UserArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::List { alias } => {
-            let answer: Value = context.api(&parse_alias(&alias)?)?.get(&["users"]).await?;
+            let list = context
+                .api(&parse_alias(&alias)?)?
+                .get(&api::LIST_USERS, [])
+                .await?;
             let headings = ["USER", "ENABLED", "POLICIES", "KEYS", "DESCRIPTION"];
-            context
-                .out
-                .list("User", &items(&answer, "users"), &headings, |user| {
-                    let n_keys = items(user, "accessKeys").len().to_string();
-                    let [name, enabled, policies, description] =
-                        ["name", "enabled", "policies", "description"].map(|f| text(user, f));
-                    vec![name, enabled, policies, n_keys, description]
-                })
+            context.out.list("User", &list.users, &headings, |user| {
+                vec![
+                    user.name.clone(),
+                    yes_no(user.enabled),
+                    list_text(&user.policies),
+                    user.access_keys.len().to_string(),
+                    user.description.clone(),
+                ]
+            })
         }
         Verb::Get(args) => {
             let api = open(&args.alias, &args.name, context)?;
@@ -101,17 +106,25 @@ pub(super) async fn run(args: UserArgs, context: &Context) -> Result<(), ClientE
         Verb::Create(args) => {
             let api = open(&args.alias, &args.name, context)?;
             let done = format!("User '{}' created.", args.name);
-            put(&api, &args, &json!({}), Basis::Absent, &done, context).await
+            put(&api, &args, None, Basis::Absent, &done, context).await
         }
         Verb::Update(args) => {
             let api = open(&args.alias, &args.name, context)?;
             let now = get(&api, &args.name).await?;
             let done = format!("User '{}' updated.", args.name);
-            put(&api, &args, &now, Basis::of(&now), &done, context).await
+            put(
+                &api,
+                &args,
+                Some(&now),
+                Basis::of(now.revision),
+                &done,
+                context,
+            )
+            .await
         }
         Verb::Delete(args) => {
             let api = open(&args.alias, &args.name, context)?;
-            api.delete(&["users", &args.name]).await?;
+            api.call(&api::DELETE_USER, [&args.name], &()).await?;
             let text = format!("User '{}' deleted.", args.name);
             context
                 .out
@@ -125,51 +138,52 @@ fn open(alias: &str, name: &str, context: &Context) -> Result<Api, ClientError> 
     context.api(&parse_alias(alias)?)
 }
 
-async fn get(api: &Api, name: &str) -> Result<Value, ClientError> {
-    api.get(&["users", name]).await
+async fn get(api: &Api, name: &str) -> Result<User, ClientError> {
+    api.get(&api::GET_USER, [name]).await
 }
 
 async fn put(
     api: &Api,
     args: &ChangeArgs,
-    now: &Value,
+    now: Option<&User>,
     basis: Basis,
     done: &str,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let path = ["users", &args.name];
-    let user: Value = api.put_for(&path, &wanted(args, now), basis).await?;
+    let user = api
+        .call_if(&api::PUT_USER, [&args.name], &wanted(args, now), basis)
+        .await?;
     context.out.done("User", &user, done)
 }
 
 /// The whole user as it shall be, out of what it is and what is to change.
-fn wanted(args: &ChangeArgs, now: &Value) -> Value {
-    let policies = if args.no_policy || !args.policy.is_empty() {
-        json!(args.policy)
-    } else {
-        Value::Array(items(now, "policies"))
+fn wanted(args: &ChangeArgs, now: Option<&User>) -> UserSpec {
+    let policies = match now {
+        Some(now) if !args.no_policy && args.policy.is_empty() => &now.policies,
+        _ => &args.policy,
     };
-    let is_enabled = now["enabled"].as_bool().unwrap_or(true);
-    json!({
-        "policies": policies,
-        "description": args.description.clone().unwrap_or_else(|| text(now, "description")),
-        "enabled": args.enable || (is_enabled && !args.disable),
-    })
+    let description = args
+        .description
+        .as_ref()
+        .or(now.map(|now| &now.description));
+    UserSpec {
+        policies: policies.clone(),
+        description: description.cloned().unwrap_or_default(),
+        enabled: args.enable || (now.is_none_or(|now| now.enabled) && !args.disable),
+    }
 }
 
-fn user_text(user: &Value) -> String {
-    let fields = [
-        ("User", "name"),
-        ("Enabled", "enabled"),
-        ("Policies", "policies"),
-        ("Access keys", "accessKeys"),
-        ("Description", "description"),
-        ("Created", "createdAt"),
-        ("Updated", "updatedAt"),
-    ];
-    fields
-        .map(|(label, field)| format!("{label}: {}", text(user, field)))
-        .join("\n")
+fn user_text(user: &User) -> String {
+    [
+        format!("User: {}", user.name),
+        format!("Enabled: {}", yes_no(user.enabled)),
+        format!("Policies: {}", list_text(&user.policies)),
+        format!("Access keys: {}", list_text(&user.access_keys)),
+        format!("Description: {}", user.description),
+        format!("Created: {}", user.created_at),
+        format!("Updated: {}", user.updated_at),
+    ]
+    .join("\n")
 }
 
 #[cfg(test)]
@@ -190,28 +204,33 @@ mod tests {
 
     #[test]
     fn only_what_is_given_changes() {
-        let now = json!({ "policies": ["p"], "description": "d", "enabled": false });
-        assert_eq!(wanted(&args(), &now), now);
+        let now = User {
+            policies: vec!["p".into()],
+            description: "d".into(),
+            ..User::default()
+        };
+        let same = json!({ "policies": ["p"], "description": "d", "enabled": false });
+        assert_eq!(json!(wanted(&args(), Some(&now))), same);
         let change = ChangeArgs {
             policy: vec!["q".into()],
             enable: true,
             ..args()
         };
         let expected = json!({ "policies": ["q"], "description": "d", "enabled": true });
-        assert_eq!(wanted(&change, &now), expected);
+        assert_eq!(json!(wanted(&change, Some(&now))), expected);
         let change = ChangeArgs {
             no_policy: true,
             description: Some(String::new()),
             ..args()
         };
         let expected = json!({ "policies": [], "description": "", "enabled": false });
-        assert_eq!(wanted(&change, &now), expected);
+        assert_eq!(json!(wanted(&change, Some(&now))), expected);
         let new = json!({ "policies": [], "description": "", "enabled": true });
-        assert_eq!(wanted(&args(), &json!({})), new);
+        assert_eq!(json!(wanted(&args(), None)), new);
         let disabled = ChangeArgs {
             disable: true,
             ..args()
         };
-        assert_eq!(wanted(&disabled, &json!({}))["enabled"], false);
+        assert!(!wanted(&disabled, None).enabled);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::names::Entry;
 use crate::Context;
-use lakeport_admin::{ShareList, TableRef, TableView};
+use lakeport_admin_api::{LIST_SHARES, ShareList, TableRef, TableView};
 
 /// Shares that are named, so that people can read the line; the others are counted.
 const NAMED_MAX: usize = 10;
@@ -26,7 +26,7 @@ pub(super) async fn shares_in(
 }
 
 async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
-    context.api(alias).ok()?.get(&["shares"]).await.ok()
+    context.api(alias).ok()?.get(&LIST_SHARES, []).await.ok()
 }
 
 fn shown(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<String> {
@@ -67,6 +67,7 @@ fn is_in(shared: &TableView, name: &str, with_bucket: bool) -> bool {
     match &shared.source {
         TableRef::Uniform { warehouse, .. } => !shared.removed && warehouse == name,
         TableRef::Delta { bucket, .. } => with_bucket && bucket == name,
+        TableRef::Other(_) => false,
     }
 }
 

@@ -1,10 +1,9 @@
 //! How long somebody may go on reading files that a table no longer has: by the URLs of its shares.
 
-use crate::admin::items;
 use crate::{ClientError, Context};
+use lakeport_admin_api::{LIST_SETTINGS, Setting};
 use lakeport_env::{Clock, SystemClock};
 use lakeport_gateway::{Gateway, MAX_URL_LIFE_S};
-use serde_json::Value;
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -19,20 +18,19 @@ const QUERY_TIME_MAX: Duration = Duration::from_hours(2);
 
 /// Asks the store. Who may not see its settings has to reckon with the longest life.
 pub(super) async fn reading_time(alias: &str, context: &Context) -> Result<Duration, ClientError> {
-    let answer: Value = match context.api(alias)?.get(&["config"]).await {
+    let answer = match context.api(alias)?.get(&LIST_SETTINGS, []).await {
         Err(error) if error.exit_code() == 4 => return Ok(URL_LIFE_MAX),
         answer => answer?,
     };
-    let settings = items(&answer, "settings");
-    let mut settings = settings.iter();
-    let set = settings.find(|setting| setting["key"] == Gateway::URL_LIFE_SETTING);
+    let mut settings = answer.settings.into_iter();
+    let set = settings.find(|setting| setting.key == Gateway::URL_LIFE_SETTING);
     let now = i64::try_from(SystemClock::new().wall().secs()).unwrap_or_default();
     let now = OffsetDateTime::from_unix_timestamp(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    Ok(by_setting(set.unwrap_or(&Value::Null), now))
+    Ok(by_setting(&set.unwrap_or_default(), now))
 }
 
-fn by_setting(setting: &Value, now: OffsetDateTime) -> Duration {
-    let Some(changed) = setting["changedAt"].as_str() else {
+fn by_setting(setting: &Setting, now: OffsetDateTime) -> Duration {
+    let Some(changed) = &setting.changed_at else {
         return URL_LIFE + QUERY_TIME_MAX;
     };
     let changed = OffsetDateTime::parse(changed, &Rfc3339);
@@ -40,7 +38,7 @@ fn by_setting(setting: &Value, now: OffsetDateTime) -> Duration {
     if !changed.is_ok_and(|changed| now - changed > URL_LIFE_MAX) {
         return URL_LIFE_MAX;
     }
-    let life = match setting["value"].as_str() {
+    let life = match &setting.value {
         None => URL_LIFE,
         Some(life) => Gateway::parse_url_life(life).unwrap_or(URL_LIFE_MAX),
     };
@@ -50,14 +48,20 @@ fn by_setting(setting: &Value, now: OffsetDateTime) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn what_was_set_long_ago_holds() {
         let now = OffsetDateTime::parse("2026-02-13T00:00:00Z", &Rfc3339).unwrap();
         let check = |setting: Value, hours: u64| {
+            let field = |name: &str| setting[name].as_str().map(str::to_owned);
+            let set = Setting {
+                value: field("value"),
+                changed_at: field("changedAt"),
+                ..Setting::default()
+            };
             assert_eq!(
-                by_setting(&setting, now),
+                by_setting(&set, now),
                 Duration::from_hours(hours),
                 "{setting}"
             );

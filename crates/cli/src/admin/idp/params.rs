@@ -1,8 +1,7 @@
 //! What operators say of an identity provider, as `KEY=VALUE`.
 
 use crate::ClientError;
-use crate::admin::{items, text};
-use serde_json::{Value, json};
+use lakeport_admin_api::{IdentityProvider, IdentityProviderSpec};
 
 /// What can be said of a provider.
 const KEYS: [&str; 7] = [
@@ -16,50 +15,55 @@ const KEYS: [&str; 7] = [
 ];
 
 /// The whole provider as it shall be, out of what it is and what is to change.
-pub(super) fn wanted(params: &[String], now: &Value) -> Result<Value, ClientError> {
-    let mut wanted = json!({
-        "configUrl": text(now, "configUrl"),
-        "clientIds": items(now, "clientIds"),
-        "policyClaim": text(now, "policyClaim"),
-        "allowedPolicies": items(now, "allowedPolicies"),
-        "rolePolicies": items(now, "rolePolicies"),
-        "subjects": items(now, "subjects"),
-        "description": text(now, "description"),
-        "enabled": now["enabled"].as_bool().unwrap_or(true),
-    });
+pub(super) fn wanted(
+    params: &[String],
+    now: Option<&IdentityProvider>,
+) -> Result<IdentityProviderSpec, ClientError> {
+    let enabled = now.is_none_or(|now| now.enabled);
+    let now = now.cloned().unwrap_or_default();
+    let mut wanted = IdentityProviderSpec {
+        config_url: now.config_url,
+        client_ids: now.client_ids,
+        policy_claim: now.policy_claim,
+        allowed_policies: now.allowed_policies,
+        role_policies: now.role_policies,
+        subjects: now.subjects,
+        description: now.description,
+        enabled,
+    };
     let mut seen = Vec::new();
     for param in params {
         let (key, value) = param.split_once('=').unwrap_or((param.as_str(), ""));
         let is_known = KEYS.contains(&key) && param.contains('=');
         if !is_known || seen.contains(&key) {
-            let message = format!("'{param}' is not understood, or is there twice");
+            let message = format!("'{param}' is unknown, has no value, or is repeated");
             let remedy = format!("write KEY=VALUE with one of {}", KEYS.join(", "));
             return Err(ClientError::usage(message, remedy));
         }
         seen.push(key);
         match key {
-            "config_url" => wanted["configUrl"] = json!(value),
-            "client_id" => wanted["clientIds"] = words(value),
+            "config_url" => wanted.config_url = value.to_owned(),
+            "client_id" => wanted.client_ids = words(value),
             // Policies come from the one or the other.
             "claim_name" => {
-                wanted["policyClaim"] = json!(value);
-                wanted["rolePolicies"] = json!([]);
+                wanted.policy_claim = value.to_owned();
+                wanted.role_policies.clear();
             }
             "role_policy" => {
-                wanted["rolePolicies"] = words(value);
-                wanted["policyClaim"] = json!("");
-                wanted["allowedPolicies"] = json!([]);
+                wanted.role_policies = words(value);
+                wanted.policy_claim.clear();
+                wanted.allowed_policies.clear();
             }
-            "allowed_policies" => wanted["allowedPolicies"] = words(value),
-            "subjects" => wanted["subjects"] = words(value),
-            _ => wanted["description"] = json!(value),
+            "allowed_policies" => wanted.allowed_policies = words(value),
+            "subjects" => wanted.subjects = words(value),
+            _ => wanted.description = value.to_owned(),
         }
     }
     for of_claim in ["claim_name", "allowed_policies"] {
         if seen.contains(&of_claim) && seen.contains(&"role_policy") {
             return Err(ClientError::usage(
-                format!("{of_claim} and role_policy exclude each other"),
-                "policies are named by the token, or are the same for all",
+                format!("{of_claim} and role_policy are mutually exclusive"),
+                "use claim_name for policies named in the token, or role_policy for fixed ones",
             ));
         }
     }
@@ -67,18 +71,26 @@ pub(super) fn wanted(params: &[String], now: &Value) -> Result<Value, ClientErro
 }
 
 /// A list with commas.
-fn words(text: &str) -> Value {
+fn words(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
-    words.filter(|word| !word.is_empty()).collect()
+    words
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
 
     fn given(params: &[&str], now: &Value) -> Result<Value, ClientError> {
         let params: Vec<String> = params.iter().map(|p| (*p).to_owned()).collect();
-        wanted(&params, now)
+        let mut provider = json!(IdentityProvider::default());
+        let fields = now.as_object().unwrap();
+        provider.as_object_mut().unwrap().extend(fields.clone());
+        let provider: IdentityProvider = serde_json::from_value(provider).unwrap();
+        wanted(&params, (!fields.is_empty()).then_some(&provider)).map(|spec| json!(spec))
     }
 
     #[test]

@@ -1,0 +1,79 @@
+//! The drives of a cluster.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// Show a drive
+    GET_DRIVE: Get "/drives/{id}", ServerInfo, () => Drive;
+    /// Add an empty drive to a running node
+    ADD_DRIVE: Post "/nodes/{id}/drives", DriveAdmin, NewDrive => DriveAdded;
+    /// Replace a failed drive with the empty one mounted in its place
+    REPLACE_DRIVE: Post "/drives/{id}/replace", DriveAdmin, () => DriveReplaced;
+    /// Remove an empty drive
+    REMOVE_DRIVE: Delete "/drives/{id}", DriveAdmin, () => ();
+}
+
+open_enum! {
+    /// The state of a drive.
+    DriveState {
+        /// It is in use.
+        Ok = "ok",
+        /// It or its node is unreachable.
+        Down = "down",
+        /// Its data is considered lost.
+        Failed = "failed",
+        /// Its data is being moved to other drives.
+        Draining = "draining",
+        /// Another drive has taken its place.
+        Replaced = "replaced",
+        /// It has left the cluster.
+        Removed = "removed",
+    }
+}
+
+/// A drive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Drive {
+    /// Drive ID, a UUID.
+    pub id: String,
+    /// Number of its node.
+    pub node: u64,
+    /// Mount point on that node.
+    pub path: String,
+    /// Its state.
+    pub state: DriveState,
+    /// Why it is in this state; may be empty.
+    pub reason: String,
+    /// When it entered this state: RFC 3339, UTC.
+    pub since: String,
+    /// Its capacity.
+    pub capacity_bytes: u64,
+    /// Number of placement group positions on it.
+    pub positions: usize,
+}
+
+/// An empty drive to add.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewDrive {
+    /// Absolute path of its mount point on the node.
+    pub path: String,
+}
+
+/// A drive that was added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DriveAdded {
+    /// Drive ID.
+    pub id: String,
+}
+
+/// The result of replacing a drive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DriveReplaced {
+    /// ID of the new drive.
+    pub replaced_by: String,
+}

@@ -1,0 +1,26 @@
+//! Errors: a stable code, the cause and a remedy.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The body of every error response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Error)]
+pub struct ErrorResponse {
+    /// The error.
+    pub error: ErrorBody,
+}
+
+/// An error.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ErrorBody {
+    /// Stable code for programs, such as `NoSuchShare` or `AccessDenied`.
+    pub code: String,
+    /// The cause.
+    pub message: String,
+    /// What to do about it, if known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub remedy: String,
+}

@@ -1,0 +1,36 @@
+//! Health of a cluster, also served without authentication at [`HEALTH_PATH`].
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Responds with [`Health`], or with [`StopCheck`] for `?maintenance=true`, whatever the status code. It needs no quorum.
+pub const HEALTH_PATH: &str = "/_lakeport/health/cluster";
+
+/// Availability and fault tolerance, as one node sees them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Health {
+    /// Whether this node serves requests.
+    pub ready: bool,
+    /// Whether all data can be read and written.
+    pub cluster_ok: bool,
+    /// Current problems; empty if there are none.
+    pub reasons: Vec<String>,
+    /// Further drive failures that are tolerated; null if unknown.
+    #[schema(required)]
+    pub can_lose_drives: Option<u32>,
+    /// Further node failures that are tolerated instead; null if unknown.
+    #[schema(required)]
+    pub can_lose_nodes: Option<u32>,
+    /// Milliseconds since this node confirmed its control state; null before the first time.
+    #[schema(required)]
+    pub control_age_ms: Option<u64>,
+}
+
+/// Whether a node can be stopped with all data still readable and writable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StopCheck {
+    /// Whether it can be stopped now.
+    pub can_stop: bool,
+    /// Why not.
+    pub reasons: Vec<String>,
+}

@@ -1,0 +1,52 @@
+//! The contract of the admin API: its routes, requests and responses, shared by the server and its clients.
+//!
+//! Each module declares the [`Route`]s of one noun next to their types. The server and the CLI are both checked against
+//! these at compile time, and the [OpenAPI document](Document) is derived from them, doc comments included.
+//!
+//! **Invariant:** a client works with older and newer servers. So a field that is added to a released type is an
+//! `Option` or has a default, and is omitted from requests unless it is used. Responses ignore unknown fields, and their
+//! enums keep unknown values. Types that hold a secret do not implement `Debug`.
+
+#[macro_use]
+mod open_enum;
+#[macro_use]
+mod route;
+
+mod access_keys;
+mod cluster;
+mod drain;
+mod drives;
+mod error;
+mod groups;
+mod health;
+mod identity_providers;
+mod info;
+mod jobs;
+mod nodes;
+mod openapi;
+mod policies;
+mod settings;
+mod shared_table;
+mod shares;
+mod tokens;
+mod users;
+
+pub use access_keys::*;
+pub use cluster::*;
+pub use drain::*;
+pub use drives::*;
+pub use error::*;
+pub use groups::*;
+pub use health::*;
+pub use identity_providers::*;
+pub use info::*;
+pub use jobs::*;
+pub use nodes::*;
+pub use openapi::Document;
+pub use policies::*;
+pub use route::{BASE, Method, Payload, Route};
+pub use settings::*;
+pub use shared_table::*;
+pub use shares::*;
+pub use tokens::*;
+pub use users::*;

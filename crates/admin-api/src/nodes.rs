@@ -1,0 +1,69 @@
+//! The nodes of a cluster.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// List nodes with their states
+    LIST_NODES: Get "/nodes", ServerInfo, () => NodeList;
+    /// Show a node
+    GET_NODE: Get "/nodes/{id}", ServerInfo, () => Node;
+}
+
+open_enum! {
+    /// The state of a node.
+    NodeState {
+        /// It is up.
+        Ok = "ok",
+        /// The responding node can't reach it, but it is not marked as down.
+        Suspect = "suspect",
+        /// It is marked as down.
+        Down = "down",
+        /// It has left the cluster.
+        Removed = "removed",
+        /// No state is recorded.
+        Unknown = "unknown",
+    }
+}
+
+/// A node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Node {
+    /// Node number.
+    pub id: u64,
+    /// URL at which clients reach it.
+    pub door_address: String,
+    /// Address at which other nodes reach it.
+    pub cluster_address: String,
+    /// Its state.
+    pub state: NodeState,
+    /// RFC 3339, UTC; absent if it has never started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<String>,
+    /// Changes with every start.
+    pub incarnation: u64,
+    /// Highest feature level that its version supports.
+    pub feature_level: u32,
+    /// Number of its drives.
+    pub drives: usize,
+    /// Number of placement group positions on its drives.
+    pub positions: usize,
+    /// When it was drained or declared lost: RFC 3339, UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leaving_since: Option<String>,
+    /// Whether it was declared lost.
+    pub lost: bool,
+    /// Whether it is a voter of the control group.
+    pub votes_in_control: bool,
+    /// The index groups of which it is a voter.
+    pub votes_in_index_groups: Vec<u32>,
+}
+
+/// All nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeList {
+    /// Includes removed ones.
+    pub nodes: Vec<Node>,
+}

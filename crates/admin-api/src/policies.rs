@@ -1,0 +1,56 @@
+//! Access policies.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+routes! {
+    /// List policies
+    LIST_POLICIES: Get "/policies", ListPolicies, () => PolicyList;
+    /// Show a policy
+    GET_POLICY: Get "/policies/{name}", GetPolicy, () => Policy;
+    /// Store a policy document
+    PUT_POLICY: Put "/policies/{name}", CreatePolicy, PolicyDocument => ();
+    /// Remove an unattached policy
+    DELETE_POLICY: Delete "/policies/{name}", DeletePolicy, () => ();
+}
+
+/// A named policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Policy {
+    /// Policy name.
+    pub name: String,
+    /// Whether it comes with the server.
+    pub built_in: bool,
+    /// The document as it was stored.
+    #[schema(value_type = PolicyDocument)]
+    pub document: Value,
+    /// For the `If-Match` header of an update; 0 for a built-in policy.
+    pub revision: u64,
+    /// RFC 3339, UTC; absent for a built-in policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updated_at: Option<String>,
+}
+
+/// All policies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PolicyList {
+    /// Built-in ones first.
+    pub policies: Vec<Policy>,
+}
+
+/// A policy in the format of AWS IAM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct PolicyDocument {
+    /// `2012-10-17`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Optional identifier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// One statement, or a list of them.
+    pub statement: Value,
+}

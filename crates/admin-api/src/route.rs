@@ -1,0 +1,110 @@
+//! A route: method, path, permission and body types, declared once.
+
+use lakeport_iam::Action;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::any::TypeId;
+use std::marker::PhantomData;
+use utoipa::ToSchema;
+
+/// Prefix of every route's path.
+pub const BASE: &str = "/_lakeport/admin/v1";
+
+/// The HTTP methods that the API uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Method {
+    Get,
+    Post,
+    Put,
+    Patch,
+    Delete,
+}
+
+/// The type of a request or response body.
+pub trait Payload: Serialize + DeserializeOwned + ToSchema + 'static {}
+
+impl<T: Serialize + DeserializeOwned + ToSchema + 'static> Payload for T {}
+
+/// A route with `N` path parameters. `Request` and `Response` are its JSON bodies, or `()` if there is none.
+pub struct Route<Request, Response, const N: usize> {
+    /// HTTP method.
+    pub method: Method,
+    /// Path below [`BASE`], with parameters in braces.
+    pub path: &'static str,
+    /// The permission that every caller needs. A handler may require more, depending on the request.
+    pub action: Action,
+    /// Name of the constant, from which the operation ID is derived.
+    pub(crate) name: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) bodies: PhantomData<fn(Request) -> Response>,
+}
+
+impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Response, N> {
+    /// The absolute path with its parameters filled in, not percent-encoded.
+    pub fn path_with(&self, params: [&str; N]) -> String {
+        let mut params = params.into_iter();
+        let segments = self
+            .path
+            .split('/')
+            .map(|segment| match segment.starts_with('{') {
+                true => params.next().unwrap_or_default(),
+                false => segment,
+            });
+        format!("{BASE}{}", segments.collect::<Vec<_>>().join("/"))
+    }
+
+    /// Whether the request has a body.
+    pub fn has_request_body(&self) -> bool {
+        TypeId::of::<Request>() != TypeId::of::<()>()
+    }
+
+    /// Whether a successful response has a body.
+    pub fn has_response_body(&self) -> bool {
+        TypeId::of::<Response>() != TypeId::of::<()>()
+    }
+}
+
+pub(crate) const fn count_params(path: &str) -> usize {
+    let (mut count, mut at) = (0, 0);
+    while at < path.len() {
+        if path.as_bytes()[at] == b'{' {
+            count += 1;
+        }
+        at += 1;
+    }
+    count
+}
+
+/// Declares routes as `NAME: Method "/path/{param}", Permission, Request => Response;`. The doc comment is the summary in
+/// the OpenAPI document.
+macro_rules! routes {
+    ($(
+        $(#[doc = $summary:literal])+
+        $name:ident: $method:ident $path:literal, $action:ident, $request:ty => $response:ty;
+    )+) => {$(
+        $(#[doc = $summary])+
+        pub const $name: $crate::Route<$request, $response, { $crate::route::count_params($path) }> = $crate::Route {
+            method: $crate::Method::$method,
+            path: $path,
+            action: lakeport_iam::Action::$action,
+            name: stringify!($name),
+            summary: concat!($($summary),+),
+            bodies: std::marker::PhantomData,
+        };
+    )+};
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{CREATE_TOKEN, LIST_SHARES};
+
+    #[test]
+    fn parameters_are_inserted_as_they_are() {
+        assert_eq!(LIST_SHARES.path_with([]), "/_lakeport/admin/v1/shares");
+        assert_eq!(
+            CREATE_TOKEN.path_with(["{a} b"]),
+            "/_lakeport/admin/v1/shares/{a} b/tokens"
+        );
+    }
+}

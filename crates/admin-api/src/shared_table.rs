@@ -1,0 +1,233 @@
+//! A table in a share. In JSON it is one flat object, whose `sourceType` tells which fields it has.
+
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
+
+/// A shared table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "TableFields", into = "TableFields")]
+pub struct TableView {
+    /// UUID; empty in requests.
+    pub id: String,
+    /// The name that recipients see.
+    pub name: String,
+    /// Where it is stored.
+    pub source: TableRef,
+    /// Whether it was dropped from the catalog. A new table of the same name is not shared.
+    pub removed: bool,
+}
+
+/// Where a table is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableRef {
+    /// A Delta table.
+    Delta {
+        /// Bucket name.
+        bucket: String,
+        /// Path in the bucket.
+        location: String,
+    },
+    /// An Iceberg table of the catalog.
+    Uniform {
+        /// Warehouse name.
+        warehouse: String,
+        /// Namespace, its levels joined by dots.
+        namespace: String,
+        /// Its current name; for a dropped table, its name when it was shared.
+        table: String,
+        /// Whether columns that recipients can't read are omitted. Otherwise a table with such columns is refused.
+        leave_out_columns: bool,
+    },
+    /// A source type that this version does not know.
+    Other(String),
+}
+
+impl TableView {
+    /// The table as it is written on the command line.
+    pub fn spec(&self) -> String {
+        let name = &self.name;
+        match &self.source {
+            TableRef::Delta { bucket, location } => format!("{name}:delta:{bucket}:{location}"),
+            TableRef::Uniform {
+                warehouse,
+                namespace,
+                table,
+                leave_out_columns,
+            } => {
+                let readable = if *leave_out_columns { ":readable" } else { "" };
+                format!("{name}:uniform:{warehouse}:{namespace}:{table}{readable}")
+            }
+            TableRef::Other(source_type) => format!("{name}:{source_type}"),
+        }
+    }
+}
+
+/// A table to add to a schema, which is created if necessary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableChange {
+    /// Schema name.
+    pub schema: String,
+    /// The table.
+    #[serde(flatten)]
+    pub table: TableView,
+}
+
+/// A shared table.
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct TableFields {
+    /// UUID, assigned by the server.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    id: String,
+    /// The name that recipients see.
+    name: String,
+    /// `delta` for a Delta table, or `uniform` for an Iceberg table of the catalog.
+    source_type: String,
+    /// Bucket of a Delta table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket: Option<String>,
+    /// Path of a Delta table in its bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    location: Option<String>,
+    /// Warehouse of an Iceberg table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warehouse: Option<String>,
+    /// Namespace of an Iceberg table, its levels joined by dots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    /// Name of an Iceberg table in the catalog.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    table: Option<String>,
+    /// Share an Iceberg table without the columns whose types recipients can't read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    leave_out_columns: bool,
+    /// Whether the table was dropped from the catalog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    removed: bool,
+}
+
+impl TryFrom<TableFields> for TableView {
+    type Error = String;
+
+    fn try_from(fields: TableFields) -> Result<Self, String> {
+        let required = |value: Option<String>, name: &str| {
+            value.ok_or_else(|| format!("missing field `{name}`"))
+        };
+        let source = match fields.source_type.as_str() {
+            "delta" => TableRef::Delta {
+                bucket: required(fields.bucket, "bucket")?,
+                location: required(fields.location, "location")?,
+            },
+            "uniform" => TableRef::Uniform {
+                warehouse: required(fields.warehouse, "warehouse")?,
+                namespace: required(fields.namespace, "namespace")?,
+                table: required(fields.table, "table")?,
+                leave_out_columns: fields.leave_out_columns,
+            },
+            _ => TableRef::Other(fields.source_type),
+        };
+        Ok(Self {
+            id: fields.id,
+            name: fields.name,
+            source,
+            removed: fields.removed,
+        })
+    }
+}
+
+impl From<TableView> for TableFields {
+    fn from(view: TableView) -> Self {
+        let common = Self {
+            id: view.id,
+            name: view.name,
+            removed: view.removed,
+            ..Self::default()
+        };
+        match view.source {
+            TableRef::Delta { bucket, location } => Self {
+                source_type: "delta".to_owned(),
+                bucket: Some(bucket),
+                location: Some(location),
+                ..common
+            },
+            TableRef::Uniform {
+                warehouse,
+                namespace,
+                table,
+                leave_out_columns,
+            } => Self {
+                source_type: "uniform".to_owned(),
+                warehouse: Some(warehouse),
+                namespace: Some(namespace),
+                table: Some(table),
+                leave_out_columns,
+                ..common
+            },
+            TableRef::Other(source_type) => Self {
+                source_type,
+                ..common
+            },
+        }
+    }
+}
+
+impl PartialSchema for TableView {
+    fn schema() -> RefOr<Schema> {
+        TableFields::schema()
+    }
+}
+
+impl ToSchema for TableView {
+    fn name() -> Cow<'static, str> {
+        "Table".into()
+    }
+}
+
+// Deriving it would give an `allOf`, where the released document has one object.
+impl PartialSchema for TableChange {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = TableFields::schema();
+        if let RefOr::T(Schema::Object(object)) = &mut schema {
+            let description = "A table to add to a schema, which is created if necessary.";
+            object.description = Some(description.to_owned());
+            object
+                .properties
+                .insert("schema".to_owned(), String::schema());
+            object.required.push("schema".to_owned());
+        }
+        schema
+    }
+}
+
+impl ToSchema for TableChange {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn tables_keep_their_fields() {
+        let delta = json!({ "name": "t", "sourceType": "delta", "bucket": "b", "location": "p" });
+        let iceberg = json!({ "id": "1", "name": "t", "sourceType": "uniform", "warehouse": "w",
+            "namespace": "n", "table": "x", "leaveOutColumns": true, "removed": true });
+        let unknown = json!({ "name": "t", "sourceType": "hudi" });
+        for (table, spec) in [
+            (delta, "t:delta:b:p"),
+            (iceberg, "t:uniform:w:n:x:readable"),
+            (unknown, "t:hudi"),
+        ] {
+            let view: TableView = serde_json::from_value(table.clone()).unwrap();
+            assert_eq!((view.spec().as_str(), json!(view)), (spec, table));
+        }
+    }
+
+    #[test]
+    fn a_missing_field_is_named() {
+        let change = json!({ "schema": "s", "name": "t", "sourceType": "delta", "bucket": "b" });
+        let error = serde_json::from_value::<TableChange>(change).unwrap_err();
+        assert_eq!(error.to_string(), "missing field `location`");
+    }
+}

@@ -1,0 +1,64 @@
+//! Users and the policies attached to them.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// List users
+    LIST_USERS: Get "/users", ListUsers, () => UserList;
+    /// Show a user
+    GET_USER: Get "/users/{name}", GetUser, () => User;
+    /// Create or update a user
+    PUT_USER: Put "/users/{name}", CreateUser, UserSpec => User;
+    /// Remove a user with their access keys
+    DELETE_USER: Delete "/users/{name}", DeleteUser, () => ();
+}
+
+/// A user to create, or all settings of an existing one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UserSpec {
+    /// Names of the attached policies.
+    #[serde(default)]
+    pub policies: Vec<String>,
+    /// Free text.
+    #[serde(default)]
+    pub description: String,
+    /// Whether the user's keys are accepted (default: true).
+    #[serde(default = "enabled")]
+    pub enabled: bool,
+}
+
+/// A user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct User {
+    /// User name.
+    pub name: String,
+    /// Whether the user's keys are accepted.
+    pub enabled: bool,
+    /// Names of the attached policies.
+    pub policies: Vec<String>,
+    /// Free text.
+    pub description: String,
+    /// RFC 3339, UTC.
+    pub created_at: String,
+    /// RFC 3339, UTC.
+    pub updated_at: String,
+    /// IDs of the user's access keys.
+    pub access_keys: Vec<String>,
+    /// For the `If-Match` header of an update.
+    pub revision: u64,
+}
+
+/// All users.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UserList {
+    /// Sorted by name.
+    pub users: Vec<User>,
+}
+
+fn enabled() -> bool {
+    true
+}

@@ -1,0 +1,137 @@
+//! Binds handlers to routes. The OpenAPI document lists exactly the routes that were bound, and a handler whose bodies
+//! differ from its route's does not compile.
+
+use crate::error::{AdminError, auth_error};
+use crate::json::Body;
+use crate::router::Admin;
+use axum::extract::Path;
+use axum::handler::Handler;
+use axum::routing::MethodFilter;
+use axum::{Json, Router};
+use http::{HeaderMap, StatusCode};
+use lakeport_admin_api::{BASE, Document, Method, Payload, Route};
+use lakeport_gateway::{Caller, Gateway, Proof, Resource};
+use lakeport_iam::Action;
+use std::sync::Arc;
+
+/// The routes bound so far.
+pub(crate) struct Routes {
+    served: lakeport_gateway::Routes<Admin>,
+    document: Document,
+}
+
+impl Routes {
+    pub(crate) fn new(gateway: Arc<Gateway>) -> Self {
+        Self {
+            served: lakeport_gateway::Routes::new(gateway, Proof::Signed, auth_error),
+            document: Document::default(),
+        }
+    }
+
+    /// Adds the routes of a module.
+    pub(crate) fn with(self, module: fn(Self) -> Self) -> Self {
+        module(self)
+    }
+
+    /// Serves a route. The handler must call [`Caller::authorize`], which checks the route's permission.
+    pub(crate) fn on<Request, Response, const N: usize, H, T, Args>(
+        mut self,
+        route: &Route<Request, Response, N>,
+        handler: H,
+    ) -> Self
+    where
+        Request: Payload,
+        Response: Payload,
+        H: Handler<T, Admin> + Signature<Args, Request = Request, Response = Response>,
+        T: 'static,
+    {
+        let method = match route.method {
+            Method::Get => MethodFilter::GET,
+            Method::Post => MethodFilter::POST,
+            Method::Put => MethodFilter::PUT,
+            Method::Patch => MethodFilter::PATCH,
+            Method::Delete => MethodFilter::DELETE,
+        };
+        let path = format!("{BASE}{}", route.path);
+        self.served = self.served.on(method, &path, route.action, handler);
+        self.document.add(route);
+        self
+    }
+
+    /// Adds the route of the OpenAPI document.
+    pub(crate) fn finish(self, admin: Admin) -> Router {
+        let document = Arc::new(self.document.build());
+        let get_document = move |caller: Caller| async move {
+            caller.authorize(&Resource::Server).await?;
+            Ok::<_, AdminError>(Json(document.as_ref().clone()))
+        };
+        let path = format!("{BASE}/openapi.json");
+        self.served
+            .on(MethodFilter::GET, &path, Action::ServerInfo, get_document)
+            .with_state(admin)
+    }
+}
+
+/// The bodies that a handler takes and returns.
+pub(crate) trait Signature<Args> {
+    type Request;
+    type Response;
+}
+
+/// The last argument of a handler, which is the request body if there is one.
+pub(crate) trait LastArgument {
+    type Request;
+}
+
+impl<T> LastArgument for Body<T> {
+    type Request = T;
+}
+
+impl LastArgument for Caller {
+    type Request = ();
+}
+
+impl<T> LastArgument for Path<T> {
+    type Request = ();
+}
+
+impl LastArgument for HeaderMap {
+    type Request = ();
+}
+
+/// What a handler returns on success.
+pub(crate) trait Success {
+    type Response;
+}
+
+impl Success for StatusCode {
+    type Response = ();
+}
+
+impl<T> Success for Json<T> {
+    type Response = T;
+}
+
+impl<T> Success for (StatusCode, Json<T>) {
+    type Response = T;
+}
+
+macro_rules! signature {
+    ($($argument:ident),+) => {
+        impl<F, Fut, R, $($argument,)+ Last> Signature<($($argument,)+ Last)> for F
+        where
+            F: FnOnce($($argument,)+ Last) -> Fut,
+            Fut: Future<Output = Result<R, AdminError>>,
+            R: Success,
+            Last: LastArgument,
+        {
+            type Request = Last::Request;
+            type Response = R::Response;
+        }
+    };
+}
+
+signature!(A);
+signature!(A, B);
+signature!(A, B, C);
+signature!(A, B, C, D);
