@@ -28,9 +28,9 @@ const PAGE: u32 = 1_000;
 
 /// What the marks in a place say of one table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Arrivals {
+pub struct Arrivals {
     /// Where the table's own files begin, in the order of the bucket. 0: all are its own.
-    pub(crate) own: u64,
+    pub own: u64,
     /// When a table has come last, whichever it was.
     last: u64,
 }
@@ -100,7 +100,7 @@ impl CatalogDoor {
     ///
     /// # Errors
     /// They can't be listed now.
-    pub(crate) async fn arrivals(
+    pub async fn arrivals(
         &self,
         bucket: &BucketHandle,
         place: &Place,

@@ -13,17 +13,20 @@ use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 
 /// What a handler is given.
-pub(crate) struct Asked {
-    pub(crate) door: Arc<CatalogDoor>,
-    pub(crate) caller: Caller,
+pub struct Asked {
+    /// The catalog.
+    pub door: Arc<CatalogDoor>,
+    /// Who sent the request.
+    pub caller: Caller,
     /// Routes that are served, as clients are told of them.
     pub(crate) endpoints: Arc<[String]>,
     /// What the route is about.
-    pub(crate) action: Action,
+    pub action: Action,
     /// Set when the client wants the request to be made once.
-    pub(crate) once: Option<OnceKey>,
+    pub once: Option<OnceKey>,
     pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+    /// The whole body.
+    pub body: Bytes,
     params: Vec<(String, String)>,
     query: Vec<(String, String)>,
 }
@@ -97,18 +100,18 @@ impl Asked {
     }
 
     /// Who asks: owns what is made, and the idempotency keys.
-    pub(crate) fn principal(&self) -> String {
+    pub fn principal(&self) -> String {
         self.caller.principal.name()
     }
 
     /// A part of the path, decoded.
-    pub(crate) fn param(&self, name: &str) -> &str {
+    pub fn param(&self, name: &str) -> &str {
         let found = self.params.iter().find(|(n, _)| n == name);
         found.map_or("", |(_, value)| value)
     }
 
     /// A parameter of the query, decoded.
-    pub(crate) fn query(&self, name: &str) -> Option<&str> {
+    pub fn query(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(n, _)| n == name);
         found.map(|(_, value)| value.as_str())
     }
@@ -117,7 +120,7 @@ impl Asked {
     ///
     /// # Errors
     /// It is neither.
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, Error> {
+    pub fn flag(&self, name: &str) -> Result<bool, Error> {
         match self.query(name) {
             None | Some("") => Ok(false),
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),

@@ -4,12 +4,12 @@ use crate::access::REGION;
 use crate::asked::Asked;
 use crate::door::Warehouse;
 use crate::error::{Error, Kind};
-use crate::names::SEPARATOR_SETTING;
 use crate::rights::On;
 use crate::tables::answer::json;
 use axum::response::Response;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::ONCE_KEPT_MS;
+use lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR;
 use serde_json::{Value, json as object};
 
 /// `GET /config`
@@ -24,7 +24,7 @@ pub(crate) async fn get_config(asked: Asked) -> Result<Response, Error> {
     let warehouse = Warehouse::find(&view, name)?;
     let mut overrides = serde_json::Map::new();
     overrides.insert("prefix".into(), warehouse.name().into());
-    if let Some(separator) = view.setting_value(SEPARATOR_SETTING)? {
+    if let Some(separator) = view.setting_value(ICEBERG_NAMESPACE_SEPARATOR.name())? {
         overrides.insert("namespace-separator".into(), separator.into());
     }
     let vends = asked.door.gateway.may_vend(&asked.caller.context());

@@ -1,10 +1,9 @@
 use crate::change::KeyedAnswers;
 use crate::claim::Claims;
 use crate::error::{Error, Kind};
-use crate::files::MetadataFiles;
-use crate::maintenance::{Board, MaintenanceService};
-use crate::names;
+use crate::files::{MetadataFiles, Written};
 use crate::place::Place;
+use crate::table_files::{RemovalCheck, SelfContained};
 use crate::turns::{Neighbours, TurnService, Turns};
 use lakeport_env::Mutant;
 use lakeport_gateway::Gateway;
@@ -12,6 +11,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_object::{BucketHandle, Engine};
 use lakeport_proto::control::WarehouseRow;
+use lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR;
 use lakeport_tables::TableReader;
 use lakeport_types::TimestampMs;
 use std::sync::Arc;
@@ -50,19 +50,20 @@ pub struct CatalogDoor {
     pub(crate) turns: Turns,
     pub(crate) keyed: KeyedAnswers,
     pub(crate) claims: Claims,
-    /// One run of maintenance that somebody asked for, at a time.
-    pub(crate) runs: Semaphore,
-    /// All runs of maintenance.
-    pub(crate) board: Board,
+    pub(crate) removal: Arc<dyn RemovalCheck>,
+    /// What purges and file removals on this node have learned about other tables.
+    pub(crate) self_contained: SelfContained,
     /// Delta tables that are written down for clients of Iceberg, at a time.
     pub(crate) shown: Semaphore,
 }
 
 /// A warehouse that is there.
 #[derive(Clone, Debug)]
-pub(crate) struct Warehouse {
-    pub(crate) id: Uuid,
-    pub(crate) row: WarehouseRow,
+pub struct Warehouse {
+    /// Its UUID.
+    pub id: Uuid,
+    /// Its row in control state.
+    pub row: WarehouseRow,
 }
 
 impl CatalogDoor {
@@ -73,14 +74,15 @@ impl CatalogDoor {
         reader: Arc<TableReader>,
         settings: Settings,
         neighbours: Option<Neighbours>,
+        removal: Arc<dyn RemovalCheck>,
     ) -> Arc<Self> {
         Arc::new(Self {
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
-            board: Board::new(neighbours.as_ref()),
+            removal,
             turns: Turns::new(neighbours),
             keyed: KeyedAnswers::new(Arc::clone(gateway.clock())),
             claims: Claims::new(gateway.sealer()),
-            runs: Semaphore::new(1),
+            self_contained: SelfContained::default(),
             shown: Semaphore::new(SHOWN_AT_ONCE),
             reader,
             engine,
@@ -93,14 +95,29 @@ impl CatalogDoor {
         self.turns.service()
     }
 
-    /// What tells other nodes how far maintenance is on this one.
-    pub fn maintenance_service(&self) -> MaintenanceService {
-        self.board.service()
+    /// Authentication, authorisation, the clock and the metadata client.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway
+    }
+
+    /// The storage engine.
+    pub fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    /// The table engine.
+    pub fn reader(&self) -> &Arc<TableReader> {
+        &self.reader
+    }
+
+    /// Deletes files that were written for a change that is known not to have been committed.
+    pub async fn discard(&self, bucket: &BucketHandle, files: Vec<Written>, owner: &str) {
+        self.files.discard(bucket, files, owner).await;
     }
 
     /// The catalog with everything acknowledged until now. All answers of this door are control state,
     /// so none rests on less.
-    pub(crate) async fn view(&self) -> Result<ControlView, Error> {
+    pub async fn view(&self) -> Result<ControlView, Error> {
         let metadata = self.gateway.metadata();
         let freshness = match Mutant::StaleCatalog.is_on() {
             true => Freshness::Confirmed,
@@ -110,22 +127,24 @@ impl CatalogDoor {
     }
 
     /// The bucket of a warehouse.
-    pub(crate) async fn bucket(&self, warehouse: &Warehouse) -> Result<BucketHandle, Error> {
+    pub async fn bucket(&self, warehouse: &Warehouse) -> Result<BucketHandle, Error> {
         let row = &warehouse.row;
         self.files.bucket(&row.name, row.bucket_id).await
     }
 
     /// What clients join the levels of a namespace with beside the character that is always good.
     pub(crate) fn separator(&self, view: &ControlView) -> Result<Option<char>, Error> {
-        let set = view.setting_value(names::SEPARATOR_SETTING)?;
-        Ok(set.and_then(|text| names::parse_separator(&text).ok()))
+        let set = view.setting_value(ICEBERG_NAMESPACE_SEPARATOR.name())?;
+        Ok(set.and_then(|text| ICEBERG_NAMESPACE_SEPARATOR.parse(&text).ok()))
     }
 
-    pub(crate) fn now(&self) -> TimestampMs {
+    /// This node's wall clock.
+    pub fn now(&self) -> TimestampMs {
         self.gateway.clock().wall()
     }
 
-    pub(crate) fn new_uuid(&self) -> Uuid {
+    /// A random UUID.
+    pub fn new_uuid(&self) -> Uuid {
         Uuid::from_bytes(self.gateway.random().uuid_bytes())
     }
 }
@@ -143,12 +162,14 @@ impl Warehouse {
         Self::of(row)
     }
 
-    pub(crate) fn of(row: WarehouseRow) -> Result<Self, Error> {
+    /// The warehouse of a row.
+    pub fn of(row: WarehouseRow) -> Result<Self, Error> {
         let id = id_of("warehouse", &row.warehouse_id)?;
         Ok(Self { id, row })
     }
 
-    pub(crate) fn name(&self) -> &str {
+    /// Its name, which is also that of its bucket.
+    pub fn name(&self) -> &str {
         &self.row.name
     }
 
@@ -180,7 +201,7 @@ impl Warehouse {
 }
 
 /// The id in a row.
-pub(crate) fn id_of(what: &'static str, id: &[u8]) -> Result<Uuid, Error> {
+pub fn id_of(what: &'static str, id: &[u8]) -> Result<Uuid, Error> {
     let corrupt = |_| ReadError::Corrupt {
         what,
         key: id.to_vec(),

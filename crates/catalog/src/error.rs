@@ -19,16 +19,16 @@ const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 /// What a request ends with instead of an answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Error {
+pub struct Error {
     /// What it is.
-    pub(crate) kind: Kind,
+    pub kind: Kind,
     /// For people. Never a secret.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// Each has one status and one type on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A request that can't be read.
     Malformed,
     /// A request that can be read, and must not be carried out.
@@ -112,18 +112,18 @@ impl Kind {
 
 impl Error {
     /// An error.
-    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+    pub fn new(kind: Kind, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { kind, message }
     }
 
     /// A request that can't be read.
-    pub(crate) fn malformed(message: impl Into<String>) -> Self {
+    pub fn malformed(message: impl Into<String>) -> Self {
         Self::new(Kind::Malformed, message)
     }
 
     /// A request that must not be carried out.
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Kind::Invalid, message)
     }
 
@@ -141,7 +141,7 @@ impl Error {
     }
 
     /// Whether a change that ended so surely was not made, and never will be: only then its files may go.
-    pub(crate) fn is_surely_not_made(&self) -> bool {
+    pub fn is_surely_not_made(&self) -> bool {
         matches!(self.kind.wire(true), (400..500 | 503, _))
     }
 
@@ -178,7 +178,7 @@ impl Error {
 
     /// A metadata file that could not be read or written. No pointer was touched, so whatever became
     /// of the file itself, the catalog is as it was.
-    pub(crate) fn of_file(error: &lakeport_object::Error, file: &str) -> Self {
+    pub fn of_file(error: &lakeport_object::Error, file: &str) -> Self {
         let kind = match error.class() {
             ErrorClass::NotFound => Kind::NoSuchFile,
             ErrorClass::Unavailable | ErrorClass::Throttled | ErrorClass::OutcomeUnknown => {

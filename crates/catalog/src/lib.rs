@@ -3,8 +3,8 @@
 //! Engines make tables and views in warehouses, which are buckets, and commit to them. A commit is judged
 //! against the table as it is, written to a new metadata file, and made by one entry of control state
 //! that moves the table's pointer, or the pointers of many tables at once ([`change`] tells the order).
-//! What clients are told hangs on what surely happened, and is decided in [`error`]. [`Maintenance`] keeps
-//! tables small in the background.
+//! What clients are told hangs on what surely happened, and is decided in [`error`]. Table maintenance is the
+//! crate `lakeport-maintenance`, which builds on [`extension`].
 //!
 //! Recipients of a share find its tables in a catalog of their own, which is read and not written
 //! ([`shares`]).
@@ -22,8 +22,9 @@ mod claim;
 mod config;
 mod door;
 mod error;
+pub mod extension;
 mod files;
-mod maintenance;
+mod job_settings;
 mod names;
 mod namespaces;
 mod observe;
@@ -34,6 +35,7 @@ mod rights;
 mod router;
 mod routes;
 mod shares;
+mod table_files;
 mod tables;
 mod tokens;
 mod turns;
@@ -41,11 +43,10 @@ mod views;
 mod warehouses;
 
 pub use door::{CatalogDoor, Settings};
-pub use maintenance::{
-    COMPACTION_SETTING, FILES_SETTING, Maintenance, MaintenanceService, SNAPSHOTS_SETTING,
-    parse_maintenance,
+pub use job_settings::{
+    COMPACTION_SETTING, FILES_SETTING, SEPARATOR_SETTING, SNAPSHOTS_SETTING, parse_maintenance,
+    parse_separator,
 };
-pub use names::{SEPARATOR_SETTING, parse_separator};
 pub use router::BASE;
 pub use routes::routes;
 pub use shares::SHARES_BASE;

@@ -1,30 +1,9 @@
 //! Namespaces in paths and queries: their levels, joined by a separator.
 
 use crate::error::{Error, Kind};
-use percent_encoding::percent_decode_str;
 
 /// Joins levels for clients that were told of no other separator, and for those that ignore it.
 const UNIT_SEPARATOR: char = '\u{1f}';
-
-/// Setting that names another separator, as clients write it in URLs (`%2E`): for stores behind a proxy
-/// that lets no control character through.
-pub const SEPARATOR_SETTING: &str = "iceberg.namespace_separator";
-
-/// Reads a separator.
-///
-/// # Errors
-/// It is not one character, or one that URLs need for something else.
-pub fn parse_separator(text: &str) -> Result<char, String> {
-    let decoded = percent_decode_str(text).decode_utf8();
-    let mut chars = decoded.iter().flat_map(|text| text.chars());
-    match (chars.next(), chars.next()) {
-        (Some(one), None) if !"/%?#&=+, ".contains(one) && !one.is_alphanumeric() => Ok(one),
-        _ => Err(
-            "use one character that is not a letter, a digit or reserved in URLs, such as %2E"
-                .into(),
-        ),
-    }
-}
 
 /// The levels of a namespace. Both separators are good.
 ///
@@ -54,7 +33,8 @@ pub(crate) fn check_new<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<
     }
 }
 
-pub(crate) fn no_such_namespace(levels: &[String]) -> Error {
+/// The error for a namespace that does not exist.
+pub fn no_such_namespace(levels: &[String]) -> Error {
     let message = format!("Namespace does not exist: {}", shown(levels));
     Error::new(Kind::NoSuchNamespace, message)
 }
@@ -87,16 +67,6 @@ mod tests {
         for bad in [".", ".."] {
             let refused = check_new(["a", bad]).unwrap_err();
             assert_eq!(refused.kind, Kind::Malformed);
-        }
-    }
-
-    #[test]
-    fn separators_of_a_setting() {
-        assert_eq!(parse_separator("%2E"), Ok('.'));
-        assert_eq!(parse_separator("."), Ok('.'));
-        assert_eq!(parse_separator("%1F"), Ok(UNIT_SEPARATOR));
-        for bad in ["", "ab", "%2F", "a", "%", "%FF", "&", " "] {
-            assert!(parse_separator(bad).is_err(), "{bad}");
         }
     }
 }

@@ -121,7 +121,7 @@ fn end(next: Option<&str>) -> Bytes {
 }
 
 /// The token of a page that begins behind something.
-pub(crate) fn token(after: &str, scope: &str) -> String {
+pub fn token(after: &str, scope: &str) -> String {
     URL_SAFE_NO_PAD.encode(Value::from(vec![scope, after]).to_string())
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn token(after: &str, scope: &str) -> String {
 ///
 /// # Errors
 /// It is none of this scope.
-pub(crate) fn open(token: &str, scope: &str) -> Result<String, Error> {
+pub fn open(token: &str, scope: &str) -> Result<String, Error> {
     let invalid = || Error::malformed("pageToken is not valid for this listing");
     if token.len() > TOKEN_BYTES_MAX {
         return Err(invalid());

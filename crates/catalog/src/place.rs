@@ -21,7 +21,7 @@ pub(crate) fn key_in<'a>(bucket: &str, path: &'a str) -> Option<&'a str> {
 
 /// A bucket and a key in it, without a slash at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub struct Place {
     bucket: String,
     key: String,
 }
@@ -31,7 +31,7 @@ impl Place {
     ///
     /// # Errors
     /// It is written in a way that readers may take for different places, or names a whole bucket.
-    pub(crate) fn parse(location: &str) -> Result<Self, Error> {
+    pub fn parse(location: &str) -> Result<Self, Error> {
         let refused = |why: &str| {
             Err(Error::invalid(format!(
                 "Invalid location {location:?}: it {why}"
@@ -69,16 +69,18 @@ impl Place {
         Self::parse(&format!("s3://{bucket}/{key}"))
     }
 
-    pub(crate) fn bucket(&self) -> &str {
+    /// The name of the bucket.
+    pub fn bucket(&self) -> &str {
         &self.bucket
     }
 
-    pub(crate) fn key(&self) -> &str {
+    /// The key, without a trailing slash.
+    pub fn key(&self) -> &str {
         &self.key
     }
 
     /// As it is kept in control state, whatever scheme a client wrote.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("s3://{}/{}", self.bucket, self.key)
     }
 
@@ -115,7 +117,7 @@ impl Place {
     ///
     /// # Errors
     /// It lies elsewhere, or is written in a way that may lead elsewhere.
-    pub(crate) fn inside(&self, path: &str) -> Result<Self, Error> {
+    pub fn inside(&self, path: &str) -> Result<Self, Error> {
         let place = match path {
             "" => return Err(Error::invalid("a path is empty")),
             _ if path.contains("://") => Self::parse(path)?,

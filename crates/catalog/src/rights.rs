@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 /// What something is to be done to.
 #[derive(Clone, Copy)]
-pub(crate) enum On<'a> {
+pub enum On<'a> {
     /// A bucket of S3.
     Bucket(&'a str),
     /// All objects of a bucket.
@@ -45,14 +45,15 @@ pub(crate) enum On<'a> {
 
 /// What a table or view is called.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Name<'a> {
+pub struct Name<'a> {
     pub(crate) kind: EntryKind,
     pub(crate) levels: &'a [String],
     pub(crate) name: &'a str,
 }
 
 impl<'a> Name<'a> {
-    pub(crate) fn table(levels: &'a [String], name: &'a str) -> Self {
+    /// The name of a table.
+    pub fn table(levels: &'a [String], name: &'a str) -> Self {
         let kind = EntryKind::EntryTable;
         Self { kind, levels, name }
     }
@@ -62,7 +63,8 @@ impl<'a> Name<'a> {
         Self { kind, levels, name }
     }
 
-    pub(crate) fn of(row: &'a EntryRow) -> Self {
+    /// The name in a row.
+    pub fn of(row: &'a EntryRow) -> Self {
         Self {
             kind: row.kind(),
             levels: &row.levels,
@@ -105,7 +107,8 @@ impl<'a> Name<'a> {
         }
     }
 
-    pub(crate) fn describe(&self, context: &mut Context) {
+    /// Adds the name to the condition keys of policies.
+    pub fn describe(&self, context: &mut Context) {
         context.namespace = Some(self.levels.to_vec());
         let name = Some(self.name.to_owned());
         match self.kind {
@@ -133,7 +136,7 @@ impl Asked {
     ///
     /// # Errors
     /// [`Kind::Forbidden`]
-    pub(crate) async fn may(&self, action: Action, on: On<'_>) -> Result<(), Error> {
+    pub async fn may(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
         Ok(self
             .caller
@@ -196,7 +199,7 @@ impl Asked {
     ///
     /// # Errors
     /// There is none, or the caller has no business to know.
-    pub(crate) async fn warehouse(&self, view: &ControlView) -> Result<Warehouse, Error> {
+    pub async fn warehouse(&self, view: &ControlView) -> Result<Warehouse, Error> {
         // Routes of ours call it by its name.
         let name = match self.param("prefix") {
             "" => self.param("warehouse"),
@@ -215,7 +218,7 @@ impl Asked {
     ///
     /// # Errors
     /// There is none, or the caller may not.
-    pub(crate) async fn entry(
+    pub async fn entry(
         &self,
         view: &ControlView,
         warehouse: &Warehouse,
@@ -240,7 +243,7 @@ impl Asked {
     ///
     /// # Errors
     /// There can't be such a namespace.
-    pub(crate) fn levels(&self, view: &ControlView) -> Result<Vec<String>, Error> {
+    pub fn levels(&self, view: &ControlView) -> Result<Vec<String>, Error> {
         let separator = self.door.separator(view)?;
         crate::names::levels(self.param("namespace"), separator)
     }

@@ -59,7 +59,7 @@ type Working = BoxFuture<'static, Result<Response, Error>>;
 type Work = Arc<dyn Fn(Asked) -> Working + Send + Sync>;
 
 /// Routes, and what clients are told of them.
-pub(crate) struct Mounts {
+pub struct Mounts {
     mount: Mount,
     routes: Routes<Served>,
     endpoints: Vec<String>,
@@ -96,7 +96,7 @@ impl Mounts {
     /// A route that clients of the protocol are not told of: one of ours, or one that answers "not
     /// implemented".
     #[must_use]
-    pub(crate) fn on<W, F>(
+    pub fn on<W, F>(
         self,
         method: Method,
         path: &str,

@@ -3,7 +3,6 @@
 use crate::access::load_credentials;
 use crate::config::{get_config, not_implemented};
 use crate::door::CatalogDoor;
-use crate::maintenance;
 use crate::namespaces::{
     create_namespace, drop_namespace, list_namespaces, load_namespace, namespace_exists,
     update_properties,
@@ -36,11 +35,13 @@ const CATALOG: Mount = Mount {
 };
 
 /// All routes of the door: those to warehouses, and those by which recipients read shares.
-pub fn routes(door: &Arc<CatalogDoor>) -> Router {
+///
+/// `extend` adds routes under [`BASE`]. They share the authentication, limits, error format and metrics of the others.
+pub fn routes(door: &Arc<CatalogDoor>, extend: impl FnOnce(Mounts) -> Mounts) -> Router {
     let mounts = Mounts::new(door, CATALOG);
     let mounts = views(tables(namespaces(mounts)));
     let tokens = tokens::route(Arc::clone(&door.gateway));
-    let warehouses = missing(upkeep(ours(mounts))).finish(door, tokens);
+    let warehouses = missing(extend(ours(mounts))).finish(door, tokens);
     warehouses.merge(shares::routes(door))
 }
 
@@ -119,40 +120,6 @@ fn ours(mounts: Mounts) -> Mounts {
         .on(M::GET, LOCATIONS, A::GetTable, "list_locations", list_locations)
         .on(M::POST, LOCATIONS, A::UpdateTable, "add_location", add_location)
         .on(M::DELETE, LOCATIONS, A::UpdateTable, "remove_location", remove_location)
-}
-
-const OF_WAREHOUSE: &str = "/warehouses/{warehouse}/maintenance";
-const OVERVIEW: &str = "/warehouses/{warehouse}/maintenance/status";
-const OVERVIEW_OF_NAMESPACE: &str =
-    "/warehouses/{warehouse}/namespaces/{namespace}/maintenance/status";
-const JOB_OF_WAREHOUSE: &str = "/warehouses/{warehouse}/maintenance/{job}";
-const OF_TABLE: &str = "/warehouses/{warehouse}/namespaces/{namespace}/tables/{table}/maintenance";
-const JOB_OF_TABLE: &str =
-    "/warehouses/{warehouse}/namespaces/{namespace}/tables/{table}/maintenance/{job}";
-const STATUS: &str =
-    "/warehouses/{warehouse}/namespaces/{namespace}/tables/{table}/maintenance/{job}/status";
-const RUN: &str =
-    "/warehouses/{warehouse}/namespaces/{namespace}/tables/{table}/maintenance/{job}/run";
-
-/// What maintenance is to do, and has done.
-#[rustfmt::skip]
-fn upkeep(mounts: Mounts) -> Mounts {
-    let (get, put) = (A::GetWarehouseMaintenanceConfiguration, A::PutWarehouseMaintenanceConfiguration);
-    let (get_of_table, put_of_table) = (A::GetTableMaintenanceConfiguration, A::PutTableMaintenanceConfiguration);
-    let status = A::GetTableMaintenanceJobStatus;
-    mounts
-        .on(M::GET, OF_WAREHOUSE, get, "get_maintenance", maintenance::get_warehouse)
-        .on(M::PUT, JOB_OF_WAREHOUSE, put, "put_maintenance", maintenance::put_warehouse)
-        .on(M::GET, OVERVIEW, status, "maintenance_overview", maintenance::overview)
-        .on(M::GET, OVERVIEW_OF_NAMESPACE, status, "maintenance_overview", maintenance::overview)
-        .on(M::PATCH, JOB_OF_WAREHOUSE, put, "put_maintenance", maintenance::patch_warehouse)
-        .on(M::DELETE, JOB_OF_WAREHOUSE, put, "put_maintenance", maintenance::forget_warehouse)
-        .on(M::GET, OF_TABLE, get_of_table, "get_maintenance", maintenance::get_table)
-        .on(M::PUT, JOB_OF_TABLE, put_of_table, "put_maintenance", maintenance::put_table)
-        .on(M::PATCH, JOB_OF_TABLE, put_of_table, "put_maintenance", maintenance::patch_table)
-        .on(M::DELETE, JOB_OF_TABLE, put_of_table, "put_maintenance", maintenance::forget_table)
-        .on(M::GET, STATUS, status, "maintenance_status", maintenance::status)
-        .on(M::POST, RUN, put_of_table, "run_maintenance", maintenance::run)
 }
 
 /// Parts of the protocol that this version has not.

@@ -2,10 +2,11 @@
 
 use crate::cluster::Links;
 use axum::Router;
-use lakeport_catalog::{CatalogDoor, Maintenance, MaintenanceService, Neighbours, TurnService};
+use lakeport_catalog::{Neighbours, TurnService};
 use lakeport_cluster::ClusterNode;
 use lakeport_gateway::Gateway;
 use lakeport_heal::Duties;
+use lakeport_maintenance::{MaintainedCatalog, Maintenance, MaintenanceService};
 use lakeport_metadata::Plane;
 use lakeport_object::Engine;
 use lakeport_sharing::SharingDoor;
@@ -56,14 +57,13 @@ pub(crate) fn catalog(
             leader: Box::new(move || member.leader(Plane::Control)),
         }
     });
-    let door = CatalogDoor::new(gateway, engine.clone(), tables, settings, neighbours);
+    let catalog = MaintainedCatalog::new(gateway, engine.clone(), tables, settings, neighbours);
     if let Some(links) = links {
-        let turns = Arc::new(door.turn_service());
+        let turns = Arc::new(catalog.door().turn_service());
         links.services.add(TurnService::NAME, turns);
-        let runs = Arc::new(door.maintenance_service());
+        let runs = Arc::new(catalog.service());
         links.services.add(MaintenanceService::NAME, runs);
     }
-    let routes = lakeport_catalog::routes(&door);
-    let maintenance = Maintenance::new(door, move || duties.tends_cluster());
-    (maintenance, routes)
+    let maintenance = catalog.scheduler(move || duties.tends_cluster());
+    (maintenance, catalog.routes())
 }

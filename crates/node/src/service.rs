@@ -12,13 +12,13 @@ use crate::replace::Replacer;
 use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
 use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
-use lakeport_catalog::Maintenance;
 use lakeport_cluster::NodeIdentity;
 use lakeport_gateway::{
     BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, Sealer,
     TlsReloader,
 };
 use lakeport_heal::{Duties, Everything, Upkeep};
+use lakeport_maintenance::Maintenance;
 use lakeport_metadata::MetadataError;
 use lakeport_object::Engine;
 use lakeport_s3::{S3Door, S3Settings};

@@ -10,8 +10,9 @@ mod once;
 mod propose;
 mod refusal;
 
-pub(crate) use once::{KeyedAnswers, OnceKey, answered};
-pub(crate) use refusal::decide;
+pub use once::OnceKey;
+pub(crate) use once::{KeyedAnswers, answered};
+pub use refusal::decide;
 
 use crate::door::{CatalogDoor, Warehouse};
 use crate::error::{Error, Kind};

@@ -21,7 +21,7 @@ const REFUSALS: usize = 10_000;
 
 /// The key of a request, and what makes it that request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OnceKey {
+pub struct OnceKey {
     key: Uuid,
     digest: [u8; 32],
 }

@@ -126,7 +126,7 @@ fn refusal(why: &Refused) -> Error {
 /// # Errors
 /// It was refused, or not even proposed; or nobody knows. These changes are small and rare: a client
 /// that is told so looks for itself.
-pub(crate) async fn decide(door: &CatalogDoor, command: Command) -> Result<Outcome, Error> {
+pub async fn decide(door: &CatalogDoor, command: Command) -> Result<Outcome, Error> {
     match door
         .gateway
         .metadata()

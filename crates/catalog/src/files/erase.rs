@@ -24,15 +24,18 @@ type Filter<'a> = &'a (dyn Fn(&ObjectInfo) -> bool + Sync);
 
 /// Deletes in one bucket, for somebody.
 #[derive(Clone, Copy)]
-pub(crate) struct Eraser<'a> {
-    pub(crate) engine: &'a Engine,
-    pub(crate) bucket: &'a BucketHandle,
-    pub(crate) owner: &'a str,
+pub struct Eraser<'a> {
+    /// The storage engine.
+    pub engine: &'a Engine,
+    /// The bucket to delete in.
+    pub bucket: &'a BucketHandle,
+    /// On whose behalf.
+    pub owner: &'a str,
 }
 
 impl Eraser<'_> {
     /// Whether the bucket may keep what is deleted in the common way.
-    pub(crate) fn keeps_versions(self) -> bool {
+    pub fn keeps_versions(self) -> bool {
         self.bucket.versioning != Versioning::Unversioned
     }
 
@@ -59,11 +62,11 @@ impl Eraser<'_> {
             .await
     }
 
-    /// The same of one file.
+    /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how many.
     ///
     /// # Errors
-    /// As [`Self::folder`].
-    pub(crate) async fn file(self, key: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
+    /// Something could not be deleted, or may not have been.
+    pub async fn file(self, key: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         self.erase(
             key.to_owned(),
             Some(key),
@@ -129,7 +132,7 @@ impl Eraser<'_> {
 }
 
 /// Deletes this version of an object, for good, and no other: one without an id may be written anew any moment.
-pub(crate) fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
+pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
     let precondition = match object.delete_marker {
         true => Precondition {
             if_none_match_any: true,

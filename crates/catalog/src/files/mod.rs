@@ -11,7 +11,7 @@ mod packing;
 mod workers;
 
 pub(crate) use again::again_if_gone;
-pub(crate) use erase::{Eraser, this_very};
+pub use erase::{Eraser, this_very};
 pub(crate) use name::next_name;
 pub(crate) use workers::Workers;
 
@@ -37,8 +37,9 @@ const MEMORY_PER_TEXT: u64 = 5;
 const CACHED_FILES: usize = 10_000;
 
 /// Metadata that was read, with its text for answers.
-pub(crate) struct Loaded<T> {
-    pub(crate) metadata: T,
+pub struct Loaded<T> {
+    /// The parsed metadata.
+    pub metadata: T,
     pub(crate) json: Bytes,
 }
 
@@ -89,14 +90,14 @@ pub(crate) struct NewFile {
 }
 
 /// A file that was written, to be deleted when no pointer will lead to it.
-pub(crate) struct Written {
+pub struct Written {
     place: Place,
     version_id: Option<String>,
 }
 
 impl Written {
     /// A file that somebody else has written.
-    pub(crate) fn new(place: Place, version_id: String) -> Self {
+    pub fn new(place: Place, version_id: String) -> Self {
         Self {
             place,
             version_id: Some(version_id).filter(|id| !id.is_empty()),

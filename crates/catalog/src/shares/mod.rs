@@ -18,6 +18,6 @@ mod routes;
 
 pub use routes::SHARES_BASE;
 
-pub(crate) use delta::ShownUpkeep;
+pub use delta::ShownUpkeep;
 pub(crate) use delta::is_duckdb;
 pub(crate) use routes::routes;

@@ -84,7 +84,7 @@ pub(crate) fn object(file: Option<&str>, json: &[u8], fields: &[(&str, Value)]) 
 }
 
 /// An answer in JSON.
-pub(crate) fn json(value: &Value) -> Response {
+pub fn json(value: &Value) -> Response {
     let mut response = Response::new(Body::from(value.to_string()));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
@@ -92,7 +92,7 @@ pub(crate) fn json(value: &Value) -> Response {
 }
 
 /// An answer without a body.
-pub(crate) fn empty(status: StatusCode) -> Response {
+pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response

@@ -8,10 +8,10 @@ use crate::change::{Changed, Plan, Request, answered};
 use crate::door::{CatalogDoor, Warehouse};
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile};
-use crate::maintenance::{Target, is_about_jobs};
 use crate::owned_places::OwnedPlaces;
 use crate::place::Place;
 use crate::rights::{Name, On};
+use crate::table_files::Target;
 use async_trait::async_trait;
 use axum::response::Response;
 use http::StatusCode;
@@ -22,6 +22,7 @@ use lakeport_iceberg::{
 };
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{EntryChange, EntryKind, EntryRow};
+use lakeport_settings::maintenance::Job;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -427,5 +428,16 @@ impl Commits<'_> {
             ..judged
         });
         Ok(())
+    }
+}
+
+/// Whether an update of a table says what is to be done to it. That takes a right of its own: who may only
+/// commit could have data deleted for good.
+fn is_about_jobs(update: &TableUpdate) -> bool {
+    let is_line = |name: &String| Job::ALL.iter().any(|job| job.setting() == name);
+    match update {
+        TableUpdate::SetProperties(set) => set.iter().any(|(name, _)| is_line(name)),
+        TableUpdate::RemoveProperties(names) => names.iter().any(is_line),
+        _ => false,
     }
 }

@@ -101,12 +101,12 @@ pub(crate) fn change(name: &Name<'_>, change: Change) -> EntryChange {
 }
 
 /// Where the pointer of a table or view leads.
-pub(crate) fn file_of(row: &EntryRow) -> &str {
+pub fn file_of(row: &EntryRow) -> &str {
     row.facts.as_ref().map_or("", |f| &f.metadata_location)
 }
 
 /// The place of a table or view.
-pub(crate) fn place_of(row: &EntryRow) -> Result<Place, Error> {
+pub fn place_of(row: &EntryRow) -> Result<Place, Error> {
     Place::parse(row.facts.as_ref().map_or("", |f| &f.location))
 }
 
@@ -115,7 +115,7 @@ impl crate::door::CatalogDoor {
     ///
     /// # Errors
     /// The file can't be read.
-    pub(crate) async fn table(
+    pub async fn table(
         &self,
         warehouse: &Warehouse,
         row: &EntryRow,

@@ -1,8 +1,10 @@
 //! Tables.
 
+mod all;
 pub(crate) mod answer;
 mod commit;
 mod create;
+mod edit;
 pub(crate) mod judged;
 mod leave;
 mod load;
@@ -13,14 +15,16 @@ mod relocate;
 mod rename;
 mod reports;
 
+pub use all::tables_of;
 pub(crate) use commit::{Commits, Step, commit_table, commit_transaction};
 pub(crate) use create::{check_free, create_table};
+pub use edit::Updates;
 pub(crate) use leave::{drop_table, leave, unregister_table};
 pub(crate) use load::{
     exists, list, list_tables, load_table, table_exists, unchanged, wanted_snapshots,
 };
 pub(crate) use locations::{add_location, list_locations, remove_location};
-pub(crate) use purge::finish_purges;
+pub use purge::finish_purges;
 pub(crate) use register::register_table;
 pub(crate) use relocate::location_taken;
 pub(crate) use rename::{rename_table, rename_view};

@@ -3,7 +3,6 @@
 use crate::engine::Table;
 use crate::lossy::{Fault, Obstacle};
 use crate::support::{World, append, main_at, new_table, text};
-use lakeport_catalog::Maintenance;
 use lakeport_env::{ManualClock, SeededRandom};
 use lakeport_gateway::Sealer;
 use lakeport_types::{Secret, TimestampMs};
@@ -280,8 +279,7 @@ async fn a_purge_whose_outcome_was_lost_is_made_later() {
     let file = text(&table, "metadata-location");
     assert!(world.read(file).await.is_some());
     clock.advance(Duration::from_mins(15));
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
-    maintenance.round().await;
+    world.finish_purges().await;
     assert_eq!(world.files().await, [""; 0]);
 }
 
@@ -300,34 +298,10 @@ async fn a_purge_that_was_never_made_takes_no_files() {
     let is_record = |file: &String| file.contains("/.lakeport-purges/");
     assert!(world.files().await.iter().any(is_record));
     clock.advance(Duration::from_mins(15));
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
-    maintenance.round().await;
+    world.finish_purges().await;
     let file = text(&table, "metadata-location");
     assert!(world.read(file).await.is_some());
     assert!(!world.files().await.iter().any(is_record));
-}
-
-/// Who began it may be gone.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_purge_that_was_cut_off_is_finished() {
-    let clock = Arc::new(ManualClock::at(T0));
-    let world = World::on(clock.clone()).await;
-    let table = world.table("t").await;
-    let location = text(&table["metadata"], "location");
-    world.put(&format!("{location}/data/1.parquet"), "x").await;
-    world.metadata.obstruct(Some(Obstacle::Unavailable));
-    world.delete(PURGE).await.done();
-    // The first one was of a record that another has replaced.
-    while world.metadata.n_obstructed() < 2 {
-        tokio::task::yield_now().await;
-    }
-    world.metadata.obstruct(None);
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
-    maintenance.round().await;
-    assert_ne!(world.files().await.len(), 0, "somebody may be at it still");
-    clock.advance(Duration::from_hours(2));
-    maintenance.round().await;
-    assert_eq!(world.files().await, [""; 0]);
 }
 
 /// Who has purged a large table by mistake can save what is left of it.
@@ -397,8 +371,7 @@ async fn a_purge_of_a_registered_table_is_resumed() {
         world.lose(&format!("{location}/{name}")).await;
     }
     clock.advance(Duration::from_hours(2));
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
-    maintenance.round().await;
+    world.finish_purges().await;
     assert_eq!(world.files().await, [loose]);
 }
 
@@ -428,7 +401,6 @@ async fn a_purge_that_an_earlier_version_began_is_finished() {
     let sealed = sealer.seal(&purpose, record.to_string().as_bytes());
     world.put("s3://lake/.lakeport-purges/1", sealed).await;
     clock.advance(Duration::from_hours(2));
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
-    maintenance.round().await;
+    world.finish_purges().await;
     assert_eq!(world.files().await, kept);
 }

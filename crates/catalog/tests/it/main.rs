@@ -1,28 +1,28 @@
 //! The catalog over metadata and drives in memory, asked as clients ask it.
 #![allow(clippy::unwrap_used, reason = "helpers of a test binary")]
 
-mod arrivals;
 mod commits;
-mod compaction;
 mod config;
+#[allow(dead_code, reason = "shared with the tests of maintenance")]
 mod engine;
 mod faults;
 mod leaving;
 mod locations;
+#[allow(dead_code, reason = "shared with the tests of maintenance")]
 mod lossy;
-mod maintenance;
 mod messages;
 mod namespaces;
 mod once;
-mod overview;
 mod relocation;
 mod rights;
 mod room;
 mod shared_delta;
 mod shares;
 mod staging;
+#[allow(dead_code, reason = "shared with the tests of maintenance")]
 mod support;
 mod tables;
 mod transactions;
 mod views;
 mod warehouses;
+mod wiring;

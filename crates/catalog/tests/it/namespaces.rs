@@ -199,7 +199,7 @@ async fn another_separator_may_be_told_and_the_old_one_stays_good() {
         .await
         .is(404, "NoSuchNamespaceException");
     let set = SetSetting {
-        key: lakeport_catalog::SEPARATOR_SETTING.into(),
+        key: lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR.name().into(),
         value: "%2E".into(),
         source: "admin".into(),
         changed_by: "root".into(),

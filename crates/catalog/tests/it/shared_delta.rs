@@ -3,7 +3,7 @@
 use crate::shares::{TOKEN, ask, delta, get, id, share};
 use crate::support::{World, text};
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray, UInt64Array};
-use lakeport_catalog::Maintenance;
+use lakeport_catalog::extension::ShownUpkeep;
 use lakeport_env::ManualClock;
 use lakeport_iceberg::{ManifestReader, TableMetadata, read_manifest_list};
 use lakeport_proto::control::{AlterTable, TableName, UpdateShare, command};
@@ -136,13 +136,13 @@ async fn a_delta_table_is_written_down_once() {
 async fn what_was_written_down_is_tidied_up() {
     let clock = clock();
     let world = sales_on(clock.clone()).await;
-    let mut maintenance = Maintenance::new(Arc::clone(&world.door), || true);
+    let mut cleanup = ShownUpkeep::default();
     let first = get(&world, TABLE).await.ok();
     clock.advance(Duration::from_secs(60));
     let more = file(&world, "2.parquet", longs(&[4])).await;
     commit(&world, 1, &[more]).await;
     get(&world, TABLE).await.ok();
-    maintenance.round().await;
+    cleanup.round(&world.catalog).await;
     assert_eq!(shown(&world).await.len(), 6);
     assert_eq!(
         rows(&world, &first).await,
@@ -150,7 +150,7 @@ async fn what_was_written_down_is_tidied_up() {
         "somebody may read it still"
     );
     clock.advance(Duration::from_secs(4 * 3_600));
-    maintenance.round().await;
+    cleanup.round(&world.catalog).await;
     assert_eq!(shown(&world).await.len(), 3);
     let second = get(&world, TABLE).await.ok();
     assert_eq!(rows(&world, &second).await, [1, 3]);
@@ -166,7 +166,7 @@ async fn what_was_written_down_is_tidied_up() {
     };
     world.propose(command::Kind::UpdateShare(update)).await;
     clock.advance(Duration::from_secs(2 * 3_600));
-    maintenance.round().await;
+    cleanup.round(&world.catalog).await;
     assert_eq!(shown(&world).await, Vec::<String>::new());
     let data = world.read("s3://lake/a/1.parquet").await;
     assert!(data.is_some(), "the table itself stays");

@@ -1,11 +1,14 @@
 //! A catalog, its clients, and what they send.
+//!
+//! The tests of `lakeport-maintenance` include this file too, with `engine.rs` and `lossy.rs`. Each test binary has its
+//! own `wiring` module.
 
 use crate::lossy::Lossy;
+use crate::wiring::{Catalog, build};
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
-use lakeport_catalog::{CatalogDoor, Settings, routes};
 use lakeport_env::{Clock, SeededRandom, SystemClock};
 use lakeport_gateway::{
     Deps, Gateway, GatewaySettings, RequestInfo, RootCredentials, Sealer, access_key_purpose,
@@ -34,7 +37,7 @@ const SECRET: &str = "secretsecret";
 
 pub(crate) struct World {
     router: Router,
-    pub(crate) door: Arc<CatalogDoor>,
+    pub(crate) catalog: Catalog,
     pub(crate) engine: Engine,
     pub(crate) metadata: Arc<Lossy>,
     sealer: Arc<Sealer>,
@@ -144,16 +147,10 @@ impl World {
             ..GatewaySettings::default()
         };
         let gateway = Gateway::new(settings, deps);
-        let door = CatalogDoor::new(
-            gateway,
-            engine.clone(),
-            table_reader(&engine),
-            Settings::default(),
-            None,
-        );
+        let (catalog, router) = build(gateway, engine.clone(), table_reader(&engine));
         let mut world = Self {
-            router: routes(&door),
-            door,
+            router,
+            catalog,
             engine,
             metadata,
             sealer,
@@ -184,16 +181,10 @@ impl World {
             },
         };
         let gateway = Gateway::new(GatewaySettings::default(), deps);
-        let door = CatalogDoor::new(
-            gateway,
-            self.engine.clone(),
-            table_reader(&self.engine),
-            Settings::default(),
-            None,
-        );
+        let (catalog, router) = build(gateway, self.engine.clone(), table_reader(&self.engine));
         Self {
-            router: routes(&door),
-            door,
+            router,
+            catalog,
             engine: self.engine.clone(),
             metadata: Arc::clone(&self.metadata),
             sealer: Arc::clone(&self.sealer),

@@ -12,7 +12,7 @@ mod upkeep;
 
 pub(crate) use duckdb::is_duckdb;
 pub(super) use state::State;
-pub(crate) use upkeep::ShownUpkeep;
+pub use upkeep::ShownUpkeep;
 
 use crate::door::CatalogDoor;
 use crate::error::{Error, Kind};

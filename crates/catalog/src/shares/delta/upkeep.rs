@@ -28,7 +28,7 @@ const PAGE: u32 = 1_000;
 
 /// Looks after what is written down of all shared Delta tables.
 #[derive(Default)]
-pub(crate) struct ShownUpkeep {
+pub struct ShownUpkeep {
     next_ms: u64,
     /// Tables of which something was there. When they are shared no more it goes. What nobody remembers, since another
     /// node has taken over meanwhile, stays in the table's folder.
@@ -46,7 +46,7 @@ struct Written {
 
 impl ShownUpkeep {
     /// Looks at all tables, if it is time to.
-    pub(crate) async fn round(&mut self, door: &CatalogDoor) {
+    pub async fn round(&mut self, door: &CatalogDoor) {
         let now_ms = door.now().0;
         if now_ms < self.next_ms {
             return;

@@ -7,10 +7,10 @@ use super::{Location, Purge};
 use crate::door::{CatalogDoor, Warehouse};
 use crate::error::Error;
 use crate::files::Eraser;
-use crate::maintenance::{
+use crate::place::{Place, key_in};
+use crate::table_files::{
     Borrowed, FILES_MAX, Folders, OtherTables, Site, fingerprint, if_readable,
 };
-use crate::place::{Place, key_in};
 use lakeport_iceberg::{Entry, TableMetadata};
 use lakeport_object::{BucketHandle, ObjectInfo};
 use std::collections::HashSet;

@@ -12,7 +12,7 @@
 mod erase;
 mod record;
 
-pub(crate) use record::finish_purges;
+pub use record::finish_purges;
 
 use super::judged::{file_of, place_of};
 use crate::asked::Asked;
@@ -20,8 +20,8 @@ use crate::change::OnceKey;
 use crate::door::{CatalogDoor, Warehouse, id_of};
 use crate::error::Error;
 use crate::files::{NewFile, Written};
-use crate::maintenance::{is_gc_disabled, owned_places};
 use crate::place::Place;
+use crate::table_files::{is_gc_disabled, owned_places};
 use lakeport_object::{
     BodyChecks, BucketHandle, Engine, ListObjects, ObjectMeta, Precondition, PutRequest, body_of,
 };

@@ -114,7 +114,7 @@ async fn is_dropped(
 ///
 /// # Errors
 /// It can't be said which there are.
-pub(crate) async fn finish_purges(door: &CatalogDoor, warehouse: &Warehouse) -> Result<(), Error> {
+pub async fn finish_purges(door: &CatalogDoor, warehouse: &Warehouse) -> Result<(), Error> {
     let bucket = door.bucket(warehouse).await?;
     let left_alone_ms = u64::try_from(LEFT_ALONE.as_millis()).unwrap_or(u64::MAX);
     let mut request = list(&bucket, RECORDS);

@@ -1,0 +1,44 @@
+//! Which files in a table's locations belong to it, are still needed, or belong to another table.
+//!
+//! A purge uses this to choose what it deletes, and so does the unreferenced file removal of `lakeport-maintenance`.
+//! Commits and registrations use [`fate`] to stay clear of files that the removal may delete.
+
+mod borrowed;
+mod fate;
+mod folders;
+mod needed;
+mod other_tables;
+mod site;
+mod walk;
+
+pub use borrowed::Borrowed;
+pub(crate) use borrowed::SelfContained;
+pub(crate) use fate::Fate;
+pub use fate::{RemovalCheck, Target};
+pub use folders::Folders;
+pub(crate) use needed::FILES_MAX;
+pub use needed::{MANIFESTS_MAX, Needed, on_own_thread};
+pub use other_tables::OtherTables;
+pub use site::{MARKS, Mark, Site};
+pub(crate) use walk::{fingerprint, if_readable};
+
+use crate::error::Error;
+use crate::place::Place;
+use lakeport_iceberg::TableMetadata;
+use lakeport_metadata::control::TableLocations;
+use lakeport_proto::control::EntryRow;
+
+/// The locations that a table owns, the current one first. Files are never deleted in added locations.
+pub fn owned_places(row: &EntryRow) -> Result<Vec<Place>, Error> {
+    let locations = TableLocations::of(row);
+    let owned = locations.iter().filter(|(_, kind)| kind.is_owned());
+    owned
+        .map(|(key, _)| Place::new(locations.bucket(), key))
+        .collect()
+}
+
+/// Whether the table's files may be needed elsewhere. Iceberg's Java library takes every value but `true` for false.
+pub fn is_gc_disabled(table: &TableMetadata) -> bool {
+    let gc = table.properties().get("gc.enabled");
+    gc.is_some_and(|value| !value.eq_ignore_ascii_case("true"))
+}

@@ -1,0 +1,120 @@
+//! Finds tables that the catalog does not know in a location of one that it does. Their files must not be deleted.
+
+use super::folders::Folders;
+use super::site::Site;
+use super::walk::if_readable;
+use crate::door::CatalogDoor;
+use crate::error::Error;
+use lakeport_iceberg::TableMetadata;
+use lakeport_object::{ListObjects, ObjectInfo};
+use lakeport_tables::{TableKind, table_of_marker};
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+use uuid::Uuid;
+
+/// Objects that are listed at a time.
+const PAGE: u32 = 1_000;
+
+/// Tables in subfolders that are remembered, with up to a kilobyte each.
+const NESTED_MAX: usize = 100_000;
+
+/// How catalogs and Hadoop tables name the first metadata file of a table.
+const FIRST_METADATA: [&str; 3] = ["00000-", "v0.", "v1."];
+
+/// The other tables in one location.
+#[derive(Default)]
+pub struct OtherTables {
+    /// A table in the very same folder, with the newest of its metadata files that was seen.
+    pub sharing: Option<(TableKind, ObjectInfo)>,
+    /// First metadata files that were read and are the table's own.
+    pub(crate) own_first: HashSet<String>,
+    /// Key prefixes of tables in subfolders.
+    nested: HashSet<String>,
+}
+
+impl OtherTables {
+    /// Lists the location. `own` is the part of the bucket's commit order in which objects may be the table's.
+    ///
+    /// # Errors
+    /// It can't be listed now, or holds too many tables.
+    pub async fn find(
+        door: &CatalogDoor,
+        site: Site<'_>,
+        (table, folders): (Uuid, &Folders),
+        own: RangeInclusive<u64>,
+    ) -> Result<Self, Error> {
+        let prefix = format!("{}/", site.place.key());
+        let mut request = ListObjects {
+            bucket: site.bucket,
+            prefix: prefix.clone(),
+            delimiter: String::new(),
+            after: String::new(),
+            max_keys: PAGE,
+        };
+        let mut found = Self::default();
+        loop {
+            let page = site.engine.list_objects(&request).await;
+            let page = page.map_err(|error| Error::of_file(&error, &site.place.url()))?;
+            for object in page.objects {
+                let name = folders.name_in(site.place, &object.key);
+                match name.and_then(table_of_marker) {
+                    None => {}
+                    Some((_, TableKind::Iceberg)) if folders.is_metadata(&object.key) => {
+                        if !own.contains(&object.commit_order) {
+                            continue;
+                        }
+                        found.check_identity(door, site, table, object).await?;
+                    }
+                    Some(("", kind)) => found.note_sharing(kind, object),
+                    Some((folder, _)) => drop(found.nested.insert(format!("{prefix}{folder}"))),
+                }
+            }
+            if found.nested.len() > NESTED_MAX {
+                let url = site.place.url();
+                let message = format!("{url} holds more than {NESTED_MAX} other tables");
+                return Err(Error::invalid(message));
+            }
+            match page.next_after {
+                Some(next) => request.after = next,
+                None => return Ok(found),
+            }
+        }
+    }
+
+    /// Two catalogs can each make a table in the same folder. Only the first metadata file of each is read to see that.
+    async fn check_identity(
+        &mut self,
+        door: &CatalogDoor,
+        site: Site<'_>,
+        table: Uuid,
+        object: ObjectInfo,
+    ) -> Result<(), Error> {
+        let name = object.key.rsplit('/').next().unwrap_or_default();
+        if !FIRST_METADATA.iter().any(|start| name.starts_with(start)) {
+            return Ok(());
+        }
+        let url = format!("s3://{}/{}", site.place.bucket(), object.key);
+        let read = door
+            .files
+            .read(site.bucket, &url, TableMetadata::parse_foreign);
+        match if_readable(read.await)?.and_then(|loaded| loaded.metadata.uuid()) {
+            Some(uuid) if uuid == table => drop(self.own_first.insert(object.key)),
+            Some(_) => self.note_sharing(TableKind::Iceberg, object),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn note_sharing(&mut self, kind: TableKind, object: ObjectInfo) {
+        let known = self.sharing.as_ref();
+        if known.is_none_or(|(_, newest)| newest.commit_order < object.commit_order) {
+            self.sharing = Some((kind, object));
+        }
+    }
+
+    /// Whether the key is in the folder of a table in a subfolder.
+    pub fn is_nested(&self, key: &str) -> bool {
+        let mut ends = key.match_indices('/');
+        !self.nested.is_empty() && ends.any(|(end, _)| self.nested.contains(&key[..=end]))
+    }
+}

@@ -1,0 +1,220 @@
+//! Reads and writes in a table's location: its manifests, and the records that maintenance keeps there (the results of
+//! the last runs, and which files were unreferenced then). Any node can continue from those.
+//!
+//! Whoever may write the table's files could write these too. They can't make anything go that the table
+//! needs or that is young: that is always found out anew.
+
+use crate::error::{Error, Kind};
+use crate::files::Eraser;
+use crate::place::{Place, key_in};
+use bytes::Bytes;
+use lakeport_object::{
+    BodyChecks, BucketHandle, Engine, GetRequest, ObjectMeta, Precondition, PutRequest, body_of,
+};
+use lakeport_types::{ObjectKey, TimestampMs};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Longest record that is read: a hundred thousand marks with long keys.
+const RECORD_BYTES_MAX: u64 = 128 * 1024 * 1024;
+
+/// Longest manifest. Writers begin another one at 8 MB.
+const MANIFEST_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// How often a record is changed anew because somebody else was faster. There are three jobs, and few who ask for them.
+const CHANGES_MAX: usize = 16;
+
+/// A file that was not needed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Mark {
+    /// Its key in the bucket.
+    pub key: String,
+    /// Names the very object: one that was written later has another.
+    pub commit_order: u64,
+    /// When that was seen first, milliseconds since the epoch.
+    pub since_ms: u64,
+}
+
+/// Names the list of [`Mark`]s in the place of the table.
+pub const MARKS: &str = ".lakeport-unreferenced";
+
+/// The place of a table, with what is needed to read and write there.
+#[derive(Clone, Copy)]
+pub struct Site<'a> {
+    /// The storage engine.
+    pub engine: &'a Engine,
+    /// The bucket of the warehouse.
+    pub bucket: &'a BucketHandle,
+    /// The location.
+    pub place: &'a Place,
+    /// Owns what is written.
+    pub owner: &'a str,
+}
+
+impl Site<'_> {
+    /// Reads a manifest, or a list of them, as the table names it.
+    ///
+    /// # Errors
+    /// It can't be read now, or lies elsewhere.
+    pub async fn read_manifest(&self, path: &str) -> Result<Bytes, Error> {
+        let key = key_in(self.place.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
+        let elsewhere = || Error::invalid(format!("{path} lies outside of the warehouse"));
+        let key = key.ok_or_else(elsewhere)?;
+        let failed = |error| Error::of_file(&error, path);
+        let found = self.engine.get(&GetRequest::new(self.bucket, key)).await;
+        let body = found.map_err(failed)?.body;
+        body.collect(MANIFEST_BYTES_MAX).await.map_err(failed)
+    }
+
+    /// Reads a record. One that is not there or can't be understood is a new one: what hangs on it begins
+    /// anew, and takes longer.
+    ///
+    /// # Errors
+    /// It may be there, and can't be read now.
+    pub async fn read<T: Default + DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
+        Ok(self.find(name).await?.unwrap_or_default())
+    }
+
+    /// The same; `None` if it is not there.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub(crate) async fn find<T: Default + DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, Error> {
+        Ok(self.look_up(name).await?.map(|(record, _)| record))
+    }
+
+    /// Finds a record with the ETag that it has now.
+    async fn look_up<T: Default + DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<(T, String)>, Error> {
+        let (key, url) = self.key(name)?;
+        let failed = |error: lakeport_object::Error| Error::of_file(&error, &url);
+        let found = match self.engine.get(&GetRequest::new(self.bucket, key)).await {
+            Ok(found) => found,
+            Err(lakeport_object::Error::NoSuchKey { .. }) => return Ok(None),
+            Err(error) => return Err(failed(error)),
+        };
+        let etag = found.info.etag.clone();
+        let bytes = found.body.collect(RECORD_BYTES_MAX).await;
+        let record = serde_json::from_slice(&bytes.map_err(failed)?);
+        let record = record.unwrap_or_else(|error| {
+            tracing::warn!(%error, url, "a record of maintenance begins anew");
+            T::default()
+        });
+        Ok(Some((record, etag)))
+    }
+
+    /// Writes a record, and returns the time by the clock that all files of the bucket were dated by.
+    ///
+    /// # Errors
+    /// It may not be written.
+    pub async fn write<T: Serialize>(&self, name: &str, record: &T) -> Result<TimestampMs, Error> {
+        let written = self.put(name, record, Precondition::default()).await?;
+        let unexpected = || Error::new(Kind::Internal, format!("{name} can't be written"));
+        written.ok_or_else(unexpected)
+    }
+
+    /// Changes a record, however many do so at a time. Returns the time like [`Self::write`]; `None` if
+    /// `change` says that there is nothing to be changed.
+    ///
+    /// # Errors
+    /// It may not be changed.
+    pub async fn update<T: Default + DeserializeOwned + Serialize>(
+        &self,
+        name: &str,
+        change: impl Fn(&mut T) -> bool + Send + Sync,
+    ) -> Result<Option<TimestampMs>, Error> {
+        for _ in 0..CHANGES_MAX {
+            let found = self.look_up::<T>(name).await?;
+            let precondition = Precondition {
+                if_none_match_any: found.is_none(),
+                if_match: found.iter().map(|(_, etag)| etag.clone()).collect(),
+                ..Precondition::default()
+            };
+            let mut record = found.map(|(record, _)| record).unwrap_or_default();
+            if !change(&mut record) {
+                return Ok(None);
+            }
+            if let Some(now) = self.put(name, &record, precondition).await? {
+                return Ok(Some(now));
+            }
+        }
+        let message = "too many others note what they do to the table, try again";
+        Err(Error::new(Kind::NotNow, message))
+    }
+
+    /// Writes a record, if the precondition holds.
+    async fn put<T: Serialize>(
+        &self,
+        name: &str,
+        record: &T,
+        precondition: Precondition,
+    ) -> Result<Option<TimestampMs>, Error> {
+        let (key, url) = self.key(name)?;
+        let text = serde_json::to_vec(record);
+        let text = text.map_err(|error| Error::invalid(format!("{url}: {error}")))?;
+        let request = PutRequest {
+            bucket: self.bucket,
+            key,
+            meta: ObjectMeta {
+                owner: self.owner.to_owned(),
+                ..ObjectMeta::default()
+            },
+            size: Some(text.len() as u64),
+            precondition,
+            retry: None,
+            checks: BodyChecks::default(),
+        };
+        let written = match self.engine.put(request, body_of(text)).await {
+            Ok(written) => written,
+            Err(
+                lakeport_object::Error::PreconditionFailed
+                | lakeport_object::Error::NoSuchKey { .. },
+            ) => return Ok(None),
+            Err(error) => return Err(Error::of_file(&error, &url)),
+        };
+        let eraser = Eraser {
+            engine: self.engine,
+            bucket: self.bucket,
+            owner: self.owner,
+        };
+        if eraser.keeps_versions() {
+            let key = format!("{}/{name}", self.place.key());
+            let former = 0..=written.commit_order.saturating_sub(1);
+            if let Err(error) = eraser.file(&key, former).await {
+                tracing::warn!(%error, url, "former versions of a record stay");
+            }
+        }
+        Ok(Some(written.modified))
+    }
+
+    fn key(&self, name: &str) -> Result<(ObjectKey, String), Error> {
+        let key = format!("{}/{name}", self.place.key());
+        let url = format!("{}/{name}", self.place.url());
+        let key = ObjectKey::new(key).map_err(|error| Error::invalid(format!("{url}: {error}")));
+        Ok((key?, url))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What was written by a released version is read for ever.
+    #[test]
+    fn golden() {
+        let marks = include_str!("../../tests/data/v1/marks.json").trim_end();
+        let expected = [Mark {
+            key: "t/data/1.parquet".to_owned(),
+            commit_order: 7,
+            since_ms: 1_795_132_800_000,
+        }];
+        assert_eq!(serde_json::from_str::<Vec<Mark>>(marks).unwrap(), expected);
+        assert_eq!(serde_json::to_string(&expected).unwrap(), marks);
+    }
+}

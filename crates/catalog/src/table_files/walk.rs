@@ -1,0 +1,70 @@
+//! Reads the manifests of a table, and the files that they name.
+
+use super::needed::{MANIFESTS_MAX, on_own_thread};
+use super::site::Site;
+use crate::error::{Error, Kind};
+use lakeport_iceberg::{Entry, ManifestFile, ManifestReader, Snapshot, read_manifest_list};
+
+impl Site<'_> {
+    /// The manifests of a snapshot.
+    ///
+    /// # Errors
+    /// Its manifest list can't be read.
+    pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
+        let Some(list) = snapshot.manifest_list() else {
+            let paths = snapshot.manifests().into_iter();
+            return Ok(paths.map(ManifestFile::without_list).collect());
+        };
+        let bytes = self.read_manifest(list).await?;
+        on_own_thread(list, move || read_manifest_list(&*bytes, MANIFESTS_MAX)).await
+    }
+
+    /// What `pick` returns for the entries of a manifest.
+    ///
+    /// # Errors
+    /// The manifest can't be read.
+    pub(crate) async fn pick_entries(
+        &self,
+        manifest: ManifestFile,
+        pick: impl Fn(&Entry<'_>) -> Option<u64> + Send + 'static,
+    ) -> Result<Vec<u64>, Error> {
+        let path = manifest.path.clone();
+        if manifest.is_encrypted {
+            return Err(Error::invalid(format!("{path} is encrypted")));
+        }
+        let bytes = self.read_manifest(&path).await?;
+        let read = move || {
+            let mut reader = ManifestReader::open(&*bytes, &manifest)?;
+            let mut picked = Vec::new();
+            while let Some(entries) = reader.next_block()? {
+                for entry in entries {
+                    picked.extend(pick(&entry?));
+                }
+            }
+            Ok(picked)
+        };
+        on_own_thread(&path, read).await
+    }
+}
+
+/// `None` for a file that is missing or damaged, which trying again would not change.
+///
+/// # Errors
+/// The file can't be read now.
+pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
+        Ok(read) => Ok(Some(read)),
+        Err(error) if error.kind == Kind::NotNow => Err(error),
+        Err(error) => {
+            tracing::info!(%error, "a metadata file is skipped");
+            Ok(None)
+        }
+    }
+}
+
+/// A number that stands for a name, so that millions of names fit in memory.
+pub(crate) fn fingerprint(name: &[u8]) -> u64 {
+    let hash = blake3::hash(name);
+    let start = hash.as_bytes().first_chunk().copied();
+    start.map_or(0, u64::from_le_bytes)
+}

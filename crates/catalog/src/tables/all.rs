@@ -1,0 +1,47 @@
+//! Lists every table of a warehouse.
+
+use crate::door::id_of;
+use crate::error::Error;
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_proto::control::{EntryKind, EntryRow, NamespaceRow};
+use uuid::Uuid;
+
+/// Rows that are read at a time.
+const PAGE: usize = 1_000;
+
+/// All tables of a warehouse, at any depth.
+pub fn tables_of(view: &ControlView, warehouse: Uuid) -> Result<Vec<Uuid>, Error> {
+    let mut tables = Vec::new();
+    let mut namespaces = vec![Vec::new()];
+    while let Some(levels) = namespaces.pop() {
+        let inner = |after: Option<&str>| view.namespaces(warehouse, &levels, after, PAGE);
+        for_all(inner, |namespace: &NamespaceRow| {
+            namespaces.push(namespace.levels.clone());
+            Ok(namespace.levels.last().cloned().unwrap_or_default())
+        })?;
+        let kind = EntryKind::EntryTable;
+        let entries = |after: Option<&str>| view.entries(warehouse, &levels, kind, after, PAGE);
+        for_all(entries, |row: &EntryRow| {
+            tables.push(id_of("entry", &row.uuid)?);
+            Ok(row.name.clone())
+        })?;
+    }
+    Ok(tables)
+}
+
+/// Shows all rows of a list to `see`, page by page. It returns the name behind which the next ones come.
+fn for_all<T>(
+    page: impl Fn(Option<&str>) -> Result<Vec<T>, ReadError>,
+    mut see: impl FnMut(&T) -> Result<String, Error>,
+) -> Result<(), Error> {
+    let mut after: Option<String> = None;
+    loop {
+        let rows = page(after.as_deref())?;
+        for row in &rows {
+            after = Some(see(row)?);
+        }
+        if rows.len() < PAGE {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Changes that the store itself makes to a table, by the way that all commits take.
+
+use crate::change::{Changed, OnceKey, Plan, Request};
+use crate::door::{CatalogDoor, Warehouse};
+use crate::error::{Error, Kind};
+use crate::tables::judged::{Judged, file_of};
+use crate::tables::{Commits, Step};
+use async_trait::async_trait;
+use lakeport_iceberg::{TableCommit, TableMetadata, TableRequirement, TableUpdate};
+use lakeport_metadata::control::ControlView;
+use lakeport_proto::control::EntryRow;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Says what is to change in a table.
+#[async_trait]
+pub trait Updates: Send + Sync {
+    /// What is to change in the table as it is here; nothing, if it is as it should be.
+    async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error>;
+}
+
+#[async_trait]
+impl<F> Updates for F
+where
+    F: Fn(&TableMetadata) -> Vec<TableUpdate> + Send + Sync,
+{
+    async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error> {
+        Ok(self(table))
+    }
+}
+
+impl CatalogDoor {
+    /// Changes a table by what `updates` says of it. That is asked anew for each state of the table that
+    /// the commit is tried on: whoever commits at the same time is neither overrun nor held up.
+    ///
+    /// # Errors
+    /// The commit is refused, the table no longer exists, or the outcome is unknown: see
+    /// [`Error::is_surely_not_made`].
+    pub async fn edit<U: Updates>(
+        &self,
+        warehouse: &Warehouse,
+        table: &EntryRow,
+        (principal, once): (&str, Option<&OnceKey>),
+        updates: &U,
+    ) -> Result<(), Error> {
+        let name = (&table.levels[..], &table.name[..]);
+        let turn = self.turns.take(warehouse.id, &[name]).await;
+        let edit = Edit {
+            door: self,
+            warehouse,
+            table: crate::door::id_of("entry", &table.uuid)?,
+            updates,
+        };
+        let changed = self.change(warehouse, principal, once, &edit).await?;
+        drop(turn);
+        let Changed::Now(Some(judged), rows) = changed else {
+            return Ok(());
+        };
+        if let Some(row) = rows.first() {
+            let loaded = Arc::clone(&judged.loaded);
+            self.files.keep_table(file_of(row), row.revision, loaded);
+        }
+        if !judged.expired.is_empty()
+            && let Ok(bucket) = self.bucket(warehouse).await
+        {
+            let files = &self.files;
+            files
+                .delete_places(&bucket, &judged.expired, principal)
+                .await;
+        }
+        Ok(())
+    }
+}
+
+struct Edit<'a, U> {
+    door: &'a CatalogDoor,
+    warehouse: &'a Warehouse,
+    table: Uuid,
+    updates: &'a U,
+}
+
+#[async_trait]
+impl<U: Updates> Request for Edit<'_, U> {
+    /// What the table becomes, if anything changes.
+    type Judged = Option<Judged>;
+
+    async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
+        let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
+        let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table is gone"))?;
+        let base = self.door.table(self.warehouse, &row).await?;
+        let commit = Arc::new(TableCommit {
+            identifier: None,
+            requirements: vec![TableRequirement::Uuid(self.table)],
+            updates: self.updates.of(&base.metadata).await?,
+        });
+        let step = Commits::judge_existing(self.door, &commit, row, base).await?;
+        Ok(match step {
+            Step::Unchanged { .. } => Plan {
+                files: Vec::new(),
+                changes: Vec::new(),
+                judged: None,
+            },
+            Step::Changed {
+                files,
+                change,
+                judged,
+            } => Plan {
+                files,
+                changes: vec![change],
+                judged: Some(judged),
+            },
+        })
+    }
+}

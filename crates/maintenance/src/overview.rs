@@ -1,0 +1,219 @@
+//! What is wrong with the upkeep of many tables, and what goes on.
+//!
+//! It stands beside each table, so that nothing has to be kept up to date elsewhere; and so each is looked at. That is
+//! done some tables at a time, which a client asks for one after the other.
+
+use crate::board::Board;
+use crate::runs::{Outcome, Runs};
+use crate::status::Known;
+use axum::response::Response;
+use lakeport_catalog::extension::{
+    Asked, Error, Name, On, Site, Warehouse, id_of, json, no_such_namespace, open_page_token,
+    page_token, place_of,
+};
+use lakeport_gateway::Resource;
+use lakeport_iam::Action as A;
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_object::BucketHandle;
+use lakeport_proto::control::{EntryKind, EntryRow};
+use lakeport_settings::maintenance::Job;
+use serde_json::{Map, Value, json as object};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Tables that one answer is about: each costs the reading of a small object.
+const TABLES_MAX: usize = 200;
+
+/// Namespaces that are looked into for them: many may be empty.
+const NAMESPACES_MAX: usize = 1_000;
+
+/// Tables that are looked at at the same time.
+const AT_ONCE: usize = 16;
+
+/// `GET /warehouses/{warehouse}/maintenance/status` and `GET …/namespaces/{namespace}/maintenance/status`
+///
+/// Names the tables where something goes on, where the last run of a job has failed, or where it left something undone;
+/// of those that the caller may ask for.
+pub(crate) async fn overview(board: Arc<Board>, asked: Asked) -> Result<Response, Error> {
+    let view = asked.door.view().await?;
+    let warehouse = asked.warehouse(&view).await?;
+    let root = match asked.param("namespace") {
+        "" => Vec::new(),
+        _ => asked.levels(&view)?,
+    };
+    let on = On::Namespace(warehouse.name(), &root);
+    asked.may(A::ListTables, on).await?;
+    if !root.is_empty() && view.namespace(warehouse.id, &root)?.is_none() {
+        return Err(no_such_namespace(&root));
+    }
+    let scope = format!("maintenance of {} {root:?}", warehouse.id);
+    let from = match asked.query("pageToken") {
+        None | Some("") => Cursor::first_in(&root),
+        Some(token) => Cursor::parse(&open_page_token(token, &scope)?)?,
+    };
+    let (mut rows, next) = tables_from(&view, warehouse.id, &root, from)?;
+    // It keeps old rows alive.
+    drop(view);
+    rows.retain(|row| may_see(&asked, &warehouse, row));
+    let bucket = asked.door.bucket(&warehouse).await?;
+    let of = (&warehouse, &bucket);
+    let mut found = Vec::new();
+    for rows in rows.chunks(AT_ONCE) {
+        let looks = rows.iter().map(|row| look(&asked, &board, of, row));
+        found.extend(futures::future::join_all(looks).await);
+    }
+    let found: Vec<Value> = found.into_iter().flatten().collect();
+    let next = next.map(|next| page_token(&next.written(), &scope));
+    Ok(json(&object!({
+        "tables": found,
+        "tables-looked-at": rows.len(),
+        "next-page-token": next,
+    })))
+}
+
+fn may_see(asked: &Asked, warehouse: &Warehouse, row: &EntryRow) -> bool {
+    let mut context = asked.caller.context();
+    Name::of(row).describe(&mut context);
+    let Ok(uuid) = id_of("entry", &row.uuid) else {
+        return false;
+    };
+    let table = Resource::Table {
+        warehouse: warehouse.name().to_owned(),
+        uuid,
+    };
+    let (principal, action) = (&asked.caller.principal, asked.action);
+    let gateway = asked.door.gateway();
+    gateway.allows(principal, action, &table, &context)
+}
+
+/// What there is to say of a table, if anything. That it can't be found out now is something, too.
+async fn look(
+    asked: &Asked,
+    board: &Board,
+    of: (&Warehouse, &BucketHandle),
+    row: &EntryRow,
+) -> Option<Value> {
+    let mut said = object!({"namespace": row.levels, "name": row.name});
+    match jobs_of(asked, board, of, row).await {
+        Ok(jobs) if jobs.is_empty() => return None,
+        Ok(jobs) => said["status"] = jobs.into(),
+        Err(error) => said["message"] = error.message.into(),
+    }
+    Some(said)
+}
+
+async fn jobs_of(
+    asked: &Asked,
+    board: &Board,
+    (warehouse, bucket): (&Warehouse, &BucketHandle),
+    row: &EntryRow,
+) -> Result<Map<String, Value>, Error> {
+    let site = Site {
+        engine: asked.door.engine(),
+        bucket,
+        place: &place_of(row)?,
+        owner: &warehouse.row.owner,
+    };
+    let runs: Runs = site.read(Runs::NAME).await?;
+    let mut jobs = Map::new();
+    for job in Job::ALL {
+        let known = Known::of(&asked.door, board, site, job, &runs).await?;
+        let has_trouble = known
+            .last
+            .as_ref()
+            .is_some_and(|run| run.outcome == Outcome::Failed || !run.warning.is_empty());
+        if known.running.is_some() || has_trouble {
+            jobs.insert(job.name().to_owned(), known.shown().into());
+        }
+    }
+    Ok(jobs)
+}
+
+/// A place in the order of all tables: by namespaces, each before those in it, and by names.
+#[derive(Debug, PartialEq, Eq)]
+struct Cursor {
+    levels: Vec<String>,
+    /// The last table that was looked at.
+    after: Option<String>,
+}
+
+impl Cursor {
+    fn first_in(levels: &[String]) -> Self {
+        Self {
+            levels: levels.to_vec(),
+            after: None,
+        }
+    }
+
+    fn written(&self) -> String {
+        object!([self.levels, self.after]).to_string()
+    }
+
+    fn parse(text: &str) -> Result<Self, Error> {
+        let (levels, after) =
+            serde_json::from_str(text).map_err(|error| Error::malformed(error.to_string()))?;
+        Ok(Self { levels, after })
+    }
+}
+
+/// The next tables in a namespace, or in a whole warehouse, and where it goes on behind them.
+fn tables_from(
+    view: &ControlView,
+    warehouse: Uuid,
+    root: &[String],
+    from: Cursor,
+) -> Result<(Vec<EntryRow>, Option<Cursor>), ReadError> {
+    let (mut tables, mut cursor) = (Vec::new(), from);
+    for _ in 0..NAMESPACES_MAX {
+        let (levels, after) = (&cursor.levels, cursor.after.as_deref());
+        let n_max = TABLES_MAX - tables.len();
+        let rows = view.entries(warehouse, levels, EntryKind::EntryTable, after, n_max)?;
+        let last = rows.last().map(|row| row.name.clone());
+        let is_full = rows.len() == n_max;
+        tables.extend(rows);
+        if is_full {
+            cursor.after = last;
+            return Ok((tables, Some(cursor)));
+        }
+        match next_namespace(view, warehouse, root, &cursor.levels)? {
+            Some(levels) => cursor = Cursor::first_in(&levels),
+            None => return Ok((tables, None)),
+        }
+    }
+    Ok((tables, Some(cursor)))
+}
+
+/// The first namespace in another one, else the next one beside it, or beside one that it is in.
+fn next_namespace(
+    view: &ControlView,
+    warehouse: Uuid,
+    root: &[String],
+    now: &[String],
+) -> Result<Option<Vec<String>>, ReadError> {
+    let mut now = now.to_vec();
+    let mut inner = view.namespaces(warehouse, &now, None, 1)?;
+    while inner.is_empty() && now.len() > root.len() {
+        let last = now.pop();
+        inner = view.namespaces(warehouse, &now, last.as_deref(), 1)?;
+    }
+    Ok(inner.pop().map(|namespace| namespace.levels))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cursors() {
+        let levels = ["a \"b\"".to_owned(), "c".to_owned()];
+        let first = Cursor::first_in(&levels);
+        let behind = Cursor {
+            after: Some("t".to_owned()),
+            ..Cursor::first_in(&levels)
+        };
+        for cursor in [first, behind] {
+            assert_eq!(Cursor::parse(&cursor.written()).unwrap(), cursor);
+        }
+        assert!(Cursor::parse("x").is_err());
+    }
+}

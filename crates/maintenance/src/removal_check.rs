@@ -1,0 +1,44 @@
+//! Tells the catalog which marked files a commit or a registration must not refer to.
+
+use crate::board::{Board, Sight};
+use crate::config::Config;
+use crate::exemption;
+use crate::runs::Runs;
+use crate::sweep::waiting_ms;
+use async_trait::async_trait;
+use lakeport_catalog::extension::{Error, Mark, RemovalCheck, Site, Target};
+use lakeport_settings::maintenance::Job;
+
+/// How long a change may take after it has looked at its files, with room for clocks that differ.
+const CHANGE_MS_MAX: u64 = 3_600_000;
+
+#[async_trait]
+impl RemovalCheck for Board {
+    /// Whether a sweep may delete a marked file before the change is made. Without one a file stays, however long it has
+    /// been marked: who looks for an earlier state of a table has often switched sweeps off, or dropped the table.
+    async fn may_remove(
+        &self,
+        target: &Target<'_>,
+        mark: &Mark,
+        site: Site<'_>,
+    ) -> Result<bool, Error> {
+        let door = target.door;
+        if let Some(table) = target.table {
+            let config = Config::of(Job::Files, target.view, &target.warehouse.row, Some(table))?;
+            let now = door.now();
+            let wait_ms = waiting_ms(door, &config, now).await?;
+            let from_ms = wait_ms.saturating_sub(CHANGE_MS_MAX);
+            if mark.since_ms.saturating_add(from_ms) > now.0 {
+                return Ok(false);
+            }
+            if config.is_enabled() && exemption(table).is_none() {
+                return Ok(true);
+            }
+        }
+        let runs: Runs = site.read(Runs::NAME).await?;
+        let Some(begun) = runs.begun(Job::Files) else {
+            return Ok(false);
+        };
+        Ok(matches!(self.look(begun).await, Sight::UnderWay(_)))
+    }
+}

@@ -1,0 +1,240 @@
+//! What is known of the runs of jobs on a table: it stands beside the table's files, for all nodes.
+
+use lakeport_settings::maintenance::Job;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// How a run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Successful,
+    Failed,
+}
+
+/// What a run has done. What is not the business of its job is missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Counts {
+    /// Snapshots that were taken out of the table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) snapshots: Option<u64>,
+    /// Files that were deleted, or have others in their place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) files: Option<u64>,
+    /// Of these files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<u64>,
+    /// Files that took their place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) new_files: Option<u64>,
+    /// Of the new files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) new_bytes: Option<u64>,
+    /// Files that nothing needs, and that wait until they may go.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) marked_files: Option<u64>,
+}
+
+impl Counts {
+    /// Adds what was done since.
+    pub(crate) fn add(&mut self, more: Self) {
+        for (sum, more) in [
+            (&mut self.snapshots, more.snapshots),
+            (&mut self.files, more.files),
+            (&mut self.bytes, more.bytes),
+            (&mut self.new_files, more.new_files),
+            (&mut self.new_bytes, more.new_bytes),
+            (&mut self.marked_files, more.marked_files),
+        ] {
+            if let Some(more) = more {
+                *sum = Some(sum.unwrap_or(0).saturating_add(more));
+            }
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The last run of a job that has come to its end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Run {
+    pub(crate) outcome: Outcome,
+    /// When it began, milliseconds since the epoch.
+    pub(crate) began_ms: u64,
+    /// When it ended; missing in runs of earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ended_ms: Option<u64>,
+    /// Also of one that failed in the end.
+    #[serde(default, skip_serializing_if = "Counts::is_empty")]
+    pub(crate) counts: Counts,
+    /// Why it failed, for people.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) failure: String,
+    /// What was left undone though it did not fail, for people.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) warning: String,
+}
+
+/// A run whose end nobody has noted: it is under way, or its node has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Begun {
+    /// Names it.
+    pub(crate) run: Uuid,
+    /// The node that does it, and can say how far it is. 0 where there is one alone.
+    pub(crate) node: u64,
+    /// By the clock of that node.
+    pub(crate) began_ms: u64,
+}
+
+/// The last run of each job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Runs {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compaction: Option<Run>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshots: Option<Run>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    files: Option<Run>,
+    /// By the names of their jobs, so that a job of a later version does no harm here.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    begun: BTreeMap<String, Begun>,
+}
+
+impl Runs {
+    /// Names the record in the place of the table. Engines that look for orphans pass over such names.
+    pub(crate) const NAME: &'static str = ".lakeport-maintenance";
+
+    /// The last one that ended.
+    pub(crate) fn last(&self, job: Job) -> Option<&Run> {
+        match job {
+            Job::Compaction => self.compaction.as_ref(),
+            Job::Snapshots => self.snapshots.as_ref(),
+            Job::Files => self.files.as_ref(),
+        }
+    }
+
+    /// One whose end nobody has noted.
+    pub(crate) fn begun(&self, job: Job) -> Option<Begun> {
+        self.begun.get(job.name()).copied()
+    }
+
+    pub(crate) fn begin(&mut self, job: Job, begun: Begun) {
+        self.begun.insert(job.name().to_owned(), begun);
+    }
+
+    /// Notes the end of the run with this name.
+    pub(crate) fn end(&mut self, job: Job, name: Uuid, run: Run) {
+        if self.begun(job).is_some_and(|begun| begun.run == name) {
+            self.begun.remove(job.name());
+        }
+        match job {
+            Job::Compaction => self.compaction = Some(run),
+            Job::Snapshots => self.snapshots = Some(run),
+            Job::Files => self.files = Some(run),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: Uuid = Uuid::from_u128(1);
+
+    fn run(outcome: Outcome, began_ms: u64) -> Run {
+        Run {
+            outcome,
+            began_ms,
+            ended_ms: None,
+            counts: Counts::default(),
+            failure: String::new(),
+            warning: String::new(),
+        }
+    }
+
+    fn check(text: &str, expected: &Runs) {
+        let text = text.trim_end();
+        assert_eq!(serde_json::from_str::<Runs>(text).unwrap(), *expected);
+        assert_eq!(serde_json::to_string(expected).unwrap(), text);
+    }
+
+    /// What was written by a released version is read for ever.
+    #[test]
+    fn golden() {
+        let mut runs = Runs::default();
+        let successful = run(Outcome::Successful, 1_795_132_800_000);
+        runs.end(Job::Snapshots, NAME, successful);
+        let failed = Run {
+            failure: "no luck".to_owned(),
+            ..run(Outcome::Failed, 1_795_132_800_001)
+        };
+        runs.end(Job::Files, NAME, failed);
+        check(include_str!("../tests/data/v1/runs.json"), &runs);
+
+        let mut runs = Runs::default();
+        let warned = Run {
+            warning: "not all".to_owned(),
+            ..run(Outcome::Successful, 1_795_132_800_002)
+        };
+        runs.end(Job::Compaction, NAME, warned);
+        check(include_str!("../tests/data/v1/warned.json"), &runs);
+
+        let mut runs = Runs::default();
+        let counted = Run {
+            ended_ms: Some(1_795_132_800_004),
+            counts: Counts {
+                files: Some(3),
+                bytes: Some(30),
+                new_files: Some(1),
+                new_bytes: Some(20),
+                ..Counts::default()
+            },
+            ..run(Outcome::Successful, 1_795_132_800_003)
+        };
+        runs.end(Job::Compaction, NAME, counted);
+        let begun = Begun {
+            run: NAME,
+            node: 2,
+            began_ms: 1_795_132_800_005,
+        };
+        runs.begin(Job::Files, begun);
+        check(include_str!("../tests/data/v1/begun.json"), &runs);
+    }
+
+    #[test]
+    fn a_run_ends_no_other() {
+        let mut runs = Runs::default();
+        let begun = |run| Begun {
+            run,
+            node: 0,
+            began_ms: 1,
+        };
+        runs.begin(Job::Files, begun(NAME));
+        let next = begun(Uuid::from_u128(2));
+        runs.begin(Job::Files, next);
+        runs.end(Job::Files, NAME, run(Outcome::Failed, 1));
+        assert_eq!(runs.begun(Job::Files), Some(next));
+        runs.end(Job::Files, next.run, run(Outcome::Successful, 2));
+        assert_eq!(runs.begun(Job::Files), None);
+        assert_eq!(runs.last(Job::Files).unwrap().began_ms, 2);
+    }
+
+    #[test]
+    fn sums() {
+        let mut counts = Counts::default();
+        assert!(counts.is_empty());
+        for files in [Some(0), Some(2), None] {
+            counts.add(Counts {
+                files,
+                ..Counts::default()
+            });
+        }
+        assert_eq!((counts.files, counts.bytes), (Some(2), None));
+    }
+}
