@@ -12,6 +12,7 @@ use crate::door::{CatalogDoor, Warehouse};
 use crate::error::Error;
 use crate::files::{NewFile, Written};
 use crate::place::Place;
+use lakeport_gateway::Sealer;
 use lakeport_metadata::control::limits::ONCE_KEPT_MS;
 use lakeport_object::{BucketHandle, GetRequest};
 use lakeport_proto::control::outcome::Kind as Outcome;
@@ -45,9 +46,7 @@ pub(super) fn record_of(
     warehouse: &Warehouse,
     purge: &Purge,
 ) -> Result<NewFile, Error> {
-    let text = serde_json::to_vec(purge).map_err(|error| Error::invalid(error.to_string()))?;
-    let purpose = purpose(warehouse, purge.kind());
-    let sealed = door.gateway.sealer().seal(&purpose, &text);
+    let sealed = purge.seal(door.gateway.sealer(), warehouse)?;
     Ok(NewFile {
         place: Place::new(warehouse.name(), &format!("{RECORDS}/{}", door.new_uuid()))?,
         text: sealed.into(),
@@ -151,12 +150,7 @@ async fn read(
     let found = door.engine.get(&GetRequest::new(bucket, key)).await.ok()?;
     let record = Written::new(place, found.info.version_id);
     let sealed = found.body.collect(RECORD_BYTES_MAX).await.ok()?;
-    let open = |kind: &&str| {
-        let purpose = purpose(warehouse, kind);
-        door.gateway.sealer().open(&purpose, &sealed).ok()
-    };
-    let text = KINDS.iter().find_map(open)?;
-    let purge = serde_json::from_slice(text.expose()).ok()?;
+    let purge = Purge::unseal(door.gateway.sealer(), warehouse, &sealed)?;
     Some((purge, record))
 }
 
@@ -166,6 +160,19 @@ fn purpose(warehouse: &Warehouse, kind: &str) -> String {
 }
 
 impl Purge {
+    /// The content of its record.
+    fn seal(&self, sealer: &Sealer, warehouse: &Warehouse) -> Result<Vec<u8>, Error> {
+        let text = serde_json::to_vec(self).map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(sealer.seal(&purpose(warehouse, self.kind()), &text))
+    }
+
+    /// Opens a record of any kind.
+    fn unseal(sealer: &Sealer, warehouse: &Warehouse, sealed: &[u8]) -> Option<Self> {
+        let open = |kind: &&str| sealer.open(&purpose(warehouse, kind), sealed).ok();
+        let text = KINDS.iter().find_map(open)?;
+        serde_json::from_slice(text.expose()).ok()
+    }
+
     /// The oldest of [`KINDS`] whose readers know all of its fields.
     fn kind(&self) -> &'static str {
         match self.metadata {
@@ -180,22 +187,56 @@ impl Purge {
 mod tests {
     use super::super::{DropRequest, Location};
     use super::*;
+    use lakeport_env::SeededRandom;
     use lakeport_proto::control::WarehouseRow;
+    use lakeport_types::Secret;
+    use std::sync::Arc;
     use uuid::Uuid;
 
-    /// These know the first purpose only, and took every record for an order to delete.
-    #[test]
-    fn earlier_versions_open_no_record_that_spares_files() {
+    fn warehouse(bucket_id: u64) -> Warehouse {
         let row = WarehouseRow {
-            bucket_id: 7,
+            bucket_id,
             ..WarehouseRow::default()
         };
-        let warehouse = Warehouse {
+        Warehouse {
             id: Uuid::nil(),
             row,
+        }
+    }
+
+    /// An earlier version ignores the fields that it does not know, and would delete the files that they protect. So it
+    /// must fail to decrypt such a record, and still open the others.
+    #[test]
+    fn earlier_versions_open_no_record_that_spares_files() {
+        // The purposes that the two earlier versions try, as their source has them.
+        const EARLIER: [&[&str]; 2] = [&["purge/7"], &["purge/7", "purge-if/7"]];
+        let sealer = Sealer::new(&Secret::new([7; 32]), Arc::new(SeededRandom::new(1)));
+        let check = |change: &dyn Fn(&mut Purge), expected: [bool; 2]| {
+            let mut purge: Purge =
+                serde_json::from_str(include_str!("../../../tests/data/v1/purge.json")).unwrap();
+            change(&mut purge);
+            let sealed = purge.seal(&sealer, &warehouse(7)).unwrap();
+            let opens =
+                |purposes: &[&str]| purposes.iter().any(|p| sealer.open(p, &sealed).is_ok());
+            assert_eq!(EARLIER.map(opens), expected, "{purge:?}");
+            assert_eq!(Purge::unseal(&sealer, &warehouse(8), &sealed), None);
+            assert_eq!(Purge::unseal(&sealer, &warehouse(7), &sealed), Some(purge));
         };
-        let purposes = KINDS.map(|kind| purpose(&warehouse, kind));
-        assert_eq!(purposes, ["purge/7", "purge-if/7", "purge-named/7"]);
+        let request = DropRequest {
+            principal: "anna".to_owned(),
+            key: Uuid::from_u128(2),
+        };
+        let metadata = "s3://lake/t/metadata/1.metadata.json";
+        check(&|_| {}, [true, true]);
+        check(&|p| p.first_commit_order = 3, [false, true]);
+        check(&|p| p.request = Some(request.clone()), [false, true]);
+        check(&|p| p.metadata = Some(metadata.to_owned()), [false, false]);
+        let as_written_today = |p: &mut Purge| {
+            p.first_commit_order = 3;
+            p.request = Some(request.clone());
+            p.metadata = Some(metadata.to_owned());
+        };
+        check(&as_written_today, [false, false]);
     }
 
     /// What was written by a released version is read for ever.
