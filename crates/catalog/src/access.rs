@@ -67,7 +67,7 @@ impl Access {
         match vend(asked, name, locations, staged).await {
             Ok(config) => Self::with(asked, config, locations),
             Err(error) => {
-                tracing::debug!(%error, table = %name, "a table without credentials");
+                tracing::debug!(%error, table = %name, "a table is returned without vended credentials");
                 Self {
                     refusal: Some(refusal(&error)),
                     ..Self::default()

@@ -57,8 +57,7 @@ fn warehouse_name(text: &str) -> &str {
 
 /// Part of the protocol, and not of this server: not declared, and said plainly to those who ask.
 pub(crate) async fn not_implemented(_: Asked) -> Result<Response, Error> {
-    let message = "this part of the protocol is not available on this server: GET /v1/config lists \
-                   what is";
+    let message = "this endpoint is not supported: GET /v1/config lists the supported ones";
     Err(Error::new(Kind::NotImplemented, message))
 }
 

@@ -172,7 +172,7 @@ impl Error {
 
     /// An outcome of another kind than the command has. The change was made.
     pub(crate) fn unexpected(outcome: &impl std::fmt::Debug) -> Self {
-        tracing::error!(?outcome, "control state answered something else");
+        tracing::error!(?outcome, "unexpected outcome of a catalog command");
         Self::new(Kind::Unknown, UNKNOWN)
     }
 
@@ -214,12 +214,12 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
             Error::new(Kind::Unauthenticated, error.to_string())
         }
         class => {
-            tracing::warn!(request = %info.id, %error, "an identity can't be checked");
+            tracing::warn!(request = %info.id, %error, "failed to authenticate a request");
             let kind = match class {
                 ErrorClass::Unavailable | ErrorClass::Throttled => Kind::NotNow,
                 _ => Kind::Internal,
             };
-            Error::new(kind, "identity can't be checked now")
+            Error::new(kind, "authentication is temporarily unavailable, try again")
         }
     };
     error.response(false)

@@ -88,7 +88,7 @@ impl Page {
                     Some(match items(last, PAGE_MAX) {
                         Ok(found) => (Ok(written(&found, false)), Some((found, items))),
                         Err(error) => {
-                            tracing::error!(%error, "a list of the catalog breaks off");
+                            tracing::error!(%error, "a catalog listing was aborted");
                             (Err(error), None)
                         }
                     })

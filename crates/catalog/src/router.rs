@@ -222,7 +222,7 @@ async fn to_its_end(
     match tokio::time::timeout(CHANGE_TIME_MAX, work).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(error)) => {
-            tracing::error!(%error, "a change of the catalog ended without an outcome");
+            tracing::error!(%error, "a catalog change panicked or was cancelled; its outcome is unknown");
             Err(Error::new(Kind::Unknown, UNKNOWN))
         }
         Err(_) => Err(Error::new(Kind::TimedOut, UNKNOWN)),
@@ -237,8 +237,8 @@ async fn wrong_method(request: Request<Body>) -> Response {
 async fn nothing_here(base: &'static str, request: Request<Body>) -> Response {
     let path = request.uri().path();
     let message = format!(
-        "there is no endpoint {path}: paths begin with {base}/v1/ and with what GET {base}/v1/config \
-         calls the prefix of a warehouse, whose name clients get by their setting `warehouse`"
+        "there is no endpoint {path}: paths begin with {base}/v1/ and the prefix that GET {base}/v1/config \
+         returns. Check the client's catalog properties `uri` and `warehouse`"
     );
     elsewhere(&Error::new(Kind::NoSuchRoute, message), request.method())
 }

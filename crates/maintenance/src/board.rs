@@ -104,7 +104,7 @@ impl Board {
         match reached {
             Ok(reached) => Sight::of(reached),
             Err(error) => {
-                tracing::debug!(%node, error, "it does not say how far a run is");
+                tracing::debug!(%node, error, "failed to get the progress of a maintenance job from its node");
                 Sight::Unclear
             }
         }
@@ -149,11 +149,13 @@ impl Service for MaintenanceService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         let Caller::Node(_) = caller else {
-            return Err(Refusal::NotAllowed("only nodes ask for runs"));
+            return Err(Refusal::NotAllowed(
+                "only cluster members may query maintenance jobs",
+            ));
         };
         let name = Uuid::from_slice(&request.head);
         let (LOOK, Ok(name)) = (method, name) else {
-            let message = format!("{method} of {} bytes", request.len());
+            let message = format!("{method} with a request of {} bytes", request.len());
             return Err(Refusal::NotUnderstood(message));
         };
         let reached = serde_json::to_vec(&self.0.look(name));

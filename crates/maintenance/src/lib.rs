@@ -48,7 +48,7 @@ async fn reading_time(door: &CatalogDoor, now: TimestampMs) -> Result<Duration, 
 /// Why nothing is done to a table, whatever is configured.
 fn exemption(table: &TableMetadata) -> Option<&'static str> {
     match is_gc_disabled(table) {
-        true => Some("the table says gc.enabled=false: its files may be needed elsewhere"),
+        true => Some("the table has gc.enabled=false: its files may be needed elsewhere"),
         false => encryption(table),
     }
 }
@@ -65,5 +65,5 @@ fn encryption(table: &TableMetadata) -> Option<&'static str> {
     let is_encrypted = table.properties().contains_key("encryption.key-id")
         || !table.encryption_keys().is_empty()
         || table.snapshots().iter().any(|s| s.key_id().is_some());
-    is_encrypted.then_some("the table is encrypted, so nobody here can see what it needs")
+    is_encrypted.then_some("the table is encrypted, so the server can't read its manifests")
 }

@@ -25,7 +25,7 @@ pub(crate) fn compacted(table: &str, n_old: u64, n_new: u64, n_bytes: u64) {
         files = n_old,
         new_files = n_new,
         bytes = n_bytes,
-        "data files are compacted"
+        "compacted data files"
     );
     metrics::counter!("lakeport_catalog_files_compacted_total").increment(n_old);
     metrics::counter!("lakeport_catalog_bytes_compacted_total").increment(n_bytes);
@@ -34,7 +34,7 @@ pub(crate) fn compacted(table: &str, n_old: u64, n_new: u64, n_bytes: u64) {
 /// Counts snapshots that were taken out of a table.
 pub(crate) fn expired(table: &str, n: usize) {
     if n > 0 {
-        tracing::info!(table, snapshots = n, "snapshots have expired");
+        tracing::info!(table, snapshots = n, "expired snapshots");
         metrics::counter!("lakeport_catalog_snapshots_expired_total").increment(n as u64);
     }
 }
@@ -46,7 +46,7 @@ pub(crate) fn swept(table: &str, n_files: u64, n_bytes: u64) {
             table,
             files = n_files,
             bytes = n_bytes,
-            "unreferenced files are deleted"
+            "deleted unreferenced files"
         );
         metrics::counter!("lakeport_catalog_files_swept_total").increment(n_files);
         metrics::counter!("lakeport_catalog_bytes_swept_total").increment(n_bytes);

@@ -79,7 +79,7 @@ impl Maintenance {
                 let warehouses = match self.warehouses(after.as_deref()).await {
                     Ok(warehouses) => warehouses,
                     Err(error) => {
-                        tracing::warn!(%error, "tables are not maintained now");
+                        tracing::warn!(%error, "failed to list warehouses; maintenance will retry in the next round");
                         break;
                     }
                 };
@@ -90,11 +90,11 @@ impl Maintenance {
                 for warehouse in &warehouses {
                     if let Err(error) = finish_purges(&self.door, warehouse).await {
                         let name = warehouse.name();
-                        tracing::warn!(%error, warehouse = name, "purges are not finished now");
+                        tracing::warn!(%error, warehouse = name, "failed to resume purges; maintenance will retry in the next round");
                     }
                     if let Err(error) = self.tend_all(warehouse, &mut next).await {
                         let name = warehouse.name();
-                        tracing::warn!(%error, warehouse = name, "its tables are not maintained now");
+                        tracing::warn!(%error, warehouse = name, "failed to list the tables of a warehouse; maintenance will retry in the next round");
                     }
                 }
             }
@@ -138,7 +138,7 @@ impl Maintenance {
                 None => match self.tend(view, warehouse, &row).await {
                     Ok(at_ms) => at_ms,
                     Err(error) => {
-                        tracing::warn!(%error, table = row.name, "not maintained now");
+                        tracing::warn!(%error, table = row.name, "failed to maintain a table; maintenance will retry in the next round");
                         continue;
                     }
                 },

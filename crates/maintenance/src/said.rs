@@ -37,7 +37,9 @@ pub(crate) fn parse_job(name: &str) -> Result<Job, Error> {
     let job = jobs.find(|job| job.name().eq_ignore_ascii_case(name));
     job.ok_or_else(|| {
         let names = Job::ALL.map(Job::name).join(", ");
-        Error::malformed(format!("{name:?} is none of {names}"))
+        Error::malformed(format!(
+            "unknown maintenance job {name:?}: expected one of {names}"
+        ))
     })
 }
 
@@ -59,7 +61,9 @@ pub(crate) fn read(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
 pub(crate) fn read_some(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
     let said = parse_body(job, body)?;
     match said == JobConfig::default() {
-        true => Err(Error::malformed("name a status, or settings")),
+        true => Err(Error::malformed(
+            "the request must have a status or settings",
+        )),
         false => Ok(said),
     }
 }
@@ -72,7 +76,7 @@ pub(crate) fn added_to(more: &JobConfig, job: Job, own: Option<&str>) -> Result<
     let mut said = JobConfig::parse(job, own.unwrap_or_default()).map_err(|why| {
         let (setting, job) = (job.setting(), job.name());
         Error::invalid(format!(
-            "{setting} can't be read ({why}): say all of {job} anew"
+            "the stored value of {setting} is invalid ({why}): replace the whole configuration of {job} with PUT"
         ))
     })?;
     said.is_enabled = more.is_enabled.or(said.is_enabled);
@@ -91,7 +95,10 @@ fn parse_body(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
     };
     for (of, numbers) in settings {
         if of != job.name() {
-            let message = format!("settings of {of} are none of {}", job.name());
+            let message = format!(
+                "the settings are for {of}, but the path names the job {}",
+                job.name()
+            );
             return Err(Error::malformed(message));
         }
         for (name, value) in numbers {
@@ -106,7 +113,7 @@ fn parse_body(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
 pub(crate) fn of_line(job: Job, line: Option<&str>) -> JobConfig {
     let said = line.map_or(Ok(JobConfig::default()), |line| JobConfig::parse(job, line));
     said.unwrap_or_else(|error| {
-        tracing::warn!(%error, job = job.name(), "maintenance is off: its line is wrong");
+        tracing::warn!(%error, job = job.name(), "a maintenance job is disabled because its setting is invalid");
         JobConfig {
             is_enabled: Some(false),
             ..JobConfig::default()

@@ -19,11 +19,11 @@ use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
 
 /// What is said of a run whose node has stopped before it could note the end.
-const CUT_OFF: &str =
-    "it was cut off: its node stopped, or could not note the end. What was done until then stays";
+const CUT_OFF: &str = "the run was interrupted: its node stopped or could not record the result. Work that it had committed is kept";
 
 /// What is said of one whose node can't be asked.
-const UNCLEAR: &str = "its node does not answer: it may be at it, or have stopped";
+const UNCLEAR: &str =
+    "its node is not responding: the job may still be running, or may have stopped";
 
 /// Query parameters of a compaction run.
 const REWRITE_ALL: &str = "rewriteAll";
@@ -67,7 +67,7 @@ pub(crate) async fn run(board: Arc<Board>, asked: Asked) -> Result<Response, Err
     // It keeps old rows alive, and a job may take long.
     drop(view);
     let Ok(_turn) = board.manual_run.try_acquire() else {
-        let message = "this node is at another run that somebody has asked for, try again";
+        let message = "this node is busy with another manually started maintenance job, try again";
         return Err(Error::new(Kind::NotNow, message));
     };
     let bucket = door.bucket(&warehouse).await?;
@@ -87,7 +87,7 @@ pub(crate) async fn run(board: Arc<Board>, asked: Asked) -> Result<Response, Err
         mode,
     };
     let run = work.run(job).await?.ok_or_else(|| {
-        let message = "this is being done to the table already: its status says how far it is";
+        let message = "this job is already running on the table: see its status for progress";
         Error::new(Kind::NotNow, message)
     })?;
     let mut response = object!({"status": {job.name(): Value::Object(ended(&run))}});

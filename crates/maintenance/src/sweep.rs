@@ -171,7 +171,7 @@ impl Sweep<'_> {
 
     /// Brings what is known up to the table as it is now.
     async fn follow(&self, known: &mut Known<'_>) -> Result<(), Error> {
-        let gone = || Error::new(Kind::NoSuchTable, "the table is gone");
+        let gone = || Error::new(Kind::NoSuchTable, "the table no longer exists");
         for _ in 0..STATES_MAX {
             let view = self.door.view().await?;
             let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
@@ -193,7 +193,7 @@ impl Sweep<'_> {
             known.folders = Folders::new(known.places, Some(table));
             file_of(&row).clone_into(&mut known.state);
         }
-        let message = "the table changes faster than its files can be read";
+        let message = "the table changes faster than its manifests can be read; run the job again when there are fewer commits";
         Err(Error::new(Kind::NotNow, message))
     }
 

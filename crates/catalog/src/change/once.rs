@@ -108,7 +108,10 @@ pub(super) fn entries_of(answer: Outcome) -> Result<Vec<EntryRow>, Error> {
     match answer {
         Outcome::Entries(done) => Ok(done.entries),
         other => {
-            tracing::error!(?other, "the answer of another kind of request");
+            tracing::error!(
+                ?other,
+                "the stored response is for a different kind of request"
+            );
             Err(Error::new(
                 Kind::Internal,
                 "the stored response to this request can't be read",

@@ -366,7 +366,7 @@ fn damaged(error: Error) -> Error {
             Error::new(Kind::Gone, message)
         }
         Kind::Invalid | Kind::Malformed => {
-            tracing::error!(%error, "the metadata of a table or view are damaged");
+            tracing::error!(%error, "the metadata of a table or view is damaged");
             Error::new(Kind::Internal, error.message)
         }
         _ => error,

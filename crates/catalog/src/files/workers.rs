@@ -53,7 +53,7 @@ impl Workers {
             done
         };
         tokio::task::spawn_blocking(work).await.map_err(|error| {
-            tracing::error!(%error, "work on metadata ended without a result");
+            tracing::error!(%error, "a metadata task panicked or was cancelled");
             Error::new(Kind::Internal, "the metadata can't be processed")
         })
     }

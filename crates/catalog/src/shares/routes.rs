@@ -83,6 +83,6 @@ fn refused(mut mounts: Mounts) -> Mounts {
 }
 
 async fn refuse_change(_: Asked) -> Result<Response, Error> {
-    let message = "shares are read only: nothing can be created, changed or dropped in them";
+    let message = "shares are read-only: nothing can be created, changed or dropped in them";
     Err(Error::new(Kind::Forbidden, message))
 }

@@ -157,8 +157,8 @@ impl Search<'_> {
         match self.files.len() {
             0..=FILES_MAX => Ok(false),
             _ => Err(Error::invalid(format!(
-                "tables of the warehouse have more than {FILES_MAX} files outside their locations: add these with \
-                 `lakeport table location add`"
+                "tables of the warehouse have more than {FILES_MAX} files outside their locations: add those \
+                 folders with `lakeport table location add`"
             ))),
         }
     }

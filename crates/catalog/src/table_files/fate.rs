@@ -80,7 +80,8 @@ impl Target<'_> {
                 Fate::Stays => {}
                 Fate::Swept => {
                     let message = format!(
-                        "{list} was unreferenced for too long, and is deleted: write the snapshot anew"
+                        "{list} was unreferenced for too long, and maintenance has deleted it or is about to: \
+                         write the snapshot again"
                     );
                     return Err(Error::new(Kind::CommitFailed, message));
                 }

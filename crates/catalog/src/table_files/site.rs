@@ -59,7 +59,7 @@ impl Site<'_> {
     /// It can't be read now, or lies elsewhere.
     pub async fn read_manifest(&self, path: &str) -> Result<Bytes, Error> {
         let key = key_in(self.place.bucket(), path).and_then(|key| ObjectKey::new(key).ok());
-        let elsewhere = || Error::invalid(format!("{path} lies outside of the warehouse"));
+        let elsewhere = || Error::invalid(format!("{path} is outside the warehouse"));
         let key = key.ok_or_else(elsewhere)?;
         let failed = |error| Error::of_file(&error, path);
         let found = self.engine.get(&GetRequest::new(self.bucket, key)).await;
@@ -103,7 +103,7 @@ impl Site<'_> {
         let bytes = found.body.collect(RECORD_BYTES_MAX).await;
         let record = serde_json::from_slice(&bytes.map_err(failed)?);
         let record = record.unwrap_or_else(|error| {
-            tracing::warn!(%error, url, "a record of maintenance begins anew");
+            tracing::warn!(%error, url, "a maintenance record can't be parsed and is treated as empty");
             T::default()
         });
         Ok(Some((record, etag)))
@@ -144,7 +144,7 @@ impl Site<'_> {
                 return Ok(Some(now));
             }
         }
-        let message = "too many others note what they do to the table, try again";
+        let message = "too many concurrent updates of the table's maintenance status, try again";
         Err(Error::new(Kind::NotNow, message))
     }
 
@@ -187,7 +187,7 @@ impl Site<'_> {
             let key = format!("{}/{name}", self.place.key());
             let former = 0..=written.commit_order.saturating_sub(1);
             if let Err(error) = eraser.file(&key, former).await {
-                tracing::warn!(%error, url, "former versions of a record stay");
+                tracing::warn!(%error, url, "failed to delete old versions of a maintenance record");
             }
         }
         Ok(Some(written.modified))

@@ -56,7 +56,7 @@ pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error>
         Ok(read) => Ok(Some(read)),
         Err(error) if error.kind == Kind::NotNow => Err(error),
         Err(error) => {
-            tracing::info!(%error, "a metadata file is skipped");
+            tracing::info!(%error, "skipping an unreadable metadata file");
             Ok(None)
         }
     }

@@ -42,7 +42,9 @@ pub(crate) async fn commit_table(asked: Asked) -> Result<Response, Error> {
         Changed::Now(tables, _) | Changed::Unchanged(tables) => tables,
         Changed::Before(rows) => return answer::again(&asked, &warehouse, rows).await,
     };
-    let table = tables.first().ok_or_else(|| Error::malformed("no table"))?;
+    let table = tables
+        .first()
+        .ok_or_else(|| Error::malformed("the commit names no table"))?;
     Ok(answer::table(&Shown::committed(&table.file, &table.loaded)))
 }
 
@@ -186,7 +188,7 @@ impl Request for Commits<'_> {
         for step in steps {
             match step {
                 Step::Unchanged { row, judged } if is_unchanged => {
-                    tracing::debug!(table = %row.name, "a commit that changes nothing");
+                    tracing::debug!(table = %row.name, "the commit changes nothing");
                     plan.judged.push(judged);
                 }
                 Step::Unchanged { row, judged } => self.confirm(&mut plan, &row, judged)?,
@@ -339,7 +341,10 @@ impl Commits<'_> {
         let door = &self.asked.door;
         let committed = Self::commit(door, &named.commit, None, None, &location).await?;
         let Committed::Changed(changed) = committed else {
-            return Err(Error::new(Kind::Internal, "a new table without metadata"));
+            return Err(Error::new(
+                Kind::Internal,
+                "internal error: no metadata was generated for the new table",
+            ));
         };
         let (file, judged) = Self::written(door, &location, *changed, None, Vec::new())?;
         let table = &judged.loaded.metadata;

@@ -86,7 +86,7 @@ impl<U: Updates> Request for Edit<'_, U> {
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
         let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
-        let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table is gone"))?;
+        let row = row.ok_or_else(|| Error::new(Kind::NoSuchTable, "the table no longer exists"))?;
         let base = self.door.table(self.warehouse, &row).await?;
         let commit = Arc::new(TableCommit {
             identifier: None,

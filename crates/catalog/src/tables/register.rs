@@ -271,7 +271,9 @@ impl Registration<'_> {
                 Fate::Stays => continue,
                 Fate::Missing => format!("Location does not exist: {file}"),
                 Fate::Swept => {
-                    format!("{file} was unreferenced for too long, and is deleted or about to be")
+                    format!(
+                        "{file} was unreferenced for too long, and maintenance has deleted it or is about to"
+                    )
                 }
             };
             return Err(Error::new(Kind::NoSuchFile, message));

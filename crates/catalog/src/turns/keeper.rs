@@ -89,7 +89,7 @@ pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> O
     let number = answer.map_err(|error| error.to_string());
     let number = number.and_then(|frame| {
         let number = frame.head.as_ref().try_into();
-        number.map_err(|_| "no number of a turn".to_owned())
+        number.map_err(|_| "the response has no lock id".to_owned())
     });
     match number {
         Ok(number) => Some(Lent::By {
@@ -98,7 +98,7 @@ pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> O
             number: u64::from_be_bytes(number),
         }),
         Err(error) => {
-            tracing::debug!(%keeper, error, "a commit goes on without its turn");
+            tracing::debug!(%keeper, error, "failed to take the table lock; committing without it");
             None
         }
     }
@@ -139,7 +139,7 @@ impl Keeper {
                 }
             };
             if timeout(TURN_TIME_MAX, ended).await.is_err() {
-                tracing::debug!(number, "a turn takes too long: others go on");
+                tracing::debug!(number, "a table lock was held too long and is released");
             }
             keeper.lent.lock().remove(&number);
             drop(tables);
@@ -172,7 +172,9 @@ impl Service for TurnService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         let Caller::Node(node) = caller else {
-            return Err(Refusal::NotAllowed("only nodes take turns"));
+            return Err(Refusal::NotAllowed(
+                "only cluster members may take table locks",
+            ));
         };
         let numbers = numbers(&request)?;
         match (method, &numbers[..]) {
@@ -192,7 +194,7 @@ impl Service for TurnService {
                 Ok(Frame::default())
             }
             _ => Err(Refusal::NotUnderstood(format!(
-                "{method} of {} numbers",
+                "{method} with {} arguments",
                 numbers.len()
             ))),
         }
@@ -202,7 +204,7 @@ impl Service for TurnService {
 fn numbers(request: &Frame) -> Result<Vec<u64>, Refusal> {
     let (numbers, rest) = request.head.as_chunks::<NUMBER_BYTES>();
     if !rest.is_empty() {
-        return Err(Refusal::NotUnderstood("a broken number".into()));
+        return Err(Refusal::NotUnderstood("malformed lock request".into()));
     }
     Ok(numbers.iter().map(|n| u64::from_be_bytes(*n)).collect())
 }

@@ -61,7 +61,7 @@ pub(crate) async fn create_warehouse(asked: Asked) -> Result<Response, Error> {
             if is_new && is_refused {
                 let deleted = asked.door.engine.delete_bucket(&name).await;
                 if let Err(error) = deleted {
-                    tracing::warn!(%error, bucket = %name, "the bucket of no warehouse stays");
+                    tracing::warn!(%error, bucket = %name, "failed to delete the bucket of a warehouse that was not created");
                 }
             }
             Err(error)

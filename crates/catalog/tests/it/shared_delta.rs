@@ -204,7 +204,7 @@ async fn refusals_say_why() {
         ..UpdateShare::default()
     };
     world.propose(command::Kind::UpdateShare(update)).await;
-    refused(&world, "from version 5 on").await;
+    refused(&world, "from version 5,").await;
 
     // There is no such table in the bucket.
     share(

@@ -107,7 +107,7 @@ impl Left {
         }
         if let n_files @ 1.. = self.n_overtaken {
             lines.push(format!(
-                "{n_files} files, because a writer changed them or the table's schema meanwhile; run it again"
+                "{n_files} files, because a concurrent writer changed them or the table's schema; run it again"
             ));
         }
         Ok(match lines.is_empty() {

@@ -153,7 +153,7 @@ impl Manifests {
         sequence_number: i64,
     ) -> Result<(), FileError> {
         let Some(Home { sort, partition }) = self.homes.remove(&group) else {
-            let what = "the old files of a group are in no manifest".to_owned();
+            let what = "the files to replace are not in any manifest".to_owned();
             return Err(FileError::Invalid { what });
         };
         let mut writer = self.take_writer(&sort)?;

@@ -276,7 +276,7 @@ impl Compaction<'_> {
         let view = self.door.view().await?;
         let row = view.entry_by_uuid(self.warehouse.id, self.table)?;
         let is_here = |row: &EntryRow| place_of(row).is_ok_and(|place| place == *self.site.place);
-        let gone = || Error::new(Kind::NoSuchTable, "the table is gone");
+        let gone = || Error::new(Kind::NoSuchTable, "the table no longer exists");
         let row = row.filter(is_here).ok_or_else(gone)?;
         drop(view);
         let loaded = self.door.table(self.warehouse, &row).await?;

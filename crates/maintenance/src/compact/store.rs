@@ -101,7 +101,7 @@ impl NewFiles {
         let request = PutRequest {
             bucket: &self.bucket,
             key: key.map_err(|_| lakeport_object::Error::InvalidRequest {
-                what: "no object can have this name",
+                what: "the file name is not a valid object key",
             })?,
             meta: ObjectMeta {
                 owner: self.owner.clone(),

@@ -345,7 +345,7 @@ async fn a_run_that_is_cut_off() {
     }
     let status = table.status().await;
     assert_eq!(status["status"], "Failed");
-    assert!(text(&status, "failureMessage").contains("cut off"));
+    assert!(text(&status, "failureMessage").contains("interrupted"));
     maintenance.round().await;
     let status = table.status().await;
     assert_eq!(status["status"], "Successful", "{status}");

@@ -50,7 +50,7 @@ impl DeltaTable {
         let gone = || Error::new(Kind::NoSuchTable, NO_DATA);
         let name = BucketName::new(&self.bucket).map_err(|_| gone())?;
         door.engine.bucket(&name).await.map_err(|error| {
-            tracing::warn!(%error, bucket = self.bucket, "a shared table has no bucket now");
+            tracing::warn!(%error, bucket = self.bucket, "failed to open the bucket of a shared table");
             match error.class() {
                 ErrorClass::NotFound => gone(),
                 _ => Error::new(Kind::NotNow, NOT_NOW),
@@ -69,14 +69,14 @@ fn odd_folder() -> Error {
 /// Says why clients of Iceberg can't read a table.
 fn refused(why: &str) -> Error {
     Error::invalid(format!(
-        "clients of Iceberg can't read this Delta table: {why}. Delta Sharing reads it, by the endpoint in the same profile"
+        "Iceberg clients can't read this Delta table: {why}. Use Delta Sharing, with the endpoint in the same profile"
     ))
 }
 
 /// Why a table can't be shown, without what it is called and where it lies. The log has it.
 fn unreadable(error: &lakeport_tables::Error) -> Error {
     use lakeport_tables::Error as Tables;
-    tracing::warn!(%error, "a shared Delta table can't be shown to clients of Iceberg");
+    tracing::warn!(%error, "failed to generate Iceberg metadata for a shared Delta table");
     match error {
         Tables::Unsupported { what } => refused(what),
         Tables::OutsidePath { .. } => refused("it has files outside of its own folder"),

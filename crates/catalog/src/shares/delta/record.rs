@@ -56,8 +56,8 @@ impl Record {
                 has_vague_times: true,
                 ..
             } if is_duckdb => Err(refused(
-                "its files have times that don't say whether they have a zone, as Spark writes them, and DuckDB takes \
-                 these for times of its own zone",
+                "its files have timestamps with an ambiguous time zone, such as the INT96 that Spark writes, \
+                 and DuckDB would read them as local times",
             )),
             _ if is_duckdb => Ok(adapted(self.metadata)),
             _ => Ok(self.metadata),
@@ -79,7 +79,7 @@ impl Record {
         file: &Place,
     ) -> Result<Option<Self>, Error> {
         let not_now = |error: lakeport_object::Error| {
-            tracing::warn!(%error, file = file.url(), "what is shown of a Delta table can't be read");
+            tracing::warn!(%error, file = file.url(), "failed to read the generated Iceberg metadata of a Delta table");
             Error::new(Kind::NotNow, NOT_NOW)
         };
         let Ok(key) = ObjectKey::new(file.key()) else {

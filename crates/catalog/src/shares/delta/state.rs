@@ -48,7 +48,7 @@ impl State {
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         if snapshot.version < start_version {
             return Err(refused(&format!(
-                "it is shared from version {start_version} on, and has version {}",
+                "it is shared from version {start_version}, and its latest version is {}",
                 snapshot.version
             )));
         }
@@ -83,7 +83,7 @@ impl State {
         match timeout(PATIENCE, work).await {
             Ok(Ok(written)) => written,
             Ok(Err(error)) => {
-                tracing::error!(%error, "a Delta table was not written down");
+                tracing::error!(%error, "generating Iceberg metadata for a Delta table panicked or was cancelled");
                 Err(Error::new(Kind::Internal, "the table can't be read"))
             }
             Err(_) => {
@@ -129,7 +129,7 @@ impl State {
             version = self.snapshot.version,
             refusal = record.refusal,
             elapsed_ms = began.elapsed().as_secs_f64() * 1e3,
-            "a Delta table was written down for clients of Iceberg"
+            "generated Iceberg metadata for a Delta table"
         );
         Ok(record.keep(door, &bucket, &self.file).await)
     }
@@ -149,7 +149,7 @@ impl State {
             max_keys: PAGE,
         };
         let page = door.engine.list_objects(&request).await.map_err(|error| {
-            tracing::warn!(%error, folder, "what was shown of a Delta table can't be listed");
+            tracing::warn!(%error, folder, "failed to list the generated Iceberg metadata of a Delta table");
             Error::new(Kind::NotNow, NOT_NOW)
         })?;
         for object in page.objects.iter().rev() {

@@ -54,7 +54,7 @@ impl ShownUpkeep {
         let shared = match shared_tables(door).await {
             Ok(shared) => shared,
             Err(error) => {
-                tracing::warn!(%error, "shared Delta tables are not looked after now");
+                tracing::warn!(%error, "failed to list shared Delta tables; their generated Iceberg metadata is cleaned up later");
                 return;
             }
         };
@@ -66,7 +66,7 @@ impl ShownUpkeep {
                 false => forget(door, table).await.map(|()| false),
             };
             let is_left = is_left.unwrap_or_else(|error| {
-                tracing::warn!(%error, ?table, "what is shown of a table can't be tidied up now");
+                tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");
                 true
             });
             if is_left {

@@ -116,7 +116,7 @@ pub(super) async fn erase(
         tracing::warn!(
             files,
             location,
-            "a purge keeps files that another table may use"
+            "the purge kept files that another table may use"
         );
     }
     Ok(n_deleted)

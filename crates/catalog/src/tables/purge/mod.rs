@@ -96,7 +96,7 @@ pub(super) type Kept = &'static str;
 
 const NEEDED_ELSEWHERE: Kept = "the table says gc.enabled=false";
 const UNREADABLE: Kept =
-    "the table can't be read now, so nobody knows whether they are needed elsewhere";
+    "the table's metadata can't be read, so it is unknown whether its files are needed elsewhere";
 
 /// Says which files go with a table that the request with this key is about to drop, in a record that must be durable
 /// before it does.
@@ -114,7 +114,7 @@ pub(super) async fn prepare(
         Ok(Some(record)) => Ok(record),
         Ok(None) => Err(NEEDED_ELSEWHERE),
         Err(error) => {
-            tracing::warn!(%error, table = table.name, "a dropped table keeps its files");
+            tracing::warn!(%error, table = table.name, "failed to prepare a purge; the table is dropped and its files are kept");
             Err(UNREADABLE)
         }
     }
@@ -198,7 +198,7 @@ async fn write_mark(
 ) -> Result<u64, lakeport_object::Error> {
     let key = ObjectKey::new(format!("{}/{MARK}", place.key()));
     let key = key.map_err(|_| lakeport_object::Error::InvalidRequest {
-        what: "the place of the table is too long",
+        what: "the table's location is too long",
     })?;
     let request = PutRequest {
         bucket,
@@ -225,7 +225,7 @@ pub(super) async fn begin(asked: &Asked, warehouse: &Warehouse, record: &Place) 
             tokio::spawn(async move { purge.finish(&door, &warehouse, record).await });
         }
         Ok(None) => {}
-        Err(error) => tracing::warn!(%error, "a purge is left to maintenance"),
+        Err(error) => tracing::warn!(%error, "a purge failed; maintenance will retry it"),
     }
 }
 
@@ -236,7 +236,7 @@ pub(super) fn begin_later(asked: &Asked, warehouse: &Warehouse) {
     tokio::spawn(async move {
         tokio::time::sleep(record::LEFT_ALONE * 2).await;
         if let Err(error) = finish_purges(&door, &warehouse).await {
-            tracing::warn!(%error, "a purge is left to maintenance");
+            tracing::warn!(%error, "a purge failed; maintenance will retry it");
         }
     });
 }
@@ -247,7 +247,7 @@ impl Purge {
         match self.delete(door, warehouse).await {
             Ok(files) => tracing::info!(table = %self.table, files, "purged"),
             Err(error) => {
-                tracing::warn!(%error, table = %self.table, "a purge was broken off");
+                tracing::warn!(%error, table = %self.table, "a purge was interrupted; maintenance will resume it");
                 return;
             }
         }
@@ -265,7 +265,7 @@ impl Purge {
         tokio::select! {
             erased = Box::pin(erase::erase(self, door, warehouse, &bucket)) => erased,
             () = self.comes_back(door, warehouse) => {
-                tracing::warn!(table = %self.table, "the table is back: what is left of it stays");
+                tracing::warn!(table = %self.table, "purge cancelled: the table was registered again");
                 Ok(0)
             }
         }

@@ -66,7 +66,10 @@ pub(super) async fn open(
 ) -> Result<Option<(Purge, Written)>, Error> {
     let bucket = door.bucket(warehouse).await?;
     let Some((purge, record)) = read(door, warehouse, &bucket, key).await else {
-        tracing::debug!(key, "no record of a purge, or not now");
+        tracing::debug!(
+            key,
+            "skipping an object that is not a purge record or can't be read now"
+        );
         return Ok(None);
     };
     if purge.request.is_none() {
@@ -81,7 +84,7 @@ pub(super) async fn open(
         let record = record_of(door, warehouse, &purge)?;
         Some((purge, door.files.write(&bucket, &record, owner).await?))
     } else {
-        tracing::info!(table = %purge.table, "not purged: it was not dropped with its files");
+        tracing::info!(table = %purge.table, "purge cancelled: the request did not drop the table");
         None
     };
     door.files.discard(&bucket, vec![record], owner).await;
