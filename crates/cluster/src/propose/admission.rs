@@ -118,6 +118,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::SetSigningKeyState(_)
         | Kind::RemoveSigningKey(_)
         | Kind::PutSealedSecret(_)
+        | Kind::ResealSecrets(_)
         // New or replaced: a user who is blocked, a policy that denies.
         | Kind::PutUser(_)
         | Kind::DeleteUser(_)

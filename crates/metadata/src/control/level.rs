@@ -24,6 +24,12 @@ pub const INDEX_GROUPS_ADDED: u32 = 7;
 pub const TABLE_LOCATIONS: u32 = 8;
 /// From this level on a table that is created under the UUID of a dropped one is not in that table's shares.
 pub const SHARES_END_WITH_TABLE: u32 = 8;
+/// From this level on small objects are spread over cells below 64 KiB, and drives pack small shards into their header page.
+pub const SMALL_CELLS: u32 = 9;
+/// From this level on the rebuild of a replaced drive sets a placement fence in every index group.
+pub const PLACEMENT_FENCES: u32 = 9;
+/// From this level on the sealing key can be rotated.
+pub const SEALING_KEY_ROTATED: u32 = 9;
 
 /// The level that a cluster must have before anybody proposes `command`: a node of an older version
 /// would stop at it, or read past a part of it.
@@ -40,6 +46,7 @@ pub fn level_of(command: &Kind) -> u32 {
         {
             2
         }
+        Kind::ResealSecrets(_) => SEALING_KEY_ROTATED,
         Kind::AddIndexGroups(_) => INDEX_GROUPS_ADDED,
         Kind::CreateWarehouse(create) if create.once.is_some() => 4,
         Kind::RemoveWarehouse(remove) if remove.once.is_some() => 4,

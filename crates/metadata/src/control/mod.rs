@@ -19,6 +19,7 @@ mod machine;
 mod model;
 mod names;
 mod read_error;
+mod restore;
 mod rows;
 mod table_locations;
 mod view;
@@ -26,7 +27,8 @@ mod view;
 pub use basis::{basis_absent, basis_revision};
 pub use level::{
     CLOSED_STAND_CLOSER, FEATURE_LEVEL, INDEX_GROUPS_ADDED, MOST_READ_FILLS, OBJECTS_RESTRIPED,
-    SHARED_BY_UUID, SHARES_END_WITH_TABLE, TABLE_LOCATIONS, level_of,
+    PLACEMENT_FENCES, SEALING_KEY_ROTATED, SHARED_BY_UUID, SHARES_END_WITH_TABLE, SMALL_CELLS,
+    TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::ControlMachine;
@@ -41,5 +43,6 @@ pub use names::{
     check_share_name, check_shared_name, fold_name, signing_key_id, signing_key_number,
 };
 pub use read_error::ReadError;
+pub use restore::{ClusterRows, RESTORE_SETTING};
 pub use table_locations::{AddedLocation, LocationKind, TableLocations};
-pub use view::{ControlCache, ControlView};
+pub use view::{ControlCache, ControlView, FIRST_SEALING_KEY};

@@ -14,6 +14,7 @@ mod keys;
 pub mod limits;
 mod machine;
 mod query;
+mod restore;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ mod version_id;
 mod version_row;
 
 pub use machine::IndexMachine;
+pub use restore::restore_changes;
 pub use version_id::VersionId;
 
 /// Name of this machine in errors, logs and metric labels.

@@ -22,6 +22,7 @@ mod limits;
 mod map;
 mod namespaces;
 mod once;
+mod sealing;
 mod secrets;
 mod shares;
 mod table_locations;

@@ -287,6 +287,19 @@ pub struct SealedSecretRow {
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }
+/// Which sealing key is current. Without this row it is the first one, "1". Feature level 9.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SealingKeyRow {
+    #[prost(string, tag = "1")]
+    pub key_id: ::prost::alloc::string::String,
+    /// no secret is sealed with another key any more
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+    #[prost(uint64, tag = "3")]
+    pub changed_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserRow {
     #[prost(string, tag = "1")]
@@ -763,7 +776,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 70, 71, 72, 73, 74, 75, 76, 77, 78, 100, 101, 102, 103, 104, 105, 106"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 70, 71, 72, 73, 74, 75, 76, 77, 78, 100, 101, 102, 103, 104, 105, 106"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -819,6 +832,9 @@ pub mod command {
         RemoveSigningKey(super::RemoveSigningKey),
         #[prost(message, tag = "34")]
         PutSealedSecret(super::PutSealedSecret),
+        /// feature level 9
+        #[prost(message, tag = "35")]
+        ResealSecrets(super::ResealSecrets),
         #[prost(message, tag = "40")]
         PutUser(super::PutUser),
         #[prost(message, tag = "41")]
@@ -1131,6 +1147,45 @@ pub struct PutSealedSecret {
     pub secret: ::core::option::Option<Sealed>,
     #[prost(message, optional, tag = "3")]
     pub based_on: ::core::option::Option<Basis>,
+}
+/// One step of a rotation of the sealing key. The first makes the key current: secrets sealed with another one are
+/// refused from then on.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResealSecrets {
+    #[prost(string, tag = "1")]
+    pub key_id: ::prost::alloc::string::String,
+    /// first step: must be current, and its rotation complete
+    #[prost(string, tag = "2")]
+    pub former_key_id: ::prost::alloc::string::String,
+    /// first step: those that have stored the key; refused if a member is missing
+    #[prost(uint64, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "4")]
+    pub secrets: ::prost::alloc::vec::Vec<ResealedSecret>,
+    #[prost(bool, tag = "5")]
+    pub is_last: bool,
+}
+/// The same secret, sealed with the current key. Its row keeps its revision, and is skipped if it has another one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResealedSecret {
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub ciphertext: ::prost::bytes::Bytes,
+    #[prost(oneof = "resealed_secret::Place", tags = "1, 2, 3")]
+    pub place: ::core::option::Option<resealed_secret::Place>,
+}
+/// Nested message and enum types in `ResealedSecret`.
+pub mod resealed_secret {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Place {
+        #[prost(string, tag = "1")]
+        AccessKeyId(::prost::alloc::string::String),
+        #[prost(uint64, tag = "2")]
+        SigningKey(u64),
+        #[prost(string, tag = "3")]
+        Name(::prost::alloc::string::String),
+    }
 }
 /// Whole rows replace whole rows; times and revision are filled in by apply.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

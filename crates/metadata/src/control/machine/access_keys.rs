@@ -20,7 +20,7 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     check::named("access key", &id, check_access_key_id(&id))?;
     check::description(&row.description)?;
     check::expiry(row.expires_ms, change.now_ms())?;
-    row.secret = Some(check::sealed("secret", row.secret)?);
+    row.secret = Some(super::sealing::current(change, "secret", row.secret)?);
     if row.user.is_empty() || !change.exists(&key::name(key::USER, &row.user))? {
         return Err(refuse(
             Reason::NoSuchUser,
@@ -91,7 +91,7 @@ pub(super) fn put_root_row(change: &mut Change<'_>, root: RootKey) -> Result<(),
         return Err(refuse(Reason::AlreadyExists, detail));
     }
     let row = AccessKeyRow {
-        secret: Some(check::sealed("secret", root.secret)?),
+        secret: Some(super::sealing::current(change, "secret", root.secret)?),
         access_key_id: id,
         enabled: true,
         created_ms: change.now_ms(),

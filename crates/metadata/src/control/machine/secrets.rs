@@ -15,7 +15,7 @@ fn get_signing_key(change: &Change<'_>, number: u64) -> Result<SigningKeyRow, St
 
 /// Adds a URL signing key. It verifies at once and signs when told to.
 pub(super) fn add_signing_key(change: &mut Change<'_>, command: AddSigningKey) -> Applied {
-    let secret = check::sealed("signing key", command.secret)?;
+    let secret = super::sealing::current(change, "signing key", command.secret)?;
     let row_key = key::number64(key::SIGNING_KEY, command.number);
     let there: Option<SigningKeyRow> = change.lookup("signing key", &row_key)?;
     if let Some(there) = there
@@ -126,7 +126,7 @@ pub(super) fn put_secret_row(
     secret: Option<Sealed>,
 ) -> Result<u64, Stop> {
     check::named("sealed secret", name, check_setting_key(name))?;
-    let secret = check::sealed("secret", secret)?;
+    let secret = super::sealing::current(change, "secret", secret)?;
     let row_key = key::name(key::SEALED_SECRET, name);
     let is_new = !change.exists(&row_key)?;
     if is_new && change.count(&[key::SEALED_SECRET], SEALED_SECRETS_MAX)? == SEALED_SECRETS_MAX {

@@ -70,6 +70,19 @@ impl ControlView {
         self.get::<AccessKeyRow, _>("access key", &key::name(key::ACCESS_KEY, id))
     }
 
+    /// The access keys of all users and of the root, in order of their ids, from behind `after`.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn access_keys(
+        &self,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<Vec<AccessKey>, ReadError> {
+        let (prefix, after) = (key::single(key::ACCESS_KEY), after.map(str::as_bytes));
+        self.list::<AccessKeyRow, _>("access key", &prefix, after, max)
+    }
+
     /// The access keys of a user in order of their ids.
     ///
     /// # Errors

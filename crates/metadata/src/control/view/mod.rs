@@ -1,14 +1,17 @@
 //! Typed, read-only access to the control rows of one consistent snapshot.
 
+mod backup;
 mod buckets;
 mod cache;
 mod catalog;
 mod identity;
 mod keys;
 mod map;
+mod sealing;
 mod sharing;
 
 pub use cache::ControlCache;
+pub use sealing::FIRST_SEALING_KEY;
 
 use super::keys as key;
 use super::model::{ClusterInfo, RowShapeError};

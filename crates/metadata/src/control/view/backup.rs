@@ -1,0 +1,60 @@
+//! What backups and restores ask of control state.
+
+use super::ControlView;
+use crate::control::keys as key;
+use crate::control::read_error::ReadError;
+use crate::control::restore::RESTORE_SETTING;
+use crate::control::rows::decode;
+use bytes::Bytes;
+use lakeport_kv::Direction;
+use lakeport_proto::control::{BucketRow, EntryRow};
+use prost::Message;
+use std::ops::Bound;
+
+impl ControlView {
+    /// Whether a restore waits for the operator's confirmation, or that can't be read. Until then no background work
+    /// may delete shards or table files.
+    pub fn is_restore_pending(&self) -> bool {
+        !matches!(self.setting_value(RESTORE_SETTING), Ok(None))
+    }
+
+    /// The tables and views of this view that are different or gone in a later one.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn entries_changed_in(&self, later: &Self) -> Result<Vec<EntryRow>, ReadError> {
+        match self.catalog_revision() == later.catalog_revision() {
+            true => Ok(Vec::new()),
+            false => self.changed_in(later, "entry", key::ENTRY),
+        }
+    }
+
+    /// The buckets of this view that are different or gone in a later one.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn buckets_changed_in(&self, later: &Self) -> Result<Vec<BucketRow>, ReadError> {
+        match self.buckets_revision() == later.buckets_revision() {
+            true => Ok(Vec::new()),
+            false => self.changed_in(later, "bucket", key::BUCKET),
+        }
+    }
+
+    fn changed_in<M: Message + Default>(
+        &self,
+        later: &Self,
+        what: &'static str,
+        tag: u8,
+    ) -> Result<Vec<M>, ReadError> {
+        let (from, to) = ([tag], [tag + 1]);
+        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let mut changed = Vec::new();
+        for row in self.rows().scan(from, to, Direction::Forward) {
+            let (key, value): (Bytes, Bytes) = row?;
+            if later.rows().get(&key)?.as_ref() != Some(&value) {
+                changed.push(decode(what, &key, value)?);
+            }
+        }
+        Ok(changed)
+    }
+}

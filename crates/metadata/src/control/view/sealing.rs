@@ -1,0 +1,36 @@
+//! The current sealing key, and the secrets that it seals.
+
+use super::ControlView;
+use crate::control::keys as key;
+use crate::control::limits::SEALED_SECRETS_MAX;
+use crate::control::model::SealedSecret;
+use crate::control::read_error::ReadError;
+use crate::control::rows::lookup;
+use lakeport_proto::control::{SealedSecretRow, SealingKeyRow};
+
+/// Id of the sealing key that a store is created with.
+pub const FIRST_SEALING_KEY: &str = "1";
+
+impl ControlView {
+    /// Which sealing key is current.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn sealing_key(&self) -> Result<SealingKeyRow, ReadError> {
+        let row = lookup(self.rows(), "sealing key", &key::single(key::SEALING_KEY))?;
+        Ok(row.unwrap_or_else(|| SealingKeyRow {
+            key_id: FIRST_SEALING_KEY.to_owned(),
+            is_complete: true,
+            ..SealingKeyRow::default()
+        }))
+    }
+
+    /// All sealed secrets of the cluster itself.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn sealed_secrets(&self) -> Result<Vec<SealedSecret>, ReadError> {
+        let prefix = key::single(key::SEALED_SECRET);
+        self.list::<SealedSecretRow, _>("sealed secret", &prefix, None, SEALED_SECRETS_MAX)
+    }
+}
