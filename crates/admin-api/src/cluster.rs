@@ -25,6 +25,9 @@ pub struct Cluster {
     pub cluster: String,
     /// The feature level in use.
     pub feature_level: u32,
+    /// The level above which it does not rise until the operator releases the hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feature_level_hold: Option<u32>,
     /// All nodes, including removed ones.
     pub nodes: Vec<Node>,
     /// Availability and fault tolerance.

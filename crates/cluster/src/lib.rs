@@ -40,8 +40,8 @@ pub use network::{
     Calls, NoPeers, Peer, PeerError, PeerService, PeerTransport, Question, Reply, RpcTransport,
 };
 pub use node::{
-    ClusterNode, Deps, Founding, GroupReadiness, LedGroup, NodeIdentity, Readiness, Stored,
-    n_voters,
+    ClusterNode, Deps, ExportReader, Founding, GroupExport, GroupReadiness, GroupStart, Import,
+    LedGroup, NodeIdentity, Readiness, Stored, n_voters,
 };
 pub use one_thread::SimulatedDrives;
 pub use recovery::{

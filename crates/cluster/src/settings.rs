@@ -20,6 +20,8 @@ pub struct Settings {
     pub door_address: String,
     /// What this binary understands.
     pub feature_level: u32,
+    /// Holds the cluster's feature level here, unless it is higher already.
+    pub hold_feature_level: Option<u32>,
     /// How long a command may wait and run before its proposer gives up.
     pub propose_timeout: Duration,
     /// How long a query waits for a leader: an election, and some.
@@ -115,6 +117,7 @@ impl Settings {
             cluster_address: String::new(),
             door_address: String::new(),
             feature_level: 1,
+            hold_feature_level: None,
             propose_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(5),
             start_timeout: Duration::from_secs(30),

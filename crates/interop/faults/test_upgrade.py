@@ -38,3 +38,47 @@ def test_nodes_are_upgraded_in_turn_under_load(make_cluster):
     first.spawn()
     assert first.exit_code(60) == 1
     assert "feature level" in first.log(), first.log()[-2000:]
+
+
+@pytest.mark.skipif(not OLD, reason="LAKEPORT_OLD_BIN names no older binary")
+@pytest.mark.parametrize("n_nodes", [1, 3])
+def test_a_held_upgrade_is_rolled_back(make_store, make_cluster, n_nodes):
+    whole = make_store() if n_nodes == 1 else make_cluster(n_nodes=n_nodes)
+    nodes = [whole] if n_nodes == 1 else whole.nodes
+    first = nodes[0]
+
+    def run(binary):
+        for node in nodes:
+            assert node.terminate(60) == 0, node.log()[-3000:]
+            node.binary = binary
+            node.start()
+
+    def info():
+        return first.cli_json("admin", "cluster", "info", "it")[0]
+
+    for node in nodes:
+        node.binary = OLD
+    whole.start()
+    content = Content(first, n_small=10).fill()
+    level = info()["featureLevel"]
+
+    # Only one node is told, and the old version sees the variable too.
+    nodes[-1].env["LAKEPORT_HOLD_FEATURE_LEVEL"] = str(level)
+    run(BINARY)
+    for size in (100, 20_000, 100_000, 3 << 20):
+        content.put(f"new/{size}", size)
+    content.put_multipart("new/multipart", [5 << 20, 20_000])
+    content.check()
+    assert (info()["featureLevel"], info()["featureLevelHold"]) == (level, level)
+    assert f"held at {level}" in first.cli("admin", "cluster", "info", "it").stdout
+
+    run(OLD)
+    content.put("old/again", 100_000)
+    content.check()
+
+    del nodes[-1].env["LAKEPORT_HOLD_FEATURE_LEVEL"]
+    run(BINARY)
+    content.check()
+    assert info()["featureLevel"] == level
+    first.cli("admin", "config", "reset", "it", "feature_level.hold")
+    wait_for(lambda: info()["featureLevel"] > level, "the level rises", 30)

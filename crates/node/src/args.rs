@@ -92,6 +92,11 @@ pub struct ServerArgs {
     /// of the metadata is left
     #[arg(long)]
     pub(crate) accept_log_loss: bool,
+    /// Keep the store at this feature level, so that an upgrade can be rolled back. The hold is stored: release it
+    /// with `lakeport admin config reset ALIAS feature_level.hold`
+    #[arg(long, env = "LAKEPORT_HOLD_FEATURE_LEVEL", value_name = "LEVEL",
+        value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) hold_feature_level: Option<u32>,
     /// Further authorities that identity providers are trusted by: a global option.
     #[arg(skip)]
     pub(crate) ca_file: Option<PathBuf>,

@@ -77,6 +77,7 @@ impl Setup<'_> {
         settings.accept_log_loss = self.args.accept_log_loss;
         settings.door_address = endpoint.to_owned();
         settings.feature_level = FEATURE_LEVEL;
+        settings.hold_feature_level = self.args.hold_feature_level;
         if let Some((_, links)) = self.cluster {
             settings.cluster_address.clone_from(&links.address);
             settings.start_timeout = CLUSTER_START_TIMEOUT;

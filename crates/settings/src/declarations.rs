@@ -144,4 +144,17 @@ settings! {
         help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
         parse: |text| parse::duration_or_off(text, "1m", "366d"),
     }
+
+    FEATURE_LEVEL_HOLD: Option<u32> {
+        name: "feature_level.hold",
+        default: "off",
+        help: "Feature level above which the store does not rise, so that an upgrade can be rolled back, or off",
+        parse: |text| match text {
+            "off" => Ok(None),
+            _ => {
+                let level = text.parse().ok().filter(|level| *level > 0);
+                level.map(Some).ok_or_else(|| "write off, or a feature level such as 7".to_owned())
+            }
+        },
+    }
 }

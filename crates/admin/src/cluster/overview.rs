@@ -12,8 +12,10 @@ use axum::Json;
 use axum::extract::State;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, IndexGroup, Node};
 use lakeport_placement::Move;
+use lakeport_settings::FEATURE_LEVEL_HOLD;
 use lakeport_types::DriveId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +27,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Cluster>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
+    let feature_level_hold =
+        FEATURE_LEVEL_HOLD.try_get(&admin.control(Freshness::Linearizable).await?)?;
     let planned = Arc::clone(&map);
     let positions = compute(move || positions(&planned)).await?;
     let groups = map.index_groups.values();
@@ -32,6 +36,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Clu
     Ok(Json(api::Cluster {
         cluster: map.cluster.id.to_string(),
         feature_level: map.cluster.feature_level,
+        feature_level_hold,
         nodes: describe(&admin, &map),
         health: health(admin.health.report()),
         positions,

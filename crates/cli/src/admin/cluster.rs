@@ -179,6 +179,13 @@ fn info_text(Status { cluster, jobs }: &Status) -> String {
         format!("Nodes: {}", nodes_text(&nodes)),
         format!("Can lose: {}", can_lose(health, nodes.len())),
     ];
+    if let Some(hold) = cluster.feature_level_hold {
+        let release = "lakeport admin config reset ALIAS feature_level.hold";
+        lines.insert(
+            1,
+            format!("Feature level: held at {hold} (release: {release})"),
+        );
+    }
     let problems = health.reasons.iter().chain(&positions.stuck);
     lines.extend(problems.map(|line| format!("! {line}")));
     lines.push(format!("Positions: {}", positions_text(positions)));
@@ -302,6 +309,7 @@ mod tests {
         let cluster = api::Cluster {
             cluster: "c1".into(),
             feature_level: 2,
+            feature_level_hold: None,
             nodes: vec![
                 node(1, NodeState::Ok, false, false),
                 node(2, NodeState::Down, true, true),

@@ -12,8 +12,9 @@ use crate::types::{Entry, LeaderId, LogId, Membership, Payload, PeerNode};
 use lakeport_kv::{Durability, Kv};
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::control::{
-    Found, Reason, StartIncarnation, command::Kind as Command, outcome::Kind as Outcome,
+    Found, Reason, SetSetting, StartIncarnation, command::Kind as Command, outcome::Kind as Outcome,
 };
+use lakeport_settings::FEATURE_LEVEL_HOLD;
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,11 +83,47 @@ impl Groups {
         }
     }
 
-    /// Begins a life of this node, and returns its number.
-    pub(super) async fn begin_life(&self, node: NodeId, settings: &Settings) -> Result<u64, Error> {
+    /// Stores the hold of the feature level that this node was started with. It comes first: once the node has
+    /// announced its version, any leader may raise the level.
+    async fn hold_level(&self, current: Option<u32>, settings: &Settings) -> Result<(), Error> {
+        // A node without control state is new, and not part of an upgrade.
+        let Some((level, current)) = settings.hold_feature_level.zip(current) else {
+            return Ok(());
+        };
+        if current > level {
+            tracing::warn!(
+                "--hold-feature-level {level} is ignored: the store is at level {current} already"
+            );
+            return Ok(());
+        }
+        let command = || {
+            Command::SetSetting(SetSetting {
+                key: FEATURE_LEVEL_HOLD.name().to_owned(),
+                value: level.to_string(),
+                source: "server".to_owned(),
+                changed_by: format!("node {}", self.node),
+                ..SetSetting::default()
+            })
+        };
+        match self.insist(settings, command).await? {
+            Outcome::Refused(refused) => Err(Error::Raft {
+                plane: Plane::Control,
+                reason: format!("the feature level can't be held: {}", refused.detail),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Begins a life of this node, and returns its number. `level` is the cluster's feature level as the node last knew it.
+    pub(super) async fn begin_life(
+        &self,
+        level: Option<u32>,
+        settings: &Settings,
+    ) -> Result<u64, Error> {
+        self.hold_level(level, settings).await?;
         let command = || {
             Command::StartIncarnation(StartIncarnation {
-                node_id: node.0,
+                node_id: self.node.0,
                 cluster_address: settings.cluster_address.clone(),
                 door_address: settings.door_address.clone(),
                 feature_level: settings.feature_level,

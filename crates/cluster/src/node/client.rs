@@ -141,7 +141,8 @@ impl Groups {
         Ok(Some(control::outcome::Kind::Refused(control::Refused {
             reason: control::Reason::WrongState.into(),
             detail: format!(
-                "this needs feature level {needed}, which the cluster has not reached: upgrade all nodes"
+                "this needs feature level {needed}, which the cluster has not reached: upgrade all nodes, and \
+                 release the hold if `lakeport admin cluster info` shows one"
             ),
         })))
     }

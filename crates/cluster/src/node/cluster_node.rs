@@ -1,6 +1,7 @@
 use super::beginning::{RETRY, begin_log, end_beginning};
 use super::boot;
 use super::clock_watch::{self, ClockError};
+use super::export::GroupExport;
 use super::founding::{addresses, first_members, identity_of, joined, rehearse};
 use super::freshness::ControlFreshness;
 use super::groups::Groups;
@@ -22,7 +23,7 @@ use futures::future::BoxFuture;
 use lakeport_env::Clock;
 use lakeport_kv::Kv;
 use lakeport_metadata::control::{ClusterMap, ControlView};
-use lakeport_metadata::{MetadataClient, Plane, WriteIds};
+use lakeport_metadata::{MetadataClient, MetadataError, Plane, WriteIds};
 use lakeport_proto::control::Found;
 use lakeport_types::{ClusterId, IndexGroupId, NodeId};
 use parking_lot::RwLock;
@@ -216,7 +217,8 @@ impl ClusterNode {
                 }
                 _ => groups.elect().await?,
             }
-            let incarnation = groups.begin_life(identity.node, &settings).await?;
+            let level = map.map(|map| map.cluster.feature_level);
+            let incarnation = groups.begin_life(level, &settings).await?;
             if row.beginning != Beginning::Over {
                 // A node without a vote gets its copy later than that, and would have forgotten everybody.
                 groups.get_control_state(&settings).await?;
@@ -310,6 +312,17 @@ impl ClusterNode {
     /// that is known, or where no other node is up; gives up after two seconds.
     pub fn say_farewell(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.groups.say_farewell())
+    }
+
+    /// Freezes this node's copy of a group, with everything acknowledged before the call. `None` if it has no such copy.
+    ///
+    /// # Errors
+    /// The group is unavailable, or can't be read.
+    pub fn export(
+        &self,
+        plane: Plane,
+    ) -> BoxFuture<'_, Result<Option<GroupExport>, MetadataError>> {
+        Box::pin(self.groups.export(plane))
     }
 
     /// The index groups placed here.

@@ -15,6 +15,7 @@ use lakeport_metadata::{Freshness, MetadataClient, Plane};
 use lakeport_proto::control::{
     NodeState, RaiseFeatureLevel, SetNodeState, command::Kind as Command,
 };
+use lakeport_settings::FEATURE_LEVEL_HOLD;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +50,9 @@ pub(super) async fn run(groups: Arc<Groups>) {
         let Ok(Some(map)) = view.map() else { continue };
         members.keep(&groups, &control, &view, &map).await;
         let has_unbound = view.has_unbound_tables().unwrap_or_default();
-        raise_level(&groups, &map, has_unbound).await;
+        if let Ok(hold) = FEATURE_LEVEL_HOLD.try_get(&view) {
+            raise_level(&groups, &map, hold, has_unbound).await;
+        }
         // Before that nobody may have had the time to answer this leader.
         let knows_all = led_for > DOWN_AFTER;
         let past = (&mut farewells, &mut slow);
@@ -58,12 +61,13 @@ pub(super) async fn run(groups: Arc<Groups>) {
 }
 
 /// Lets the cluster use what all its nodes understand by now: after a rolling upgrade. From then on none
-/// of them can go back to the older version. What comes with a level may take more than one command: it is asked for
+/// of them can go back to the older version, so it stops at the operator's `hold`. What comes with a level may take more than one command: it is asked for
 /// again as long as something is left of it.
-async fn raise_level(groups: &Groups, map: &ClusterMap, is_left: bool) {
+async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, is_left: bool) {
     let nodes = map.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::NodeRemoved && !node.lost);
     let common = nodes.map(|node| node.feature_level).min();
+    let common = common.map(|common| hold.map_or(common, |hold| common.min(hold)));
     let now = map.cluster.feature_level;
     let Some(level) = common.filter(|level| *level > now || is_left) else {
         return;
