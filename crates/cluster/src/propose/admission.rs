@@ -66,6 +66,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::DeleteObject(_)
         | Kind::AbortUpload(_)
         | Kind::PayDebts(_)
+        | Kind::FencePlacement(_)
         | Kind::DropGarbage(_)
         | Kind::QueueOrphans(_) => false,
     }

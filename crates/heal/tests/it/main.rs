@@ -9,6 +9,7 @@
 
 mod garbage;
 mod hooked;
+mod late_commit;
 mod looks;
 mod moves;
 mod planner;

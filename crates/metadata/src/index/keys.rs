@@ -9,6 +9,7 @@ use lakeport_types::WriteId;
 pub(super) mod table {
     pub(crate) const GROUP: u8 = 0x01;
     pub(crate) const INCARNATION: u8 = 0x02;
+    pub(crate) const PLACEMENT_FENCE: u8 = 0x03;
     pub(crate) const BUCKET: u8 = 0x10;
     pub(crate) const BUCKET_DETAILS: u8 = 0x11;
     pub(crate) const DROPPED_BUCKET: u8 = 0x12;
@@ -52,6 +53,10 @@ pub(super) fn group() -> Vec<u8> {
 
 pub(super) fn incarnation(incarnation: u64) -> Vec<u8> {
     build(table::INCARNATION, &[&incarnation.to_be_bytes()])
+}
+
+pub(super) fn placement_fence(placement_group: u32) -> Vec<u8> {
+    build(table::PLACEMENT_FENCE, &[&placement_group.to_be_bytes()])
 }
 
 /// A row of a table that has one row per bucket, and the head of tables that have many.

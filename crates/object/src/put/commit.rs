@@ -67,12 +67,14 @@ impl Engine {
     }
 
     /// A last look at the placement group of a write, before its record is proposed: shards on a
-    /// drive that the map no longer names don't count as flushed.
+    /// drive that the map no longer names don't count as flushed. The record carries the epoch of
+    /// this check, so the index can refuse it if it arrives after a later drive replacement.
     pub(crate) async fn recheck(&self, stripes: &mut Stripes, hold: &Hold) -> Result<(), Error> {
         let group = self.placement(stripes.group, Freshness::Confirmed).await?;
         if group.epoch == stripes.group_epoch {
             return Ok(());
         }
+        stripes.group_epoch = stripes.group_epoch.max(group.epoch);
         let before = stripes.flushed;
         for (drive, shard) in hold.targets() {
             let still_named = group.drives_of(shard.index).any(|d| d == *drive);

@@ -1,8 +1,9 @@
+use super::placed::Placed;
 use crate::engine::Engine;
 use crate::error::Error;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_proto::index::{self, answer, query};
+use lakeport_proto::index::{self, answer, command, outcome, query};
 use lakeport_types::IndexGroupId;
 
 /// The writes that had an id at one moment: each of them may be committed until its home group has
@@ -55,6 +56,29 @@ impl Engine {
                 }
             }
             Ok(writes.homes.iter().all(|(.., is_over)| *is_over))
+        })
+    }
+
+    /// Makes an index group refuse new writes in a placement group that were last checked against an
+    /// older epoch of it. Every such write that was committed is seen by later queries. Needs feature
+    /// level 9.
+    ///
+    /// # Errors
+    /// When the index group is unavailable. Safe to repeat.
+    pub fn fence_placement<'a>(
+        &'a self,
+        home: IndexGroupId,
+        placed: &'a Placed,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let fence = command::Kind::FencePlacement(index::FencePlacement {
+                placement_group: placed.id().0,
+                group_epoch: placed.epoch(),
+            });
+            match self.metadata().propose_index(home, fence).await? {
+                outcome::Kind::Done(_) => Ok(()),
+                other => Err(Error::unexpected("Done", &other)),
+            }
         })
     }
 

@@ -7,7 +7,7 @@ pub struct Striped {
     pub write_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
     pub placement_group: u32,
-    /// epoch of the group under which the shards were written
+    /// latest epoch of the group that `flushed` was checked against
     #[prost(uint64, tag = "3")]
     pub group_epoch: u64,
     /// k
@@ -16,7 +16,7 @@ pub struct Striped {
     /// m
     #[prost(uint32, tag = "5")]
     pub parity: u32,
-    /// multiple of 64 KiB, at most 1 MiB
+    /// multiple of 64 KiB, at most 1 MiB; or of 64 bytes, for one stripe of smaller cells (feature level 9)
     #[prost(uint32, tag = "6")]
     pub cell_bytes: u32,
     /// bytes of the object or part
@@ -215,7 +215,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 40, 41, 42, 43, 44, 50, 51, 52, 53"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -272,6 +272,9 @@ pub mod command {
         /// bytes were written anew in another placement group; feature level 6
         #[prost(message, tag = "53")]
         MoveBody(super::MoveBody),
+        /// no more commits under older maps of a placement group; feature level 9
+        #[prost(message, tag = "54")]
+        FencePlacement(super::FencePlacement),
     }
 }
 /// A node begins a life in this group: it gets its first write epoch. Earlier lives of the node stay
@@ -577,6 +580,14 @@ pub struct ShardDebt {
     pub placement_group: u32,
     #[prost(uint32, tag = "3")]
     pub flushed: u32,
+}
+/// From now on, a new write in this placement group is refused with BELOW_FENCE if its `group_epoch` is lower. Never lowers the fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FencePlacement {
+    #[prost(uint32, tag = "1")]
+    pub placement_group: u32,
+    #[prost(uint64, tag = "2")]
+    pub group_epoch: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PayDebts {

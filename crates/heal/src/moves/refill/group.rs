@@ -15,6 +15,9 @@ use tokio::time::Instant;
 /// flush above all. What large ones take of memory is bounded by the engine.
 pub(crate) const REFILLED_AT_ONCE: usize = 64;
 
+/// The feature level from which index groups know placement fences.
+const PLACEMENT_FENCES: u32 = 9;
+
 /// How far an attempt has come.
 pub(super) enum Reached {
     Release,
@@ -37,7 +40,6 @@ pub(super) struct Refill {
     pub(super) placed: Placed,
     /// The positions that may lack shards, as bits.
     pub(super) positions: u32,
-    pub(super) homes: Vec<IndexGroupId>,
     /// Since when this node knows of the new drives.
     pub(super) seen: Instant,
     /// Nodes that work and nodes that receive.
@@ -48,14 +50,21 @@ pub(super) struct Refill {
 impl Refill {
     pub(super) async fn run(&self) -> Result<Reached, NotYet> {
         let began = Instant::now();
+        let is_last_pass = began >= self.seen + SETTLE;
+        // An index group that is added after this only gets writes that know the new drive.
+        let map = self.shared.newest_map().await?;
         let mut missed = Missed::default();
-        for home in &self.homes {
+        for home in map.index_groups.keys() {
+            if is_last_pass && map.cluster.feature_level >= PLACEMENT_FENCES {
+                let engine = &self.shared.engine;
+                engine.fence_placement(*home, &self.placed).await?;
+            }
             self.refill_from(*home, &mut missed).await?;
         }
         if missed.left > 0 {
             return Err(NotYet::Missing(missed.left));
         }
-        if began < self.seen + SETTLE {
+        if !is_last_pass {
             return Ok(Reached::TooEarly);
         }
         self.shared.release(&self.placed, self.positions).await?;

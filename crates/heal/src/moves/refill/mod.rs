@@ -12,10 +12,10 @@
 //!   something to do. One flush of the new drive serves all that wait for it.
 //! - **Only what is missing is read for**: the new drive is asked for its list first.
 //!
-//! A position is released after a look at all writes of its group that found or brought everything home, and
-//! began when no writer could still rest on a map without the new drive. A write that was checked against the
-//! map before that, and was committed only after the look, may count on the lost drive. It takes an
-//! election in between; a read or the next scrub finds what it lacks.
+//! A position is released after a pass over all writes of its group that found or rebuilt everything. That
+//! last pass begins when no writer can still use a map without the new drive, and first sets a placement
+//! fence in each index group. A delayed commit that counts on the lost drive is therefore either seen by the
+//! pass or refused. Below feature level 9 there is no fence, and a read or the next scrub finds such a write.
 
 mod group;
 mod plan;
@@ -131,7 +131,6 @@ impl Shared {
                 shared: Arc::clone(self),
                 placed,
                 positions: gap.positions,
-                homes: map.index_groups.keys().copied().collect(),
                 seen,
                 share: (plan.workers, plan.receivers),
                 job: Arc::clone(&job),

@@ -31,7 +31,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CommitVersion) -> Step<Outcome> {
         if let Some(again) = committed_before(tx, &bucket, &id, striped, current.as_ref())? {
             return Ok(Outcome::Committed(again));
         }
-        tx.check_fence(&id)?;
+        tx.check_fence(&id, striped)?;
     }
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;

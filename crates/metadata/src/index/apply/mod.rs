@@ -15,6 +15,7 @@ mod maintenance;
 mod move_body;
 mod part_sets;
 mod parts;
+mod placement_fence;
 mod precondition;
 mod references;
 mod releasing;
@@ -58,6 +59,7 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::DropGarbage(c) => maintenance::drop_garbage(tx, &c),
         Command::QueueOrphans(c) => maintenance::queue_orphans(tx, c),
         Command::MoveBody(c) => move_body::apply(tx, c),
+        Command::FencePlacement(c) => placement_fence::raise(tx, &c),
     }
 }
 

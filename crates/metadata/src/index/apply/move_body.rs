@@ -66,7 +66,7 @@ fn exchange(
     }
     let write = match references::find(tx, id)? {
         None => {
-            tx.check_fence(id)?;
+            tx.check_fence(id, &write)?;
             references::create(tx, &write)?;
             write
         }

@@ -24,7 +24,7 @@ pub(super) fn commit(tx: &mut Tx<'_, '_>, c: CommitPart) -> Step<Outcome> {
                 _ => Err(Stop::invalid(format!("write {write} was committed before"))),
             };
         }
-        tx.check_fence(&write)?;
+        tx.check_fence(&write, striped)?;
         references::create(tx, striped)?;
     }
     store(tx, &id, number, part, before)

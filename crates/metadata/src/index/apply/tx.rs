@@ -2,7 +2,7 @@ use crate::index::keys;
 use crate::index::rows::read_message;
 use crate::{ApplyContext, ApplyError, Overlay};
 use lakeport_kv::Rows;
-use lakeport_proto::index::{GroupRow, Reason, Refused};
+use lakeport_proto::index::{GroupRow, Reason, Refused, Striped};
 use lakeport_types::{IndexGroupId, WriteId};
 use prost::Message;
 
@@ -121,8 +121,9 @@ impl<'t, 'o> Tx<'t, 'o> {
     }
 
     /// Refuses a write that the fence has passed, so that what drives were told to be an orphan can
-    /// never be committed afterwards.
-    pub(super) fn check_fence(&self, write: &WriteId) -> Step<()> {
+    /// never be committed afterwards; and one that relies on a map from before a drive was replaced.
+    pub(super) fn check_fence(&self, write: &WriteId, striped: &Striped) -> Step<()> {
+        super::placement_fence::check(self, striped)?;
         if write.epoch < self.group.fence {
             return Err(Stop::refused(
                 Reason::BelowFence,

@@ -221,3 +221,30 @@ fn malformed_bodies_are_refused() {
     check(|w| w.write_id = w.write_id.slice(..27));
     check(|w| w.write_id = [&[1], &w.write_id[1..]].concat().into());
 }
+
+#[test]
+fn a_placement_fence_refuses_new_writes_under_older_maps() {
+    let mut g = Group::new();
+    let before = g.write();
+    let committed = g.put_command("before", "a", &before);
+    g.ok(Command::CommitVersion(committed.clone()));
+    // The second, lower one changes nothing.
+    for group_epoch in [3, 1] {
+        g.ok(Command::FencePlacement(FencePlacement {
+            placement_group: before.placement_group,
+            group_epoch,
+        }));
+    }
+    g.ok(Command::CommitVersion(committed));
+    let mut write = g.write();
+    (write.placement_group, write.group_epoch) = (before.placement_group, 2);
+    let command = g.put_command("k", "a", &write);
+    g.refused(Command::CommitVersion(command), Reason::BelowFence);
+    write.group_epoch = 3;
+    let command = g.put_command("k", "a", &write);
+    g.ok(Command::CommitVersion(command));
+    let mut elsewhere = g.write();
+    elsewhere.placement_group = before.placement_group + 1;
+    let command = g.put_command("other", "a", &elsewhere);
+    g.ok(Command::CommitVersion(command));
+}
