@@ -13,7 +13,7 @@ use crate::map::SegmentRow;
 use crate::segment::{Reservation, Segment, SegmentHeader, encode_segment_header, file_name};
 use crate::space::Taker;
 use futures::future::BoxFuture;
-use lakeport_env::{ALIGN, AlignedBuf, round_up};
+use lakeport_env::{ALIGN, AlignedBuf};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -197,13 +197,14 @@ impl Drive {
         let offset = record.location.offset;
         let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
         if payload.len() <= COPY_BYTES {
-            let mut whole = AlignedBuf::zeroed(ALIGN + round_up(payload.len()));
-            encode_header(&mut whole, key, drive, record, inline);
-            whole[ALIGN..ALIGN + payload.len()].copy_from_slice(&payload);
+            let mut whole = AlignedBuf::zeroed(record.footprint_len());
+            encode_header(&mut whole, key, drive, record, inline, &payload);
+            let body = &payload[..record.body_len()];
+            whole[ALIGN..ALIGN + body.len()].copy_from_slice(body);
             return self.device.write(segment.file, offset, whole).await;
         }
         let mut header = AlignedBuf::zeroed(ALIGN);
-        encode_header(&mut header, key, drive, record, inline);
+        encode_header(&mut header, key, drive, record, inline, &payload);
         payload.pad_to_page();
         let (head, body) = tokio::join!(
             self.device.write(segment.file, offset, header),

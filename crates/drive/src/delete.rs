@@ -93,6 +93,7 @@ impl Drive {
         let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("at most 1 MiB");
         let record = ExtentRecord {
             kind: Kind::Tombstones,
+            packed: false,
             shard: ExtentRecord::NO_SHARD,
             instance: number,
             place: ShardPlace {

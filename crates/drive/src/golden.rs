@@ -3,7 +3,7 @@
 
 use crate::extent::{
     ExtentRecord, Kind, Location, MacKey, decode_header, decode_tombstones, decode_trailer,
-    encode_header, encode_tombstones, encode_trailer, payload_hash,
+    encode_header, encode_tombstones, encode_trailer, payload_hash, payload_of,
 };
 use crate::keyring::Keyring;
 use crate::keys;
@@ -119,6 +119,7 @@ fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
     let tombstones = encode_tombstones(&gone);
     let base = ExtentRecord {
         kind: Kind::Data,
+        packed: false,
         shard: shard(),
         instance: 0x0300_0000_0001,
         place: place(),
@@ -188,7 +189,7 @@ async fn segments() {
     let mut records = Vec::new();
     for (record, inline, payload) in extents() {
         let mut whole = vec![0; usize::try_from(record.footprint()).unwrap()];
-        encode_header(&mut whole, &key(), drive(), &record, &inline);
+        encode_header(&mut whole, &key(), drive(), &record, &inline, &payload);
         whole[ALIGN..ALIGN + payload.len()].copy_from_slice(&payload);
         let buf = AlignedBuf::from_slice(&whole);
         device
@@ -235,6 +236,21 @@ async fn segments() {
             }
         }
     }
+}
+
+/// The first extent of `extents`, packed: format 2.
+#[test]
+fn packed_extents() {
+    let (mut record, inline, payload) = extents().remove(0);
+    record.packed = true;
+    let mut whole = vec![0; record.footprint_len()];
+    encode_header(&mut whole, &key(), drive(), &record, &inline, &payload);
+    whole[ALIGN..].copy_from_slice(&payload[..ALIGN]);
+    let golden = std::fs::read("tests/data/v2/packed-extent.bin").unwrap();
+    assert!(golden == whole, "differs from what version 2 wrote");
+    let found = decode_header(&golden[..ALIGN], &key(), drive(), record.location);
+    assert_eq!(found, Some((record.clone(), &inline[..])));
+    assert!(payload_of(&record, &golden)[..] == payload[..]);
 }
 
 /// Rows of the extent map, one in a line: family, key, value.

@@ -51,6 +51,7 @@ mod writer;
 pub use answer::{Answer, Damage};
 pub use drive::Drive;
 pub use error::Error;
+pub use extent::small_shard_footprint;
 pub use health::DriveState;
 pub use keys::FAMILIES;
 pub use limits::{

@@ -1,14 +1,15 @@
 use crate::answer::{Answer, Damage};
 use crate::drive::Drive;
-use crate::extent::{ExtentRecord, Kind, decode_header, decode_trailer};
+use crate::extent::{ExtentRecord, Kind, decode_header, decode_trailer, payload_of};
 use crate::limits::{MAX_READ_BLOCKS, MAX_TRAILER_BYTES};
 use crate::map::Lookup;
 use crate::segment::{Pin, payload_is_whole};
 use crate::shard::{Blocks, ShardStat, Trailer};
 use futures::future::{BoxFuture, try_join_all};
 use lakeport_checksum::{BLOCK, block_hash, shard_root};
-use lakeport_env::{ALIGN, AlignedBuf, round_up};
+use lakeport_env::{ALIGN, AlignedBuf};
 use lakeport_types::{PlacementGroupId, ShardId, WriteId};
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 /// Times a read looks again when what it reads is moved or given away under it. Each time upkeep
@@ -97,8 +98,7 @@ impl Drive {
             let blocks = index(from) / BLOCK..index(to).div_ceil(BLOCK);
             let some = extent.hashes.get(blocks);
             hashes.extend_from_slice(some.ok_or(Answer::corrupt(Damage::Map))?);
-            let pin = self.pin(extent)?;
-            reads.push(self.read_piece(pin, extent.payload_offset() + from, index(to - from)));
+            reads.push(self.read_payload(extent, from, to));
         }
         let mut parts = try_join_all(reads).await?;
         let data = match parts.len() {
@@ -118,6 +118,24 @@ impl Drive {
             hashes,
             shard_len: lookup.shard_len,
         })
+    }
+
+    /// Bytes `[from, to)` of an extent's payload, in one device read.
+    async fn read_payload(
+        &self,
+        extent: &ExtentRecord,
+        from: u64,
+        to: u64,
+    ) -> Result<AlignedBuf, Miss> {
+        let pin = self.pin(extent)?;
+        if !extent.packed {
+            let offset = extent.payload_offset() + from;
+            return self.read_piece(pin, offset, index(to - from)).await;
+        }
+        let whole = self.read_piece(pin, extent.location.offset, extent.footprint_len());
+        let whole = whole.await?;
+        let payload = payload_of(extent, &whole);
+        Ok(AlignedBuf::from_slice(&payload[index(from)..index(to)]))
     }
 
     fn pin(&self, extent: &ExtentRecord) -> Result<Pin, Miss> {
@@ -163,11 +181,11 @@ impl Drive {
         for extent in &lookup.extents {
             let with_payload = extent.kind == Kind::Trailer;
             let found = self.read_extent(extent, with_payload).await?;
-            if with_payload && !payload_is_whole(extent, found.payload()) {
+            if with_payload && !payload_is_whole(extent, &found.payload()) {
                 return Err(bad());
             }
             bytes.extend_from_slice(&found.inline);
-            bytes.extend_from_slice(found.payload());
+            bytes.extend_from_slice(&found.payload());
             if bytes.len() > MAX_TRAILER_BYTES {
                 return Err(bad());
             }
@@ -187,20 +205,22 @@ impl Drive {
     ) -> Result<ReadExtent, Miss> {
         let pin = self.pin(expected)?;
         let len = match with_payload {
-            true => expected.len as usize,
-            false => 0,
+            true => expected.footprint_len(),
+            false => ALIGN,
         };
-        let whole = self
-            .read_piece(pin, expected.location.offset, ALIGN + round_up(len))
-            .await?;
+        let whole = self.read_piece(pin, expected.location.offset, len).await?;
         let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
         let header = decode_header(&whole[..ALIGN], key, drive, expected.location);
         let Some((record, inline)) = header.filter(|(found, _)| is_same(found, expected)) else {
             return Err(Answer::corrupt(Damage::Header).into());
         };
-        drop(record);
         let inline = inline.to_vec();
-        Ok(ReadExtent { inline, whole, len })
+        let record = with_payload.then_some(record);
+        Ok(ReadExtent {
+            inline,
+            whole,
+            record,
+        })
     }
 
     /// Whether a finished shard is here, from the map alone. Cancel safe.
@@ -303,13 +323,14 @@ impl Drive {
 struct ReadExtent {
     inline: Vec<u8>,
     whole: AlignedBuf,
-    /// Bytes of the payload, which begins behind the page of the header.
-    len: usize,
+    /// `None` if only the header was read.
+    record: Option<ExtentRecord>,
 }
 
 impl ReadExtent {
-    fn payload(&self) -> &[u8] {
-        &self.whole[ALIGN..ALIGN + self.len]
+    fn payload(&self) -> Cow<'_, [u8]> {
+        let record = self.record.as_ref();
+        record.map_or(Cow::Borrowed(&[]), |record| payload_of(record, &self.whole))
     }
 }
 

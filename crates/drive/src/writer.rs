@@ -1,7 +1,8 @@
 use crate::drive::Drive;
 use crate::error::Error;
 use crate::extent::{
-    ExtentRecord, INLINE_BYTES, Kind, Location, check_trailer, encode_trailer, payload_hash,
+    ExtentRecord, INLINE_BYTES, Kind, Location, can_pack, check_trailer, encode_trailer,
+    payload_hash,
 };
 use crate::in_flight::InFlight;
 use crate::limits::{HOLD_BYTES, MAX_EXTENT_BYTES, MAX_SHARD_BYTES, MAX_WRITERS};
@@ -38,6 +39,7 @@ pub struct ShardWriter {
     /// Whether the map may forget the attempt: not once a trailer is on its way, because on the
     /// drive the shard may be complete from then on.
     may_abandon: bool,
+    may_pack: bool,
 }
 
 /// Data of a shard with its hashes, not sent yet.
@@ -84,11 +86,18 @@ impl Drive {
             held: None,
             in_flight: InFlight::default(),
             may_abandon: true,
+            may_pack: false,
         })
     }
 }
 
 impl ShardWriter {
+    /// Allows a small shard to be stored as a packed extent, which releases before feature level 9
+    /// can't read.
+    pub fn allow_packing(&mut self) {
+        self.may_pack = true;
+    }
+
     /// Appends whole blocks of 64 KiB, at most 1 MiB of them; only the last append of a shard may
     /// end in a shorter block. `hashes` are those of the blocks, in order.
     ///
@@ -211,6 +220,7 @@ impl ShardWriter {
         if !trailer.is_empty() {
             record.trailer_len = len_u32(trailer.len());
             record.shard_len = self.len;
+            record.packed = self.may_pack && at == 0 && can_pack(append.data.len(), trailer.len());
         }
         self.send(record, trailer.to_vec(), append.data).await
     }
@@ -243,6 +253,7 @@ impl ShardWriter {
         self.sequence += 1;
         ExtentRecord {
             kind,
+            packed: false,
             shard: self.shard,
             instance: self.instance,
             place: self.place,

@@ -17,6 +17,9 @@ const BLOCK: u32 = {
 /// Largest cell. An upload holds 1 + m of them, and a range within one touches one drive.
 const MAX_CELL_BYTES: u32 = 1024 * 1024;
 
+/// Cells below a block are multiples of this, which suits the vector kernels.
+const SMALL_CELL_STEP: u32 = 64;
+
 /// Largest size a layout takes, far above any object, so that no sum here can overflow.
 const MAX_SIZE: u64 = 1 << 56;
 
@@ -34,7 +37,7 @@ const MAX_SIZE: u64 = 1 << 56;
 pub struct Layout {
     /// k and m.
     pub geometry: Geometry,
-    /// Bytes of a full cell: a multiple of a block.
+    /// Bytes of a full cell: a multiple of a block, or less than a block if there is one stripe.
     pub cell_bytes: u32,
     /// Bytes of the object.
     pub size: u64,
@@ -60,11 +63,18 @@ impl Layout {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLayout`] unless the geometry is valid, cells are of one block up to 1 MiB in
-    /// whole blocks, and the size is below 2^56.
+    /// [`Error::InvalidLayout`] unless the geometry is valid, the size is below 2^56, and cells
+    /// are whole blocks up to 1 MiB, or multiples of 64 bytes below a block that hold the object in
+    /// one stripe. Either way every cell begins on a block of its shard.
     pub fn new(geometry: Geometry, cell_bytes: u32, size: u64) -> Result<Self, Error> {
-        let cell_is_valid =
-            (BLOCK..=MAX_CELL_BYTES).contains(&cell_bytes) && cell_bytes.is_multiple_of(BLOCK);
+        let cell_is_valid = match cell_bytes {
+            0 => false,
+            1..BLOCK => {
+                let one_stripe = u64::from(cell_bytes) * u64::from(geometry.data);
+                cell_bytes.is_multiple_of(SMALL_CELL_STEP) && size <= one_stripe
+            }
+            BLOCK.. => cell_bytes <= MAX_CELL_BYTES && cell_bytes.is_multiple_of(BLOCK),
+        };
         let geometry_is_valid = Geometry::new(geometry.data, geometry.parity).is_some();
         if !cell_is_valid || !geometry_is_valid || size > MAX_SIZE {
             return Err(Error::InvalidLayout {
@@ -91,6 +101,20 @@ impl Layout {
         let share = size.div_ceil(u64::from(k.max(1)));
         let share = u32::try_from(share).unwrap_or(u32::MAX).min(MAX_CELL_BYTES);
         share.div_ceil(BLOCK).max(1) * BLOCK
+    }
+
+    /// One stripe that spreads an object evenly over its first `n` data shards, in cells below a
+    /// block. `None` if the object is empty or too large for that.
+    pub fn small(geometry: Geometry, size: u64, n: u8) -> Option<Self> {
+        let share = u32::try_from(size.div_ceil(u64::from(n.max(1)))).ok()?;
+        let cell_bytes = share.checked_next_multiple_of(SMALL_CELL_STEP)?;
+        let layout = Self::new(geometry, cell_bytes, size).ok();
+        layout.filter(Self::has_small_cells)
+    }
+
+    /// Whether cells are smaller than a block. The object is then a single stripe.
+    pub fn has_small_cells(&self) -> bool {
+        self.cell_bytes < BLOCK
     }
 
     fn k(&self) -> u64 {

@@ -75,3 +75,21 @@ fn stripe() {
         .unwrap();
     assert_eq!((&first, &third), (&cells[0], &cells[2]));
 }
+
+#[test]
+fn small_cells() {
+    let mut seen = 0;
+    for line in lines(include_str!("data/v2/layout.txt")) {
+        let geometry = Geometry::new(number(line[0]), number(line[1])).unwrap();
+        let (size, cell_bytes) = (number(line[2]), number(line[4]));
+        let layout = Layout::new(geometry, cell_bytes, size).unwrap();
+        assert_eq!(Layout::small(geometry, size, number(line[3])), Some(layout));
+        assert_eq!(layout.n_stripes(), 1, "{line:?}");
+        for shard in 0..geometry.width() {
+            let expected: u64 = number(line[5 + usize::from(shard)]);
+            assert_eq!(layout.shard_len(shard), expected, "{line:?}");
+        }
+        seen += 1;
+    }
+    assert!(seen > 20, "{seen}");
+}

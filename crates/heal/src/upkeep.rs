@@ -165,9 +165,11 @@ impl Upkeep {
         })
     }
 
-    fn workers(&self) -> [BoxFuture<'static, ()>; 10] {
+    fn workers(&self) -> [BoxFuture<'static, ()>; 11] {
         let shared = || Arc::clone(&self.shared);
+        let engine = self.shared.engine.clone();
         [
+            Box::pin(async move { engine.enable_packing().await }),
             Box::pin(shared().heal_notes()),
             Box::pin(shared().pay_debts()),
             Box::pin(shared().refill_drives()),

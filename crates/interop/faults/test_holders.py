@@ -15,9 +15,9 @@ from deltalake import write_deltalake
 from store import wait_for
 
 BUCKET, SHARE = "held", "it/held"
-N_FILES, ROWS = 12, 500
+N_FILES, ROWS = 12, 300
 # A file of one cell lies whole on one node; one below the first bound would lie in its record.
-ONE_CELL = range((16 << 10) + 1, (64 << 10) + 1)
+ONE_CELL = range((16 << 10) + 1, (28 << 10) + 1)
 
 
 @pytest.fixture(scope="module")

@@ -6,6 +6,8 @@
 //! a header pass in another place, on another drive or in another life of the segment. The same
 //! encoding of the record stands in a segment's directory and in the extent map.
 //!
+//! A small shard may be *packed*: its last, partial page is then stored in the header page.
+//!
 //! Three kinds: data of a shard with its block hashes; a shard's trailer, unless it fits into the
 //! last header; and tombstones, lists of shards that were deleted. Numbers are little endian, sizes
 //! in bytes. Byte by byte in `docs/formats/segment.md`.
@@ -16,11 +18,24 @@ mod record;
 mod tombstones;
 mod trailer;
 
-pub(crate) use header::{INLINE_BYTES, RECORD_AT, decode_header, encode_header, has_magic};
+pub(crate) use header::{
+    INLINE_BYTES, RECORD_AT, can_pack, decode_header, encode_header, has_magic, payload_of,
+};
 pub(crate) use mac_key::MacKey;
 pub(crate) use record::{ExtentRecord, Kind, Location};
 pub(crate) use tombstones::{decode_tombstones, encode_tombstones};
 pub(crate) use trailer::{check_trailer, decode_trailer, encode_trailer};
+
+/// Bytes that a shard of at most one block takes on a drive that packs, given the width of its
+/// stripe and the number of block hashes in its trailer (0 for a data shard).
+pub fn small_shard_footprint(shard_len: usize, width: usize, n_hashes: usize) -> usize {
+    let n_lists = if n_hashes == 0 { 0 } else { width };
+    let trailer_len = trailer::encoded_len(width, n_lists, n_hashes);
+    match can_pack(shard_len, trailer_len) {
+        true => lakeport_env::round_up(shard_len),
+        false => lakeport_env::ALIGN + lakeport_env::round_up(shard_len),
+    }
+}
 
 /// The hash over a payload that is not data. Data is covered block by block, bound to its shard.
 pub(crate) fn payload_hash(bytes: &[u8]) -> lakeport_checksum::Hash {

@@ -39,6 +39,8 @@ pub(crate) struct Location {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ExtentRecord {
     pub(crate) kind: Kind,
+    /// Whether the payload's last, partial page is stored in the header page.
+    pub(crate) packed: bool,
     /// Zero for tombstones.
     pub(crate) shard: ShardId,
     /// Which attempt to write the shard this belongs to: of two complete ones the higher wins. A
@@ -87,7 +89,21 @@ impl ExtentRecord {
 
     /// Bytes taken in the segment: header page and padded payload.
     pub(crate) fn footprint(&self) -> u64 {
-        ALIGN as u64 + round_up(self.len as usize) as u64
+        self.footprint_len() as u64
+    }
+
+    /// [`Self::footprint`] as a buffer size.
+    pub(crate) fn footprint_len(&self) -> usize {
+        ALIGN + round_up(self.body_len())
+    }
+
+    /// Bytes of the payload that follow the header page.
+    pub(crate) fn body_len(&self) -> usize {
+        let len = self.len as usize;
+        match self.packed {
+            true => len - len % ALIGN,
+            false => len,
+        }
     }
 
     /// Where the extent ends in its segment.
@@ -108,7 +124,7 @@ impl ExtentRecord {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.put_u8(self.kind as u8);
-        out.put_u8(0);
+        out.put_u8(u8::from(self.packed));
         out.put_u16_le(u16::try_from(self.hashes.len()).expect("at most 16"));
         out.put_slice(&shard_key(self.shard));
         out.put_bytes(0, 3);
@@ -140,7 +156,11 @@ impl ExtentRecord {
     pub(crate) fn decode(input: &mut &[u8]) -> Option<Self> {
         let (mut at, rest) = input.split_at_checked(Self::FIXED_BYTES)?;
         let kind = Kind::from_number(at.get_u8())?;
-        at.advance(1);
+        let packed = match at.get_u8() {
+            0 => false,
+            1 => true,
+            _ => return None,
+        };
         let n_hashes = usize::from(at.get_u16_le());
         let shard = parse_shard(&at[..SHARD_KEY_BYTES])?;
         at.advance(SHARD_KEY_BYTES + 3);
@@ -154,6 +174,7 @@ impl ExtentRecord {
         };
         let mut record = Self {
             kind,
+            packed,
             shard,
             instance,
             place,
@@ -202,7 +223,12 @@ impl ExtentRecord {
             || (len > 0
                 && self.at.is_multiple_of(BLOCK as u64)
                 && self.at.checked_add(len as u64).is_some());
+        let packing_fits = !self.packed
+            || (self.kind == Kind::Data
+                && self.at == 0
+                && super::can_pack(len, self.inline_len as usize));
         self.hashes.len() == n_hashes
+            && packing_fits
             && data_fits
             && len <= MAX_EXTENT_BYTES
             && self.inline_len as usize <= super::INLINE_BYTES

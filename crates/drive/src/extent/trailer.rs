@@ -28,6 +28,11 @@ pub(crate) fn check_trailer(trailer: &Trailer, index: u8, shard_len: u64) -> Res
     Err(Error::Misuse { rule })
 }
 
+/// Bytes of a trailer with so many roots, lists, and block hashes in all lists together.
+pub(super) fn encoded_len(n_roots: usize, n_lists: usize, n_hashes: usize) -> usize {
+    16 + 32 * n_roots + 4 * n_lists + 32 * n_hashes
+}
+
 pub(crate) fn encode_trailer(trailer: &Trailer) -> Vec<u8> {
     let mut out = Vec::new();
     out.put_u8(VERSION);

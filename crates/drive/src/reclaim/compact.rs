@@ -2,11 +2,11 @@ use super::state::{Moved, ReclaimState};
 use super::survey::Survey;
 use crate::drive::Drive;
 use crate::error::Error;
-use crate::extent::{ExtentRecord, decode_header};
+use crate::extent::{ExtentRecord, decode_header, payload_of};
 use crate::map::SegmentStatus;
 use crate::segment::{Reservation, Segment, payload_is_whole};
 use crate::space::Taker;
-use lakeport_env::{ALIGN, AlignedBuf, round_up};
+use lakeport_env::{ALIGN, AlignedBuf};
 use std::sync::Arc;
 
 impl Drive {
@@ -116,9 +116,8 @@ impl Drive {
         segment: &Arc<Segment>,
         record: &ExtentRecord,
     ) -> Result<Reservation, Error> {
-        let len = record.len as usize;
         let pin = segment.pin();
-        let buf = AlignedBuf::zeroed(ALIGN + round_up(len));
+        let buf = AlignedBuf::zeroed(record.footprint_len());
         let whole = self
             .device
             .read(pin.file, record.location.offset, buf)
@@ -126,7 +125,7 @@ impl Drive {
         drop(pin);
         let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
         let header = decode_header(&whole[..ALIGN], key, drive, record.location);
-        let payload = &whole[ALIGN..ALIGN + len];
+        let payload = &payload_of(record, &whole)[..];
         let Some((found, inline)) = header.filter(|_| payload_is_whole(record, payload)) else {
             self.device.count_bitrot();
             return Err(Error::Corrupt {

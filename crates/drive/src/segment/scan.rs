@@ -4,6 +4,7 @@ use crate::device::Device;
 use crate::error::Error;
 use crate::extent::{
     ExtentRecord, Kind, Location, decode_header, decode_tombstones, has_magic, payload_hash,
+    payload_of,
 };
 use crate::keyring::Keyring;
 use lakeport_checksum::verify_blocks;
@@ -102,16 +103,24 @@ impl Scanner<'_> {
         inline: &[u8],
     ) -> Result<Found, Error> {
         let len = record.len as usize;
-        let at = record.payload_offset();
+        // The header page is read again only if it holds a part of the payload.
+        let (at, stored_len) = match record.packed {
+            true => (record.location.offset, record.footprint_len()),
+            false => (record.payload_offset(), round_up(len)),
+        };
         let mut found = Found {
             record,
             whole: false,
             tombstones: Vec::new(),
         };
-        let Some(padded) = self.bytes(window, at, round_up(len)).await? else {
+        let Some(stored) = self.bytes(window, at, stored_len).await? else {
             return Ok(found);
         };
-        let payload = &padded[..len];
+        let payload = match found.record.packed {
+            true => payload_of(&found.record, stored),
+            false => stored[..len].into(),
+        };
+        let payload = &payload[..];
         found.whole = payload_is_whole(&found.record, payload);
         if found.record.kind == Kind::Tombstones && found.whole {
             let bytes = if len > 0 { payload } else { inline };

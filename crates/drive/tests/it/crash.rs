@@ -375,6 +375,23 @@ fn put_small_and_large() {
     );
 }
 
+/// Written, compacted and deleted, with payloads wholly and partly in the header page.
+#[test]
+fn packed_shards() {
+    let first = crate::rig::PACKED.start;
+    enumerate(
+        &begin(&[
+            Step::Put(first, 1, 2500),
+            Step::PutTogether(first + 1, 2, 6700),
+            Step::Put(first + 3, 1, 62_000),
+            Step::Reopen,
+            Step::Delete(first + 2, 2),
+            Step::Upkeep,
+        ]),
+        0..3,
+    );
+}
+
 #[test]
 fn puts_at_the_same_time() {
     enumerate(

@@ -96,6 +96,13 @@ pub(crate) fn long_trailer(shard: ShardId, bytes: &[u8], n_blocks: usize) -> Tra
     trailer
 }
 
+/// Shards with these numbers are written packed where they fit.
+pub(crate) const PACKED: std::ops::Range<u64> = 500_000..600_000;
+
+fn is_packed(shard: ShardId) -> bool {
+    PACKED.contains(&shard.write.counter)
+}
+
 /// How a test writes a shard: bytes per append.
 pub(crate) const CELL: usize = BLOCK;
 
@@ -120,6 +127,9 @@ pub(crate) async fn put_with(
     trailer: Trailer,
 ) -> Result<(), Error> {
     let mut writer = drive.begin(shard, place(), purpose)?;
+    if is_packed(shard) {
+        writer.allow_packing();
+    }
     let all = hashes(shard, bytes);
     for (n, cell) in bytes.chunks(CELL).enumerate() {
         let first = n * CELL / BLOCK;

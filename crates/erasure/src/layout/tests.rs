@@ -180,6 +180,10 @@ fn layouts_that_no_object_has_are_refused() {
         ),
         (good, 0, 1),
         (good, BLOCK + 1, 1),
+        (good, BLOCK + 64, 1),
+        (good, 100, 1),
+        // A second stripe would not begin on a block.
+        (good, 6_400, 4 * 6_400 + 1),
         (good, MAX_CELL_BYTES + BLOCK, 1),
         (good, BLOCK, MAX_SIZE + 1),
     ] {

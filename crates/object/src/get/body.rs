@@ -122,6 +122,7 @@ impl ObjectBody {
     /// Starts reads until the window is full.
     fn fill(&mut self) {
         let window = self.engine.settings().prefetch_cells.max(1);
+        let window = window.max(self.pieces.front().map_or(0, Piece::n_small_cells));
         while self.fetching.get_mut().len() < window && self.n_stripes < STRIPES_AHEAD {
             let is_first = self.fetching.get_mut().is_empty();
             let Some(piece) = self.pieces.front() else {

@@ -22,6 +22,18 @@ pub(crate) struct Piece {
     pub(crate) range: ByteRange,
 }
 
+impl Piece {
+    /// How many cells it may have if they are small, and so are best fetched all at once; else 0.
+    pub(crate) fn n_small_cells(&self) -> usize {
+        match &self.bytes {
+            PieceBytes::Striped(target) if target.stripes.layout.has_small_cells() => {
+                target.stripes.layout.geometry.k()
+            }
+            _ => 0,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) enum PieceBytes {
     Inline(Bytes),

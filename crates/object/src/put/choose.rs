@@ -36,6 +36,14 @@ pub(super) struct Chosen {
     /// Bit i: the drive of shard i was much slower than others lately. It is written to and not waited for, as long as
     /// there are enough others.
     pub(super) slow: u32,
+    feature_level: u32,
+}
+
+impl Chosen {
+    /// The cell size for a body of `size` bytes, if that is known.
+    pub(super) fn cell_bytes(&self, size: Option<u64>) -> u32 {
+        super::cell_size::cell_bytes(self.group.geometry, size, self.feature_level)
+    }
 }
 
 /// What is known of drives.
@@ -169,6 +177,7 @@ fn take(known: Known<'_>, chosen: &Candidate<'_>, slow: &HashMap<DriveId, bool>)
         group: Arc::new(group),
         unfit: chosen.unfit,
         slow,
+        feature_level: known.map.cluster.feature_level,
     }
 }
 

@@ -4,6 +4,7 @@
 //! index group. Data is durable before the command is proposed, and nothing is deleted once it was
 //! proposed unless the group says that it was refused.
 
+mod cell_size;
 mod choose;
 mod commit;
 mod feed;
@@ -14,6 +15,7 @@ mod receive;
 mod source;
 mod stripe_writer;
 
+pub(crate) use cell_size::SMALL_CELLS;
 pub(crate) use choose::STANDARD;
 pub(crate) use hold::Hold;
 pub use object::{Committed, PutRequest, RetryToken};

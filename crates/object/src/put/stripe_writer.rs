@@ -110,7 +110,7 @@ impl StripeWriter {
         Self {
             codec,
             pace,
-            cell_bytes: Layout::cell_bytes_for(announced, geometry.data),
+            cell_bytes: chosen.cell_bytes(announced),
             announced,
             write,
             store,

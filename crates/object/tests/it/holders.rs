@@ -39,7 +39,8 @@ async fn an_object_is_held_where_its_data_shards_have_bytes() {
         (16 * KIB, &[]),
         // One cell, two cells, and all three shards.
         (17 * KIB, &[1]),
-        (64 * KIB, &[1]),
+        (32 * KIB, &[1]),
+        (64 * KIB, &[1, 2]),
         (64 * KIB + 1, &[1, 2]),
         (129 * KIB, &[1, 2, 3]),
         (9_000 * KIB, &[1, 2, 3]),

@@ -22,6 +22,7 @@ mod moves;
 mod multipart;
 mod ranges;
 mod round_trip;
+mod small_cells;
 mod torn_bodies;
 mod versions;
 mod world;

@@ -46,13 +46,15 @@ async fn a_range_in_one_cell_touches_one_drive() {
 }
 
 #[tokio::test]
-async fn a_small_object_is_read_from_one_drive() {
-    let world = Shape::new(4, 2).build().await;
-    let bytes = pattern(3, 60_000);
-    world.put("log.json", &bytes).await.unwrap();
-    world.shards.reset_counters();
-    assert!(world.get("log.json").await.unwrap() == bytes);
-    assert_eq!(reads(&world).iter().sum::<u64>(), 1);
+async fn a_small_object_is_read_from_few_drives() {
+    for (k, m, size, n_reads) in [(2, 2, 20_000, 1), (8, 4, 20_000, 3), (4, 2, 60_000, 3)] {
+        let world = Shape::new(k, m).build().await;
+        let bytes = pattern(3, size);
+        world.put("log.json", &bytes).await.unwrap();
+        world.shards.reset_counters();
+        assert!(world.get("log.json").await.unwrap() == bytes);
+        assert_eq!(reads(&world).iter().sum::<u64>(), n_reads, "{k}+{m}");
+    }
 }
 
 #[tokio::test]

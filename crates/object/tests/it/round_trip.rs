@@ -83,7 +83,7 @@ async fn what_is_stored_is_the_code_and_no_more() {
         .map(|d| world.shards.counters(*d).appends)
         .sum();
     assert_eq!(appended, 12, "two stripes of six cells");
-    // 100 KiB fill two cells of 64 KiB; the two absent cells are not written at all.
+    // 100 KiB are spread over three cells; the absent one is not written at all.
     world.shards.reset_counters();
     world.put("small", &pattern(1, 100 * KIB)).await.unwrap();
     let finished: u64 = world
@@ -91,7 +91,7 @@ async fn what_is_stored_is_the_code_and_no_more() {
         .iter()
         .map(|d| world.shards.counters(*d).finishes)
         .sum();
-    assert_eq!(finished, 4);
+    assert_eq!(finished, 5);
     // Inline objects touch no drive.
     world.shards.reset_counters();
     world.put("inline", &pattern(1, INLINE_MAX)).await.unwrap();

@@ -166,7 +166,7 @@ async fn nobody_waits_for_drives_that_are_known_to_be_down() {
 #[tokio::test(start_paused = true)]
 async fn drives_that_get_no_bytes_may_be_down() {
     let world = Shape::new(8, 4).most_per_node(3).build().await;
-    for drive in &world.drives[1..4] {
+    for drive in &world.drives[3..6] {
         set_state(&world, *drive, DriveState::DriveDown).await;
     }
     let fails = Some(WriteFault::RefuseBegin);

@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -22,6 +23,7 @@ use tokio::time::{Instant, timeout};
 pub struct LocalShards {
     drives: Arc<RwLock<BTreeMap<DriveId, Arc<Slot>>>>,
     limits: Limits,
+    may_pack: Arc<AtomicBool>,
 }
 
 impl LocalShards {
@@ -30,6 +32,7 @@ impl LocalShards {
         Self {
             drives: Arc::default(),
             limits,
+            may_pack: Arc::default(),
         }
     }
 
@@ -99,8 +102,15 @@ impl ShardStore for LocalShards {
         let slot = self.slot(drive).ok_or(Error::NoSuchDrive { drive })?;
         let permit = slot.writer_permit()?;
         let writer = slot.drive.begin(shard, place, purpose);
-        let writer = writer.map_err(|e| Error::of_drive(drive, e))?;
+        let mut writer = writer.map_err(|e| Error::of_drive(drive, e))?;
+        if self.may_pack.load(Ordering::Relaxed) {
+            writer.allow_packing();
+        }
         Ok(Box::new(LocalWrite::new(slot, permit, writer)))
+    }
+
+    fn allow_packing(&self) {
+        self.may_pack.store(true, Ordering::Relaxed);
     }
 
     async fn read(

@@ -206,6 +206,10 @@ impl ShardStore for ClusterShards {
         matches!(self.side(drive), Side::Here(_))
     }
 
+    fn allow_packing(&self) {
+        self.here.allow_packing();
+    }
+
     async fn refresh(&self) -> bool {
         self.look().await;
         true

@@ -8,6 +8,7 @@ use lakeport_types::{Geometry, MAX_KEY_BYTES, WriteId};
 use prost::Message;
 
 const CELL_STEP_BYTES: u32 = 64 * 1024;
+const SMALL_CELL_STEP_BYTES: u32 = 64;
 const MAX_CELL_BYTES: u32 = 1024 * 1024;
 
 /// An object key: the NUL is what ends it in longer row keys.
@@ -52,16 +53,25 @@ pub(super) fn striped(tx: &Tx<'_, '_>, write: &Striped) -> Step<WriteId> {
     if beyond != 0 || write.flushed.count_ones() < u32::from(geometry.data) {
         return Err(Stop::invalid("fewer shards flushed than a read needs"));
     }
-    if write.cell_bytes == 0
-        || write.cell_bytes > MAX_CELL_BYTES
-        || !write.cell_bytes.is_multiple_of(CELL_STEP_BYTES)
-    {
+    if !has_valid_cells(write) {
         return Err(Stop::invalid("impossible cell size"));
     }
     if write.roots_hash.len() != 32 {
         return Err(Stop::invalid("the hash over the roots has 32 bytes"));
     }
     Ok(id)
+}
+
+/// The rule of `docs/formats/erasure.md`: whole blocks, or one stripe of smaller cells.
+fn has_valid_cells(write: &Striped) -> bool {
+    match write.cell_bytes {
+        0 => false,
+        cell @ 1..CELL_STEP_BYTES => {
+            let one_stripe = u64::from(cell) * u64::from(write.data);
+            cell.is_multiple_of(SMALL_CELL_STEP_BYTES) && write.size <= one_stripe
+        }
+        cell => cell <= MAX_CELL_BYTES && cell.is_multiple_of(CELL_STEP_BYTES),
+    }
 }
 
 /// The bitmap of a write with all its shards flushed. The geometry was checked at commit.

@@ -215,6 +215,7 @@ fn malformed_bodies_are_refused() {
     check(|w| w.parity = 15);
     check(|w| w.cell_bytes = 0);
     check(|w| w.cell_bytes = 65_537);
+    check(|w| w.cell_bytes = 100);
     check(|w| w.cell_bytes = 2 << 20);
     check(|w| w.roots_hash = w.roots_hash.slice(..31));
     check(|w| w.size = 11);
