@@ -3,7 +3,7 @@
 
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
-Parts: erasure, s3, one-drive, metadata, million, sharing, cluster, transport, catalog; all of them when none is named. See
+Parts: erasure, s3, one-drive, metadata, million, sharing, cluster, transport, catalog, full-node; all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
@@ -17,7 +17,7 @@ from pathlib import Path
 from harness import results
 from harness.context import Context
 
-PARTS = ["erasure", "s3", "one-drive", "metadata", "million", "sharing", "cluster", "transport", "catalog"]
+PARTS = ["erasure", "s3", "one-drive", "metadata", "million", "sharing", "cluster", "transport", "catalog", "full-node"]
 
 
 def main():
@@ -30,6 +30,7 @@ def main():
     parser.add_argument("--objects", type=int, default=1_000_000, help="objects of the part `million`")
     parser.add_argument("--million-store", type=Path, metavar="FOLDER",
                         help="keep the store of the part `million` here, and fill it only when it isn't there")
+    parser.add_argument("--segments", type=int, help="segments per drive of the part `full-node` (default: 74,500, as in 20 TB)")
     parser.add_argument("--rounds", type=int, help="repetitions, where a part has them")
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction")
     parser.add_argument("--label", help="appended to the names of the results")

@@ -40,7 +40,7 @@ class Server:
         self.binary, self.home, self.port = binary, Path(home), free_port()
         self.address = f"127.0.0.1:{self.port}"
         self.log = self.home / "server.log"
-        self.process = None
+        self.process, self.n_drives = None, 4
 
     def start(self, probe=None):
         """Starts it, and gives the seconds until it is ready and `probe(self)` is true."""
@@ -51,7 +51,7 @@ class Server:
         with open(self.log, "ab") as log:
             began = time.monotonic()
             self.process = subprocess.Popen(
-                [self.binary, "server", f"{self.home}/d{{1...4}}", "--address", self.address],
+                [self.binary, "server", f"{self.home}/d{{1...{self.n_drives}}}", "--address", self.address],
                 env=env, stdout=log, stderr=log)
         while time.monotonic() < began + 300:
             if self.process.poll() is not None:

@@ -116,29 +116,37 @@ impl Drive {
         });
     }
 
+    /// The row is durable before the file exists, so a start finds every segment through the map and
+    /// need not list the directory.
     async fn make_segment(&self) -> Result<Arc<Segment>, Error> {
         let number = self.segments.free_number();
-        let name = file_name(number);
-        let file = self
-            .device
-            .create(&name, self.sizes.segment_bytes)
-            .await
-            .inspect_err(|error| tracing::warn!(%error, name, "could not create a segment"))?;
         let header = SegmentHeader {
             number,
             incarnation: self.numbers.next(),
             len: self.sizes.segment_bytes,
         };
+        let row = SegmentRow::new(header.incarnation);
+        self.map
+            .change(move |map| map.put_segment(number, row))
+            .await?;
+        let name = file_name(number);
+        // After any failure the next start removes the row and the file, if they are still there.
+        let file = match self.device.create(&name, header.len).await {
+            Ok(file) => file,
+            Err(error) => {
+                tracing::warn!(%error, name, "could not create a segment");
+                if error == Error::OutOfSpace {
+                    let _ = self.map.change(move |map| map.drop_segment(number)).await;
+                }
+                return Err(error);
+            }
+        };
         let segment = Segment::empty(header, file);
         if let Err(error) = self.write_segment_header(&segment).await {
-            // Only to save space: a start removes it too.
-            let _ = self.device.close(file).await;
-            let _ = self.device.remove(&name).await;
+            let _ = self.remove_empty(&segment).await;
             return Err(error);
         }
-        self.map
-            .add_segment(number, SegmentRow::new(header.incarnation));
-        self.segments.insert(segment.clone());
+        self.segments.hold(segment.clone());
         self.space.refresh(&self.device).await?;
         Ok(segment)
     }
@@ -148,10 +156,16 @@ impl Drive {
     pub(crate) async fn remove_ready(&self) -> Result<(), Error> {
         while let Some(ready) = self.space.take_ready() {
             self.segments.remove(ready.number());
-            self.device.remove(&file_name(ready.number())).await?;
-            self.device.close(ready.file).await?;
+            self.remove_empty(&ready).await?;
         }
         Ok(())
+    }
+
+    async fn remove_empty(&self, segment: &Segment) -> Result<(), Error> {
+        let number = segment.number();
+        self.device.remove(&file_name(number)).await?;
+        segment.handle().close().await?;
+        self.map.change(move |map| map.drop_segment(number)).await
     }
 
     /// Begins a use of a segment.
@@ -161,7 +175,7 @@ impl Drive {
     pub(crate) async fn write_segment_header(&self, segment: &Segment) -> Result<(), Error> {
         let key = &self.keyring.mac_key;
         let page = encode_segment_header(&segment.header, key, self.keyring.drive);
-        self.device.write(segment.file, 0, page).await?;
+        self.device.write(segment.file(), 0, page).await?;
         segment.flush(&self.device).await
     }
 
@@ -177,7 +191,7 @@ impl Drive {
     ) -> Result<(), Error> {
         let result = self.try_write_extent(reserved, inline, payload).await;
         if result.is_err() {
-            let (file, offset) = (reserved.segment.file, reserved.record.location.offset);
+            let (file, offset) = (reserved.segment.file(), reserved.record.location.offset);
             let undone = self.device.write(file, offset, AlignedBuf::zeroed(ALIGN));
             if let Err(error) = undone.await {
                 self.health
@@ -201,15 +215,15 @@ impl Drive {
             encode_header(&mut whole, key, drive, record, inline, &payload);
             let body = &payload[..record.body_len()];
             whole[ALIGN..ALIGN + body.len()].copy_from_slice(body);
-            return self.device.write(segment.file, offset, whole).await;
+            return self.device.write(segment.file(), offset, whole).await;
         }
         let mut header = AlignedBuf::zeroed(ALIGN);
         encode_header(&mut header, key, drive, record, inline, &payload);
         payload.pad_to_page();
         let (head, body) = tokio::join!(
-            self.device.write(segment.file, offset, header),
+            self.device.write(segment.file(), offset, header),
             self.device
-                .write(segment.file, record.payload_offset(), payload),
+                .write(segment.file(), record.payload_offset(), payload),
         );
         head.and(body)
     }

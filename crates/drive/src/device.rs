@@ -1,6 +1,8 @@
 use crate::error::Error;
+use crate::file_handle::FileHandle;
 use crate::health::Health;
 use crate::limits::MAX_WRITE_ERRORS;
+use crate::segment::parse_file_name;
 use crate::under_way::UnderWay;
 use lakeport_env::{AlignedBuf, DriveIo, FileId, Space};
 use metrics::{Counter, Histogram};
@@ -36,8 +38,9 @@ enum Op {
     Create,
     Remove,
     Punch,
-    /// Measured by nobody: the last.
+    /// These have no histogram, and so come last.
     Space,
+    Open,
 }
 
 /// A file system that is full, or can't do something, is not a faulty one.
@@ -138,11 +141,11 @@ impl Device {
     }
 
     /// Makes a file. A row of failures, with those of writes, makes the drive failed.
-    pub(crate) async fn create(&self, name: &str, len: u64) -> Result<FileId, Error> {
+    pub(crate) async fn create(&self, name: &str, len: u64) -> Result<Arc<FileHandle>, Error> {
         self.check_alive()?;
         let result = self.timed(Op::Create, self.io.create(name, len), |r| r);
         match result.await {
-            Ok(file) => Ok(file),
+            Ok(file) => Ok(FileHandle::new(self.io.clone(), file)),
             // Not a fault of the device.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(Error::OutOfSpace),
             Err(error) => {
@@ -153,19 +156,31 @@ impl Device {
         }
     }
 
-    pub(crate) async fn open(&self, name: &str) -> Result<(FileId, u64), Error> {
-        let result = self.io.open(name).await;
+    /// Opens a file and tells its length; `None` if there is no such file.
+    pub(crate) async fn open(&self, name: &str) -> Result<Option<(Arc<FileHandle>, u64)>, Error> {
+        let opening = async {
+            match self.io.open(name).await {
+                Ok((file, len)) => Ok(Some((FileHandle::new(self.io.clone(), file), len))),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let result = self.timed(Op::Open, opening, |r| r).await;
         result.map_err(|error| Error::io("open", &error))
     }
 
-    pub(crate) async fn close(&self, file: FileId) -> Result<(), Error> {
-        let result = self.io.close(file).await;
-        result.map_err(|error| Error::io("close", &error))
+    /// The numbers of all segment files, in order. Reads the whole directory.
+    pub(crate) async fn segment_numbers(&self) -> Result<Vec<u32>, Error> {
+        let names = self.io.names().await;
+        let names = names.map_err(|error| Error::io("list", &error))?;
+        let mut numbers: Vec<u32> = names.iter().filter_map(|n| parse_file_name(n)).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
     }
 
-    pub(crate) async fn list(&self) -> Result<Vec<(String, u64)>, Error> {
-        let result = self.io.list().await;
-        result.map_err(|error| Error::io("list", &error))
+    /// How many files may stay open while nobody uses them.
+    pub(crate) fn idle_file_limit(&self) -> usize {
+        self.io.idle_file_limit()
     }
 
     pub(crate) async fn remove(&self, name: &str) -> Result<(), Error> {

@@ -1,11 +1,12 @@
 use crate::append::Lanes;
+use crate::audit::Audit;
 use crate::delete::Unapplied;
 use crate::device::Device;
 use crate::error::Error;
 use crate::extent::MacKey;
 use crate::health::{DriveState, Health};
 use crate::keyring::Keyring;
-use crate::limits::MAX_BYTES_IN_FLIGHT;
+use crate::limits::{MAX_BYTES_IN_FLIGHT, MAX_HOLDING_WRITERS};
 use crate::map::{ExtentMap, MapIdentity};
 use crate::numbers::{MAX_LIVES, Numbers};
 use crate::reclaim::ReclaimState;
@@ -45,8 +46,13 @@ pub struct Drive {
     pub(crate) lanes: Lanes,
     pub(crate) space: SpaceWatch,
     pub(crate) numbers: Numbers,
+    /// How many times the drive has been opened, this time included.
+    pub(crate) life: u32,
+    pub(crate) audit: Mutex<Audit>,
     /// One permit for each page on its way to the device.
     pub(crate) in_flight: Arc<Semaphore>,
+    /// One permit for each writer that holds data back.
+    pub(crate) holding: Arc<Semaphore>,
     /// Rises before bytes that were live once are given away.
     pub(crate) moves: AtomicU64,
     /// Bytes appended since the last checkpoint.
@@ -59,7 +65,7 @@ pub struct Drive {
     pub(crate) unapplied: Mutex<Vec<Unapplied>>,
     unfinished: Mutex<Vec<(ShardId, u64)>>,
     tasks: Mutex<JoinSet<()>>,
-    lacked_space: AtomicBool,
+    should_reopen: AtomicBool,
 }
 
 impl Drive {
@@ -158,7 +164,10 @@ impl Drive {
                 lanes: Lanes::default(),
                 space: SpaceWatch::new(current.sizes),
                 numbers: Numbers::of_life(current.life),
+                life: current.life,
+                audit: Mutex::default(),
                 in_flight: Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT / ALIGN)),
+                holding: Arc::new(Semaphore::new(MAX_HOLDING_WRITERS)),
                 moves: AtomicU64::new(0),
                 appended: AtomicU64::new(0),
                 upkeep_due: Arc::new(Notify::new()),
@@ -168,7 +177,7 @@ impl Drive {
                 unapplied: Mutex::default(),
                 unfinished: Mutex::default(),
                 tasks: Mutex::default(),
-                lacked_space: AtomicBool::new(false),
+                should_reopen: AtomicBool::new(false),
                 settings,
             });
             drive.start();
@@ -181,12 +190,12 @@ impl Drive {
         tokio::spawn(async move {
             match recover(&drive).await {
                 Ok(()) => {
-                    tracing::info!(drive = %drive.label(), "drive is ready");
+                    tracing::debug!(drive = %drive.label(), "drive is ready");
                     drive.health.set_ready();
                 }
                 Err(error) => {
                     let is_full = error.class() == ErrorClass::OutOfSpace;
-                    drive.lacked_space.store(is_full, Ordering::Relaxed);
+                    drive.should_reopen.store(is_full, Ordering::Relaxed);
                     drive.health.fail(format!("start: {error}"));
                 }
             }
@@ -204,9 +213,18 @@ impl Drive {
         self.health.started().await
     }
 
-    /// Whether its start failed for lack of space: opened anew it may go well.
-    pub fn lacked_space(&self) -> bool {
-        self.lacked_space.load(Ordering::Relaxed)
+    /// Whether it has failed in a way that opening it again may cure: its start lacked space, or its
+    /// extent map must be rebuilt.
+    pub fn should_reopen(&self) -> bool {
+        self.should_reopen.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn fail_until_reopened(&self, reason: String) {
+        // Never after a failed flush: that must stay visible.
+        if self.health.failure().is_none() {
+            self.should_reopen.store(true, Ordering::Relaxed);
+        }
+        self.health.fail(reason);
     }
 
     /// Ends the work of a drive: seals what is open and brings the map up to date, so that the

@@ -17,7 +17,7 @@ use crate::shard::{ShardPlace, Trailer};
 use crate::superblock::{SUPERBLOCK_BYTES, Superblock};
 use lakeport_checksum::block_hashes;
 use lakeport_env::sim::SimDrive;
-use lakeport_env::{ALIGN, AlignedBuf, DriveIo};
+use lakeport_env::{ALIGN, AlignedBuf};
 use lakeport_types::{ClusterId, DriveId, IndexGroupId, PlacementGroupId, ShardId, WriteId};
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -179,7 +179,8 @@ fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
 async fn segments() {
     let sim = SimDrive::new(1 << 20);
     let device = crate::device::tests::device_over(sim.clone());
-    let file = sim.create("a", SEGMENT_LEN).await.unwrap();
+    let handle = device.create("a", SEGMENT_LEN).await.unwrap();
+    let file = handle.id;
     let keyring = Keyring {
         drive: drive(),
         mac_key: key(),
@@ -199,7 +200,7 @@ async fn segments() {
         records.push(record);
     }
     let end = records[2].end();
-    let segment = crate::segment::Segment::empty(header(), file);
+    let segment = crate::segment::Segment::empty(header(), handle);
     write_directory(&device, &keyring, &segment, &records, end)
         .await
         .unwrap();

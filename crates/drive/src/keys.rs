@@ -20,8 +20,10 @@ pub(crate) const META: Family = Family("drive_meta");
 /// The families of the extent map: open the store of a drive with these.
 pub const FAMILIES: [Family; 6] = [SHARDS, EXTENTS, GROUPS, SEGMENTS, STAGED, META];
 
-/// The one key of [`META`].
+/// Key in [`META`]: which drive the map is of.
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
+/// Key in [`META`]: the last life of the drive in which every segment got its row before its file.
+pub(crate) const LIFE_KEY: &[u8] = b"life";
 
 /// Bytes of a shard id in a key, and in a tombstone.
 pub(crate) const SHARD_KEY_BYTES: usize = WriteId::ENCODED_LEN + 1;

@@ -16,6 +16,7 @@
 
 mod answer;
 mod append;
+mod audit;
 mod checkpoint;
 mod delete;
 mod device;
@@ -23,6 +24,7 @@ mod drive;
 mod epochs;
 mod error;
 mod extent;
+mod file_handle;
 #[cfg(test)]
 mod golden;
 mod health;
@@ -42,6 +44,7 @@ mod segment_table;
 mod settings;
 mod shard;
 mod space;
+mod sparse;
 mod superblock;
 mod superblock_file;
 mod under_way;
@@ -61,5 +64,6 @@ pub use limits::{
 pub use settings::{Expect, Identity, Settings};
 pub use shard::{Blocks, Purpose, ShardPlace, ShardStat, Trailer};
 pub use space::DriveSpace;
+pub use sparse::add_sparse_segments;
 pub use upkeep::Upkeep;
 pub use writer::ShardWriter;

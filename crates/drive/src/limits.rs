@@ -18,9 +18,13 @@ pub const MAX_SHARD_BYTES: u64 = 5 << 30;
 /// parity blocks again (m = k), and 32 bytes for each: 5 MiB.
 pub const MAX_TRAILER_BYTES: usize = 8 << 20;
 
-/// Shards being written at once. Each may hold [`HOLD_BYTES`] back, so this bounds that memory to
-/// 256 MiB; a writer that trickles in costs nothing else.
-pub const MAX_WRITERS: usize = 1024;
+/// Shards being written at once. A slow upload keeps one open on each of its drives, at next to no
+/// cost.
+pub const MAX_WRITERS: usize = 16_384;
+
+/// Writers that may hold [`HOLD_BYTES`] back at once, which bounds that memory to 256 MiB. Further
+/// ones write their data at once.
+pub(crate) const MAX_HOLDING_WRITERS: usize = 1024;
 
 /// A shard whose only append is not longer than this leaves together with its trailer, in one
 /// device write. Longer ones leave at once, and the trailer follows in a page of its own.

@@ -127,7 +127,7 @@ impl Drive {
         from: u64,
         to: u64,
     ) -> Result<AlignedBuf, Miss> {
-        let pin = self.pin(extent)?;
+        let pin = self.pin(extent).await?;
         if !extent.packed {
             let offset = extent.payload_offset() + from;
             return self.read_piece(pin, offset, index(to - from)).await;
@@ -138,15 +138,20 @@ impl Drive {
         Ok(AlignedBuf::from_slice(&payload[index(from)..index(to)]))
     }
 
-    fn pin(&self, extent: &ExtentRecord) -> Result<Pin, Miss> {
+    async fn pin(&self, extent: &ExtentRecord) -> Result<Pin, Miss> {
         let place = extent.location;
-        let found = self.segments.pin((place.segment, place.incarnation));
-        found.ok_or(Miss::Moved)
+        let found = self.pin_segment((place.segment, place.incarnation));
+        let pin = found.ok_or(Miss::Moved)?;
+        match self.open_file(&pin).await {
+            Ok(true) => Ok(pin),
+            Ok(false) => Err(Answer::corrupt(Damage::SegmentLost).into()),
+            Err(error) => Err(Answer::failed(error).into()),
+        }
     }
 
     async fn read_piece(&self, pin: Pin, offset: u64, len: usize) -> Result<AlignedBuf, Miss> {
         let buf = AlignedBuf::unfilled(len);
-        let read = self.device.read(pin.file, offset, buf).await;
+        let read = self.device.read(pin.file(), offset, buf).await;
         read.map_err(|error| Miss::Answer(Answer::failed(error)))
     }
 
@@ -203,7 +208,7 @@ impl Drive {
         expected: &ExtentRecord,
         with_payload: bool,
     ) -> Result<ReadExtent, Miss> {
-        let pin = self.pin(expected)?;
+        let pin = self.pin(expected).await?;
         let len = match with_payload {
             true => expected.footprint_len(),
             false => ALIGN,
@@ -246,6 +251,17 @@ impl Drive {
             self.map
                 .look(move |rows| rows.shards_of(group, after, max))
                 .await
+        })
+    }
+
+    /// The first placement group from `from` on that has a finished shard here. Cancel safe.
+    pub fn first_group(
+        &self,
+        from: PlacementGroupId,
+    ) -> BoxFuture<'_, Result<Option<PlacementGroupId>, Answer>> {
+        Box::pin(async move {
+            self.check_readable()?;
+            self.map.look(move |rows| rows.first_group(from)).await
         })
     }
 

@@ -72,6 +72,8 @@ impl Drive {
         };
         self.map.change(move |map| map.mark(mark)).await?;
         segment.set_sealed();
+        self.segments.let_go(segment);
+        self.close_idle_files();
         Ok(())
     }
 
@@ -84,7 +86,7 @@ impl Drive {
             device: &self.device,
             keyring: &self.keyring,
             header: segment.header,
-            file: segment.file,
+            file: segment.file(),
         };
         let report = scanner.scan(FIRST_EXTENT).await?;
         let found = report.found;
@@ -119,7 +121,7 @@ impl Drive {
 
     /// Punches a range. Returns how much came back.
     async fn give_back(&self, segment: &Segment, offset: u64, len: u64) -> Result<u64, Error> {
-        match self.device.punch(segment.file, offset, len).await? {
+        match self.device.punch(segment.file(), offset, len).await? {
             true => Ok(len),
             false => Ok(0),
         }

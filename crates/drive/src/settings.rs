@@ -77,8 +77,7 @@ impl Settings {
     pub(crate) fn sizes(&self, space: Space) -> Result<Sizes, Error> {
         const MIB: u64 = 1 << 20;
         // Space is taken by whole segments, up to four at once by a drive that hardly holds
-        // anything: a 2048th each, so that folders on a laptop stay small, and yet few enough for
-        // a start to look at each. On large drives a new one is made a few times a second.
+        // anything: a 2048th each, so that folders on a laptop stay small. On large drives a new one is made a few times a second.
         let scaled = (space.total / 2048)
             .checked_ilog2()
             .map_or(0, |log| 1 << log);

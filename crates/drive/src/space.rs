@@ -4,6 +4,7 @@ use crate::limits::{CLIENT_FLOOR, COMPACT_FLOOR, HEAL_FLOOR, share_bytes};
 use crate::segment::Segment;
 use crate::settings::Sizes;
 use crate::shard::Purpose;
+use lakeport_kv::default_free_floor;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -101,7 +102,14 @@ impl SpaceWatch {
 
     /// Whether a taker may begin something, or take another segment.
     pub(crate) fn may_begin(&self, taker: Taker) -> bool {
-        self.available() > self.floor(taker)
+        self.available() > self.floor(taker) || (taker == Taker::Delete && self.has_last_resort())
+    }
+
+    /// Whether a segment for tombstones fits although foreign files have eaten into the reserve. Only
+    /// deletes can free such a drive. The map keeps enough to record them.
+    fn has_last_resort(&self) -> bool {
+        let for_map = default_free_floor(self.total.load(Ordering::Relaxed)) / 4;
+        self.free.load(Ordering::Relaxed) >= self.sizes.segment_bytes + for_map
     }
 
     /// Whether a taker may go on in the segment in use.

@@ -1,12 +1,15 @@
 use crate::device::Device;
 use crate::error::Error;
-use crate::segment;
+use crate::file_handle::FileHandle;
 use crate::superblock::{NotASuperblock, SUPERBLOCK_BYTES, SUPERBLOCK_NAMES, Superblock, winner};
-use lakeport_env::{ALIGN, AlignedBuf, FileId};
+use lakeport_env::{ALIGN, AlignedBuf};
+use std::sync::Arc;
+
+type Files = [Arc<FileHandle>; 2];
 
 /// The two copies of the superblock on the drive.
 pub(crate) struct SuperblockFile {
-    files: [FileId; 2],
+    files: Files,
     current: Superblock,
 }
 
@@ -29,7 +32,7 @@ impl SuperblockFile {
             }
         }
         let files = make_files(device).await?;
-        write_both(device, files, &first).await
+        write_both(device, &files, &first).await
     }
 
     /// Opens the superblock of a drive, and makes a missing copy.
@@ -44,11 +47,11 @@ impl SuperblockFile {
     /// # Errors
     /// The last one, when it gives neither.
     pub(crate) async fn probe(&self, device: &Device) -> Result<(), Error> {
-        let [first, second] = self.files;
-        match device.read(first, 0, AlignedBuf::zeroed(ALIGN)).await {
+        let [first, second] = &self.files;
+        match device.read(first.id, 0, AlignedBuf::zeroed(ALIGN)).await {
             Ok(_) => Ok(()),
             Err(_) => {
-                let read = device.read(second, 0, AlignedBuf::zeroed(ALIGN)).await;
+                let read = device.read(second.id, 0, AlignedBuf::zeroed(ALIGN)).await;
                 read.map(|_| ())
             }
         }
@@ -71,7 +74,7 @@ impl SuperblockFile {
         let mut next = self.current.clone();
         change(&mut next);
         next.generation += 1;
-        if let Err(error) = write_both(device, self.files, &next).await {
+        if let Err(error) = write_both(device, &self.files, &next).await {
             device.health().fail(format!("superblock: {error}"));
             return Err(Error::OutcomeUnknown {
                 reason: error.to_string(),
@@ -84,17 +87,12 @@ impl SuperblockFile {
 
 /// Reads both copies and takes the one that counts.
 async fn load(device: &Device) -> Result<Superblock, Error> {
-    let listed = device.list().await?;
     let mut copies = Vec::new();
     let mut unreadable = None;
     for name in SUPERBLOCK_NAMES {
-        let is_whole = |(n, len): &(String, u64)| n == name && *len == SUPERBLOCK_BYTES as u64;
-        if !listed.iter().any(is_whole) {
-            copies.push(Err(NotASuperblock::Damaged));
-            continue;
-        }
         match read_copy(device, name).await {
-            Ok(bytes) => copies.push(Superblock::decode(&bytes)),
+            Ok(Some(bytes)) => copies.push(Superblock::decode(&bytes)),
+            Ok(None) => copies.push(Err(NotASuperblock::Damaged)),
             Err(error) => unreadable = Some(error),
         }
     }
@@ -103,52 +101,46 @@ async fn load(device: &Device) -> Result<Superblock, Error> {
         // A copy that can't be read may be a valid one: this is no empty drive.
         (Err(_), Some(error)) => Err(error),
         (Err(NotASuperblock::UnknownVersion(found)), None) => Err(Error::UnknownVersion { found }),
-        (Err(NotASuperblock::Damaged), None) => {
-            let segments = listed
-                .iter()
-                .filter(|(n, _)| segment::parse_file_name(n).is_some());
-            match segments.count() {
-                0 => Err(Error::Unformatted),
-                n_segments => Err(Error::SuperblockLost { n_segments }),
-            }
-        }
+        (Err(NotASuperblock::Damaged), None) => match device.segment_numbers().await?.len() {
+            0 => Err(Error::Unformatted),
+            n_segments => Err(Error::SuperblockLost { n_segments }),
+        },
     }
 }
 
-async fn read_copy(device: &Device, name: &str) -> Result<AlignedBuf, Error> {
-    let (file, _) = device.open(name).await?;
-    let result = device
-        .read(file, 0, AlignedBuf::zeroed(SUPERBLOCK_BYTES))
-        .await;
-    device.close(file).await?;
-    result
+/// `None` if the file is missing or has the wrong length.
+async fn read_copy(device: &Device, name: &str) -> Result<Option<AlignedBuf>, Error> {
+    match device.open(name).await? {
+        Some((file, len)) if len == SUPERBLOCK_BYTES as u64 => {
+            let buf = AlignedBuf::zeroed(SUPERBLOCK_BYTES);
+            device.read(file.id, 0, buf).await.map(Some)
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Opens both files, after making those that are missing or were cut off while being made.
-async fn make_files(device: &Device) -> Result<[FileId; 2], Error> {
-    let listed = device.list().await?;
-    let mut files = Vec::new();
-    for name in SUPERBLOCK_NAMES {
-        let found = listed.iter().find(|(n, _)| n == name).map(|(_, len)| *len);
-        if found.is_some_and(|len| len != SUPERBLOCK_BYTES as u64) {
-            device.remove(name).await?;
-        }
-        files.push(match found {
-            Some(len) if len == SUPERBLOCK_BYTES as u64 => device.open(name).await?.0,
-            _ => device.create(name, SUPERBLOCK_BYTES as u64).await?,
-        });
-    }
-    Ok([files[0], files[1]])
+async fn make_files(device: &Device) -> Result<Files, Error> {
+    let [first, second] = SUPERBLOCK_NAMES;
+    Ok([
+        make_file(device, first).await?,
+        make_file(device, second).await?,
+    ])
 }
 
-async fn write_both(
-    device: &Device,
-    files: [FileId; 2],
-    superblock: &Superblock,
-) -> Result<(), Error> {
+async fn make_file(device: &Device, name: &str) -> Result<Arc<FileHandle>, Error> {
+    match device.open(name).await? {
+        Some((file, len)) if len == SUPERBLOCK_BYTES as u64 => return Ok(file),
+        Some(_) => device.remove(name).await?,
+        None => {}
+    }
+    device.create(name, SUPERBLOCK_BYTES as u64).await
+}
+
+async fn write_both(device: &Device, files: &Files, superblock: &Superblock) -> Result<(), Error> {
     for file in files {
-        device.write(file, 0, superblock.encode()).await?;
-        device.sync(file).await?;
+        device.write(file.id, 0, superblock.encode()).await?;
+        device.sync(file.id).await?;
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ pub struct Upkeep {
 
 impl Drive {
     /// One round of upkeep: takes up what failed before, seals what is left unsealed, brings the
-    /// map on disk up to date, and then at most one step of reclaiming space.
+    /// map on disk up to date, and then at most one step each of the audit and of reclaiming space.
     ///
     /// # Errors
     /// The first one met. Whatever was done before it stays done; calling again goes on.
@@ -43,7 +43,12 @@ impl Drive {
             if self.is_checkpoint_due(true) {
                 self.checkpoint().await?;
             }
-            self.reclaim_step(&mut state).await
+            self.close_idle_files();
+            // Neither may keep the other from running by failing again and again.
+            let audited = self.audit_step().await;
+            self.device.check_alive()?;
+            let round = self.reclaim_step(&mut state).await;
+            audited.and(round)
         })
     }
 
@@ -71,7 +76,12 @@ impl Drive {
             moved_bytes,
             is_unfinished: true,
         };
-        let (punch, compact) = match self.space.is_tight() {
+        let is_tight = self.space.is_tight();
+        let now = (self.map.with_segments(|rows| rows.version()), is_tight);
+        if state.idle_at == Some(now) {
+            return Ok(Upkeep::default());
+        }
+        let (punch, compact) = match is_tight {
             true => (TIGHT_PUNCH_PERCENT, TIGHT_COMPACT_PERCENT),
             false => (
                 u64::from(self.settings.punch_above_percent),
@@ -89,6 +99,7 @@ impl Drive {
         if self.release_interrupted().await? {
             return Ok(did(0));
         }
+        state.idle_at = Some(now);
         Ok(Upkeep::default())
     }
 

@@ -46,6 +46,8 @@ pub struct ShardWriter {
 struct Append {
     data: AlignedBuf,
     hashes: Vec<Hash>,
+    /// The right to be held back.
+    place: Option<OwnedSemaphorePermit>,
 }
 
 impl Drive {
@@ -112,13 +114,20 @@ impl ShardWriter {
         let was_ended = std::mem::replace(&mut self.ended, true);
         debug_assert!(!was_ended, "checked above");
         let is_whole = data.len().is_multiple_of(BLOCK);
-        let append = Append { data, hashes };
+        let mut append = Append {
+            data,
+            hashes,
+            place: None,
+        };
         if let Some(held) = self.held.take() {
             self.send_data(held, &[]).await?;
         }
         let is_first = self.len == 0;
         self.len += append.data.len() as u64;
         if is_first && append.data.len() <= HOLD_BYTES {
+            append.place = self.drive.holding.clone().try_acquire_owned().ok();
+        }
+        if append.place.is_some() {
             self.held = Some(append);
         } else {
             self.send_data(append, &[]).await?;
@@ -199,7 +208,7 @@ impl ShardWriter {
     /// flushes.
     async fn flush_segments(&self) -> Result<(), Error> {
         for used in self.drive.map.uses_of(self.shard, self.instance) {
-            let Some(segment) = self.drive.segments.get(used) else {
+            let Some(segment) = self.drive.segment(used) else {
                 return Err(Error::Corrupt {
                     what: "a segment disappeared while a shard was being written to it",
                 });

@@ -62,6 +62,19 @@ pub trait DriveIo: Send + Sync + 'static {
     /// Names and lengths of all files, in no order.
     fn list(&self) -> IoFuture<io::Result<Vec<(String, u64)>>>;
 
+    /// Names of all files, in no order. Cheaper than [`DriveIo::list`] on a real disk, where each
+    /// length costs a seek.
+    fn names(&self) -> IoFuture<io::Result<Vec<String>>> {
+        let listing = self.list();
+        Box::pin(async move { Ok(listing.await?.into_iter().map(|(name, _)| name).collect()) })
+    }
+
+    /// How many files the caller may keep open while it isn't using them. May change over time. The
+    /// default is small, so that tests close and reopen files all the time.
+    fn idle_file_limit(&self) -> usize {
+        2
+    }
+
     /// Removes a name; durable when the future resolves.
     fn remove(&self, name: &str) -> IoFuture<io::Result<()>>;
 

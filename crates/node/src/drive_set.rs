@@ -167,14 +167,15 @@ impl DriveSet {
         }
     }
 
-    /// Lets go of drives that had no space for their start: the next look finds them, and they are opened again.
+    /// Lets go of drives that had no space for their start, or must rebuild their extent map:
+    /// the next look finds them, and they are opened again.
     pub(crate) fn let_go_of_full_ones(&self) {
         let open: Vec<DriveId> = self.state.lock().open.keys().copied().collect();
         for id in open {
             if self
                 .shards
                 .drive(id)
-                .is_some_and(|drive| drive.lacked_space())
+                .is_some_and(|drive| drive.should_reopen())
             {
                 self.let_go(id);
             }

@@ -4,6 +4,7 @@
 use crate::file_name::FileName;
 use crate::sync_health::SyncHealth;
 use lakeport_env::{ALIGN, AlignedBuf, Space};
+use parking_lot::Mutex;
 use rustix::fs::{
     AtFlags, CWD, Dir, FallocateFlags, FileType, Mode, OFlags, RenameFlags, fallocate, fstatvfs,
     fsync, openat, renameat_with, statat, unlinkat,
@@ -14,10 +15,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Prefix of a file that is being created; what a crash leaves of it is removed at the next open.
+/// Prefix of temporary files.
 const NEW_PREFIX: &str = ".new-";
+/// The file that is being created, and the one that direct I/O is tried with. The names are fixed so
+/// that an open can remove what a crash left without reading the directory.
+const NEW_FILE: &str = ".new-file";
+const PROBE_FILE: &str = ".new-direct-io-probe";
 
 /// Files belong to the server alone.
 const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
@@ -37,8 +41,8 @@ pub(crate) struct Directory {
     fd: OwnedFd,
     direct: bool,
     health: Arc<SyncHealth>,
-    /// Tells apart creates of one name that run at the same time.
-    next_new: AtomicU64,
+    /// Held while [`NEW_FILE`] is in use.
+    creating: Mutex<()>,
 }
 
 impl Directory {
@@ -51,9 +55,10 @@ impl Directory {
             fd,
             direct: false,
             health,
-            next_new: AtomicU64::new(0),
+            creating: Mutex::new(()),
         };
-        directory.remove_unfinished()?;
+        directory.discard(NEW_FILE);
+        directory.discard(PROBE_FILE);
         directory.direct = direct == DirectIo::WherePossible && directory.allows_direct()?;
         Ok(directory)
     }
@@ -91,11 +96,10 @@ impl Directory {
         if space.total > 0 && len > space.free {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let unique = self.next_new.fetch_add(1, Ordering::Relaxed);
-        let new_name = format!("{NEW_PREFIX}{unique}-{}", name.as_str());
-        let created = self.create_as(&new_name, name, len);
+        let _creating = self.creating.lock();
+        let created = self.create_as(NEW_FILE, name, len);
         if created.is_err() {
-            self.discard(&new_name);
+            self.discard(NEW_FILE);
         }
         created
     }
@@ -132,14 +136,33 @@ impl Directory {
         Ok((fd, length_of(&stat)))
     }
 
+    /// Names of the files, without reading their inodes. Removes temporary files that earlier releases
+    /// left under other names.
+    pub(crate) fn names(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in Dir::read_from(&self.fd)? {
+            let entry = entry?;
+            if let Ok(name) = entry.file_name().to_str()
+                && name.starts_with(NEW_PREFIX)
+                && name != NEW_FILE
+            {
+                tracing::info!(
+                    name,
+                    "removing a temporary file left by an interrupted create"
+                );
+                self.discard(name);
+            }
+            if matches!(entry.file_type(), FileType::RegularFile | FileType::Unknown) {
+                names.extend(visible_name(entry.file_name()));
+            }
+        }
+        Ok(names)
+    }
+
     /// Names and lengths of the regular files with names of ours.
     pub(crate) fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        for entry in Dir::read_from(&self.fd)? {
-            let entry = entry?;
-            let Some(name) = visible_name(entry.file_name()) else {
-                continue;
-            };
+        for name in self.names()? {
             let stat = match statat(&self.fd, &name, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(stat) => stat,
                 // Removed since it was read.
@@ -186,22 +209,6 @@ impl Directory {
         self.health.flush("fsync of the directory", flush)
     }
 
-    fn remove_unfinished(&self) -> io::Result<()> {
-        for entry in Dir::read_from(&self.fd)? {
-            let entry = entry?;
-            if let Ok(name) = entry.file_name().to_str()
-                && name.starts_with(NEW_PREFIX)
-            {
-                tracing::info!(
-                    name,
-                    "removing a temporary file left by an interrupted create"
-                );
-                self.discard(name);
-            }
-        }
-        Ok(())
-    }
-
     /// Removes a file under a name of its own making. What can't be removed now is at the next
     /// open.
     fn discard(&self, new_name: &str) {
@@ -214,19 +221,18 @@ impl Directory {
     /// Tries direct I/O as we use it: some file systems refuse the flag, some only the transfer,
     /// and some want more than 4 KiB.
     fn allows_direct(&self) -> io::Result<bool> {
-        let name = format!("{NEW_PREFIX}direct-io-probe");
-        let fd = match self.create_new(&name, true) {
+        let fd = match self.create_new(PROBE_FILE, true) {
             Ok(fd) => fd,
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 // Linux creates the file before it looks at the flag.
-                self.discard(&name);
+                self.discard(PROBE_FILE);
                 return Ok(false);
             }
             Err(error) => return Err(error),
         };
         let page = AlignedBuf::zeroed(ALIGN);
         let written = retry_on_intr(|| rustix::io::pwrite(&fd, page.whole(), 0));
-        self.discard(&name);
+        self.discard(PROBE_FILE);
         // Anything else, a full drive for one, says nothing about direct I/O.
         Ok(written != Err(Errno::INVAL))
     }
@@ -302,7 +308,7 @@ mod tests {
     #[test]
     fn what_an_interrupted_create_left_goes_at_open() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(".new-0-segment"), [1; 100]).unwrap();
+        fs::write(dir.path().join(NEW_FILE), [1; 100]).unwrap();
         fs::write(dir.path().join("segment-1"), [1; 4096]).unwrap();
         let directory = open(dir.path());
         let left: Vec<_> = fs::read_dir(dir.path())
@@ -310,6 +316,10 @@ mod tests {
             .map(|entry| entry.unwrap().file_name())
             .collect();
         assert_eq!(left, ["segment-1"]);
+        let of_earlier_release = dir.path().join(".new-0-segment");
+        fs::write(&of_earlier_release, [1; 100]).unwrap();
+        assert_eq!(directory.names().unwrap(), ["segment-1"]);
+        assert!(!of_earlier_release.exists());
         assert_eq!(
             directory.list().unwrap(),
             [("segment-1".to_owned(), 4096u64)]

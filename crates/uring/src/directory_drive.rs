@@ -2,6 +2,7 @@
 
 use crate::bulk_io::{BulkIo, MAX_TRANSFERS, Request};
 use crate::directory::Directory;
+use crate::file_budget::FileBudget;
 use crate::file_name::FileName;
 use crate::gate::Gate;
 use crate::io_metrics::{IoMetrics, Op};
@@ -24,6 +25,9 @@ use tokio::sync::oneshot;
 /// Most directory operations and punches queued on one drive: one thread runs them, each takes
 /// milliseconds, and the drive layer needs a handful.
 const MAX_DIRECTORY_OPERATIONS: usize = 64;
+
+/// Threads that open and close files: one may be busy for seconds with a listing.
+const OPENERS: usize = 2;
 
 /// A drive's directory, locked and open, before its way of moving data is chosen.
 pub(crate) struct Prepared {
@@ -52,10 +56,13 @@ impl Prepared {
             Directory::open(dir, settings.direct, Arc::clone(&health)).map_err(failed)?;
         let helper = WorkerPool::<Job>::start("drive-help", 1, &lock, |job| job())
             .map_err(|source| Error::Threads { source })?;
+        let opener = WorkerPool::<Job>::start("drive-open", OPENERS, &lock, |job| job())
+            .map_err(|source| Error::Threads { source })?;
         let common = Arc::new(Common {
             metrics: IoMetrics::new(&settings.label),
             health,
             helper,
+            opener,
         });
         Ok(Self {
             label: settings.label,
@@ -87,6 +94,8 @@ pub(crate) struct DirectoryDrive {
     bulk: Arc<dyn BulkIo>,
     transfers: Gate,
     directory_operations: Gate,
+    opens: Gate,
+    pub(crate) budget: FileBudget,
     _lock: DriveLock,
 }
 
@@ -99,6 +108,8 @@ impl DirectoryDrive {
             bulk,
             transfers: Gate::new(MAX_TRANSFERS),
             directory_operations: Gate::new(MAX_DIRECTORY_OPERATIONS),
+            opens: Gate::new(MAX_DIRECTORY_OPERATIONS),
+            budget: FileBudget::join(),
             _lock: prepared.lock,
         }
     }
@@ -145,6 +156,10 @@ impl DirectoryDrive {
 
     pub(crate) fn list(&self) -> IoFuture<io::Result<Vec<(String, u64)>>> {
         self.in_directory(Op::List, Directory::list)
+    }
+
+    pub(crate) fn names(&self) -> IoFuture<io::Result<Vec<String>>> {
+        self.in_directory(Op::List, Directory::names)
     }
 
     pub(crate) fn remove(&self, name: &str) -> IoFuture<io::Result<()>> {
@@ -230,7 +245,7 @@ impl DirectoryDrive {
         Ok((file, within))
     }
 
-    /// Runs a blocking operation on the helper thread.
+    /// Runs a blocking operation on the helper thread or, if it changes nothing, an opener.
     fn in_directory<T: Send + 'static>(
         &self,
         op: Op,
@@ -238,7 +253,12 @@ impl DirectoryDrive {
     ) -> IoFuture<io::Result<T>> {
         let directory = Arc::clone(&self.directory);
         let common = Arc::clone(&self.common);
-        self.directory_operations.start(
+        let only_reads = matches!(op, Op::Open | Op::List);
+        let gate = match only_reads {
+            true => &self.opens,
+            false => &self.directory_operations,
+        };
+        gate.start(
             move |permit, answer: oneshot::Sender<io::Result<T>>| {
                 let metrics_of = Arc::clone(&common);
                 let job: Job = Box::new(move || {
@@ -251,7 +271,10 @@ impl DirectoryDrive {
                     let _ = answer.send(result);
                 });
                 // Dropped when the drive is closed, and its answer with it.
-                let _ = common.helper.submit(job);
+                let _ = match only_reads {
+                    true => common.opener.submit(job),
+                    false => common.helper.submit(job),
+                };
             },
             || Err(lost()),
         )
@@ -263,6 +286,7 @@ impl Drop for DirectoryDrive {
         self.files.clear();
         self.bulk.shut_down();
         self.common.helper.shut_down();
+        self.common.opener.shut_down();
     }
 }
 
@@ -316,6 +340,14 @@ macro_rules! delegate_drive_io {
 
             fn list(&self) -> lakeport_env::IoFuture<std::io::Result<Vec<(String, u64)>>> {
                 self.0.list()
+            }
+
+            fn names(&self) -> lakeport_env::IoFuture<std::io::Result<Vec<String>>> {
+                self.0.names()
+            }
+
+            fn idle_file_limit(&self) -> usize {
+                self.0.budget.files()
             }
 
             fn remove(&self, name: &str) -> lakeport_env::IoFuture<std::io::Result<()>> {

@@ -17,6 +17,7 @@ mod bulk_io;
 mod directory;
 mod directory_drive;
 mod error;
+mod file_budget;
 mod file_name;
 mod gate;
 mod io_metrics;

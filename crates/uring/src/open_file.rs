@@ -21,6 +21,9 @@ pub(crate) struct Common {
     pub(crate) health: Arc<SyncHealth>,
     /// Runs directory operations, one after the other, so that they never hold up bulk data.
     pub(crate) helper: WorkerPool<Job>,
+    /// Opens, closes and lists files. Reads wait for opens, which must not queue behind a flush of
+    /// the directory. One queue for both, so that opens can't run ahead of closes.
+    pub(crate) opener: WorkerPool<Job>,
 }
 
 /// An open file. Every operation holds a reference, so the descriptor is closed when the last one
@@ -76,7 +79,7 @@ impl Drop for OpenFile {
             // Nobody may wait for it.
             let _ = on_close.map(|told| told.send(()));
         });
-        if let Err(close) = self.common.helper.submit(close) {
+        if let Err(close) = self.common.opener.submit(close) {
             close();
         }
     }

@@ -88,10 +88,41 @@ impl ExtentMap {
         Ok(row.and_then(|row| MapIdentity::decode(&row)))
     }
 
+    /// The last life in which the map had a row for every segment file.
+    pub(crate) fn life(&self) -> Result<Option<u32>, Error> {
+        let row = self.kv.rows(keys::META).get(keys::LIFE_KEY)?;
+        let bytes = row.and_then(|row| row[..].try_into().ok());
+        Ok(bytes.map(u32::from_le_bytes))
+    }
+
+    /// Sets [`Self::life`], durably. `None` makes the next start check every segment file.
+    pub(crate) fn set_life(&self, life: Option<u32>) -> Result<(), Error> {
+        let mut batch = WriteBatch::new();
+        match life {
+            Some(life) => batch.put(keys::META, keys::LIFE_KEY, life.to_le_bytes()),
+            None => batch.delete(keys::META, keys::LIFE_KEY),
+        }
+        self.write(batch, Durability::Synced)
+    }
+
+    /// Stores the row of a segment that is about to be used, in place of any other of its number.
+    ///
+    /// # Durability
+    /// When `Ok`, this and every earlier change is durable.
+    pub(crate) fn put_segment(&self, number: u32, row: SegmentRow) -> Result<(), Error> {
+        let turn = self.turn.lock();
+        let mut batch = WriteBatch::new();
+        batch.put(keys::SEGMENTS, keys::segment(number), row.encode());
+        self.write(batch, Durability::Buffered)?;
+        self.add_segment(number, row);
+        drop(turn);
+        self.flush()
+    }
+
     /// The rows of the segments; `None` when one can't be understood.
     pub(crate) fn load_segments(&self) -> Result<Option<BTreeMap<u32, SegmentRow>>, Error> {
         let rows = self.kv.rows(keys::SEGMENTS);
-        let mut segments = BTreeMap::new();
+        let mut segments = Vec::new();
         for item in rows.scan(
             Bound::Unbounded,
             Bound::Unbounded,
@@ -100,11 +131,12 @@ impl ExtentMap {
             let (key, value) = item?;
             let number = key.first_chunk::<4>().map(|n| u32::from_be_bytes(*n));
             match number.zip(SegmentRow::decode(&value)) {
-                Some((number, row)) => segments.insert(number, row),
+                Some((number, row)) => segments.push((number, row)),
                 None => return Ok(None),
-            };
+            }
         }
-        Ok(Some(segments))
+        // Built at once, the tree has full nodes and takes half the memory.
+        Ok(Some(segments.into_iter().collect()))
     }
 
     /// Whether the store takes changes, for all that space has to do with it.

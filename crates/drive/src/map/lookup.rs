@@ -172,6 +172,20 @@ impl View {
         })
     }
 
+    /// The first placement group from `from` on that has a live shard.
+    pub(crate) fn first_group(
+        &self,
+        from: PlacementGroupId,
+    ) -> Result<Option<PlacementGroupId>, Answer> {
+        let from = keys::group_after(from, None);
+        let mut rows =
+            self.groups
+                .scan(Bound::Included(&from), Bound::Unbounded, Direction::Forward);
+        let first = rows.next().transpose().map_err(Answer::unknown)?;
+        Ok(first
+            .and_then(|(key, _)| Some(PlacementGroupId(u32::from_be_bytes(*key.first_chunk()?)))))
+    }
+
     /// Live shards of a group in the order of their ids, behind a write; at least `max` if there
     /// are so many, and a few more rather than part of a write.
     pub(crate) fn shards_of(

@@ -41,9 +41,14 @@ impl ExtentMap {
         row.filter(|row| row.incarnation == incarnation)
     }
 
-    /// All segments.
-    pub(crate) fn segments(&self) -> Vec<(u32, SegmentRow)> {
-        self.state.lock().segments.iter().collect()
+    /// Takes the stored rows of all segments into memory.
+    pub(crate) fn set_segments(&self, rows: BTreeMap<u32, SegmentRow>) {
+        self.state.lock().segments.load(rows);
+    }
+
+    /// Looks at the rows of the segments, under the lock: briefly.
+    pub(crate) fn with_segments<T>(&self, look: impl FnOnce(&Segments) -> T) -> T {
+        look(&self.state.lock().segments)
     }
 
     /// Sums over the segments. Waits for nobody.

@@ -1,7 +1,7 @@
 use super::change::{Change, is_current};
 use super::extent_map::{ExtentMap, Liveness};
 use super::memory::use_of;
-use super::rows::{SegmentStatus, SegmentUse};
+use super::rows::{SegmentRow, SegmentStatus, SegmentUse};
 use crate::error::Error;
 use crate::extent::ExtentRecord;
 use crate::keys;
@@ -131,11 +131,12 @@ impl ExtentMap {
     /// The segment is durably gone, or in another use: forgets it in the rows of the shards that
     /// lay in it. Not before: as long as its extents may be found one day, their tombstones are
     /// needed. A crash in between leaves rows that name a use which is no more, and count for
-    /// nothing.
+    /// nothing. The row of the `next` use, if there is one, replaces the old row durably.
     pub(crate) fn end_release(
         &self,
         used: SegmentUse,
         shards: &BTreeSet<ShardId>,
+        next: Option<SegmentRow>,
     ) -> Result<(), Error> {
         let shards: Vec<ShardId> = shards.iter().copied().collect();
         for some in shards.chunks(STEP_ROWS) {
@@ -148,6 +149,9 @@ impl ExtentMap {
                 }
             }
             change.commit()?;
+        }
+        if let Some(next) = next {
+            return self.put_segment(used.0, next);
         }
         let _turn = self.turn.lock();
         if self.segment(used).is_some() {

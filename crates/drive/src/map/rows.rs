@@ -156,6 +156,11 @@ impl SegmentRow {
         }
     }
 
+    /// Whether the map knows of no extent in it. Its file may not exist: the row is written first.
+    pub(crate) fn is_unused(&self) -> bool {
+        *self == Self::new(self.incarnation)
+    }
+
     /// Whether space was given back, so that a write there could find none.
     pub(crate) fn has_holes(&self) -> bool {
         self.punched + self.gaps + self.trimmed > 0

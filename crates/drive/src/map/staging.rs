@@ -104,6 +104,7 @@ impl ExtentMap {
     pub(crate) fn recovered(
         &self,
         identity: MapIdentity,
+        life: u32,
         marks: &BTreeMap<u32, SegmentRow>,
     ) -> Result<(), Error> {
         let turn = self.turn.lock();
@@ -118,12 +119,15 @@ impl ExtentMap {
         change
             .batch
             .put(keys::META, keys::IDENTITY_KEY, identity.encode());
+        change
+            .batch
+            .put(keys::META, keys::LIFE_KEY, life.to_le_bytes());
         change.commit()?;
         drop(turn);
         self.flush()
     }
 
-    /// Forgets the row of a segment whose file is gone, during recovery.
+    /// Forgets the row of a segment whose file is gone.
     pub(crate) fn drop_segment(&self, number: u32) -> Result<(), Error> {
         let _turn = self.turn.lock();
         let mut batch = WriteBatch::new();

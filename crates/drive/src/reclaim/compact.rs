@@ -3,7 +3,6 @@ use super::survey::Survey;
 use crate::drive::Drive;
 use crate::error::Error;
 use crate::extent::{ExtentRecord, decode_header, payload_of};
-use crate::map::SegmentStatus;
 use crate::segment::{Reservation, Segment, payload_is_whole};
 use crate::space::Taker;
 use lakeport_env::{ALIGN, AlignedBuf};
@@ -18,19 +17,18 @@ impl Drive {
         percent: u64,
     ) -> Result<Option<u64>, Error> {
         let threshold = self.sizes.segment_bytes / 100 * percent;
-        let candidates = self.map.segments().into_iter();
-        let emptiest = candidates
-            .filter(|(_, row)| row.status == SegmentStatus::Sealed && row.live < threshold)
-            .map(|(number, row)| ((number, row.incarnation), row))
-            .filter(|(used, row)| state.compacted.get(used) != Some(&(row.live, row.dead())))
-            .min_by_key(|(_, row)| row.live);
+        let emptiest = self.map.with_segments(|segments| {
+            let mut candidates = segments.emptiest(threshold);
+            candidates
+                .find(|(used, row)| state.compacted.get(used) != Some(&(row.live, row.dead())))
+        });
         let Some((used, row)) = emptiest else {
             return Ok(None);
         };
-        let Some(segment) = self.segments.get(used) else {
-            return Ok(None);
-        };
         state.compacted.insert(used, (row.live, row.dead()));
+        let Some(segment) = self.open_to_reclaim(used).await? else {
+            return Ok(Some(0));
+        };
         let Some(survey) = self.survey(&segment).await? else {
             return Ok(Some(0));
         };
@@ -120,7 +118,7 @@ impl Drive {
         let buf = AlignedBuf::zeroed(record.footprint_len());
         let whole = self
             .device
-            .read(pin.file, record.location.offset, buf)
+            .read(pin.file(), record.location.offset, buf)
             .await?;
         drop(pin);
         let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);

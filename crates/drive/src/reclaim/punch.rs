@@ -2,7 +2,7 @@ use super::state::ReclaimState;
 use crate::drive::Drive;
 use crate::error::Error;
 use crate::extent::ExtentRecord;
-use crate::map::{SegmentStatus, SegmentUse};
+use crate::map::SegmentUse;
 use std::sync::atomic::Ordering;
 
 impl Drive {
@@ -17,12 +17,10 @@ impl Drive {
             return Ok(None);
         }
         let threshold = self.sizes.segment_bytes / 100 * percent;
-        let candidates = self.map.segments().into_iter();
-        let worst = candidates
-            .filter(|(_, row)| row.status == SegmentStatus::Sealed && row.dead() > threshold)
-            .map(|(number, row)| ((number, row.incarnation), row))
-            .filter(|(used, row)| state.punched.get(used) != Some(&(row.live, row.dead())))
-            .max_by_key(|(_, row)| row.dead());
+        let worst = self.map.with_segments(|segments| {
+            let mut candidates = segments.deadest(threshold);
+            candidates.find(|(used, row)| state.punched.get(used) != Some(&(row.live, row.dead())))
+        });
         let Some((used, row)) = worst else {
             return Ok(None);
         };
@@ -40,7 +38,7 @@ impl Drive {
         used: SegmentUse,
         punched_before: u64,
     ) -> Result<u64, Error> {
-        let Some(segment) = self.segments.get(used) else {
+        let Some(segment) = self.open_to_reclaim(used).await? else {
             return Ok(0);
         };
         let Some(survey) = self.survey(&segment).await? else {
@@ -54,7 +52,7 @@ impl Drive {
         // From here on a reader that finds its bytes gone looks into the map again.
         self.moves.fetch_add(1, Ordering::SeqCst);
         for (offset, len) in joined(&survey.dead) {
-            if !self.device.punch(segment.file, offset, len).await? {
+            if !self.device.punch(segment.file(), offset, len).await? {
                 state.no_punch = true;
                 return Ok(0);
             }

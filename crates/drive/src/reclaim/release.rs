@@ -1,6 +1,6 @@
 use crate::drive::Drive;
 use crate::error::Error;
-use crate::map::{SegmentRow, SegmentStatus};
+use crate::map::SegmentRow;
 use crate::segment::{Segment, SegmentHeader, file_name};
 use lakeport_types::ShardId;
 use std::collections::BTreeSet;
@@ -22,7 +22,9 @@ impl Drive {
         let Some(row) = self.map.segment(used) else {
             return Ok(false);
         };
+        self.segments.hold(segment.clone());
         if !self.map.change(move |map| map.begin_release(used)).await? {
+            self.segments.let_go(segment);
             return Ok(false);
         }
         self.segments.remove(segment.number());
@@ -34,21 +36,20 @@ impl Drive {
         };
         if reused.is_none() {
             if let Err(error) = self.device.remove(&file_name(segment.number())).await {
-                self.segments.insert(segment.clone());
+                self.segments.hold(segment.clone());
                 return Err(error);
             }
             // The name is gone, which is what counts.
-            if let Err(error) = self.device.close(segment.file).await {
+            if let Err(error) = segment.handle().close().await {
                 tracing::warn!(%error, segment = segment.number(), "could not close a removed segment");
             }
         }
+        let next = reused.as_ref().map(|s| SegmentRow::new(s.incarnation()));
         self.map
-            .change(move |map| map.end_release(used, &shards))
+            .change(move |map| map.end_release(used, &shards, next))
             .await?;
         if let Some(fresh) = reused {
-            let row = SegmentRow::new(fresh.incarnation());
-            self.map.add_segment(fresh.number(), row);
-            self.segments.insert(fresh.clone());
+            self.segments.hold(fresh.clone());
             self.space.add_ready(fresh);
         }
         self.space.refresh(&self.device).await?;
@@ -61,22 +62,18 @@ impl Drive {
             incarnation: self.numbers.next(),
             ..segment.header
         };
-        let fresh = Segment::empty(header, segment.file);
+        let fresh = Segment::empty(header, segment.handle().clone());
         let written = self.write_segment_header(&fresh).await;
         written.is_ok().then_some(fresh)
     }
 
     /// Goes on with a release that a crash or a failure interrupted. Returns whether one was ended.
     pub(crate) async fn release_interrupted(&self) -> Result<bool, Error> {
-        let mut segments = self.map.segments().into_iter();
-        let found = segments.find(|(number, row)| {
-            let used = (*number, row.incarnation);
-            row.status == SegmentStatus::Releasing && self.segments.get(used).is_some()
-        });
-        let Some((number, row)) = found else {
-            return Ok(false);
-        };
-        let Some(segment) = self.segments.get((number, row.incarnation)) else {
+        let releasing = self.map.with_segments(|segments| segments.releasing());
+        let Some(segment) = releasing
+            .into_iter()
+            .find_map(|used| self.segments.held(used))
+        else {
             return Ok(false);
         };
         let shards = self.survey(&segment).await?.map(|s| s.shards);

@@ -9,6 +9,9 @@ pub(crate) struct ReclaimState {
     /// before those have changed, or a shard that was being written there has come to its end.
     pub(super) compacted: HashMap<SegmentUse, (u64, u64)>,
     pub(super) punched: HashMap<SegmentUse, (u64, u64)>,
+    /// The version of the segment rows, and whether space was tight, when a round last found nothing
+    /// to do. Until either changes, no round looks again.
+    pub(crate) idle_at: Option<(u64, bool)>,
     /// The file system can't punch.
     pub(super) no_punch: bool,
     /// Durable copies that the map did not take: it must, before anything else is given back.
@@ -25,6 +28,7 @@ pub(super) struct Moved {
 impl ReclaimState {
     /// The segment is gone, or to be looked at again.
     pub(crate) fn forget(&mut self, used: SegmentUse) {
+        self.idle_at = None;
         self.compacted.remove(&used);
         self.punched.remove(&used);
     }

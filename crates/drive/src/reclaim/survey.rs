@@ -25,7 +25,7 @@ impl Drive {
     /// Looks through a sealed segment; `None` when its directory is damaged.
     pub(super) async fn survey(&self, segment: &Segment) -> Result<Option<Survey>, Error> {
         let directory =
-            read_directory(&self.device, &self.keyring, segment.header, segment.file).await?;
+            read_directory(&self.device, &self.keyring, segment.header, segment.file()).await?;
         let Some((_, records)) = directory else {
             return Ok(None);
         };
@@ -34,7 +34,7 @@ impl Drive {
             .into_iter()
             .partition(|record| record.kind == Kind::Tombstones);
         for record in tombstones {
-            match read_tombstones(self, segment.file, &record).await? {
+            match read_tombstones(self, segment.file(), &record).await? {
                 Some(shards) => {
                     let number = record.instance;
                     let asking = self

@@ -1,6 +1,11 @@
 //! What happens when a drive is opened.
 //!
-//! Each segment file is recognised by its header page, or by what else speaks of it when that is
+//! If the map was kept by the previous life of the drive, it has a row for every segment file, and a
+//! *quick start* opens only the unsealed segments and a sample of the sealed ones; the
+//! [audit](crate::audit) checks the rest later. Otherwise, or if that finds a mismatch, the directory
+//! is listed and every file is checked.
+//!
+//! A segment file is recognised by its header page, or by what else speaks of it when that is
 //! damaged. When the map belongs to this drive and knows every segment in its present use, only
 //! what lies behind the marks is read; otherwise the map is made anew from directories and extents.
 //! Extents of a sealed segment are taken from its directory, whose footer proves that they were
@@ -15,5 +20,6 @@ mod identify;
 mod run;
 mod stage;
 
+pub(crate) use identify::{Judged, identify_one};
 pub(crate) use run::recover;
 pub(crate) use stage::read_tombstones;

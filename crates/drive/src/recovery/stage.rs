@@ -3,7 +3,7 @@ use crate::drive::Drive;
 use crate::error::Error;
 use crate::extent::{ExtentRecord, Kind, decode_header, decode_tombstones};
 use crate::map::{SegmentRow, SegmentStatus};
-use crate::segment::{FIRST_EXTENT, Phase, Segment, payload_is_whole, read_directory};
+use crate::segment::{FIRST_EXTENT, Phase, Segment, file_name, payload_is_whole, read_directory};
 use lakeport_env::{ALIGN, AlignedBuf, FileId, round_up};
 use lakeport_types::ShardId;
 
@@ -15,26 +15,36 @@ pub(super) enum Staged {
     Removed,
 }
 
-/// Stages what a segment holds behind its mark, and puts it into the table.
+/// Stages what a segment holds behind its mark, and holds it in the table unless it is sealed.
 pub(super) async fn stage_segment(
     drive: &Drive,
     candidate: &Candidate,
     mut row: SegmentRow,
 ) -> Result<Staged, Error> {
-    let (header, file) = (candidate.header, candidate.file);
+    if row.status == SegmentStatus::Sealed {
+        return Ok(Staged::Kept(row));
+    }
+    let (header, name) = (candidate.header, file_name(candidate.header.number));
+    let Some((handle, _)) = drive.device.open(&name).await? else {
+        return Err(Error::Io {
+            operation: "open",
+            reason: format!("{name} was removed during the start"),
+        });
+    };
+    let file = handle.id;
     if row.status == SegmentStatus::Open {
         let directory = read_directory(&drive.device, &drive.keyring, header, file).await;
         match directory.ok().flatten() {
             Some((footer, records)) => {
-                stage_records(drive, candidate, &records, row.mark).await?;
+                stage_records(drive, file, &records, row.mark).await?;
                 row.status = SegmentStatus::Sealed;
                 row.mark = footer.used;
                 row.used = footer.used;
             }
             None => {
-                if scan_tail(drive, candidate, &mut row).await? {
-                    drive.device.close(file).await?;
-                    drive.device.remove(&candidate.name).await?;
+                if scan_tail(drive, candidate, file, &mut row).await? {
+                    handle.close().await?;
+                    drive.device.remove(&name).await?;
                     return Ok(Staged::Removed);
                 }
             }
@@ -42,18 +52,19 @@ pub(super) async fn stage_segment(
     }
     let phase = match row.status {
         SegmentStatus::Open => Phase::Closed,
-        SegmentStatus::Sealed | SegmentStatus::Releasing => Phase::Sealed,
+        SegmentStatus::Releasing => Phase::Sealed,
+        SegmentStatus::Sealed => return Ok(Staged::Kept(row)),
     };
     drive
         .segments
-        .insert(Segment::old(header, file, phase, row.used));
+        .hold(Segment::old(header, handle, phase, row.used));
     Ok(Staged::Kept(row))
 }
 
 /// Stages what a directory lists behind the mark. The footer proves that it was durable.
 async fn stage_records(
     drive: &Drive,
-    candidate: &Candidate,
+    file: FileId,
     records: &[ExtentRecord],
     mark: u64,
 ) -> Result<(), Error> {
@@ -63,7 +74,7 @@ async fn stage_records(
         .partition(|record| record.kind == Kind::Tombstones);
     drive.map.change(move |map| map.stage(&extents)).await?;
     for record in tombstones {
-        match read_tombstones(drive, candidate.file, &record).await? {
+        match read_tombstones(drive, file, &record).await? {
             Some(shards) => {
                 let number = record.instance;
                 let staging = drive
@@ -74,7 +85,7 @@ async fn stage_records(
             None => {
                 // What it deleted may be found again, as orphans that their home group disowns.
                 drive.device.count_bitrot();
-                tracing::error!(name = candidate.name, ?record, "tombstones are damaged");
+                tracing::error!(?record, "tombstones are damaged");
             }
         }
     }
@@ -85,9 +96,12 @@ async fn stage_records(
 async fn scan_tail(
     drive: &Drive,
     candidate: &Candidate,
+    file: FileId,
     row: &mut SegmentRow,
 ) -> Result<bool, Error> {
-    let report = scanner(drive, candidate).scan(row.mark).await?;
+    let report = scanner(drive, candidate.header, file)
+        .scan(row.mark)
+        .await?;
     let is_empty = candidate.header_is_whole
         && row.mark == FIRST_EXTENT
         && row.live == 0
@@ -114,7 +128,7 @@ async fn scan_tail(
     let n_extents = extents.len();
     drive.map.change(move |map| map.stage(&extents)).await?;
     tracing::info!(
-        name = candidate.name,
+        name = file_name(candidate.header.number),
         from = row.mark,
         to = report.end,
         n_extents,

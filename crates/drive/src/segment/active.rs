@@ -4,12 +4,13 @@ use super::pages::SegmentHeader;
 use crate::device::Device;
 use crate::error::Error;
 use crate::extent::{ExtentRecord, Location};
+use crate::file_handle::FileHandle;
 use lakeport_env::{ALIGN, FileId, round_up};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 
 /// What may happen to a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +27,8 @@ pub(crate) enum Phase {
 /// parallel and complete in any order.
 pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
-    pub(crate) file: FileId,
+    /// Open from the start unless the segment is sealed; then opened by its first user.
+    pub(crate) handle: OnceCell<Arc<FileHandle>>,
     state: Mutex<State>,
     settled: Notify,
     flush: GroupFlush,
@@ -54,18 +56,28 @@ struct Slot {
 
 impl Segment {
     /// A segment without extents.
-    pub(crate) fn empty(header: SegmentHeader, file: FileId) -> Arc<Self> {
-        Self::with(header, file, Phase::Active, FIRST_EXTENT, true)
+    pub(crate) fn empty(header: SegmentHeader, file: Arc<FileHandle>) -> Arc<Self> {
+        Self::with(header, Some(file), Phase::Active, FIRST_EXTENT, true)
     }
 
     /// A segment of an earlier life, `used` up to there.
-    pub(crate) fn old(header: SegmentHeader, file: FileId, phase: Phase, used: u64) -> Arc<Self> {
-        Self::with(header, file, phase, used, false)
+    pub(crate) fn old(
+        header: SegmentHeader,
+        file: Arc<FileHandle>,
+        phase: Phase,
+        used: u64,
+    ) -> Arc<Self> {
+        Self::with(header, Some(file), phase, used, false)
+    }
+
+    /// A sealed segment whose file is not open yet.
+    pub(crate) fn unopened(header: SegmentHeader, used: u64) -> Arc<Self> {
+        Self::with(header, None, Phase::Sealed, used, false)
     }
 
     fn with(
         header: SegmentHeader,
-        file: FileId,
+        file: Option<Arc<FileHandle>>,
         phase: Phase,
         cursor: u64,
         complete: bool,
@@ -79,7 +91,7 @@ impl Segment {
         };
         Arc::new(Self {
             header,
-            file,
+            handle: OnceCell::new_with(file),
             state: Mutex::new(state),
             settled: Notify::new(),
             flush: GroupFlush::default(),
@@ -87,6 +99,15 @@ impl Segment {
             unpinned: Notify::new(),
             next_is_ordered: AtomicBool::new(false),
         })
+    }
+
+    /// The open file. An [unopened](Self::unopened) segment goes through `Drive::open_file` first.
+    pub(crate) fn handle(&self) -> &Arc<FileHandle> {
+        self.handle.get().expect("a segment is opened before use")
+    }
+
+    pub(crate) fn file(&self) -> FileId {
+        self.handle().id
     }
 
     pub(crate) fn number(&self) -> u32 {
@@ -220,7 +241,7 @@ impl Segment {
     /// # Durability
     /// When `Ok`, writes that completed before this call are durable.
     pub(crate) async fn flush(&self, device: &Device) -> Result<(), Error> {
-        self.flush.flush(device, self.file).await
+        self.flush.flush(device, self.file()).await
     }
 
     /// Keeps the segment's bytes in place while somebody reads them.

@@ -39,7 +39,7 @@ pub(crate) async fn write_directory(
     bytes.resize(round_up(bytes.len()), 0);
     bytes.extend_from_slice(&footer);
     let buf = AlignedBuf::from_slice(&bytes);
-    device.write(segment.file, directory_offset, buf).await?;
+    device.write(segment.file(), directory_offset, buf).await?;
     segment.flush(device).await
 }
 

@@ -253,7 +253,7 @@ async fn a_start_without_space_may_be_tried_again() {
             continue;
         };
         let started = drive.ready().await;
-        assert_eq!(drive.lacked_space(), started.is_err(), "{started:?}");
+        assert_eq!(drive.should_reopen(), started.is_err(), "{started:?}");
         lacked += u32::from(started.is_err());
     }
     assert!(lacked > 0, "a start writes something");

@@ -206,8 +206,10 @@ async fn writers_are_limited() {
     for n in 0..lakeport_drive::MAX_WRITERS as u64 {
         writers.push(rig.drive.begin(id(n), place(), Purpose::Client).unwrap());
     }
-    let refused = rig.drive.begin(id(9999), place(), Purpose::Client).err();
+    let refused = rig.drive.begin(id(99_999), place(), Purpose::Client).err();
     assert!(matches!(refused, Some(Error::TooManyWriters { .. })));
     writers.pop();
-    rig.drive.begin(id(9999), place(), Purpose::Client).unwrap();
+    rig.drive
+        .begin(id(99_999), place(), Purpose::Client)
+        .unwrap();
 }

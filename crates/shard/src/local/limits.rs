@@ -27,7 +27,7 @@ impl Default for Limits {
         Self {
             reads_at_once: 64,
             reads_waiting: 1024,
-            open_writers: 1024,
+            open_writers: lakeport_drive::MAX_WRITERS,
             read_deadline: Duration::from_secs(5),
             append_deadline: Duration::from_secs(10),
             flush_deadline: Duration::from_secs(15),

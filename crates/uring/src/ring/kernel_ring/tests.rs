@@ -16,6 +16,7 @@ fn hanging_read() -> (Transfer, oneshot::Receiver<Transferred>, PipeWriter) {
         metrics: IoMetrics::new("test"),
         health: Arc::default(),
         helper: WorkerPool::start("test", 1, &lock, |job: crate::open_file::Job| job()).unwrap(),
+        opener: WorkerPool::start("test", 1, &lock, |job: crate::open_file::Job| job()).unwrap(),
     };
     let (reader, writer) = io::pipe().unwrap();
     let file = OpenFile::new(reader.into(), ALIGN as u64, Arc::new(common));
