@@ -1,5 +1,6 @@
 //! Builds the table engine, the sharing door and the catalog's.
 
+use crate::budgets::Budgets;
 use crate::cluster::Links;
 use axum::Router;
 use lakeport_catalog::{Neighbours, TurnService};
@@ -16,13 +17,12 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// A reader of tables in this store.
-pub(crate) fn table_reader(engine: &Engine) -> std::io::Result<Arc<TableReader>> {
+pub(crate) fn table_reader(
+    engine: &Engine,
+    budgets: &Budgets,
+) -> std::io::Result<Arc<TableReader>> {
     let store = Arc::new(EngineTableStore::new(engine.clone()));
-    TableReader::new(
-        store,
-        lakeport_tables::Settings::default(),
-        Handle::current(),
-    )
+    TableReader::new(store, budgets.of_tables(), Handle::current())
 }
 
 /// The sharing door and its routes.
@@ -46,8 +46,11 @@ pub(crate) fn catalog(
     tables: &Arc<TableReader>,
     duties: Arc<dyn Duties>,
     (links, node): (Option<&Links>, &Arc<ClusterNode>),
+    budgets: &Budgets,
 ) -> (Maintenance, Router) {
-    let settings = lakeport_catalog::Settings::default();
+    let settings = lakeport_catalog::Settings {
+        cache_bytes: budgets.catalog_cache_bytes as u64,
+    };
     let (gateway, tables) = (Arc::clone(gateway), Arc::clone(tables));
     let neighbours = links.map(|links| {
         let member = Arc::clone(node);

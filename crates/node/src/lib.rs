@@ -5,6 +5,7 @@
 mod address;
 mod args;
 mod banner;
+mod budgets;
 mod cluster;
 mod debt_watch;
 mod door;
@@ -20,6 +21,7 @@ mod held;
 mod last_outlook;
 mod layout;
 mod leave;
+mod machine;
 mod notify;
 mod recover;
 mod replace;

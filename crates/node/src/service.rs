@@ -60,7 +60,7 @@ fn sharing_endpoint() -> Result<Option<String>> {
     let mut set = names.iter().filter_map(|name| std::env::var(name).ok());
     let given = set.find(|endpoint| !endpoint.is_empty());
     let parsed = given.map(|endpoint| {
-        let parsed = Gateway::parse_endpoint(&endpoint);
+        let parsed = lakeport_settings::parse::endpoint(&endpoint);
         parsed.map_err(|why| anyhow::anyhow!("delta sharing endpoint '{endpoint}': {why}"))
     });
     parsed.transpose()
@@ -88,13 +88,15 @@ impl Service {
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &upkeep);
         }
-        let tables = super::doors::table_reader(&engine).context("starting the table engine")?;
+        let budgets = setup.args.budgets();
+        let tables =
+            super::doors::table_reader(&engine, &budgets).context("starting the table engine")?;
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
         let cluster = (links.as_deref(), &store.node);
         let (maintenance, catalog) =
-            super::doors::catalog(&gateway, &engine, &tables, duties, cluster);
+            super::doors::catalog(&gateway, &engine, &tables, duties, cluster, &budgets);
         let voters = Arc::clone(&store.node);
         let member = links.is_some().then(|| {
             let (cluster, node) = (store.cluster, store.node.node());
@@ -302,7 +304,7 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>) -> Engi
         clock: Arc::clone(setup.clock),
         random: Arc::clone(setup.random),
     };
-    Engine::new(lakeport_object::Settings::default(), deps)
+    Engine::new(setup.args.budgets().of_objects(), deps)
 }
 
 fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Arc<Gateway>> {

@@ -53,16 +53,13 @@ pub fn run(args: &ServerArgs) -> Result<()> {
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
     raise_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
+    args.budgets().report();
+    let runtime = runtime_builder(args)
         .event_interval(POLLS_PER_LOOK)
         .build()?;
     // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
     // for, and would stand in line behind the bodies of all requests.
-    let quick = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("cluster")
-        .enable_all()
-        .build()?;
+    let quick = runtime_builder(args).thread_name("cluster").build()?;
     let watched = [("requests", &runtime), ("cluster", &quick)];
     let watched = watched.map(|(name, runtime)| (name, runtime.handle().clone()));
     let watchdog = Watchdog::start(watched).context("watchdog")?;
@@ -75,6 +72,16 @@ pub fn run(args: &ServerArgs) -> Result<()> {
     }
     super::leave::close();
     done
+}
+
+fn runtime_builder(args: &ServerArgs) -> tokio::runtime::Builder {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Tokio reads this variable itself.
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(args.budgets().cpus);
+    }
+    builder.enable_all();
+    builder
 }
 
 fn init_log(format: LogFormat) -> Result<()> {
@@ -214,6 +221,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     };
     let listener = ListenerSettings {
         trusted_proxies: choices.trusted_proxies.clone(),
+        connections_max: args.budgets().connections,
         ..ListenerSettings::default()
     };
     // Before anything is formatted, so that a port in use leaves the drives untouched.

@@ -1,0 +1,221 @@
+//! Sizes of the node's buffers, caches and pools: derived from the machine unless a flag sets them.
+
+use crate::args::ServerArgs;
+use crate::machine::Machine;
+use clap::{Args, value_parser};
+
+const MIB: usize = 1 << 20;
+/// The smallest budget. The widest stripe has this size.
+const BUDGET_MIN: usize = 16 * MIB;
+/// Above this a size is a typing error.
+const BUDGET_MAX: usize = 64 << 40;
+
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Resources")]
+pub(crate) struct BudgetArgs {
+    /// Memory from which the budgets below are derived, such as 16GiB (default: the physical memory or the cgroup's
+    /// limit, whichever is lower)
+    #[arg(long, env = "LAKEPORT_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    memory: Option<usize>,
+    /// Buffers of all uploads (default: 1/8 of --memory)
+    #[arg(long, env = "LAKEPORT_UPLOAD_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    upload_memory: Option<usize>,
+    /// Buffers of all downloads, including read-ahead and reconstruction (default: 3/16 of --memory)
+    #[arg(long, env = "LAKEPORT_DOWNLOAD_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    download_memory: Option<usize>,
+    /// Buffers of heal and rebalance (default: 1/128 of --memory, at most 64MiB)
+    #[arg(long, env = "LAKEPORT_HEAL_MEMORY", value_name = "SIZE", value_parser = parse_size)]
+    heal_memory: Option<usize>,
+    /// Cache of object locations and block hashes (default: 1/64 of --memory)
+    #[arg(long, env = "LAKEPORT_OBJECT_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    object_cache: Option<usize>,
+    /// Cache of the file lists, manifests and deletes of shared tables (default: 1/16 of --memory)
+    #[arg(long, env = "LAKEPORT_TABLE_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    table_cache: Option<usize>,
+    /// Cache of the Iceberg catalog's table metadata (default: 1/32 of --memory)
+    #[arg(long, env = "LAKEPORT_CATALOG_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    catalog_cache: Option<usize>,
+    /// RocksDB block cache of all metadata stores (default: 1/8 of --memory)
+    #[arg(long, env = "LAKEPORT_METADATA_CACHE", value_name = "SIZE", value_parser = parse_size)]
+    metadata_cache: Option<usize>,
+    /// RocksDB write buffers of all metadata stores (default: 1/16 of --memory, at most 4GiB)
+    #[arg(long, env = "LAKEPORT_METADATA_WRITE_BUFFER", value_name = "SIZE", value_parser = parse_size)]
+    metadata_write_buffer: Option<usize>,
+    /// CPUs from which thread pools are sized (default: those that the affinity and the cgroup's quota allow)
+    #[arg(long, env = "LAKEPORT_CPUS", value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
+    cpus: Option<u16>,
+    /// Threads that read Delta logs and Iceberg manifests (default: two per CPU and at least 16, but no more than one
+    /// per 128MiB of --memory)
+    #[arg(long, env = "LAKEPORT_QUERY_THREADS", value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
+    query_threads: Option<u16>,
+    /// Client connections at once; more wait (default: one per 2MiB of --memory and at least 10000, but no more than
+    /// a third of the open file limit)
+    #[arg(long, env = "LAKEPORT_MAX_CONNECTIONS", value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
+    max_connections: Option<u32>,
+}
+
+fn parse_size(text: &str) -> Result<usize, &'static str> {
+    let bytes = lakeport_settings::parse::bytes(text).and_then(|n| usize::try_from(n).ok());
+    bytes
+        .filter(|bytes| (BUDGET_MIN..=BUDGET_MAX).contains(bytes))
+        .ok_or("expected a whole number with a unit, at least 16MiB, such as 512MiB or 4GiB")
+}
+
+/// What this node may use. Each size is an upper bound: memory is allocated when it is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Budgets {
+    pub(crate) memory_bytes: usize,
+    pub(crate) upload_bytes: usize,
+    pub(crate) download_bytes: usize,
+    pub(crate) heal_bytes: usize,
+    pub(crate) object_cache_bytes: usize,
+    pub(crate) table_cache_bytes: usize,
+    pub(crate) catalog_cache_bytes: usize,
+    pub(crate) metadata_cache_bytes: usize,
+    pub(crate) metadata_write_buffer_bytes: usize,
+    pub(crate) cpus: usize,
+    pub(crate) query_threads: usize,
+    pub(crate) connections: usize,
+}
+
+impl ServerArgs {
+    /// Sizes of buffers, caches and pools on this machine.
+    pub(crate) fn budgets(&self) -> Budgets {
+        BudgetArgs::default().on(Machine::detect())
+    }
+}
+
+impl BudgetArgs {
+    /// The defaults add up to about five eighths of the memory. The rest is for connections, queries and the Raft logs.
+    fn on(&self, machine: Machine) -> Budgets {
+        let detected = usize::try_from(machine.memory_bytes).unwrap_or(BUDGET_MAX);
+        let memory = self.memory.unwrap_or(detected);
+        let part = |divisor: usize| (memory / divisor).max(BUDGET_MIN);
+        let cpus = self.cpus.map_or(machine.cpus, usize::from);
+        // They mostly wait for reads, so there are more of them than CPUs.
+        let threads = (2 * cpus).max(16).min(memory / (128 * MIB)).max(4);
+        // An upload may have a spool file besides its socket. The last third is for segments and RocksDB.
+        let sockets = usize::try_from(machine.open_files / 3).unwrap_or(usize::MAX);
+        let connections = (memory / (2 * MIB)).max(10_000).min(sockets).max(1);
+        Budgets {
+            memory_bytes: memory,
+            upload_bytes: self.upload_memory.unwrap_or(part(8)),
+            download_bytes: self.download_memory.unwrap_or(3 * part(16)),
+            // With more in flight, clients queue behind heal at the drives.
+            heal_bytes: self.heal_memory.unwrap_or(part(128).min(64 * MIB)),
+            object_cache_bytes: self.object_cache.unwrap_or(part(64)),
+            table_cache_bytes: self.table_cache.unwrap_or(part(16)),
+            catalog_cache_bytes: self.catalog_cache.unwrap_or(part(32)),
+            metadata_cache_bytes: self.metadata_cache.unwrap_or(part(8)),
+            metadata_write_buffer_bytes: self
+                .metadata_write_buffer
+                .unwrap_or(part(16).min(4096 * MIB)),
+            cpus,
+            query_threads: self.query_threads.map_or(threads, usize::from),
+            connections: self.max_connections.map_or(connections, |n| n as usize),
+        }
+    }
+}
+
+impl Budgets {
+    /// Publishes them in the log and as metrics.
+    pub(crate) fn report(&self) {
+        let sizes = [
+            ("upload_memory", self.upload_bytes),
+            ("download_memory", self.download_bytes),
+            ("heal_memory", self.heal_bytes),
+            ("object_cache", self.object_cache_bytes),
+            ("table_cache", self.table_cache_bytes),
+            ("catalog_cache", self.catalog_cache_bytes),
+            ("metadata_cache", self.metadata_cache_bytes),
+            ("metadata_write_buffer", self.metadata_write_buffer_bytes),
+        ];
+        for (name, bytes) in sizes.into_iter().chain([("memory", self.memory_bytes)]) {
+            metrics::gauge!("lakeport_memory_budget_bytes", "budget" => name).set(bytes as f64);
+        }
+        let memory_mib = self.memory_bytes / MIB;
+        let budgets_mib = sizes.iter().map(|(_, bytes)| bytes / MIB).sum::<usize>();
+        tracing::info!(
+            memory_mib,
+            budgets_mib,
+            cpus = self.cpus,
+            query_threads = self.query_threads,
+            max_connections = self.connections,
+            "resource limits"
+        );
+        if budgets_mib > memory_mib {
+            tracing::warn!(
+                "buffers and caches may grow to {budgets_mib} MiB, but only {memory_mib} MiB are available; \
+                 lower them (see `lakeport server --help`) or add memory"
+            );
+        }
+    }
+
+    pub(crate) fn of_objects(&self) -> lakeport_object::Settings {
+        let sixth = self.download_bytes / 6;
+        lakeport_object::Settings {
+            upload_memory_bytes: self.upload_bytes,
+            read_memory_bytes: 4 * sixth,
+            prefetch_memory_bytes: sixth,
+            rebuild_memory_bytes: sixth,
+            heal_memory_bytes: self.heal_bytes,
+            ..lakeport_object::Settings::default()
+        }
+    }
+
+    pub(crate) fn of_tables(&self) -> lakeport_tables::Settings {
+        lakeport_tables::Settings {
+            threads: self.query_threads,
+            cache_bytes: self.table_cache_bytes as u64,
+            ..lakeport_tables::Settings::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(memory_gib: u64, cpus: usize, open_files: u64) -> Machine {
+        Machine {
+            memory_bytes: memory_gib << 30,
+            cpus,
+            open_files,
+        }
+    }
+
+    #[test]
+    fn defaults_follow_the_machine() {
+        let small = BudgetArgs::default().on(machine(1, 1, 4_096));
+        let large = BudgetArgs::default().on(machine(512, 64, 1 << 20));
+        assert_eq!(
+            (small.upload_bytes, large.upload_bytes),
+            (128 * MIB, 64 << 30)
+        );
+        assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 64 * MIB));
+        assert_eq!((small.query_threads, large.query_threads), (8, 128));
+        assert_eq!((small.connections, large.connections), (1_365, 262_144));
+    }
+
+    #[test]
+    fn flags_override_the_machine() {
+        let args = BudgetArgs {
+            memory: Some(8 << 30),
+            upload_memory: Some(100 * MIB),
+            cpus: Some(12),
+            ..BudgetArgs::default()
+        };
+        let budgets = args.on(machine(512, 64, 1 << 20));
+        assert_eq!(budgets.upload_bytes, 100 * MIB);
+        assert_eq!(budgets.metadata_cache_bytes, 1 << 30);
+        assert_eq!(budgets.query_threads, 24);
+    }
+
+    #[test]
+    fn a_size_needs_a_unit() {
+        assert_eq!(parse_size("4GiB"), Ok(4 << 30));
+        for bad in ["", "512", "15MiB", "1.5GiB", "-1GiB", "99999999GiB"] {
+            assert!(parse_size(bad).is_err(), "{bad}");
+        }
+    }
+}
