@@ -24,7 +24,6 @@ mod door;
 mod error;
 pub mod extension;
 mod files;
-mod job_settings;
 mod names;
 mod namespaces;
 mod observe;
@@ -43,10 +42,6 @@ mod views;
 mod warehouses;
 
 pub use door::{CatalogDoor, Settings};
-pub use job_settings::{
-    COMPACTION_SETTING, FILES_SETTING, SEPARATOR_SETTING, SNAPSHOTS_SETTING, parse_maintenance,
-    parse_separator,
-};
 pub use router::BASE;
 pub use routes::routes;
 pub use shares::SHARES_BASE;

@@ -15,7 +15,7 @@ mod http;
 
 pub use self::http::bucket_hosts::BucketHosts;
 pub use self::http::dispatch::{Doors, Fallback};
-pub use self::http::endpoints::{FileEndpoints, SHARING_ENDPOINT_SETTING};
+pub use self::http::endpoints::FileEndpoints;
 pub use self::http::health::{Health, HealthReport};
 pub use self::http::http_metrics::{install_metrics, render_metrics};
 pub use self::http::listener::{Dispatch, Listener, ListenerSettings, Shutdown};

@@ -9,10 +9,8 @@ use futures::future::BoxFuture;
 use lakeport_env::Clock;
 use lakeport_metadata::MetadataClient;
 use lakeport_object::Engine;
-use lakeport_settings::{GARBAGE_GRACE, HEAL_SPEED, ORPHANS_EVERY, REBALANCE, SCRUB_EVERY};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
@@ -59,20 +57,6 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// Setting that says how long garbage waits: a duration such as `1h` or `12h`.
-    pub const GRACE_SETTING: &'static str = GARBAGE_GRACE.name();
-    /// Setting that says how many bytes per second a node may write for heal and moves, and read for a
-    /// scrub or census: `0` for no limit, or `100MB`.
-    pub const SPEED_SETTING: &'static str = HEAL_SPEED.name();
-    /// Setting that says whether shards move so that drives fill evenly: `on` or `off`. What leaves a drive
-    /// that is emptied moves in any case. Votes and leaders of the metadata go by it too, and objects of a former layout.
-    pub const REBALANCE_SETTING: &'static str = REBALANCE.name();
-    /// Setting that says within which time everything is scrubbed: a duration such as `30d`, or `off`.
-    pub const SCRUB_SETTING: &'static str = SCRUB_EVERY.name();
-    /// Setting that says how often drives are searched for shards of writes that were never committed: a
-    /// duration such as `6h`.
-    pub const ORPHANS_SETTING: &'static str = ORPHANS_EVERY.name();
-
     /// An upkeep that does nothing by itself yet. `duties` says what of the routine work is this
     /// node's; [`crate::Everything`] for one that is alone.
     pub fn new(
@@ -108,46 +92,6 @@ impl Upkeep {
     pub fn in_life(self, incarnation: u64) -> Self {
         self.shared.jobs.set_life(incarnation);
         self
-    }
-
-    /// Reads a value of [`Self::GRACE_SETTING`].
-    ///
-    /// # Errors
-    /// No duration, or one out of range: a minute to seven days.
-    pub fn parse_grace(text: &str) -> Result<Duration, String> {
-        GARBAGE_GRACE.parse(text)
-    }
-
-    /// Checks a value of [`Self::SPEED_SETTING`].
-    ///
-    /// # Errors
-    /// What is wrong with it, for people.
-    pub fn check_speed(text: &str) -> Result<(), String> {
-        HEAL_SPEED.parse(text).map(drop)
-    }
-
-    /// Checks a value of [`Self::REBALANCE_SETTING`].
-    ///
-    /// # Errors
-    /// What is wrong with it, for people.
-    pub fn check_rebalance(text: &str) -> Result<(), String> {
-        REBALANCE.parse(text).map(drop)
-    }
-
-    /// Checks a value of [`Self::SCRUB_SETTING`].
-    ///
-    /// # Errors
-    /// What is wrong with it, for people.
-    pub fn check_scrub(text: &str) -> Result<(), String> {
-        SCRUB_EVERY.parse(text).map(drop)
-    }
-
-    /// Checks a value of [`Self::ORPHANS_SETTING`].
-    ///
-    /// # Errors
-    /// What is wrong with it, for people.
-    pub fn check_orphans(text: &str) -> Result<(), String> {
-        ORPHANS_EVERY.parse(text).map(drop)
     }
 
     /// Runs the workers until the future is dropped. Every step can be cut off anywhere.

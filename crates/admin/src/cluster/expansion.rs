@@ -29,6 +29,7 @@ use lakeport_proto::control::{
     AddIndexGroups, AddPlacementGroups, DriveState, OpenLayout, PlacementGroupRow, Position,
     command,
 };
+use lakeport_settings::{STORAGE_REDUCED_REDUNDANCY, STORAGE_STANDARD, Setting};
 use lakeport_types::{DriveId, ErrorClass, Geometry, HasClass, NodeId, PlacementGroupId, PoolId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,27 +46,10 @@ const GROUPS_PER_COMMAND: usize = 1_000;
 
 /// The storage classes that S3 clients may name, and the settings that say how their objects are cut. Without its setting
 /// the first has the geometry that fits the drives, and objects of the second lie where those of the first do.
-const CLASSES: [(&str, &str); 2] = [
-    ("STANDARD", STANDARD_SETTING),
-    ("REDUCED_REDUNDANCY", REDUCED_REDUNDANCY_SETTING),
+const CLASSES: [(&str, Setting<Option<Geometry>>); 2] = [
+    ("STANDARD", STORAGE_STANDARD),
+    ("REDUCED_REDUNDANCY", STORAGE_REDUCED_REDUNDANCY),
 ];
-pub(crate) const STANDARD_SETTING: &str = "storage.standard";
-pub(crate) const REDUCED_REDUNDANCY_SETTING: &str = "storage.reduced_redundancy";
-
-/// More parity than this times the data makes trailers of large objects longer than nodes take.
-const PARITY_MAX: u8 = 2;
-
-/// Reads a value of these settings.
-pub(crate) fn parse_geometry(text: &str) -> Result<Geometry, String> {
-    let geometry = Geometry::parse(text);
-    let geometry = geometry.filter(|g| g.parity <= PARITY_MAX * g.data);
-    geometry.ok_or_else(|| {
-        format!(
-            "write data+parity, such as 8+4: {} shards at most, with parity at most twice the data",
-            Geometry::MAX_WIDTH
-        )
-    })
-}
 
 async fn preview(
     State(admin): State<Admin>,
@@ -135,8 +119,7 @@ impl Growth {
         let view = admin.control(Freshness::Linearizable).await?;
         let mut usual = None;
         for (class, setting) in CLASSES {
-            let asked = view.setting_value(setting)?;
-            let asked = asked.and_then(|text| parse_geometry(&text).ok());
+            let asked = setting.try_get(&view)?;
             let is_own = |g: &PlacementGroup| g.open && g.storage_class == class;
             // Objects of a class that nobody asked anything for lie with those of the first. One that has groups from when
             // somebody did gets what fits the drives again.

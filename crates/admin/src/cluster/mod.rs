@@ -18,7 +18,6 @@ mod stopping;
 mod strength;
 
 pub use debts::Debts;
-pub(crate) use expansion::{REDUCED_REDUNDANCY_SETTING, STANDARD_SETTING, parse_geometry};
 pub use leave_plan::DriveSpace;
 pub(crate) use leave_plan::positions_by;
 pub(crate) use leaving::{find_drive, find_node};

@@ -10,9 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Setting (and environment) that names the endpoint clients reach.
-pub const SHARING_ENDPOINT_SETTING: &str = SHARING_ENDPOINT.name();
-
 /// What the data-file URLs of one query name.
 #[derive(Clone, Debug)]
 pub struct FileEndpoints {
@@ -33,8 +30,6 @@ impl FileEndpoints {
 impl Gateway {
     /// Setting that says how long data-file URLs are good for: a duration such as `1h` or `1d12h`.
     pub const URL_LIFE_SETTING: &'static str = SHARING_URL_EXPIRY.name();
-    /// Setting that says what data-file URLs name: see [`UrlMode`].
-    pub const URL_MODE_SETTING: &'static str = SHARING_URLS.name();
 
     /// Tells the gateway what it is reached at, once the listener is bound.
     pub fn set_detected_endpoint(&self, endpoint: String) {
@@ -59,15 +54,6 @@ impl Gateway {
         is_secure(&self.detected_endpoint.load()) || named.as_deref().is_some_and(is_secure)
     }
 
-    /// Reads an endpoint for profiles and data-file URLs, and writes it as clients name it in their
-    /// `Host` header, which is signed: in lower case, without the port that goes without saying.
-    ///
-    /// # Errors
-    /// Anything but `http` or `https`, a host and perhaps a port.
-    pub fn parse_endpoint(text: &str) -> Result<String, String> {
-        parse::endpoint(text)
-    }
-
     /// The endpoint that an operator has named: by the environment, or else by the setting. Without a slash at
     /// the end.
     pub fn named_endpoint(&self, view: &ControlView) -> Option<String> {
@@ -81,14 +67,6 @@ impl Gateway {
         let named = self.named_endpoint(view);
         let endpoint = named.or_else(|| written(host?, secure));
         endpoint.unwrap_or_else(|| self.detected_endpoint.load().as_ref().clone())
-    }
-
-    /// Reads what data-file URLs shall name.
-    ///
-    /// # Errors
-    /// Neither `balanced` nor `direct`.
-    pub fn parse_url_mode(text: &str) -> Result<UrlMode, String> {
-        SHARING_URLS.parse(text)
     }
 
     /// What data-file URLs made now name, in a store of these nodes: nodes, or what the client was told to

@@ -32,17 +32,6 @@ use std::time::Duration;
 const TOKEN_LIFE: Duration = Duration::from_secs(3_600);
 
 impl Gateway {
-    /// Setting that says whether there are tokens at all: `on` or `off`.
-    pub const OAUTH_SETTING: &'static str = ICEBERG_OAUTH.name();
-
-    /// Reads whether there are tokens.
-    ///
-    /// # Errors
-    /// Neither `on` nor `off`.
-    pub fn parse_oauth(text: &str) -> Result<bool, String> {
-        ICEBERG_OAUTH.parse(text)
-    }
-
     /// Answers a request for a token: the `POST` of a form. Whatever stands in the query of the
     /// request must not come here: queries are written to logs, and no secret belongs there.
     ///
