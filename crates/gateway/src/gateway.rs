@@ -199,7 +199,9 @@ impl Gateway {
     ) -> Result<Claimed, AuthError> {
         let claim = parse_claim(parts)?;
         if !services.contains(&claim.scope.service.as_str()) {
-            return Err(AuthError::Malformed("the signature is for another service"));
+            return Err(AuthError::Malformed(
+                "the request is signed for a different service",
+            ));
         }
         claim.check_time(self.clock.wall())?;
         let token = claim.session_token.as_ref().map(|t| t.expose().as_str());

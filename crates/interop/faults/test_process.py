@@ -78,7 +78,7 @@ def test_who_is_told_to_stop_twice_stops_at_once(make_store):
     store.process.terminate()
     wait_for(lambda: "stopping" in store.log(), "it has heard", 10)
     assert store.terminate(20) == 0
-    assert "open requests are cut" in store.log()
+    assert "aborting open requests" in store.log()
 
 
 def test_idle_stop_is_quick_and_health_tells(make_store):
@@ -128,7 +128,7 @@ def test_the_api_describes_itself(make_store):
 
 def test_a_console_address_is_answered_honestly(make_store):
     store = make_store(args=["--console-address", "127.0.0.1:1"]).start()
-    assert "the console is not part of this version" in store.log()
+    assert "this version has no console" in store.log()
 
 
 SHOWN = re.compile(r"^Root credentials, shown once: (\S+) / (\S+)$", re.M)
@@ -166,7 +166,7 @@ def test_a_store_that_moves_off_loopback_needs_credentials(make_store):
     store.address, store.args = "0.0.0.0", ["--allow-folders"]
     store.spawn()
     assert store.exit_code() != 0
-    assert "on loopback" in store.log() and "fix: set LAKEPORT_ROOT_USER" in store.log()
+    assert "loopback defaults" in store.log() and "fix: set LAKEPORT_ROOT_USER" in store.log()
 
 
 def test_where_recipients_are_sent(make_store):

@@ -100,7 +100,7 @@ def test_every_door_over_https(make_store, tmp_path, monkeypatch):
     second = authority.issue(certs)
     wait_for(lambda: served_serial(store, authority) == second, "the new certificate is served", 30)
     (certs / "public.crt").write_text("nonsense")
-    wait_for(lambda: "tls files not usable" in store.log(), "the bad certificate is refused", 30)
+    wait_for(lambda: "failed to reload the TLS certificate" in store.log(), "the bad certificate is refused", 30)
     assert served_serial(store, authority) == second
     third = authority.issue(certs)
     wait_for(lambda: served_serial(store, authority) == third, "the next good one is served", 30)

@@ -69,7 +69,7 @@ impl S3Access for Access {
         let Some(signer) = cx.extensions_mut().remove::<Signer>() else {
             return Err(s3_error!(
                 AccessDenied,
-                "Access Denied: the request carries no credentials."
+                "Access Denied: the request has no credentials."
             ));
         };
         let query = parameters(cx.uri());

@@ -15,14 +15,14 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
         AuthError::SignatureMismatch => s3_error!(SignatureDoesNotMatch),
         AuthError::TimeSkewed => s3_error!(RequestTimeTooSkewed),
         AuthError::Unavailable(_) | AuthError::ProviderUnreachable | AuthError::TooMany { .. } => {
-            slow_down("identity can't be checked now")
+            slow_down("authentication is temporarily unavailable, try again")
         }
         AuthError::Malformed(what) => S3Error::with_message(S3ErrorCode::InvalidRequest, what),
         AuthError::TooLarge { .. } => {
             S3Error::with_message(S3ErrorCode::MaxMessageLengthExceeded, error.to_string())
         }
         AuthError::Sealed(_) | AuthError::Unreadable(_) => {
-            tracing::error!(%error, "identity can't be checked");
+            tracing::error!(%error, "authentication failed with an internal error");
             s3_error!(InternalError)
         }
         // Clients renew temporary credentials on these two. That a presigned URL is too old is said
@@ -37,14 +37,14 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
 }
 
 /// Why somebody may not delete a file who may delete everything, and what to do.
-const OF_TABLE: &str = " This object belongs to a table of the Iceberg catalog, which would be damaged. Drop the table, \
-                        with purge if its files are to go too; or use credentials whose policy allows \
-                        s3tables:DeleteTable on it, or s3:DeleteObject on its own folder.";
+const OF_TABLE: &str = "This object belongs to a table of the Iceberg catalog, which would be damaged. Drop the table, with purge to \
+ delete its files too; or use credentials whose policy allows s3tables:DeleteTable on it, or s3:DeleteObject on \
+ its own folder.";
 
 /// Not allowed. The action and the resource are named as the client has asked for them.
 pub(crate) fn from_denied(denied: Denied) -> S3Error {
     if denied.is_unavailable {
-        return slow_down("rights can't be checked now");
+        return slow_down("permissions can't be checked now, try again");
     }
     let hint = if denied.is_of_table { OF_TABLE } else { "" };
     // A key may have characters that no XML document can have.
@@ -134,7 +134,9 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
         Error::Body(error) => from_body(error),
         Error::InvalidRequest { .. } => S3Error::with_message(S3ErrorCode::InvalidRequest, message),
         Error::StaleRevision => S3Error::with_message(S3ErrorCode::OperationAborted, message),
-        Error::SourceGone => slow_down("the source was replaced or deleted meanwhile, try again"),
+        Error::SourceGone => {
+            slow_down("the copy source was replaced or deleted during the copy, try again")
+        }
         Error::Unavailable { .. } => {
             tracing::warn!(%message, "request refused");
             slow_down("a quorum is not available now, try again")
@@ -144,10 +146,10 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
         }
         Error::OutcomeUnknown { .. } => {
             tracing::warn!(%message, "outcome unknown");
-            slow_down("the outcome of the request is unknown: it may or may not have been done")
+            slow_down("the outcome of the request is unknown: it may or may not have taken effect")
         }
         Error::Busy { .. } => {
-            let mut error = slow_down("too many requests at once, slow down");
+            let mut error = slow_down("too many concurrent requests, reduce the request rate");
             error.set_code(S3ErrorCode::SlowDown);
             error
         }
@@ -179,12 +181,12 @@ pub(crate) fn from_body(error: BodyError) -> S3Error {
         BodyError::Malformed { .. } => S3ErrorCode::IncompleteBody,
         BodyError::BadSignature => S3ErrorCode::SignatureDoesNotMatch,
         BodyError::NotAllowed => S3ErrorCode::AccessDenied,
-        BodyError::Unconfirmed => return slow_down("rights can't be checked now"),
+        BodyError::Unconfirmed => return slow_down("permissions can't be checked now, try again"),
         BodyError::NotAsSigned => {
             return custom("XAmzContentSHA256Mismatch", 400, message);
         }
         BodyError::Source { .. } if error.class() == ErrorClass::Unavailable => {
-            return slow_down("the source can't be read now");
+            return slow_down("the copy source can't be read now, try again");
         }
         BodyError::Source { .. } => S3ErrorCode::InternalError,
     };

@@ -21,9 +21,9 @@ const TRAILERS_MAX: usize = 16 * 1024;
 /// What is wrong with the frames of a body.
 #[derive(Debug, thiserror::Error)]
 enum FramingError {
-    #[error("the body ended within its frames")]
+    #[error("the aws-chunked body is incomplete")]
     Incomplete,
-    #[error("the body is not framed as aws-chunked")]
+    #[error("the body is not valid aws-chunked encoding")]
     Malformed,
     #[error("a chunk or its trailers are larger than allowed")]
     TooLarge,

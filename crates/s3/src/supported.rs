@@ -214,7 +214,7 @@ impl Operation {
         let is_true = value.eq_ignore_ascii_case(b"true");
         match name {
             "x-minio-extract" if is_true => {
-                Some("archives are not opened on the server; download the archive")
+                Some("archives are not extracted on the server; download the archive")
             }
             "x-minio-force-delete" if is_true && self.name == "DeleteObject" => Some(
                 "list the versions and delete them, as mc rm --recursive --versions --force does",

@@ -30,7 +30,8 @@ pub(crate) const XML_BODY_MAX: usize = 8 * 1024 * 1024;
 /// the parameters of a signature.
 const URI_MAX: usize = 16 * 1024;
 /// Why there are no uploads by HTML form.
-pub(crate) const NO_FORMS: &str = "uploads by HTML form are not offered, use a presigned PUT";
+pub(crate) const NO_FORMS: &str =
+    "uploads by HTML form (POST) are not supported; use a presigned PUT";
 
 /// Checks a request and hands it on in the form `s3s` takes.
 ///
@@ -104,12 +105,12 @@ where
     let body = http_body_util::Limited::new(body, XML_BODY_MAX).collect();
     let body = tokio::time::timeout(BODY_TIME_MAX, body)
         .await
-        .map_err(|_| s3_error!(RequestTimeout, "the body did not come in time"))?
+        .map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?
         .map_err(|error| match error.downcast::<BodyError>() {
             Ok(error) => from_body(*error),
             Err(_) => s3_error!(
                 MaxMessageLengthExceeded,
-                "the body of a request may have {XML_BODY_MAX} bytes here, and no more"
+                "the request body exceeds the limit of {XML_BODY_MAX} bytes"
             ),
         })?;
     Ok(body.to_bytes())
@@ -177,17 +178,18 @@ fn is_form(headers: &HeaderMap) -> bool {
 
 fn check_md5(headers: &HeaderMap, body: &[u8]) -> S3Result<()> {
     if let Some(md5) = headers.get("content-md5") {
-        let expected = md5
-            .to_str()
-            .ok()
-            .and_then(parse_md5)
-            .ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not a digest"))?;
+        let expected = md5.to_str().ok().and_then(parse_md5).ok_or_else(|| {
+            s3_error!(
+                InvalidDigest,
+                "Content-MD5 is not a base64-encoded MD5 digest"
+            )
+        })?;
         let mut hasher = Md5::new();
         hasher.update(body);
         if hasher.finish().0 != expected {
             return Err(s3_error!(
                 BadDigest,
-                "the body does not have this Content-MD5"
+                "Content-MD5 does not match the request body"
             ));
         }
     }
@@ -199,7 +201,10 @@ fn check_checksum(headers: &HeaderMap, body: &[u8]) -> S3Result<()> {
         let mut hasher = Hasher::new(*algorithm);
         hasher.update(body);
         if hasher.finish() != *expected {
-            return Err(s3_error!(BadDigest, "the body does not have this checksum"));
+            return Err(s3_error!(
+                BadDigest,
+                "the checksum does not match the request body"
+            ));
         }
     }
     Ok(())

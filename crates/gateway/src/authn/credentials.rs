@@ -139,7 +139,7 @@ impl Gateway {
         }
         let parsed = Policy::parse(&document.document).unwrap_or_else(|error| {
             let policy = document.name.as_str();
-            tracing::error!(policy, %error, "stored policy can't be read: it denies everything");
+            tracing::error!(policy, %error, "a stored policy can't be parsed; it is treated as denying everything");
             Policy::parse(DENY_ALL).expect("a constant document")
         });
         let policy = Arc::new(parsed);

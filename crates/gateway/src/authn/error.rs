@@ -9,19 +9,19 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum AuthError {
     /// No credentials in the request.
-    #[error("the request carries no credentials")]
+    #[error("the request has no credentials")]
     Missing,
     /// Credentials that can't be parsed.
     #[error("malformed credentials: {0}")]
     Malformed(&'static str),
     /// No such access key, or it is disabled.
-    #[error("the access key id does not exist here")]
+    #[error("the access key does not exist or is disabled")]
     UnknownKey,
     /// The signature is not the one of this request under this key.
     #[error("the signature does not match the request")]
     SignatureMismatch,
     /// Signed too far from now.
-    #[error("the request was signed more than 15 minutes away from the server's time")]
+    #[error("the request time is more than 15 minutes from the server time: check both clocks")]
     TimeSkewed,
     /// A presigned URL or a token whose time is over.
     #[error("the credentials have expired")]
@@ -30,29 +30,29 @@ pub enum AuthError {
     #[error("the bearer token is not valid")]
     InvalidToken,
     /// What they were allowed when their request came was taken back since.
-    #[error("it is no longer allowed")]
+    #[error("the permission for this request was revoked")]
     Withdrawn,
     /// A token of an identity provider whose keys can't be had.
     #[error("the identity provider that issued the token can't be reached")]
     ProviderUnreachable,
     /// Too many tokens that were none came from the client's address, and this one is none by what is known here.
     /// Nobody was asked whether that is still so.
-    #[error("too many invalid tokens came from this address")]
+    #[error("too many invalid tokens came from this address, try again later")]
     TooMany {
         /// How long to wait, in whole seconds.
         retry_after: Duration,
     },
     /// The body has to be read for the proof, and is longer than is read.
-    #[error("the body of a request may have {max} bytes here, and no more")]
+    #[error("the request body exceeds the limit of {max} bytes")]
     TooLarge {
         /// Longest body, in bytes.
         max: usize,
     },
     /// Control state could not be confirmed.
-    #[error("identity can't be checked now")]
+    #[error("authentication is temporarily unavailable, try again")]
     Unavailable(#[from] MetadataError),
     /// Control state can't be read here.
-    #[error("identity can't be checked: {0}")]
+    #[error("authentication failed with an internal error: {0}")]
     Unreadable(#[from] ReadError),
     /// A sealed secret that can't be opened.
     #[error(transparent)]

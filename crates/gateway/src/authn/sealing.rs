@@ -17,7 +17,7 @@ const DERIVED: &[u8] = b"lakeport keys from the sealing key 1";
 
 /// A sealed value that this key can't open: another key, another place, or damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a sealed secret can't be opened with this store's sealing key")]
+#[error("a stored secret can't be decrypted with this store's sealing key")]
 pub struct SealError;
 
 /// Seals and opens secrets with one key.

@@ -48,7 +48,9 @@ impl Denied {
     pub(crate) fn of_table() -> Self {
         Self {
             is_of_table: true,
-            ..Self::because("it belongs to a table, and no policy speaks of that")
+            ..Self::because(
+                "the object belongs to a table, and no policy allows changing that table's files",
+            )
         }
     }
 
@@ -158,12 +160,13 @@ impl Gateway {
             if let Ok(decided) = decide(principal, action, resource, context, Holder::Unasked) {
                 return decided;
             }
-            let mut decided = Err(Denied::because("no table allows it"));
+            let mut decided = Err(Denied::because("no table permission allows it"));
             // A yes from confirmed state, a no from its source: the table may be a moment old.
             for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
                 let view = self.metadata.control(freshness).await;
-                let view =
-                    view.map_err(|_| Denied::unavailable("tables can't be looked up now"))?;
+                let view = view.map_err(|_| {
+                    Denied::unavailable("table metadata is temporarily unavailable")
+                })?;
                 let request = Request {
                     principal,
                     action,
@@ -171,7 +174,8 @@ impl Gateway {
                     context,
                 };
                 let decision = request.decide_in(&view, staged);
-                decided = decision.map_err(|_| Denied::unavailable("tables can't be read"))?;
+                decided =
+                    decision.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
                 if decided.is_ok() {
                     break;
                 }
@@ -185,9 +189,10 @@ impl Gateway {
     async fn is_granted(&self, recipient: &RecipientInfo, share: Uuid) -> Result<(), Denied> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.metadata.control(freshness).await;
-            let view = view.map_err(|_| Denied::unavailable("grants can't be checked now"))?;
+            let view =
+                view.map_err(|_| Denied::unavailable("share grants are temporarily unavailable"))?;
             let granted = view.is_granted(recipient.recipient_id, share);
-            if granted.map_err(|_| Denied::unavailable("grants can't be read"))? {
+            if granted.map_err(|_| Denied::unavailable("failed to read share grants"))? {
                 return Ok(());
             }
         }
@@ -243,9 +248,9 @@ pub(crate) fn decide(
         // Reading granted shares is decided from the grants themselves.
         Principal::Recipient(_) => "a recipient may only read shares granted to them",
         // So is which files a shared table has.
-        Principal::TableReader(_) => "credentials for a shared table open its files only",
+        Principal::TableReader(_) => "credentials for a shared table give access only to its files",
         Principal::Session(session) if session.policy.is_some() && action.hands_out_rights() => {
-            "a session with a policy of its own hands out no rights"
+            "a session with a session policy can't grant permissions"
         }
         Principal::User { policies, .. } | Principal::WebIdentity(WebIdentity { policies, .. }) => {
             let ruling = judge(policies, principal, action, resource, context, holder)?;

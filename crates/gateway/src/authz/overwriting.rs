@@ -65,9 +65,10 @@ impl Gateway {
         freshness: Freshness,
     ) -> Result<(), Denied> {
         let view = self.metadata.control(freshness).await;
-        let view = view.map_err(|_| Denied::unavailable("tables can't be looked up now"))?;
+        let view =
+            view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
         let place = Place::find(&view, object, context);
-        let place = place.map_err(|_| Denied::unavailable("tables can't be read"))?;
+        let place = place.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
         let Place::Table(table) = place else {
             return Ok(());
         };

@@ -52,7 +52,7 @@ impl Request<'_> {
             self.context,
             holder,
         )
-        .unwrap_or_else(|_| Err(Denied::because("no table allows it")))
+        .unwrap_or_else(|_| Err(Denied::because("no table permission allows it")))
     }
 
     fn is_denied(&self, table: &HoldingTable) -> bool {

@@ -38,22 +38,22 @@ pub struct TableFiles<'a> {
 #[derive(Debug, thiserror::Error)]
 pub enum VendError {
     /// The caller may not read the files themselves.
-    #[error("the files may not be read")]
+    #[error("you are not allowed to read the table's files")]
     Denied,
     /// Others on the way could read the credentials.
-    #[error("credentials are handed out over TLS only: use an https:// address of the store")]
+    #[error("credentials are vended over TLS only: use an https:// address of the store")]
     Insecure,
     /// A location that a policy can't be held to.
-    #[error("the location is no folder of its own in a bucket")]
+    #[error("credentials can't be scoped to the table's location")]
     Unscopable,
     /// The caller's session has a policy, and a session has room for one.
-    #[error("a session with a policy of its own gets no credentials")]
+    #[error("credentials are not vended to a session that has a session policy")]
     Narrowed,
     /// They could not be made.
     #[error(transparent)]
     Failed(#[from] SessionError),
     /// It can't be said now whether the files may be read.
-    #[error("rights can't be checked now")]
+    #[error("permissions can't be checked now, try again")]
     Unavailable,
 }
 

@@ -77,7 +77,7 @@ impl<S> Watched<S> {
                 Poll::Ready(Err(error)) => return Poll::Ready(end(&error)),
                 Poll::Pending => {
                     ready!(self.timer.as_mut().poll(cx));
-                    let late = "it could not be confirmed in time";
+                    let late = "timed out rechecking the request's permissions";
                     return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, late));
                 }
             }
@@ -110,7 +110,7 @@ where
         }
         // The check comes first: a client that reads fast must not outrun it.
         if let Poll::Ready(reason) = this.poll_end(cx) {
-            tracing::info!(%reason, "body cut");
+            tracing::info!(%reason, "transfer aborted by the permission check");
             this.body = None;
             return Poll::Ready(Some(Err(reason)));
         }

@@ -146,7 +146,9 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<Grant, AuthError>> {
         Box::pin(async move {
             if parts.method != Method::GET && parts.method != Method::HEAD {
-                return Err(AuthError::Malformed("data-file URLs are for GET and HEAD"));
+                return Err(AuthError::Malformed(
+                    "data-file URLs support only GET and HEAD",
+                ));
             }
             let pairs = query_pairs(parts.uri.query().unwrap_or_default())
                 .ok_or(AuthError::Malformed("the query is not UTF-8"))?;
@@ -158,10 +160,12 @@ impl Gateway {
             }
             let mut grants = pairs.iter().filter(|(name, _)| name == GRANT);
             let (Some((_, text)), None) = (grants.next(), grants.next()) else {
-                return Err(AuthError::Malformed("exactly one grant is needed"));
+                return Err(AuthError::Malformed(
+                    "a data-file URL needs exactly one grant parameter",
+                ));
             };
-            let grant =
-                Grant::decode(text).ok_or(AuthError::Malformed("the grant is not readable"))?;
+            let grant = Grant::decode(text)
+                .ok_or(AuthError::Malformed("the grant parameter is malformed"))?;
             let claim = parse_claim(parts)?;
             let number: u64 = claim
                 .access_key

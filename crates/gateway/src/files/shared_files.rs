@@ -133,15 +133,14 @@ impl Gateway {
         };
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.metadata.control(freshness).await;
-            let view = view.map_err(|_| Denied::unavailable("tables can't be looked up now"))?;
+            let view =
+                view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
             let is_file = is_file_of(&view, grant, bucket, key, &self.file_names);
-            if is_file.map_err(|_| Denied::unavailable("tables can't be read"))? {
+            if is_file.map_err(|_| Denied::unavailable("failed to read table metadata"))? {
                 return Ok(());
             }
         }
-        Err(Denied::because(
-            "it is no file that readers of the shared table need",
-        ))
+        Err(Denied::because("the file is not part of the shared table"))
     }
 }
 

@@ -23,7 +23,7 @@ impl BucketHosts {
                         .all(|b| b.is_ascii_alphanumeric() || b == b'-')
             };
             if !name.split('.').all(is_label) {
-                return Err(format!("'{domain}' is no domain"));
+                return Err(format!("'{domain}' is not a valid domain name"));
             }
             known.push(name);
         }

@@ -171,10 +171,10 @@ impl Listener {
             drop(self.socket);
             let why = tokio::select! {
                 () = graceful.shutdown() => return,
-                () = tokio::time::sleep(self.settings.drain) => "their time is over",
-                () = traffic.stands_still(self.settings.drain_idle) => "nothing moves any more",
+                () = tokio::time::sleep(self.settings.drain) => "the drain timeout expired",
+                () = traffic.stands_still(self.settings.drain_idle) => "the connections are idle",
             };
-            tracing::warn!(why, "open requests are cut");
+            tracing::warn!(why, "aborting open requests at shutdown");
         })
     }
 }
@@ -193,7 +193,7 @@ type Watcher = hyper_util::server::graceful::Watcher;
 impl Connection {
     async fn run(self, mut stream: TcpStream, watcher: Watcher, shutdown: Shutdown) {
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "no TCP_NODELAY");
+            tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
         let Some(peer) = self.peer(&mut stream, shutdown).await else {
             return;
@@ -244,11 +244,11 @@ impl Connection {
             }),
             Ok(Ok(None)) => Some(other_end),
             Ok(Err(error)) => {
-                tracing::debug!(%error, remote = %self.remote, "no header of a proxy");
+                tracing::debug!(%error, remote = %self.remote, "invalid PROXY protocol header");
                 None
             }
             Err(_) => {
-                tracing::debug!(remote = %self.remote, "connection closed: nothing was said");
+                tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for the first bytes");
                 None
             }
         }
@@ -306,7 +306,7 @@ impl Connection {
                 tracing::debug!(%error, remote = %self.remote, "connection ended");
             },
             () = silence(&asked, self.settings.header_timeout) => {
-                tracing::debug!(remote = %self.remote, "connection closed: nothing was asked");
+                tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for a request");
             }
         }
     }

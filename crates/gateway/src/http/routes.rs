@@ -267,10 +267,10 @@ fn prove<'a>(
 async fn whole(body: Body, max: usize) -> Result<Bytes, AuthError> {
     tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
         .await
-        .map_err(|_| AuthError::Malformed("the body did not come in time"))?
+        .map_err(|_| AuthError::Malformed("timed out reading the request body"))?
         .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
             true => AuthError::TooLarge { max },
-            false => AuthError::Malformed("the body was cut off"),
+            false => AuthError::Malformed("the request body is incomplete"),
         })
 }
 
@@ -285,7 +285,7 @@ fn check_body(parts: &Parts, body: &[u8]) -> Result<(), AuthError> {
         Ok(())
     } else {
         Err(AuthError::Malformed(
-            "x-amz-content-sha256 is not the hash of the body",
+            "x-amz-content-sha256 does not match the request body",
         ))
     }
 }

@@ -124,7 +124,8 @@ impl TlsReloader {
             tracing::error!(
                 %certificate,
                 days = left,
-                "the certificate ends soon, or has ended: a new one in its place is taken without a restart"
+                "the TLS certificate expires soon or has expired: replace the file, which is reloaded without a \
+                 restart"
             );
         }
         *said = step;
@@ -144,13 +145,13 @@ impl TlsReloader {
                 match self.reload() {
                     Ok(()) => {
                         tracing::info!(
-                            certificate = %self.files.certificate.display(), "tls reloaded"
+                            certificate = %self.files.certificate.display(), "TLS certificate reloaded"
                         );
                         seen = now;
                     }
                     // Not remembered as seen: the other file of the pair may still be on its way.
                     Err(error) => {
-                        tracing::error!(%error, "tls files not usable, the old ones stay")
+                        tracing::error!(%error, "failed to reload the TLS certificate and key; keeping the previous ones")
                     }
                 }
             }

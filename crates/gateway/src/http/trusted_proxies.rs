@@ -34,8 +34,9 @@ impl TrustedProxies {
     pub fn new(networks: &[String]) -> Result<Self, String> {
         let read = |text: &String| {
             let network = Network::parse(text.trim());
-            network
-                .ok_or_else(|| format!("'{text}' is no address and no network such as 10.1.0.0/16"))
+            network.ok_or_else(|| {
+                format!("'{text}' is not an IP address or a CIDR range such as 10.1.0.0/16")
+            })
         };
         let networks = networks.iter().map(read).collect::<Result<_, _>>()?;
         Ok(Self { networks })

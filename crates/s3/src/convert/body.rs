@@ -86,7 +86,10 @@ pub(crate) fn length(headers: &HeaderMap, content_length: Option<i64>) -> S3Resu
     if let Some(decoded) = headers.get("x-amz-decoded-content-length") {
         let length = decoded.to_str().ok().and_then(|text| text.parse().ok());
         return length.map(Some).ok_or_else(|| {
-            s3_error!(InvalidArgument, "x-amz-decoded-content-length is no number")
+            s3_error!(
+                InvalidArgument,
+                "x-amz-decoded-content-length is not a number"
+            )
         });
     }
     if is_streaming(headers) {
@@ -183,7 +186,7 @@ fn late_checks(headers: &HeaderMap, trailers: Option<Trailers>) -> S3Result<Opti
     let Some(trailers) = trailers else {
         return Err(s3_error!(
             InvalidRequest,
-            "trailing checksums need a body in aws-chunked form"
+            "trailing checksums require aws-chunked encoding"
         ));
     };
     let wanted = algorithms.clone();
@@ -206,15 +209,18 @@ fn read_trailers(
     let map = trailers
         .0
         .get()
-        .ok_or_else(|| malformed("the announced trailer did not come"))?;
+        .ok_or_else(|| malformed("the trailer declared in x-amz-trailer is missing"))?;
     let mut values = Vec::with_capacity(wanted.len());
     for (algorithm, name) in wanted {
         let text = map
             .get(*name)
             .and_then(|v| v.to_str().ok())
-            .ok_or_else(|| malformed("the announced checksum is not in the trailer"))?;
-        let value = parse(*algorithm, text)
-            .map_err(|_| malformed("the checksum in the trailer is not a digest"))?;
+            .ok_or_else(|| {
+                malformed("the checksum declared in x-amz-trailer is not in the trailer")
+            })?;
+        let value = parse(*algorithm, text).map_err(|_| {
+            malformed("the checksum in the trailer is not a valid base64-encoded digest")
+        })?;
         values.push((*algorithm, value));
     }
     Ok(values)

@@ -34,7 +34,7 @@ pub(crate) fn copy_destination(headers: &http::HeaderMap) -> S3Result<Preconditi
             .map_err(|_| {
                 S3Error::with_message(
                     S3ErrorCode::InvalidArgument,
-                    format!("{name} is no entity tag"),
+                    format!("{name} is not a valid ETag"),
                 )
             })
     };

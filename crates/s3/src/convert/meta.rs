@@ -79,7 +79,7 @@ pub(crate) fn build<T>(
         Some(_) => {
             return Err(s3_error!(
                 InvalidStorageClass,
-                "use STANDARD or REDUCED_REDUNDANCY"
+                "the storage class must be STANDARD or REDUCED_REDUNDANCY"
             ));
         }
     };

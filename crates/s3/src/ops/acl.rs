@@ -129,7 +129,7 @@ fn check(
     if !is_owners || new_owner.is_some_and(|id| !id.is_empty() && id != name) {
         return Err(s3_error!(
             NotImplemented,
-            "the only ACL offered is 'private'; give others access by policies"
+            "the only supported ACL is 'private'; grant access with policies"
         ));
     }
     Ok(())

@@ -44,7 +44,7 @@ pub(crate) async fn run(
     if input.object_attributes.is_empty() {
         return Err(s3_error!(
             InvalidArgument,
-            "x-amz-object-attributes names nothing"
+            "x-amz-object-attributes must name at least one attribute"
         ));
     }
     let bucket = handle(door, &input.bucket).await?;

@@ -208,7 +208,7 @@ pub(crate) async fn put_versioning(
         .as_ref()
         .is_some_and(|m| m.as_str() == MFADelete::ENABLED)
     {
-        return Err(s3_error!(NotImplemented, "MFA delete is not offered"));
+        return Err(s3_error!(NotImplemented, "MFA delete is not supported"));
     }
     let versioning = match configuration
         .status

@@ -31,7 +31,10 @@ pub(crate) async fn run(
         .and_then(|m| m.parts)
         .unwrap_or_default();
     if named_parts.is_empty() {
-        return Err(s3_error!(MalformedXML, "no part is named"));
+        return Err(s3_error!(
+            MalformedXML,
+            "the request must list at least one part"
+        ));
     }
     let parts = named_parts
         .into_iter()
@@ -43,7 +46,7 @@ pub(crate) async fn run(
     if is_of_others {
         return Err(s3_error!(
             BadDigest,
-            "the checksum is of another number of parts"
+            "the part count in the checksum does not match the number of parts"
         ));
     }
     let own = conditions::write(input.if_match.as_ref(), input.if_none_match.as_ref());
@@ -141,8 +144,12 @@ fn object_checksum(headers: &http::HeaderMap) -> S3Result<Option<ObjectChecksum>
                     "Value for a x-amz-checksum- header is invalid."
                 )
             })?;
-            let digest = http::HeaderValue::from_str(digest)
-                .map_err(|_| s3_error!(InvalidRequest, "a checksum is no digest"))?;
+            let digest = http::HeaderValue::from_str(digest).map_err(|_| {
+                s3_error!(
+                    InvalidRequest,
+                    "a part's checksum is not a valid base64-encoded digest"
+                )
+            })?;
             headers.insert(name, digest);
         }
     }

@@ -40,7 +40,7 @@ pub(crate) async fn source(
     else {
         return Err(s3_error!(
             NotImplemented,
-            "only BUCKET/KEY can be copied from"
+            "x-amz-copy-source must be BUCKET/KEY"
         ));
     };
     let version_id = version_id

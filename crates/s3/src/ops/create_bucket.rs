@@ -62,14 +62,17 @@ pub(crate) async fn run(
 
 fn check_input(door: &Operations, input: &CreateBucketInput) -> S3Result<()> {
     if input.object_lock_enabled_for_bucket == Some(true) {
-        return Err(s3_error!(NotImplemented, "object lock is not offered"));
+        return Err(s3_error!(
+            NotImplemented,
+            "Object Lock is not supported; enable versioning to keep old versions"
+        ));
     }
     if let Some(acl) = &input.acl
         && acl.as_str() != BucketCannedACL::PRIVATE
     {
         return Err(s3_error!(
             NotImplemented,
-            "the only ACL offered is 'private'"
+            "the only supported ACL is 'private'; grant access with policies"
         ));
     }
     let configuration = input.create_bucket_configuration.as_ref();

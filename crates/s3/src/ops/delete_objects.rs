@@ -22,7 +22,10 @@ pub(crate) async fn run(
     let input = req.input;
     let asked = input.delete.objects;
     if asked.is_empty() || asked.len() > KEYS_MAX {
-        return Err(s3_error!(MalformedXML, "from 1 to 1000 keys may be named"));
+        return Err(s3_error!(
+            MalformedXML,
+            "the request must list 1 to 1000 keys"
+        ));
     }
     let bucket = handle(door, &input.bucket).await?;
     let mut errors = Vec::new();

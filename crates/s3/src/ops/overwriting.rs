@@ -257,5 +257,5 @@ fn from_second(error: Error) -> S3Error {
 }
 
 fn changed() -> S3Error {
-    slow_down("the object that is there was changed at the same time, try again")
+    slow_down("the object was modified concurrently, try again")
 }

@@ -107,7 +107,7 @@ pub(crate) fn check_acl(acl: Option<&ObjectCannedACL>) -> S3Result<()> {
         ) => Ok(()),
         Some(_) => Err(s3_error!(
             NotImplemented,
-            "the only ACL offered is 'private'"
+            "the only supported ACL is 'private'; grant access with policies"
         )),
     }
 }

@@ -110,7 +110,7 @@ impl StsError {
         Self::new(
             status,
             "InternalFailure",
-            "the request could not be answered",
+            "internal error: see the server log",
         )
     }
 
@@ -121,12 +121,12 @@ impl StsError {
     pub(super) fn not_offered(parameter: &str) -> Self {
         // The name is the client's, and may be long.
         let name: String = parameter.chars().take(64).collect();
-        Self::invalid(&format!("the parameter {name} is not offered"))
+        Self::invalid(&format!("the parameter {name} is not supported"))
     }
 
     pub(super) fn unknown_action(action: &str) -> Self {
         let action: String = action.chars().take(64).collect();
-        let message = format!("there is no action '{action}' here in this version");
+        let message = format!("the action '{action}' is not supported, or not with this Version");
         Self::new(StatusCode::BAD_REQUEST, "InvalidAction", message)
     }
 
@@ -189,7 +189,7 @@ impl From<AuthError> for StsError {
                 message,
             ),
             error => {
-                tracing::error!(%error, "identity can't be checked");
+                tracing::error!(%error, "authentication failed with an internal error");
                 Self::internal()
             }
         }
@@ -200,7 +200,7 @@ impl From<Denied> for StsError {
     fn from(denied: Denied) -> Self {
         match denied.is_unavailable {
             true => {
-                let message = "rights can't be checked now";
+                let message = "permissions can't be checked now, try again";
                 Self::new(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "ServiceUnavailable",

@@ -53,7 +53,7 @@ impl AssumeRole {
         let mut fields = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(form) {
             if fields.insert(name, value).is_some() {
-                return Err(StsError::invalid("a parameter is there twice"));
+                return Err(StsError::invalid("a parameter is repeated"));
             }
         }
         let action = fields.remove("Action").unwrap_or_default();
@@ -103,7 +103,7 @@ fn web_identity(fields: &mut BTreeMap<Cow<'_, str>, Cow<'_, str>>) -> Result<Hol
 
 fn life(text: &str) -> Result<Duration, StsError> {
     let seconds = text.parse().ok().map(Duration::from_secs);
-    seconds.ok_or_else(|| StsError::invalid("DurationSeconds is no number"))
+    seconds.ok_or_else(|| StsError::invalid("DurationSeconds is not a number"))
 }
 
 #[cfg(test)]

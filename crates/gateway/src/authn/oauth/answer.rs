@@ -114,18 +114,20 @@ impl Problem {
 
     fn description(&self) -> &'static str {
         match self {
-            Self::Off => "tokens are not offered here: sign requests with SigV4",
+            Self::Off => "OAuth tokens are disabled on this server: sign requests with SigV4",
             Self::Insecure => {
-                "a secret was sent without TLS: use https, and name the proxy that ends TLS among the trusted ones"
+                "a secret was sent without TLS: use https, and if a proxy terminates TLS, add it to --trusted-proxies"
             }
             Self::TooMany { .. } => "too many requests from this address",
             Self::Request(reason) => reason,
-            Self::GrantType => "write client_credentials, or exchange a token",
+            Self::GrantType => "unsupported grant_type: use client_credentials or token exchange",
             Self::NoClient => "send an access key as client_id and its secret key as client_secret",
-            Self::BadClient => "no such access key, or not its secret key",
-            Self::BadToken => "the token is not taken here, or what it hangs on is gone",
-            Self::Unavailable => "tokens can't be made now",
-            Self::Internal => "the token could not be made",
+            Self::BadClient => "the access key or the secret key is wrong",
+            Self::BadToken => {
+                "the token is invalid or expired, or its access key or identity provider was removed"
+            }
+            Self::Unavailable => "tokens can't be issued now, try again",
+            Self::Internal => "the token could not be issued: see the server log",
         }
     }
 }
@@ -154,7 +156,7 @@ impl From<AuthError> for Problem {
             ErrorClass::Unavailable => Self::Unavailable,
             ErrorClass::Unauthenticated => Self::BadClient,
             _ => {
-                tracing::error!(%error, "no token could be made");
+                tracing::error!(%error, "failed to issue a token");
                 Self::Internal
             }
         }
@@ -166,9 +168,11 @@ impl From<SessionError> for Problem {
         match error {
             SessionError::Holder(error) => error.into(),
             SessionError::NotYet => Self::Unavailable,
-            SessionError::IdentityTooLong => Self::Request("the token has too much in it"),
+            SessionError::IdentityTooLong => {
+                Self::Request("the token has too many policies, or its names are too long")
+            }
             error => {
-                tracing::error!(%error, "no token could be made");
+                tracing::error!(%error, "failed to issue a token");
                 Self::Internal
             }
         }

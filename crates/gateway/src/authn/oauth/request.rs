@@ -62,7 +62,7 @@ impl TokenRequest {
         let mut fields = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(form) {
             if fields.insert(name, value).is_some() {
-                return Err(Problem::Request("a parameter is there twice"));
+                return Err(Problem::Request("a parameter is repeated"));
             }
         }
         let field = |name: &str| {
@@ -70,7 +70,11 @@ impl TokenRequest {
             value.map(|v| &**v).filter(|v| !v.is_empty())
         };
         let client = match (basic(headers)?, field("client_secret")) {
-            (Some(_), Some(_)) => return Err(Problem::Request("two sets of credentials")),
+            (Some(_), Some(_)) => {
+                return Err(Problem::Request(
+                    "the request has more than one set of credentials",
+                ));
+            }
             (Some(client), None) => Some(client),
             (None, Some(secret)) => Some(ClientSecret {
                 id: field("client_id").ok_or(Problem::BadClient)?.to_owned(),
@@ -84,7 +88,7 @@ impl TokenRequest {
             Some("client_credentials") => Grant::ClientCredentials,
             Some(EXCHANGE) => {
                 if field("actor_token").is_some() {
-                    return Err(Problem::Request("actor tokens are not offered"));
+                    return Err(Problem::Request("actor tokens are not supported"));
                 }
                 if field("subject_token_type").is_some_and(|kind| !EXCHANGED.contains(&kind)) {
                     return Err(Problem::Request(
@@ -118,7 +122,7 @@ fn basic(headers: &HeaderMap) -> Result<Option<ClientSecret>, Problem> {
     let (id, secret) = text
         .as_deref()
         .and_then(|text| text.split_once(':'))
-        .ok_or(Problem::Request("the Authorization header can't be read"))?;
+        .ok_or(Problem::Request("the Authorization header is malformed"))?;
     let decoded = (decode(id), decode(secret));
     let is_other = decoded.0 != id || decoded.1 != secret;
     Ok(Some(ClientSecret {

@@ -60,7 +60,7 @@ pub(super) fn check_url(url: &Url) -> Result<(), &'static str> {
         Some(Host::Domain(name)) => (true, name == LOCALHOST),
         Some(Host::Ipv4(v4)) => (may_be_at(v4.into()), v4.is_loopback()),
         Some(Host::Ipv6(v6)) => (may_be_at(v6.into()), v6.is_loopback()),
-        None => return Err("it names no host"),
+        None => return Err("the URL has no host"),
     };
     let is_safe = match url.scheme() {
         "https" => true,
@@ -68,13 +68,13 @@ pub(super) fn check_url(url: &Url) -> Result<(), &'static str> {
         _ => false,
     };
     if !is_safe {
-        return Err("write https://…; http is taken for this machine only");
+        return Err("use https://; http is allowed only for localhost");
     }
     if !may_be {
-        return Err("no identity provider can be at such an address");
+        return Err("this IP address is not allowed for an identity provider");
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("it has a user or a password");
+        return Err("the URL must not contain a user name or password");
     }
     Ok(())
 }
@@ -96,7 +96,7 @@ impl Resolve for AllowedAddresses {
             let allowed: Vec<SocketAddr> = allowed.collect();
             if allowed.is_empty() {
                 return Err(
-                    "the name leads to no address where an identity provider can be".into(),
+                    "the host name resolves to no IP address that is allowed for an identity provider".into(),
                 );
             }
             let allowed: Addrs = Box::new(allowed.into_iter());

@@ -18,7 +18,7 @@ pub enum WebIdentityError {
     #[error("the identity provider that issued the token can't be reached")]
     ProviderUnreachable,
     /// It is good, and gives nothing here.
-    #[error("the web identity token gives no rights here: {0}")]
+    #[error("the web identity token grants no permissions: {0}")]
     NoRights(&'static str),
     /// Nobody was asked about it, or control state can't be.
     #[error(transparent)]

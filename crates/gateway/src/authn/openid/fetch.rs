@@ -29,15 +29,15 @@ const SHOWN_MAX: usize = 256;
 pub(super) enum FetchError {
     #[error("{url}: {why}")]
     Url { url: String, why: &'static str },
-    #[error("no connection can be made: {0}")]
+    #[error("the HTTP client can't be set up: {0}")]
     Client(String),
     #[error("{url} can't be read: {why}")]
     Unanswered { url: Url, why: String },
-    #[error("{url} answers {status}")]
+    #[error("{url} returned {status}")]
     Status { url: Url, status: StatusCode },
     #[error("{url} is {what}")]
     Document { url: Url, what: &'static str },
-    #[error("it is the configuration of another issuer, {0}")]
+    #[error("the discovery document is for a different issuer, {0}")]
     OtherIssuer(String),
 }
 
@@ -69,7 +69,7 @@ impl Fetcher {
         let keys = get(&client, &keys_url).await?;
         let keys = KeySet::read(&keys).ok_or(FetchError::Document {
             url: keys_url,
-            what: "no set of keys",
+            what: "not a JSON Web Key Set",
         })?;
         Ok((discovered.issuer, keys))
     }
@@ -101,7 +101,7 @@ fn parse_url(text: &str) -> Result<Url, FetchError> {
     if text.len() > URL_MAX {
         return Err(refused("it is too long"));
     }
-    let url = Url::parse(text).map_err(|_| refused("it is no URL"))?;
+    let url = Url::parse(text).map_err(|_| refused("not a valid URL"))?;
     check_url(&url).map_err(refused)?;
     Ok(url)
 }
@@ -112,7 +112,7 @@ fn keys_url(config_url: &Url, text: &str) -> Result<Url, FetchError> {
     match (config_url.scheme(), url.scheme()) {
         ("https", "http") => Err(FetchError::Url {
             url: shown(text),
-            why: "the keys of a provider with https have https too",
+            why: "jwks_uri must use https when the provider does",
         }),
         _ => Ok(url),
     }
@@ -146,7 +146,7 @@ async fn json<T: DeserializeOwned>(client: &Client, url: Url) -> Result<T, Fetch
     let document = get(client, &url).await?;
     serde_json::from_slice(&document).map_err(|_| FetchError::Document {
         url,
-        what: "no configuration of an OpenID Connect provider",
+        what: "not an OpenID Connect discovery document",
     })
 }
 

@@ -70,7 +70,7 @@ impl WebIdentity {
         match self.policies.is_empty() {
             false => Ok(self),
             true => Err(WebIdentityError::NoRights(
-                "it names no policy that is here and that its provider may give",
+                "it names no policy that exists and is allowed for its identity provider",
             )),
         }
     }
@@ -108,7 +108,7 @@ impl Gateway {
         let subject = jwt.subject()?;
         if !provider.allows_subject(subject) {
             return Err(WebIdentityError::NoRights(
-                "its subject (sub) is none of those that are let in",
+                "its subject (sub) is not among the provider's allowed subjects",
             ));
         }
         let claimed = ClaimedIdentity {
@@ -229,19 +229,25 @@ fn choose(
     let of_issuer = |provider: &IdentityProvider| provider.enabled && provider.issuer == issuer;
     let mut found: Vec<IdentityProvider> = providers.into_iter().filter(of_issuer).collect();
     if found.is_empty() {
-        return Err(WebIdentityError::Invalid("its issuer is not trusted here"));
+        return Err(WebIdentityError::Invalid(
+            "its issuer (iss) matches no enabled identity provider",
+        ));
     }
     found.retain(|provider| jwt.audience(&provider.audiences).is_some());
     if found.is_empty() {
-        return Err(WebIdentityError::Invalid("it is for another application"));
+        return Err(WebIdentityError::Invalid(
+            "its audience (aud) does not match the identity provider's",
+        ));
     }
     found.retain(|provider| role.is_none_or(|role| role == provider.name));
     match (found.pop(), found.is_empty()) {
         (Some(provider), true) => Ok(provider),
         (Some(_), false) => Err(WebIdentityError::NoRights(
-            "several identity providers take it, name the role of one as RoleArn",
+            "it matches several identity providers; choose one with RoleArn",
         )),
-        (None, _) => Err(WebIdentityError::NoRights("it is none for this RoleArn")),
+        (None, _) => Err(WebIdentityError::NoRights(
+            "it does not match the identity provider of this RoleArn",
+        )),
     }
 }
 

@@ -41,7 +41,7 @@ struct Header {
 
 impl<'a> Jwt<'a> {
     pub(super) fn read(token: &'a str) -> Result<Self, WebIdentityError> {
-        let malformed = || WebIdentityError::Invalid("it is no signed JWT");
+        let malformed = || WebIdentityError::Invalid("it is not a signed JWT");
         if token.len() > TOKEN_MAX {
             return Err(WebIdentityError::Invalid("it is too long"));
         }
@@ -52,10 +52,12 @@ impl<'a> Jwt<'a> {
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed())?;
         let algorithm = Algorithm::from_name(&header.alg);
         let algorithm = algorithm.ok_or(WebIdentityError::Invalid(
-            "it is signed by an algorithm that is not taken",
+            "its signature algorithm (alg) is not supported",
         ))?;
         if header.crit.is_some() {
-            return Err(WebIdentityError::Invalid("it needs an unknown extension"));
+            return Err(WebIdentityError::Invalid(
+                "it requires an unsupported extension (crit)",
+            ));
         }
         let signed = Signed {
             algorithm,
@@ -74,13 +76,13 @@ impl<'a> Jwt<'a> {
     /// Who says that they have signed it.
     pub(super) fn issuer(&self) -> Result<&str, WebIdentityError> {
         let issuer = self.text("iss");
-        issuer.ok_or(WebIdentityError::Invalid("it names no issuer"))
+        issuer.ok_or(WebIdentityError::Invalid("it has no issuer (iss)"))
     }
 
     /// Whom it is about, by a name that the provider never gives to another.
     pub(super) fn subject(&self) -> Result<&str, WebIdentityError> {
         let subject = self.identifier("sub");
-        subject.ok_or(WebIdentityError::Invalid("it names no subject"))
+        subject.ok_or(WebIdentityError::Invalid("it has no valid subject (sub)"))
     }
 
     /// What people call the subject. Others may come to be called so.
@@ -106,14 +108,16 @@ impl<'a> Jwt<'a> {
     /// Checks its times, and gives the one when it ends.
     pub(super) fn check_times(&self, now: TimestampMs) -> Result<TimestampMs, WebIdentityError> {
         let ends = self.time("exp")?;
-        let ends = ends.ok_or(WebIdentityError::Invalid("it has no end"))?;
+        let ends = ends.ok_or(WebIdentityError::Invalid("it has no expiry time (exp)"))?;
         if ends <= now {
             return Err(WebIdentityError::Expired);
         }
         for begins in ["nbf", "iat"] {
             let begins = self.time(begins)?;
             if begins.is_some_and(|begins| begins > now.plus(CLOCK_SKEW)) {
-                return Err(WebIdentityError::Invalid("it is not good yet"));
+                return Err(WebIdentityError::Invalid(
+                    "its nbf or iat time is in the future",
+                ));
             }
         }
         Ok(ends)
@@ -142,7 +146,9 @@ impl<'a> Jwt<'a> {
             return Ok(None);
         };
         let seconds = value.as_f64().filter(|seconds| *seconds >= 0.0);
-        let seconds = seconds.ok_or(WebIdentityError::Invalid("a time in it is none"))?;
+        let seconds = seconds.ok_or(WebIdentityError::Invalid(
+            "its exp, nbf or iat is not a valid timestamp",
+        ))?;
         // One beyond the end of time is that end.
         let since = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         Ok(Some(TimestampMs(0).plus(since)))

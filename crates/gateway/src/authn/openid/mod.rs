@@ -52,9 +52,7 @@ impl Gateway {
             let asked = self.openid.fetcher.ask(&config_url).await;
             let (issuer, keys) = asked.map_err(|error| error.to_string())?;
             if keys.is_empty() {
-                return Err(format!(
-                    "{config_url} leads to no keys that tokens are signed with"
-                ));
+                return Err(format!("{config_url} publishes no supported signing keys"));
             }
             Ok(ProviderFound { config_url, issuer })
         })

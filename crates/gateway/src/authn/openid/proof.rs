@@ -57,7 +57,7 @@ impl Gateway {
         {
             allowed.map_err(|retry_after| AuthError::TooMany { retry_after })?;
             // Clients of the catalog are not told why.
-            tracing::info!(%address, %error, "a token was refused");
+            tracing::info!(%address, %error, "web identity token rejected");
             self.token_rate.refused_token(address);
         }
         found

@@ -158,7 +158,7 @@ impl ProviderKeys {
             metrics::counter!("lakeport_identity_provider_requests_total", "result" => result)
                 .increment(1);
             if let Err(error) = &answer {
-                tracing::warn!(%issuer, %error, "an identity provider gave no keys");
+                tracing::warn!(%issuer, %error, "failed to fetch the signing keys of an identity provider");
             }
             known.lock().learn(answer.ok(), clock.monotonic());
         });

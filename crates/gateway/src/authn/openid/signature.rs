@@ -54,7 +54,7 @@ impl ProviderKeys {
             }
         }
         Err(WebIdentityError::Invalid(
-            "its signature is not the issuer's",
+            "its signature does not match the issuer's keys",
         ))
     }
 }

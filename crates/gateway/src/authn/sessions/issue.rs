@@ -40,14 +40,14 @@ pub struct TemporaryCredentials {
 pub enum SessionError {
     /// Sessions don't make sessions, and recipients of a share have no access key.
     #[error(
-        "temporary credentials are made with an access key, or a token of an identity provider"
+        "temporary credentials can only be requested with an access key or a token of an identity provider"
     )]
     NotAllowed,
     /// A life that is too short or too long.
-    #[error("temporary credentials are good for {min} to {max} seconds", min = SESSION_LIFE_MIN.as_secs(), max = SESSION_LIFE_MAX.as_secs())]
+    #[error("the duration of temporary credentials must be {min} to {max} seconds", min = SESSION_LIFE_MIN.as_secs(), max = SESSION_LIFE_MAX.as_secs())]
     Life,
     /// A session policy that would not fit into requests.
-    #[error("the session policy has {bytes} bytes, more than {SESSION_POLICY_MAX}")]
+    #[error("the session policy has {bytes} bytes; the limit is {SESSION_POLICY_MAX}")]
     PolicyTooLarge {
         /// Its size.
         bytes: usize,
@@ -56,13 +56,13 @@ pub enum SessionError {
     #[error("the names of the table and its namespace are too long for temporary credentials")]
     NameTooLong,
     /// What an identity provider said of the caller would not fit either.
-    #[error("the web identity token names too many policies, or has too long names in it")]
+    #[error("the web identity token names too many policies, or its names are too long")]
     IdentityTooLong,
     /// A session policy that can't be read.
     #[error("session policy: {0}")]
     Policy(#[from] lakeport_iam::Error),
     /// An older node would not know the credentials.
-    #[error("not every node of this store knows temporary credentials yet")]
+    #[error("temporary credentials are unavailable until all nodes are upgraded")]
     NotYet,
     /// The access key behind it can't be looked up, or is gone.
     #[error(transparent)]

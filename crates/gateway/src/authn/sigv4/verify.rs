@@ -60,7 +60,11 @@ pub fn parse_claim(parts: &Parts) -> Result<SignatureClaim, AuthError> {
     let has_header = parts.headers.contains_key(http::header::AUTHORIZATION);
     let is_presigned = pairs.iter().any(|(name, _)| name == "X-Amz-Signature");
     let mut claim = match (is_presigned, has_header) {
-        (true, true) => return Err(AuthError::Malformed("two sets of credentials")),
+        (true, true) => {
+            return Err(AuthError::Malformed(
+                "the request has more than one set of credentials",
+            ));
+        }
         (true, false) => parse_presigned(&pairs)?,
         (false, true) => parse_header(&parts.headers)?,
         (false, false) => return Err(AuthError::Missing),
@@ -88,7 +92,9 @@ pub fn session_token(
     for token in headers.chain(query) {
         let token = token?;
         if !token.is_empty() && found.replace(token.to_owned()).is_some() {
-            return Err(AuthError::Malformed("two session tokens"));
+            return Err(AuthError::Malformed(
+                "the request has more than one session token",
+            ));
         }
     }
     Ok(found)
@@ -107,7 +113,7 @@ pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, Aut
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value),
             _ => Err(AuthError::Malformed(
-                "a presigned parameter is missing or doubled",
+                "a parameter of the presigned URL is missing or repeated",
             )),
         }
     };
@@ -116,7 +122,7 @@ pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, Aut
     }
     let expires_s: u64 = one("X-Amz-Expires")?
         .parse()
-        .map_err(|_| AuthError::Malformed("X-Amz-Expires is no number"))?;
+        .map_err(|_| AuthError::Malformed("X-Amz-Expires is not a number"))?;
     if expires_s == 0 || expires_s > MAX_PRESIGNED_S {
         return Err(AuthError::Malformed("X-Amz-Expires is out of range"));
     }
@@ -172,7 +178,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, AuthError> 
             .to_str()
             .map_err(|_| AuthError::Malformed("a header is not ASCII")),
         _ => Err(AuthError::Malformed(
-            "a signing header is missing or doubled",
+            "a header required for signing is missing or repeated",
         )),
     }
 }
@@ -185,7 +191,9 @@ fn build_claim(
 ) -> Result<SignatureClaim, AuthError> {
     // An access key may hold slashes; the scope has exactly four parts.
     let mut parts = credential.rsplitn(5, '/');
-    let mut next = || parts.next().ok_or(AuthError::Malformed("credential scope"));
+    let mut next = || {
+        parts.next().ok_or(AuthError::Malformed("the credential must be ACCESS_KEY/DATE/REGION/SERVICE/aws4_request, with the date of the request"))
+    };
     let (end, service, region, date, access_key) = (next()?, next()?, next()?, next()?, next()?);
     let is_scope = end == "aws4_request"
         && !access_key.is_empty()
@@ -193,7 +201,9 @@ fn build_claim(
         && region.len() <= SCOPE_PART_MAX
         && service.len() <= SCOPE_PART_MAX;
     if !is_scope {
-        return Err(AuthError::Malformed("credential scope"));
+        return Err(AuthError::Malformed(
+            "the credential must be ACCESS_KEY/DATE/REGION/SERVICE/aws4_request, with the date of the request",
+        ));
     }
     let format = format_description!("[year][month][day]T[hour][minute][second]Z");
     let signed_at = time::PrimitiveDateTime::parse(amz_date, format)
@@ -263,7 +273,7 @@ impl SignatureClaim {
     ) -> Result<(), AuthError> {
         if self.presigned.is_some() {
             return Err(AuthError::Malformed(
-                "presigned requests are not taken here",
+                "this API does not accept presigned requests",
             ));
         }
         let payload = hex::encode(digest(&SHA256, body));
@@ -331,7 +341,7 @@ impl SignatureClaim {
                     let host = parts
                         .uri
                         .authority()
-                        .ok_or(AuthError::Malformed("no host"))?;
+                        .ok_or(AuthError::Malformed("the Host header is missing"))?;
                     return Ok((name.clone(), host.to_string()));
                 }
                 if values.is_empty() {
