@@ -124,7 +124,9 @@ pub enum MetadataError {
         plane: Plane,
     },
     /// The command is larger than one log entry may be. Nothing was proposed.
-    #[error("a command of {bytes} bytes is larger than an entry of {plane} may be ({bytes_max})")]
+    #[error(
+        "a command of {bytes} bytes exceeds the log entry limit of {plane} ({bytes_max} bytes)"
+    )]
     TooLarge {
         /// The group asked.
         plane: Plane,
@@ -134,7 +136,7 @@ pub enum MetadataError {
         bytes_max: usize,
     },
     /// No such index group.
-    #[error("there is no {plane}")]
+    #[error("metadata group {plane} does not exist")]
     NoSuchGroup {
         /// The group asked.
         plane: Plane,

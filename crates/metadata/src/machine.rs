@@ -56,7 +56,9 @@ pub trait StateMachine: Send + Sync + 'static {
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     /// Written by a newer version: this node must be upgraded before it goes on.
-    #[error("the {machine} machine met a command it does not know (version {version})")]
+    #[error(
+        "unknown {machine} command (version {version}), written by a newer release: upgrade this node"
+    )]
     UnknownCommand {
         /// Which machine.
         machine: &'static str,
@@ -64,7 +66,7 @@ pub enum ApplyError {
         version: u32,
     },
     /// Asked by a newer version. Never returned by `apply`.
-    #[error("the {machine} machine met a query it does not know")]
+    #[error("unknown {machine} query, sent by a newer release: upgrade this node")]
     UnknownQuery {
         /// Which machine.
         machine: &'static str,
@@ -78,7 +80,7 @@ pub enum ApplyError {
         key: Vec<u8>,
     },
     /// The rows can't be read.
-    #[error("reading rows: {0}")]
+    #[error("failed to read metadata: {0}")]
     Kv(#[from] lakeport_kv::Error),
 }
 

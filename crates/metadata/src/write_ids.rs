@@ -150,7 +150,7 @@ impl WriteIds {
             let query = Query::GroupStatus(GroupStatus {});
             let answer = self.client.query_index(group, query).await?;
             let Answer::Status(status) = answer else {
-                return Err(unexpected(group, "an answer to a question for its status"));
+                return Err(unexpected(group, "unexpected response to a status query"));
             };
             for life in status.lives {
                 if life.node == self.node.0 && life.incarnation < self.incarnation {
@@ -212,7 +212,10 @@ impl WriteIds {
                     Ok(())
                 }
                 Outcome::Refused(Refused { detail, .. }) => Err(unexpected(group.id, &detail)),
-                _ => Err(unexpected(group.id, "an outcome of opening an incarnation")),
+                _ => Err(unexpected(
+                    group.id,
+                    "unexpected outcome of opening an incarnation",
+                )),
             }
         })
     }
@@ -251,11 +254,15 @@ impl WriteIds {
             Outcome::Refused(refused) if refused.reason() == Reason::UnknownIncarnation => {
                 // The cluster took this life for over. What is in flight will be refused; the next
                 // id opens the group again, above the fence.
-                tracing::warn!(group = %group.id, incarnation = self.incarnation, "life was ended");
+                tracing::warn!(group = %group.id, incarnation = self.incarnation, "an index group ended this node's incarnation; writes in flight will fail, and the next write \
+                 reopens it");
                 group.state.lock().epoch = None;
                 Ok(())
             }
-            _ => Err(unexpected(group.id, "an outcome of renewing an epoch")),
+            _ => Err(unexpected(
+                group.id,
+                "unexpected outcome of renewing an epoch",
+            )),
         }
     }
 }

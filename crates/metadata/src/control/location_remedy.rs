@@ -26,7 +26,7 @@ pub fn location_remedy_for(table: &str, uri: &str) -> String {
             quoted(&format!("s3://{warehouse}/{key}")),
         ),
         None => format!(
-            "copy the file to a folder of the warehouse, s3://{warehouse}/, and add the copy to the table in its place"
+            "copy the file to a folder of the warehouse, s3://{warehouse}/, and add the copy to the table instead"
         ),
     }
 }

@@ -6,10 +6,10 @@ use lakeport_types::{ErrorClass, HasClass};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The store did not answer.
-    #[error("control rows can't be read: {0}")]
+    #[error("failed to read cluster metadata: {0}")]
     Kv(#[from] lakeport_kv::Error),
     /// A row does not decode, or rows contradict each other.
-    #[error("corrupt {what} among the control rows")]
+    #[error("corrupt {what} in the cluster metadata")]
     Corrupt {
         /// Kind of row.
         what: &'static str,

@@ -39,7 +39,7 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
             )),
             _ => Err(refuse(
                 Reason::BucketExists,
-                format!("bucket {name} exists"),
+                format!("bucket {name} already exists"),
             )),
         };
     }
@@ -140,7 +140,7 @@ fn take_index_group(change: &mut Change<'_>) -> Result<u32, Stop> {
         .into_iter()
         .filter(|g| g.state() == IndexGroupState::IndexGroupOpen);
     let Some(mut group) = open.min_by_key(|g| (g.n_buckets, g.index_group)) else {
-        let detail = "no index group takes new buckets";
+        let detail = "no index group accepts new buckets";
         return Err(refuse(Reason::NoOpenIndexGroup, detail));
     };
     group.n_buckets += 1;

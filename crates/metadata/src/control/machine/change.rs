@@ -127,7 +127,7 @@ impl<'a> Change<'a> {
         name: impl std::fmt::Display,
     ) -> Result<M, Stop> {
         let row = self.lookup(what, key)?;
-        row.ok_or_else(|| refuse(missing, format!("there is no {what} {name}")))
+        row.ok_or_else(|| refuse(missing, format!("{what} {name} does not exist")))
     }
 
     pub(super) fn exists(&self, key: &[u8]) -> Result<bool, Stop> {
@@ -173,7 +173,7 @@ impl<'a> Change<'a> {
     ) -> Result<(), Stop> {
         let n = counter(&mut self.counters);
         if *n >= max {
-            let detail = format!("there are {max} {what} already");
+            let detail = format!("the limit of {max} {what} is reached");
             return Err(refuse(Reason::LimitReached, detail));
         }
         *n += 1;
@@ -204,12 +204,12 @@ pub(super) fn check_basis(
             None => Ok(()),
             Some(_) => Err(refuse(
                 Reason::AlreadyExists,
-                format!("{what} exists already"),
+                format!("{what} already exists"),
             )),
         },
         (true, _) => Err(refuse(
             Reason::InvalidCommand,
-            "a change is based on absence or on a revision, not on both",
+            "a change can require absence or a revision, not both",
         )),
         (false, revision) if current == Some(revision) => Ok(()),
         (false, revision) => {

@@ -33,7 +33,7 @@ pub(super) fn named(what: &str, name: &str, verdict: Result<(), NameProblem>) ->
 
 pub(super) fn at_most(what: &str, len: usize, max: usize) -> Result<(), Stop> {
     if len > max {
-        let detail = format!("{what} has {len} bytes, more than {max}");
+        let detail = format!("{what} has {len} bytes; the limit is {max}");
         return Err(refuse(Reason::LimitReached, detail));
     }
     Ok(())
@@ -69,7 +69,9 @@ pub(super) fn sealed(what: &str, sealed: Option<Sealed>) -> Result<Sealed, Stop>
 /// An end that is not over yet; 0 stands for never.
 pub(super) fn expiry(expires_ms: u64, now_ms: u64) -> Result<(), Stop> {
     if expires_ms != 0 && expires_ms <= now_ms {
-        let detail = format!("{expires_ms} is not after the committed time {now_ms}");
+        let detail = format!(
+            "the expiry time {expires_ms} is not after the current time {now_ms} (milliseconds since the epoch)"
+        );
         return Err(refuse(Reason::ExpiresInPast, detail));
     }
     Ok(())
@@ -78,7 +80,7 @@ pub(super) fn expiry(expires_ms: u64, now_ms: u64) -> Result<(), Stop> {
 /// Names that are listed once each, at most `max` of them.
 pub(super) fn distinct(what: &str, names: &[String], max: usize) -> Result<(), Stop> {
     if names.len() > max {
-        let detail = format!("{} {what}, more than {max}", names.len());
+        let detail = format!("{} {what}; the limit is {max}", names.len());
         return Err(refuse(Reason::LimitReached, detail));
     }
     let mut sorted: Vec<&String> = names.iter().collect();

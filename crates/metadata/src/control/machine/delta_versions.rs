@@ -28,7 +28,7 @@ pub(super) fn begin(
     }
     let n = u64::try_from(history.len()).unwrap_or(u64::MAX);
     if n > DELTA_VERSIONS_PER_TABLE_MAX {
-        let detail = format!("{n} versions, more than {DELTA_VERSIONS_PER_TABLE_MAX}");
+        let detail = format!("{n} versions; the limit is {DELTA_VERSIONS_PER_TABLE_MAX}");
         return Err(refuse(Reason::LimitReached, detail));
     }
     table.first_delta_version = n.saturating_sub(n_kept(change));
@@ -39,7 +39,9 @@ pub(super) fn begin(
             &row.metadata_location,
         )?;
         if row.timestamp_ms > DELTA_TIMESTAMP_MS_MAX {
-            return Err(check::invalid("a version is from beyond the year 9999"));
+            return Err(check::invalid(
+                "a version's timestamp is after the year 9999",
+            ));
         }
         row.timestamp_ms = after(before_ms, row.timestamp_ms);
         before_ms = Some(row.timestamp_ms);

@@ -32,7 +32,7 @@ pub(super) fn set_drive_state(change: &mut Change<'_>, command: SetDriveState) -
     let to = command.state();
     if matches!(to, DriveState::Unspecified | DriveState::DriveReplaced) {
         return Err(check::invalid(
-            "a drive is set to ok, down, failed, draining or removed",
+            "the drive state must be ok, down, failed, draining or removed",
         ));
     }
     if row.state() == DriveState::DriveRemoved && to != DriveState::DriveRemoved {
@@ -83,7 +83,7 @@ pub(super) fn replace_drive(change: &mut Change<'_>, command: ReplaceDrive) -> A
         old.state(),
         DriveState::DriveReplaced | DriveState::DriveRemoved
     ) {
-        return Err(refuse(Reason::WrongState, "the drive was replaced already"));
+        return Err(refuse(Reason::WrongState, "the drive was already replaced"));
     }
     let mut new = command
         .new_drive
@@ -134,7 +134,7 @@ pub(super) fn put_new_drive(
     if change.exists(&key)? {
         return Err(refuse(
             Reason::AlreadyExists,
-            format!("drive {id} is known already"),
+            format!("drive {id} is already registered"),
         ));
     }
     for (what, text) in [

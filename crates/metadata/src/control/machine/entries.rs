@@ -38,7 +38,7 @@ pub(super) fn change_entries(change: &mut Change<'_>, command: ChangeEntries) ->
 
 fn check_numbers(changes: &[EntryChange]) -> Result<(), Stop> {
     if changes.is_empty() {
-        return Err(check::invalid("no table or view is named"));
+        return Err(check::invalid("the request names no table or view"));
     }
     let is_removal = |asked: &&EntryChange| matches!(asked.change, Some(Asked::Remove(_)));
     let n_removals = changes.iter().filter(is_removal).count();
@@ -47,7 +47,7 @@ fn check_numbers(changes: &[EntryChange]) -> Result<(), Stop> {
         ("removed", n_removals, ENTRY_REMOVALS_MAX),
     ] {
         if n > n_max {
-            let detail = format!("{n} tables and views to be {what} at once, more than {n_max}");
+            let detail = format!("{n} tables and views to be {what} at once; the limit is {n_max}");
             return Err(refuse(Reason::LimitReached, detail));
         }
     }
@@ -72,7 +72,7 @@ fn check_names(changes: &[EntryChange]) -> Result<(), Stop> {
         let target = target.filter(|target| *target != here);
         for name in std::iter::once(here).chain(target) {
             if !named.insert(name) {
-                return Err(check::invalid("a table or view is named twice"));
+                return Err(check::invalid("a table or view is listed twice"));
             }
         }
     }

@@ -46,9 +46,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
     pub(super) fn apply(&mut self, asked: EntryChange) -> Result<EntryRow, Stop> {
         let kind = asked.kind();
         if kind == EntryKind::Unspecified {
-            return Err(check::invalid(
-                "it is not said whether it is a table or a view",
-            ));
+            return Err(check::invalid("the kind (table or view) is missing"));
         }
         let named = EntryRow {
             kind: kind.into(),
@@ -112,14 +110,12 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         let facts = checked_facts(swap.facts)?;
         let uuid = check::id("table or view", &swap.uuid)?;
         if swap.expected_metadata_location.is_empty() {
-            return Err(check::invalid(
-                "it is not said what the commit was based on",
-            ));
+            return Err(check::invalid("the commit's base metadata is missing"));
         }
         let mut row = self.get(named, &swap.uuid, &swap.expected_metadata_location)?;
         let before = row.facts.clone().unwrap_or_default();
         if facts.metadata_location == before.metadata_location {
-            return Err(check::invalid("a commit leads to metadata of its own"));
+            return Err(check::invalid("a commit must point to a new metadata file"));
         }
         if facts.location != before.location {
             entry_locations::relocate(self.change, self.warehouse_id, uuid, &mut row, &facts)?;
@@ -185,7 +181,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         let is_meant = uuid.is_empty() || uuid == row.uuid;
         let is_newest = pointer.is_empty() || pointer == current || Mutant::UnjudgedPointer.is_on();
         if !is_meant || !is_newest {
-            let detail = format!("{what} {name} was changed by another meanwhile");
+            let detail = format!("{what} {name} was modified concurrently");
             return Err(refuse(Reason::PointerMoved, detail));
         }
         Ok(row)
@@ -240,12 +236,12 @@ fn full_name(levels: &[String], name: &str) -> String {
 
 /// What the metadata say is the proposer's to know; here it is only held to its bounds.
 fn checked_facts(facts: Option<EntryFacts>) -> Result<EntryFacts, Stop> {
-    let facts = facts.ok_or_else(|| check::invalid("the facts of the metadata are missing"))?;
+    let facts = facts.ok_or_else(|| check::invalid("the summary of the metadata is missing"))?;
     check_place("the location of the metadata", &facts.metadata_location)?;
     check_place("the location", &facts.location)?;
     if u64::try_from(facts.data_ms).is_ok_and(|ms| ms > DELTA_TIMESTAMP_MS_MAX) {
         return Err(check::invalid(
-            "the time of the data is beyond the year 9999",
+            "the timestamp of the data is after the year 9999",
         ));
     }
     Ok(facts)
@@ -254,7 +250,7 @@ fn checked_facts(facts: Option<EntryFacts>) -> Result<EntryFacts, Stop> {
 pub(super) fn check_place(what: &str, place: &str) -> Result<(), Stop> {
     check::at_most(what, place.len(), CATALOG_LOCATION_BYTES_MAX)?;
     if place.is_empty() || place.ends_with('/') || place.contains('\0') {
-        let detail = format!("{what} is missing, ends in a slash or holds a NUL");
+        let detail = format!("{what} is missing, ends in a slash or contains a NUL");
         return Err(check::invalid(detail));
     }
     Ok(())

@@ -76,7 +76,7 @@ pub(super) fn edit(
     asked: ChangeLocations,
 ) -> Result<(), Stop> {
     if row.kind() != EntryKind::EntryTable {
-        return Err(check::invalid("only tables have further locations"));
+        return Err(check::invalid("only tables can have additional locations"));
     }
     let n_asked = asked.add.len().max(asked.remove.len());
     if n_asked > TABLE_LOCATIONS_MAX {
@@ -94,7 +94,9 @@ pub(super) fn edit(
     for added in asked.add {
         check_place("the location", &added.location)?;
         if !matches!(added.kind(), LocationAddedFolder | LocationAddedFile) {
-            return Err(check::invalid("an added location is a folder or a file"));
+            return Err(check::invalid(
+                "an added location must be a folder or a file",
+            ));
         }
         let is_listed = row.locations.iter().any(|l| l.location == added.location);
         if !is_listed && added.location != current(row) {

@@ -14,12 +14,12 @@ pub(super) fn found(change: &mut Change<'_>, command: Found) -> Applied {
     if change.is_founded()? {
         return Err(refuse(
             Reason::AlreadyFounded,
-            "the cluster is founded already",
+            "the cluster is already bootstrapped",
         ));
     }
     let cluster_id = check::id("cluster", &command.cluster_id)?;
     if command.feature_level == 0 {
-        return Err(check::invalid("the feature level begins at 1"));
+        return Err(check::invalid("the feature level must be at least 1"));
     }
     let revision = change.revise(Area::Map);
     let cluster = ClusterRow {
@@ -39,7 +39,7 @@ pub(super) fn found(change: &mut Change<'_>, command: Found) -> Applied {
         put_placement_group(change, group, open, spread, revision)?;
     }
     if command.index_groups.is_empty() {
-        return Err(check::invalid("a cluster has at least one index group"));
+        return Err(check::invalid("a cluster needs at least one index group"));
     }
     for group in command.index_groups {
         put_index_group(change, group, IndexGroupState::IndexGroupOpen, revision)?;
@@ -63,13 +63,13 @@ pub(super) fn found(change: &mut Change<'_>, command: Found) -> Applied {
 fn put_nodes(change: &mut Change<'_>, command: &Found, revision: u64) -> Result<(), Stop> {
     if command.nodes.is_empty() || command.nodes.len() > NODES_MAX {
         return Err(check::invalid(format!(
-            "a cluster has 1 to {NODES_MAX} nodes"
+            "a cluster must have 1 to {NODES_MAX} nodes"
         )));
     }
     for node in &command.nodes {
         let mut row = node.clone();
         check::label("the cluster address", &row.cluster_address)?;
-        check::label("the door address", &row.door_address)?;
+        check::label("the API address", &row.door_address)?;
         row.set_state(NodeState::NodeUp);
         row.joined_ms = change.now_ms();
         row.started_ms = 0;
@@ -77,7 +77,7 @@ fn put_nodes(change: &mut Change<'_>, command: &Found, revision: u64) -> Result<
         row.revision = revision;
         let key = key::number64(key::NODE, row.node_id);
         if row.node_id == 0 || change.exists(&key)? {
-            return Err(check::invalid("node ids are distinct and not 0"));
+            return Err(check::invalid("node ids must be distinct and not 0"));
         }
         if row.feature_level < command.feature_level {
             return Err(check::invalid(
@@ -100,13 +100,13 @@ fn put_pools_and_drives(
         row.revision = revision;
         let key = key::number32(key::POOL, row.pool_id);
         if change.exists(&key)? {
-            return Err(check::invalid("pool ids are distinct"));
+            return Err(check::invalid("pool ids must be distinct"));
         }
         change.put(&key, &row);
     }
     if command.drives.len() > DRIVES_MAX {
         return Err(check::invalid(format!(
-            "a cluster has at most {DRIVES_MAX} drives"
+            "a cluster is limited to {DRIVES_MAX} drives"
         )));
     }
     for drive in &command.drives {
@@ -125,7 +125,7 @@ pub(super) fn put_placement_group(
 ) -> Result<(), Stop> {
     let key = key::number32(key::PLACEMENT_GROUP, row.placement_group);
     if change.exists(&key)? {
-        return Err(check::invalid("placement group ids are distinct"));
+        return Err(check::invalid("placement group ids must be distinct"));
     }
     check::present("the storage class", &row.storage_class)?;
     let small = |n: u32| u8::try_from(n).ok();
@@ -134,7 +134,7 @@ pub(super) fn put_placement_group(
     let width = geometry.map_or(0, |g| usize::from(g.width()));
     if width == 0 || row.positions.len() != width {
         return Err(check::invalid(
-            "a placement group has k + m positions, 1 to 16",
+            "a placement group must have k + m positions, 1 to 16",
         ));
     }
     row.epoch = 1;
@@ -153,19 +153,21 @@ pub(super) fn put_index_group(
 ) -> Result<(), Stop> {
     let key = key::number32(key::INDEX_GROUP, row.index_group);
     if change.exists(&key)? {
-        return Err(check::invalid("index group ids are distinct"));
+        return Err(check::invalid("index group ids must be distinct"));
     }
     let mut voters = row.voters.clone();
     voters.sort_unstable();
     voters.dedup();
     if voters.is_empty() || voters.len() != row.voters.len() {
         return Err(check::invalid(
-            "an index group has distinct voters, at least one",
+            "an index group needs at least one voter, and its voters must be distinct",
         ));
     }
     for voter in voters {
         if !change.exists(&key::number64(key::NODE, voter))? {
-            return Err(check::invalid("a voter of an index group is no node"));
+            return Err(check::invalid(
+                "a voter of an index group is not a node of the cluster",
+            ));
         }
     }
     row.n_buckets = 0;

@@ -24,7 +24,7 @@ pub(super) fn put_provider(change: &mut Change<'_>, command: PutIdentityProvider
     check_basis(command.based_on.as_ref(), current, "the identity provider")?;
     let n = change.count(&[key::IDENTITY_PROVIDER], IDENTITY_PROVIDERS_MAX)?;
     if there.is_none() && n == IDENTITY_PROVIDERS_MAX {
-        let detail = format!("there are {n} identity providers already");
+        let detail = format!("the limit of {n} identity providers is reached");
         return Err(refuse(Reason::LimitReached, detail));
     }
     row.created_ms = there.as_ref().map_or(change.now_ms(), |r| r.created_ms);
@@ -60,14 +60,17 @@ fn check_row(row: &IdentityProviderRow) -> Result<(), Stop> {
     check::present("the issuer", &row.issuer)?;
     check::distinct("audiences", &row.audiences, AUDIENCES_MAX)?;
     if row.audiences.is_empty() {
-        return Err(check::invalid("an identity provider has an audience"));
+        return Err(check::invalid(
+            "an identity provider needs at least one audience",
+        ));
     }
     for audience in &row.audiences {
         check::present("an audience", audience)?;
     }
     check::label("the claim", &row.policy_claim)?;
     if row.policy_claim.is_empty() == row.role_policies.is_empty() {
-        let detail = "policies are named by a claim, or given to all: one of the two";
+        let detail =
+            "set exactly one of a claim that names the policies and a fixed list of policies";
         return Err(check::invalid(detail));
     }
     check_guards(row)?;
@@ -78,11 +81,11 @@ fn check_row(row: &IdentityProviderRow) -> Result<(), Stop> {
 fn check_guards(row: &IdentityProviderRow) -> Result<(), Stop> {
     let has_claim = !row.policy_claim.is_empty();
     if has_claim == row.allowed_policies.is_empty() {
-        let detail = "a claim comes with the policies that it may name, and they with a claim";
+        let detail = "a claim and a list of allowed policies must be set together";
         return Err(check::invalid(detail));
     }
     if !has_claim && row.subjects.is_empty() {
-        let detail = "policies that are given to all come with the subjects that are meant";
+        let detail = "a fixed list of policies requires a list of allowed subjects";
         return Err(check::invalid(detail));
     }
     let max = PROVIDER_PATTERNS_MAX;

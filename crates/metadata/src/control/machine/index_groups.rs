@@ -21,7 +21,7 @@ pub(super) fn add(change: &mut Change<'_>, command: AddIndexGroups) -> Applied {
         return Ok(done(change.counters.map_revision));
     }
     if known.len() + command.groups.len() > INDEX_GROUPS_MAX {
-        let detail = format!("there may be {INDEX_GROUPS_MAX} index groups");
+        let detail = format!("a cluster is limited to {INDEX_GROUPS_MAX} index groups");
         return Err(refuse(Reason::LimitReached, detail));
     }
     for group in &command.groups {
@@ -46,7 +46,10 @@ pub(super) fn set_state(change: &mut Change<'_>, command: &SetIndexGroupState) -
         (_, Unspecified) => return Err(check::invalid("the new state is missing")),
         (now, new) if now == new => return Ok(done(group.revision)),
         (IndexGroupAbandoned, _) | (_, IndexGroupForming) => {
-            return Err(refuse(Reason::WrongState, "an index group forms once"));
+            return Err(refuse(
+                Reason::WrongState,
+                "an index group can't return to the forming state, or leave the abandoned state",
+            ));
         }
         (IndexGroupForming, IndexGroupAbandoned) => group.voters.clear(),
         (_, IndexGroupAbandoned) => {

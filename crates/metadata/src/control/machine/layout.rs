@@ -21,7 +21,7 @@ pub(super) fn add_placement_groups(
     }
     let known = change.count(&[key::PLACEMENT_GROUP], PLACEMENT_GROUPS_MAX + 1)?;
     if known + command.groups.len() > PLACEMENT_GROUPS_MAX {
-        let detail = format!("there may be {PLACEMENT_GROUPS_MAX} placement groups");
+        let detail = format!("a cluster is limited to {PLACEMENT_GROUPS_MAX} placement groups");
         return Err(refuse(Reason::LimitReached, detail));
     }
     if is_there(change, &command.groups)? {
@@ -30,7 +30,7 @@ pub(super) fn add_placement_groups(
     let revision = change.revise(Area::Map);
     for group in command.groups {
         if group.layout_generation == 0 {
-            return Err(check::invalid("layouts are counted from 1"));
+            return Err(check::invalid("layout generations start at 1"));
         }
         let spread = Spread::of(change, &group)?;
         let closed = PlacementGroupState::PlacementGroupClosed;

@@ -16,9 +16,9 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
         .node
         .ok_or_else(|| check::invalid("the node is missing"))?;
     check::present("the cluster address", &row.cluster_address)?;
-    check::present("the door address", &row.door_address)?;
+    check::present("the API address", &row.door_address)?;
     if command.drives.is_empty() || command.drives.len() > DRIVES_PER_NODE_MAX {
-        let detail = format!("a node brings 1 to {DRIVES_PER_NODE_MAX} drives");
+        let detail = format!("a node must have 1 to {DRIVES_PER_NODE_MAX} drives");
         return Err(check::invalid(detail));
     }
     if let Some(added) = added_before(change, &row, &command.drives)? {
@@ -27,15 +27,15 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
     let level = feature_level(change)?;
     if row.feature_level < level {
         let detail = format!(
-            "it runs an older version, of feature level {}, and the cluster is at {level}: start the version there that \
-             the other nodes run",
+            "it runs an older version, of feature level {}, and the cluster is at {level}: upgrade it to the \
+             version that the other nodes run",
             row.feature_level
         );
         return Err(refuse(Reason::WrongState, detail));
     }
     let nodes = change.all::<NodeRow>("node", key::NODE)?;
     if nodes.len() >= NODES_MAX {
-        let detail = format!("there were {NODES_MAX} nodes already");
+        let detail = format!("the limit of {NODES_MAX} nodes is reached, counting removed ones");
         return Err(refuse(Reason::LimitReached, detail));
     }
     clear_address(change, &nodes, &row)?;
@@ -74,7 +74,7 @@ fn added_before(
     };
     let row = get_node(change, node_id)?;
     if row.cluster_address != node.cluster_address || row.state() == NodeState::NodeRemoved {
-        let detail = "a drive of this node is known already, as that of another one";
+        let detail = "a drive of this node is already registered to another node";
         return Err(refuse(Reason::AlreadyExists, detail));
     }
     let revision = row.revision;
@@ -90,7 +90,10 @@ fn clear_address(change: &mut Change<'_>, nodes: &[NodeRow], new: &NodeRow) -> R
     };
     for node in nodes.iter().filter(is_there) {
         if node.incarnation != 0 {
-            let detail = format!("node {} is at {}", node.node_id, node.cluster_address);
+            let detail = format!(
+                "node {} already has the address {}",
+                node.node_id, node.cluster_address
+            );
             return Err(refuse(Reason::AlreadyExists, detail));
         }
         check_unused(change, node.node_id)?;
@@ -117,12 +120,12 @@ pub(super) fn set_node_leaving(change: &mut Change<'_>, command: &SetNodeLeaving
     check_basis(command.based_on.as_ref(), Some(row.revision), "the node")?;
     let lost = command.leaving && command.lost;
     if row.state() == NodeState::NodeRemoved {
-        return Err(refuse(Reason::WrongState, "the node was removed already"));
+        return Err(refuse(Reason::WrongState, "the node was already removed"));
     }
     if lost && row.state() != NodeState::NodeDown {
         return Err(refuse(
             Reason::WrongState,
-            "the node answers: one that answers is not lost",
+            "the node is responding, so it can't be declared lost: drain it instead",
         ));
     }
     if (row.leaving_since_ms != 0, row.lost) == (command.leaving, lost) {

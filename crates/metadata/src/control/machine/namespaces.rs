@@ -20,7 +20,7 @@ pub(super) fn create_namespace(change: &mut Change<'_>, command: CreateNamespace
         let properties = properties::edited(&[], command.properties, &[])?;
         let row_key = key::namespace(warehouse_id, &levels);
         if change.exists(&row_key)? {
-            let detail = format!("namespace {} exists", shown(&levels));
+            let detail = format!("namespace {} already exists", shown(&levels));
             return Err(refuse(Reason::NamespaceExists, detail));
         }
         if !parent.is_empty() {
@@ -104,7 +104,7 @@ pub(super) fn shown(levels: &[String]) -> String {
 /// Checks a new namespace and returns the levels of the one that it is in.
 fn check_levels(levels: &[String]) -> Result<&[String], Stop> {
     if levels.len() > NAMESPACE_LEVELS_MAX {
-        let detail = format!("a namespace has at most {NAMESPACE_LEVELS_MAX} levels");
+        let detail = format!("a namespace is limited to {NAMESPACE_LEVELS_MAX} levels");
         return Err(refuse(Reason::LimitReached, detail));
     }
     for level in levels {
@@ -114,7 +114,7 @@ fn check_levels(levels: &[String]) -> Result<&[String], Stop> {
     check::at_most("the namespace", bytes, NAMESPACE_BYTES_MAX)?;
     match levels.split_last() {
         Some((_, parent)) => Ok(parent),
-        None => Err(check::invalid("a namespace has at least one level")),
+        None => Err(check::invalid("a namespace needs at least one level")),
     }
 }
 

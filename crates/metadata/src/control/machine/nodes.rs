@@ -18,21 +18,21 @@ pub(super) fn get_node(change: &Change<'_>, node_id: u64) -> Result<NodeRow, Sto
 pub(super) fn start_incarnation(change: &mut Change<'_>, command: StartIncarnation) -> Applied {
     let mut row = get_node(change, command.node_id)?;
     if row.state() == NodeState::NodeRemoved {
-        let detail = "the node was removed; it may join under a new id";
+        let detail = "the node was removed; it can rejoin as a new node with empty drives";
         return Err(refuse(Reason::WrongState, detail));
     }
     if row.lost {
-        let detail =
-            "the node was given up as lost; it may be told to stay, or join anew with empty drives";
+        let detail = "the node was declared lost; cancel that with `lakeport admin node keep`, or let it rejoin with \
+             empty drives";
         return Err(refuse(Reason::WrongState, detail));
     }
     check::label("the cluster address", &command.cluster_address)?;
-    check::label("the door address", &command.door_address)?;
+    check::label("the API address", &command.door_address)?;
     let level = feature_level(change)?;
     if command.feature_level < level {
         let detail = format!(
-            "it runs an older version, of feature level {}, and the cluster is at {level}: start the version there that \
-             the other nodes run",
+            "it runs an older version, of feature level {}, and the cluster is at {level}: upgrade it to the \
+             version that the other nodes run",
             command.feature_level
         );
         return Err(refuse(Reason::WrongState, detail));
@@ -69,7 +69,7 @@ pub(super) fn set_node_state(change: &mut Change<'_>, command: &SetNodeState) ->
     if from == NodeState::NodeRemoved {
         return Err(refuse(
             Reason::WrongState,
-            "a removed node never comes back",
+            "a removed node can't be restored",
         ));
     }
     if to == NodeState::NodeRemoved {
@@ -123,7 +123,7 @@ pub(super) fn raise_feature_level(change: &mut Change<'_>, command: &RaiseFeatur
         let counts = node.state() != NodeState::NodeRemoved && !node.lost;
         if counts && node.feature_level < command.feature_level {
             let detail = format!(
-                "node {} understands feature level {}",
+                "node {} supports only feature level {}",
                 node.node_id, node.feature_level
             );
             return Err(refuse(Reason::WrongState, detail));

@@ -31,7 +31,7 @@ pub(super) fn once(
         return Err(check::invalid("the idempotency key is not a UUID"));
     };
     if once.digest.len() != 32 {
-        return Err(check::invalid("the digest of a request has 32 bytes"));
+        return Err(check::invalid("the digest of a request must have 32 bytes"));
     }
     let row_key = key::once(warehouse, &once.principal, request);
     if let Some(row) = change.lookup::<OnceRow>(WHAT, &row_key)? {
@@ -48,7 +48,7 @@ pub(super) fn once(
 
 fn repeat(row: OnceRow, once: &Once, row_key: &[u8]) -> Applied {
     if row.digest != once.digest {
-        let detail = "the idempotency key belongs to another request";
+        let detail = "the idempotency key was already used for a different request";
         return Err(refuse(Reason::KeyReused, detail));
     }
     let answer = row.answer.and_then(|answer| answer.kind);
@@ -66,7 +66,7 @@ fn keep(
     answer: &OutcomeKind,
 ) -> Result<(), Stop> {
     if change.counters.once_bytes >= ONCE_BYTES_MAX {
-        let detail = "too much was changed in the last minutes to remember one more answer";
+        let detail = "too many recent requests with idempotency keys; try again in a few minutes";
         return Err(refuse(Reason::LimitReached, detail));
     }
     // A mutation that found nothing to do is remembered too: later it might find something.

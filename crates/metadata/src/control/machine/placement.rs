@@ -45,7 +45,7 @@ pub(super) fn move_position(change: &mut Change<'_>, command: &MovePosition) -> 
     if drive.state() != DriveState::DriveOk {
         return Err(refuse(
             Reason::WrongState,
-            "shards move only to a drive that is ok",
+            "shards can only move to a drive in the state ok",
         ));
     }
     let at = usize::try_from(command.position).ok();
@@ -69,7 +69,10 @@ pub(super) fn move_position(change: &mut Change<'_>, command: &MovePosition) -> 
         return Err(refuse(Reason::WrongState, "the position is still moving"));
     }
     if position.drive_id == to {
-        return Err(refuse(Reason::WrongState, "the position is on that drive"));
+        return Err(refuse(
+            Reason::WrongState,
+            "the position is already on that drive",
+        ));
     }
     position.previous_drive_id = std::mem::replace(&mut position.drive_id, to);
     if is_gathered {
@@ -226,7 +229,9 @@ pub(super) fn check_positions(
         }
     }
     if group.most_per_node == 0 {
-        return Err(check::invalid("a group has at least one position per node"));
+        return Err(check::invalid(
+            "a group must allow at least one position per node",
+        ));
     }
     let is_free = match spread {
         Spread::OverNodes => false,

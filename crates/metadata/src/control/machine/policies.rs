@@ -80,7 +80,7 @@ pub(super) fn check_attached(change: &Change<'_>, policies: &[String]) -> Result
         if !is_built_in(change, name)? && !change.exists(&key::name(key::POLICY, name))? {
             return Err(refuse(
                 Reason::NoSuchPolicy,
-                format!("there is no policy {name}"),
+                format!("policy {name} does not exist"),
             ));
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn edited(
             return Err(check::invalid("the name of a property is missing"));
         }
         if !named.insert(name) {
-            return Err(check::invalid("a property is named twice"));
+            return Err(check::invalid("a property is listed twice"));
         }
     }
     let kept = there.iter().filter(|p| !named.contains(p.name.as_str()));
@@ -28,7 +28,7 @@ pub(super) fn edited(
     let mut all: BTreeMap<String, String> = kept.collect();
     all.extend(set.into_iter().map(|p| (p.name, p.value)));
     if all.len() > PROPERTIES_MAX {
-        let detail = format!("{} properties, more than {PROPERTIES_MAX}", all.len());
+        let detail = format!("{} properties; the limit is {PROPERTIES_MAX}", all.len());
         return Err(refuse(Reason::LimitReached, detail));
     }
     let bytes = all.iter().map(|(name, value)| name.len() + value.len());

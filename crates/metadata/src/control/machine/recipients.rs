@@ -33,7 +33,7 @@ pub(super) fn create_recipient(change: &mut Change<'_>, command: CreateRecipient
     }
     let name_key = key::folded(key::RECIPIENT_NAME, &name);
     if change.exists(&name_key)? {
-        let detail = format!("recipient {name} exists already");
+        let detail = format!("recipient {name} already exists");
         return Err(refuse(Reason::AlreadyExists, detail));
     }
     change.put_raw(&name_key, id.as_bytes());
@@ -121,11 +121,13 @@ pub(super) fn put_grant(
     share: &mut ShareRow,
 ) -> Result<u64, Stop> {
     if recipient.n_grants >= GRANTS_PER_RECIPIENT_MAX {
-        let detail = format!("the recipient may read {GRANTS_PER_RECIPIENT_MAX} shares already");
+        let detail =
+            format!("the recipient has reached the limit of {GRANTS_PER_RECIPIENT_MAX} shares");
         return Err(refuse(Reason::LimitReached, detail));
     }
     if share.n_grants >= GRANTS_PER_SHARE_MAX {
-        let detail = format!("{GRANTS_PER_SHARE_MAX} recipients may read the share already");
+        let detail =
+            format!("the share has reached the limit of {GRANTS_PER_SHARE_MAX} recipients");
         return Err(refuse(Reason::LimitReached, detail));
     }
     recipient.n_grants += 1;
@@ -181,7 +183,7 @@ pub(super) fn delete_recipient(
 /// A recipient made for one token of one share has no life of its own.
 pub(super) fn check_named(recipient: &RecipientRow) -> Result<(), Stop> {
     if recipient.name.is_empty() {
-        let detail = "the recipient was made for one token of one share";
+        let detail = "the recipient belongs to a single token of one share, and can't be changed";
         return Err(refuse(Reason::WrongState, detail));
     }
     Ok(())

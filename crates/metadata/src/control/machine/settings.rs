@@ -19,7 +19,7 @@ pub(super) fn set_setting(change: &mut Change<'_>, command: SetSetting) -> Appli
     let is_set = !command.unset;
     if !is_set && !command.value.is_empty() {
         return Err(check::invalid(
-            "a setting gets a value or its default, not both",
+            "a setting can be set or reset to its default, not both",
         ));
     }
     if let Some(current) = current

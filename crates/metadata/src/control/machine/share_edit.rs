@@ -94,7 +94,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let mut schema = self.schema_for(&new.schema)?;
         let table_key = key::table(self.share_id, &new.schema, &new.name);
         if self.change.exists(&table_key)? {
-            let detail = format!("{}.{} is in the share already", schema.name, new.name);
+            let detail = format!("{}.{} is already in the share", schema.name, new.name);
             return Err(refuse(Reason::TableExists, detail));
         }
         let id_key = key::uuid(key::TABLE_ID, table_id);
@@ -103,7 +103,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             return Err(refuse(Reason::AlreadyExists, detail));
         }
         if self.share.n_tables >= TABLES_PER_SHARE_MAX {
-            let detail = format!("the share has {TABLES_PER_SHARE_MAX} tables already");
+            let detail =
+                format!("the share has reached the limit of {TABLES_PER_SHARE_MAX} tables");
             return Err(refuse(Reason::LimitReached, detail));
         }
         self.change.grow(
@@ -165,7 +166,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         }
         check::named("schema", name, check_shared_name(name))?;
         if self.share.n_schemas >= SCHEMAS_PER_SHARE_MAX {
-            let detail = format!("the share has {SCHEMAS_PER_SHARE_MAX} schemas already");
+            let detail =
+                format!("the share has reached the limit of {SCHEMAS_PER_SHARE_MAX} schemas");
             return Err(refuse(Reason::LimitReached, detail));
         }
         self.share.n_schemas += 1;
@@ -227,7 +229,7 @@ fn check_delta(delta: &DeltaSource) -> Result<(), Stop> {
     check::at_most("the location", location.len(), LOCATION_BYTES_MAX)?;
     if location.starts_with('/') || location.ends_with('/') || location.contains('\0') {
         return Err(check::invalid(
-            "a location has no slash at its ends and no NUL",
+            "a location must not begin or end with a slash, or contain a NUL",
         ));
     }
     Ok(())
@@ -238,7 +240,7 @@ fn check_uniform(uniform: &UniformSource) -> Result<(), Stop> {
     check::present("the table", &uniform.table)?;
     let levels = uniform.namespace.len();
     if levels == 0 || levels > NAMESPACE_LEVELS_MAX {
-        let detail = format!("a namespace has 1 to {NAMESPACE_LEVELS_MAX} levels");
+        let detail = format!("a namespace must have 1 to {NAMESPACE_LEVELS_MAX} levels");
         return Err(check::invalid(detail));
     }
     for level in &uniform.namespace {

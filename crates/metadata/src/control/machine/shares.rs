@@ -32,7 +32,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
     if change.exists(&name_key)? {
         return Err(refuse(
             Reason::AlreadyExists,
-            format!("share {name} exists already"),
+            format!("share {name} already exists"),
         ));
     }
     change.grow(|c| &mut c.n_shares, SHARES_MAX, "shares")?;

@@ -26,7 +26,7 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
     check::description(&command.description)?;
     check::label("the creator", &command.created_by)?;
     if command.secret_hash.len() != HASH_BYTES {
-        return Err(check::invalid("the hash of a token has 32 bytes"));
+        return Err(check::invalid("the hash of a token must have 32 bytes"));
     }
     let there: Option<TokenRow> = change.lookup("token", &key::uuid(key::TOKEN, id))?;
     if let Some(there) = there {
@@ -45,7 +45,8 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
         false => new_recipient_of(change, recipient_id, &command.share_id)?,
     };
     if recipient.n_tokens >= TOKENS_PER_RECIPIENT_MAX {
-        let detail = format!("the recipient has {TOKENS_PER_RECIPIENT_MAX} tokens already");
+        let detail =
+            format!("the recipient has reached the limit of {TOKENS_PER_RECIPIENT_MAX} tokens");
         return Err(refuse(Reason::LimitReached, detail));
     }
     recipient.n_tokens += 1;

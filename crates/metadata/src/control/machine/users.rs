@@ -71,7 +71,7 @@ fn check_groups(change: &Change<'_>, groups: &[String]) -> Result<(), Stop> {
         if !change.exists(&key::name(key::GROUP, name))? {
             return Err(refuse(
                 Reason::NoSuchGroup,
-                format!("there is no group {name}"),
+                format!("group {name} does not exist"),
             ));
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn set_voters(change: &mut Change<'_>, command: SetIndexGroupVoters) 
         return Err(refuse(Reason::WrongState, "the index group is forming"));
     }
     if !row.former_voters.is_empty() {
-        let detail = "the votes of the index group are moving already";
+        let detail = "the voters of the index group are already being changed";
         return Err(refuse(Reason::WrongState, detail));
     }
     check_voters(change, &command.voters)?;
@@ -48,7 +48,7 @@ pub(super) fn check_voters(change: &Change<'_>, voters: &[u64]) -> Result<(), St
     distinct.sort_unstable();
     distinct.dedup();
     if voters.is_empty() || voters.len() > VOTERS_MAX || distinct.len() != voters.len() {
-        let detail = format!("an index group has 1 to {VOTERS_MAX} distinct voters");
+        let detail = format!("an index group must have 1 to {VOTERS_MAX} distinct voters");
         return Err(check::invalid(detail));
     }
     for voter in voters {

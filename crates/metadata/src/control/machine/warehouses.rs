@@ -48,7 +48,7 @@ fn create(change: &mut Change<'_>, command: CreateWarehouse) -> Applied {
     let bucket_id = ready_bucket(change, &name)?;
     let name_key = key::name(key::WAREHOUSE_NAME, &name);
     if change.exists(&name_key)? {
-        let detail = format!("bucket {name} is a warehouse already");
+        let detail = format!("bucket {name} is already a warehouse");
         return Err(refuse(Reason::WarehouseExists, detail));
     }
     change.grow(|c| &mut c.n_warehouses, WAREHOUSES_MAX, "warehouses")?;
@@ -100,7 +100,7 @@ pub(super) fn remove_warehouse(change: &mut Change<'_>, command: &RemoveWarehous
 /// Refuses to let go of a bucket that is a warehouse.
 pub(super) fn check_no_warehouse(change: &Change<'_>, bucket: &str) -> Result<(), Stop> {
     if change.exists(&key::name(key::WAREHOUSE_NAME, bucket))? {
-        let detail = format!("bucket {bucket} is a warehouse: remove that first");
+        let detail = format!("bucket {bucket} is a warehouse: remove the warehouse first");
         return Err(refuse(Reason::InUse, detail));
     }
     Ok(())

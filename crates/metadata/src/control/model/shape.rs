@@ -3,7 +3,7 @@ use uuid::Uuid;
 
 /// A row whose fields don't fit what such rows hold: damage, or a newer version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a {what} row of the wrong shape")]
+#[error("malformed {what} row in the cluster metadata")]
 pub struct RowShapeError {
     /// Kind of row.
     pub what: &'static str,
