@@ -4,7 +4,7 @@ use lakeport_types::{ErrorClass, HasClass};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Longer than any document may be.
-    #[error("the policy has {bytes} bytes, more than {max}")]
+    #[error("the policy has {bytes} bytes; the limit is {max}")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -12,13 +12,13 @@ pub enum Error {
         max: usize,
     },
     /// Not JSON of a policy's shape, or with a field that policies don't have.
-    #[error("the policy can't be read: {reason}")]
+    #[error("the policy can't be parsed: {reason}")]
     Malformed {
         /// What the parser says, with line and column.
         reason: String,
     },
     /// A version of the language that is not spoken here.
-    #[error("policy version {found:?} is not supported: write \"2012-10-17\"")]
+    #[error("policy version {found:?} is not supported: use \"2012-10-17\"")]
     Version {
         /// The version found.
         found: String,

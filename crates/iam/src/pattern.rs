@@ -86,7 +86,7 @@ impl Pattern {
             tokens.extend(rest[..at].chars().map(plain));
             let behind = &rest[at + 2..];
             let Some(end) = behind.find('}') else {
-                return Err(format!("a variable in {text:?} has no end"));
+                return Err(format!("a variable in {text:?} has no closing brace"));
             };
             tokens.push(variable(&behind[..end])?);
             rest = &behind[end + 1..];
@@ -207,7 +207,7 @@ fn variable(name: &str) -> Result<Token, String> {
         "?" => Ok(Token::Char('?')),
         "$" => Ok(Token::Char('$')),
         name if is_condition_key(name) => Ok(Token::Variable(canonical_key(name))),
-        name => Err(format!("there is no policy variable ${{{name}}}")),
+        name => Err(format!("unknown policy variable ${{{name}}}")),
     }
 }
 

@@ -20,7 +20,7 @@ pub enum Error {
         reason: String,
     },
     /// The call was sent. Whether the peer has acted on it, or will, is not known.
-    #[error("{peer} gave no answer: {reason}")]
+    #[error("{peer} did not respond: {reason}")]
     Lost {
         /// Who was called.
         peer: String,
@@ -58,10 +58,10 @@ pub enum Refusal {
     #[error("not allowed: {0}")]
     NotAllowed(&'static str),
     /// There is no such method here, or its message can't be read: a node of another version.
-    #[error("not understood: {0}")]
+    #[error("unsupported or malformed request: {0}")]
     NotUnderstood(String),
     /// This node can't do it now. Nothing was done.
-    #[error("not now: {0}")]
+    #[error("temporarily unavailable: {0}")]
     NotNow(String),
 }
 

@@ -132,7 +132,7 @@ impl Encoder for FrameCodec {
     type Error = Status;
 
     fn encode(&mut self, frame: Frame, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let too_large = || Status::internal("a frame is larger than frames may be");
+        let too_large = || Status::internal("a frame exceeds the size limit");
         if frame.len() > FRAME_BYTES_MAX {
             return Err(too_large());
         }
@@ -162,7 +162,7 @@ impl Decoder for FrameCodec {
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Arrived>, Status> {
         // Also of an answer, and then the peer has acted: no word that would say otherwise.
-        let cut = || Status::internal("a frame is cut off");
+        let cut = || Status::internal("a frame is truncated");
         if from.remaining() < PREFIX_LEN {
             return Err(cut());
         }

@@ -39,7 +39,9 @@ pub trait Service: Send + Sync + 'static {
         _frames: Frames,
         _allowed: Duration,
     ) -> Result<Frame, Refusal> {
-        Err(Refusal::NotUnderstood(format!("no stream {method}")))
+        Err(Refusal::NotUnderstood(format!(
+            "unknown stream method {method}"
+        )))
     }
 }
 

@@ -201,7 +201,7 @@ impl SharingDoor {
         look: impl FnOnce(CatalogTable<'_>) -> Result<T, lakeport_tables::Error>,
     ) -> Result<T, Error> {
         let TableSource::Uniform(source) = &table.source else {
-            return Err(Error::absent("this table is in no catalog"));
+            return Err(Error::absent("this table is not in the Iceberg catalog"));
         };
         let view = self.view(Freshness::Linearizable).await?;
         match CatalogTable::find(&view, source)? {

@@ -52,7 +52,7 @@ impl Error {
 
     /// A body of more than `max` bytes.
     pub(crate) fn too_large(max: usize) -> Self {
-        let message = format!("the body of a request may have {max} bytes here, and no more");
+        let message = format!("the request body exceeds the limit of {max} bytes");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "MALFORMED_REQUEST", message)
     }
 
@@ -70,7 +70,7 @@ impl Error {
     pub(crate) fn removed(table: &SharedTable) -> Self {
         tracing::warn!(table = %table.id, "a shared table was removed from the catalog");
         Self::absent(format!(
-            "the table behind '{}.{}' was removed: ask its provider to share it anew",
+            "the source table of '{}.{}' was removed: ask its provider to share it again",
             table.schema, table.name
         ))
     }
@@ -99,7 +99,7 @@ impl Error {
         match class {
             ErrorClass::Unavailable | ErrorClass::OutcomeUnknown => Self::internal(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "not available now, try again",
+                "the service is temporarily unavailable, try again",
             ),
             ErrorClass::Throttled => Self::new(
                 StatusCode::TOO_MANY_REQUESTS,
@@ -155,14 +155,14 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
     let answer = match error.class() {
         ErrorClass::Unauthenticated | ErrorClass::InvalidInput | ErrorClass::Forbidden => {
             let message = match error {
-                AuthError::Missing => "a bearer token is needed",
+                AuthError::Missing => "a bearer token is required",
                 AuthError::Expired => "the bearer token has expired",
                 _ => "the bearer token is not valid",
             };
             Error::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", message)
         }
         class => {
-            tracing::warn!(request = %info.id, %error, "a bearer token can't be checked");
+            tracing::warn!(request = %info.id, %error, "failed to verify a bearer token");
             Error::of_class(class)
         }
     };
@@ -179,21 +179,21 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
 
 impl From<MetadataError> for Error {
     fn from(error: MetadataError) -> Self {
-        tracing::warn!(%error, "shares can't be read");
+        tracing::warn!(%error, "failed to read share metadata");
         Self::of_class(error.class())
     }
 }
 
 impl From<ReadError> for Error {
     fn from(error: ReadError) -> Self {
-        tracing::error!(%error, "shares can't be read");
+        tracing::error!(%error, "failed to read share metadata");
         Self::of_class(error.class())
     }
 }
 
 impl From<AuthError> for Error {
     fn from(error: AuthError) -> Self {
-        tracing::error!(%error, "file URLs can't be signed");
+        tracing::error!(%error, "failed to sign file URLs");
         match error.class() {
             class @ (ErrorClass::Unavailable | ErrorClass::Throttled) => Self::of_class(class),
             _ => Self::of_class(ErrorClass::Internal),
@@ -213,28 +213,28 @@ impl From<lakeport_tables::Error> for Error {
             | Table::Expired { .. }
             | Table::NoSuchTimestamp { .. } => Self::parameter(error.to_string()),
             Table::NotATable { .. } | Table::Store(StoreError::NotFound { .. }) => {
-                tracing::warn!(%error, "a shared table is not there");
+                tracing::warn!(%error, "a shared table was not found in storage");
                 Self::absent("the shared table has no data")
             }
             Table::Unsupported { .. } | Table::UnreadableColumns { .. } => {
                 Self::unsupported(error.to_string())
             }
             Table::InvalidLog { .. } => {
-                tracing::warn!(%error, "a shared table is broken");
+                tracing::warn!(%error, "a shared table has invalid metadata");
                 Self::unsupported(
                     "the shared table can't be read: its log is invalid; ask its provider, whose \
                      server log has the cause",
                 )
             }
             Table::InvalidMetadata { .. } => {
-                tracing::warn!(%error, "a shared table is broken");
+                tracing::warn!(%error, "a shared table has invalid metadata");
                 Self::unsupported("the shared table can't be read: its metadata is invalid")
             }
             Table::OutsidePath { .. } => {
-                tracing::warn!(%error, "a shared table names files outside of it");
+                tracing::warn!(%error, "a shared table refers to files outside its location");
                 Self::unsupported(
-                    "the shared table names files outside of its own folder, as a shallow clone \
-                     does: these can't be shared",
+                    "the shared table refers to files outside of its own folder, as a shallow clone does: these \
+                     can't be shared",
                 )
             }
             _ => {

@@ -28,7 +28,7 @@ type TableNames = Names<(String, String, String)>;
 
 fn names<T>(path: Names<T>) -> Result<T, Error> {
     path.map(|Path(names)| names)
-        .map_err(|_| Error::malformed("the path can't be read"))
+        .map_err(|_| Error::malformed("the request path is malformed"))
 }
 
 /// All routes of the door.
@@ -274,7 +274,7 @@ async fn not_implemented() -> Response {
 
 async fn nothing_here() -> Response {
     observed("other", async {
-        Err(Error::absent("there is nothing at this path"))
+        Err(Error::absent("no endpoint exists at this path"))
     })
     .await
 }

@@ -22,7 +22,7 @@ pub(crate) fn ignore_empty_segments(router: Router) -> Router {
             }
             let (mut parts, body) = request.into_parts();
             let Some(uri) = normalized(&parts.uri) else {
-                return Error::malformed("the path can't be read").into_response();
+                return Error::malformed("the request path is malformed").into_response();
             };
             parts.uri = uri;
             // The first match left its path parameters there, and the second would append to them.

@@ -82,7 +82,7 @@ pub(crate) async fn metadata(
         (Some(version), None) => {
             let version = version
                 .parse()
-                .map_err(|_| Error::parameter("'version' must be a number that is not negative"))?;
+                .map_err(|_| Error::parameter("'version' must be a non-negative integer"))?;
             found.need_history("'version'")?;
             found.check_start(version)?;
             At::Version(version)

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 /// A duration text that is not `<number><unit>` with unit `s`, `m`, `h`, `d` or `w`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no duration: write a number and a unit, such as 90d, 24h, 30m or 45s")]
+#[error("'{0}' is not a duration: use a number and a unit, such as 90d, 24h, 30m or 45s")]
 pub struct ParseDurationError(pub String);
 
 /// Parses `90d`, `24h`, `30m`, `45s`, `2w` and sums of them (`1h30m`). Zero is refused.

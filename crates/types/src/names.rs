@@ -10,17 +10,18 @@ pub enum NameError {
     /// Not 3 to 63 characters of lower-case letters, digits, dots and hyphens, or shaped like an
     /// address.
     #[error(
-        "bucket names have 3 to 63 lower-case letters, digits, dots and hyphens, begin and end with a letter or digit, and do not look like an IP address"
+        "a bucket name must have 3 to 63 lower-case letters, digits, dots and hyphens, begin and end with a \
+         letter or digit, and not look like an IP address"
     )]
     InvalidBucket,
     /// Kept for the store's own routes.
     #[error("this name is reserved for the store itself")]
     ReservedBucket,
     /// No byte at all.
-    #[error("an object key has at least one byte")]
+    #[error("an object key must not be empty")]
     EmptyKey,
     /// More than [`MAX_KEY_BYTES`].
-    #[error("an object key has at most {MAX_KEY_BYTES} bytes, this one has {0}")]
+    #[error("an object key is limited to {MAX_KEY_BYTES} bytes; this one has {0}")]
     KeyTooLong(usize),
     /// NUL can't be written in the XML of a listing.
     #[error("an object key must not contain a NUL byte")]

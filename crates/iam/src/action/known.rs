@@ -30,8 +30,8 @@ pub(crate) fn check(text: &str, pattern: &Pattern) -> Result<(), String> {
     }
     let nearest = known.iter().min_by_key(|name| distance(name, text));
     Err(match nearest.filter(|_| !text.contains(['*', '?'])) {
-        Some(nearest) => format!("there is no action {text:?}, the nearest is {nearest:?}"),
-        None => format!("there is no action that fits {text:?}"),
+        Some(nearest) => format!("unknown action {text:?}; did you mean {nearest:?}?"),
+        None => format!("no action matches {text:?}"),
     })
 }
 

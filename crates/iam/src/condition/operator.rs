@@ -108,5 +108,5 @@ fn order(name: &str) -> Option<Order> {
 }
 
 fn unknown(name: &str) -> String {
-    format!("there is no condition operator {name:?}")
+    format!("unknown condition operator {name:?}")
 }

@@ -46,7 +46,7 @@ impl BucketPolicy {
         let mut statements = Vec::with_capacity(raw.statements.len());
         for (at, mut raw) in raw.statements.into_iter().enumerate() {
             let principals = match raw.principal.take() {
-                None => Err("a bucket policy names its principals".to_owned()),
+                None => Err("a bucket policy must have a Principal".to_owned()),
                 Some(named) => principals(&named.0),
             };
             let resources = raw.resource.as_ref().or(raw.not_resource.as_ref());
@@ -102,5 +102,5 @@ fn user_name(principal: &str) -> Result<String, String> {
     };
     let name = name.filter(shaped);
     name.map(str::to_owned)
-        .ok_or_else(|| format!("{principal:?} is no user"))
+        .ok_or_else(|| format!("{principal:?} is not a user name or user ARN"))
 }

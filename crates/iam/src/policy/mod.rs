@@ -40,7 +40,9 @@ impl Policy {
         for (at, raw) in raw.statements.into_iter().enumerate() {
             let read = match raw.principal {
                 None => Statement::from_raw(raw),
-                Some(_) => Err("a policy for users and groups names no principal".to_owned()),
+                Some(_) => {
+                    Err("a policy for users and groups must not have a Principal".to_owned())
+                }
             };
             statements.push(read.map_err(|reason| in_statement(at, reason))?);
         }

@@ -80,7 +80,7 @@ impl<'de, V: Deserialize<'de>> Deserialize<'de> for Entries<V> {
                 while let Some((key, value)) = map.next_entry::<String, V>()? {
                     // Objects here are short, or the document would be too long.
                     if entries.iter().any(|(k, _)| *k == key) {
-                        return Err(A::Error::custom(format!("key {key:?} is there twice")));
+                        return Err(A::Error::custom(format!("duplicate key {key:?}")));
                     }
                     entries.push((key, value));
                 }
@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for Texts {
             type Value = Texts;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text or a list of texts")
+                f.write_str("a string or a list of strings")
             }
 
             fn visit_str<E>(self, text: &str) -> Result<Texts, E> {
@@ -126,7 +126,7 @@ impl<'de> Deserialize<'de> for Scalars {
             serde_json::Value::Bool(b) => Ok(b.to_string()),
             serde_json::Value::Number(n) => Ok(n.to_string()),
             _ => Err(D::Error::custom(
-                "a condition's values are texts, numbers, true or false",
+                "a condition's values must be strings, numbers or booleans",
             )),
         });
         texts.collect::<Result<_, _>>().map(Scalars)
@@ -147,7 +147,7 @@ impl<'de> Deserialize<'de> for RawPrincipal {
             fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<RawPrincipal, E> {
                 match text {
                     "*" => Ok(RawPrincipal(vec!["*".to_owned()])),
-                    _ => Err(E::custom("a principal is \"*\" or {\"AWS\": …}")),
+                    _ => Err(E::custom("a principal must be \"*\" or {\"AWS\": …}")),
                 }
             }
 

@@ -186,7 +186,7 @@ fn either(
     name: &str,
 ) -> Result<Option<(Texts, bool)>, String> {
     let found = match (plain, negated) {
-        (Some(_), Some(_)) => return Err(format!("{name} and Not{name} exclude one another")),
+        (Some(_), Some(_)) => return Err(format!("{name} and Not{name} are mutually exclusive")),
         (Some(texts), None) => Some((texts, false)),
         (None, Some(texts)) => Some((texts, true)),
         (None, None) => None,
@@ -225,7 +225,7 @@ pub(super) fn action_pattern(text: &str) -> Result<Pattern, String> {
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "*?".contains(c));
     if !shaped || !service(text).is_some_and(known) {
-        return Err(format!("{text:?} is no action"));
+        return Err(format!("{text:?} is not a valid action"));
     }
     // AIStor's umbrella over every action on shares and their tokens.
     if text.eq_ignore_ascii_case("admin:DeltaSharing") {
@@ -238,12 +238,12 @@ fn resource_pattern(text: &str) -> Result<Pattern, String> {
     if text.len() > RESOURCE_BYTES_MAX {
         let len = text.len();
         return Err(format!(
-            "a resource of {len} bytes is over {RESOURCE_BYTES_MAX}"
+            "a resource has {len} bytes; the limit is {RESOURCE_BYTES_MAX}"
         ));
     }
     if text != "*" && !RESOURCE_PREFIXES.iter().any(|p| text.starts_with(p)) {
         return Err(format!(
-            "{text:?} is no resource: write \"arn:aws:s3:::bucket/key\""
+            "{text:?} is not a valid resource: use an ARN such as \"arn:aws:s3:::bucket/key\""
         ));
     }
     Pattern::with_variables(text, true, false)

@@ -138,8 +138,8 @@ fn a_new_policy_names_actions_that_there_are() {
         ("s3:GetObjects", "\"s3:GetObject\""),
         ("s3:DeletObject", "\"s3:DeleteObject\""),
         ("admin:CreateUsr", "\"admin:CreateUser\""),
-        ("s3tables:GetTabel*", "that fits"),
-        ("admin:?", "that fits"),
+        ("s3tables:GetTabel*", "no action matches"),
+        ("admin:?", "no action matches"),
     ] {
         let document = naming(unknown);
         // Such policies were stored before, and are read as they always were.

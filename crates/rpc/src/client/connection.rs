@@ -80,7 +80,7 @@ impl Connection {
                 Ok(opened) => opened,
                 Err(_) => Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "no connection in time",
+                    "timed out connecting",
                 )),
             }
         })

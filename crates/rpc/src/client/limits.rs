@@ -29,7 +29,7 @@ impl Pings {
     pub(crate) fn keep_short(self, stream: &TcpStream) {
         let set = SockRef::from(stream).set_tcp_notsent_lowat(self.unsent_bytes);
         if let Err(error) = set {
-            tracing::debug!(%error, "no TCP_NOTSENT_LOWAT");
+            tracing::debug!(%error, "failed to set TCP_NOTSENT_LOWAT");
         }
     }
 }

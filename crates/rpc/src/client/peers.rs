@@ -70,8 +70,8 @@ pub struct Peers {
 }
 
 /// Why there is no connection, in words.
-const LATE: &str = "no connection in time";
-pub(super) const SILENT: &str = "it has fallen silent";
+const LATE: &str = "timed out connecting";
+pub(super) const SILENT: &str = "it has stopped responding";
 
 /// A call to be made.
 struct Call<'a> {
@@ -315,7 +315,7 @@ impl Peers {
         let open = async move {
             told.ask();
             let (name, tls) =
-                tls.ok_or_else(|| std::io::Error::other("this node is in no cluster"))?;
+                tls.ok_or_else(|| std::io::Error::other("this node is not a member of a cluster"))?;
             Connection::open(&address, name, tls, told, lane.pings()).await
         };
         let connected = tokio::select! {
@@ -390,7 +390,7 @@ impl<'a> Call<'a> {
             Ok(Err(status)) => Err(Error::of_status(peer, &status)),
             Err(_) => Err(Error::Lost {
                 peer,
-                reason: "no answer in time".to_owned(),
+                reason: "timed out waiting for the response".to_owned(),
             }),
         }
     }

@@ -32,7 +32,10 @@ pub(super) async fn answer(
     };
     let Some(service) = services.get(name) else {
         // A node that starts offers its services one after the other.
-        return Status::from(Refusal::NotNow(format!("no service {name} yet"))).into_http();
+        return Status::from(Refusal::NotNow(format!(
+            "service {name} has not started yet"
+        )))
+        .into_http();
     };
     let method = method.to_owned();
     let beside = is_bulk.then(Beside::default);
@@ -61,7 +64,7 @@ pub(super) async fn answer(
 }
 
 fn refuse(path: &str) -> Response<Body> {
-    Status::from(Refusal::NotUnderstood(format!("nothing at {path}"))).into_http()
+    Status::from(Refusal::NotUnderstood(format!("unknown path {path}"))).into_http()
 }
 
 async fn call(
@@ -95,7 +98,9 @@ async fn finish(
     match tokio::time::timeout(allowed, work).await {
         Ok(Ok(frame)) => Ok(Answer::new(frame)),
         Ok(Err(refusal)) => Err(refusal.into()),
-        Err(_) => Err(Status::deadline_exceeded("the caller's time is over")),
+        Err(_) => Err(Status::deadline_exceeded(
+            "the caller's deadline has passed",
+        )),
     }
 }
 

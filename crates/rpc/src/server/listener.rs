@@ -136,7 +136,7 @@ impl Server {
             }
             let drained = tokio::time::timeout(self.settings.drain, graceful.shutdown());
             if drained.await.is_err() {
-                tracing::info!("calls of peers were cut at the end of the drain");
+                tracing::info!("aborted calls from other nodes when the drain timeout expired");
             }
         })
     }
@@ -162,8 +162,8 @@ impl Connection {
                 }
                 _ => self.serve(caller, is_bulk, stream, watcher).await,
             },
-            Ok(Err(error)) => tracing::debug!(%error, "no handshake with a peer"),
-            Err(_) => tracing::debug!("a peer took too long to say who it is"),
+            Ok(Err(error)) => tracing::debug!(%error, "TLS handshake with a peer failed"),
+            Err(_) => tracing::debug!("TLS handshake with a peer timed out"),
         }
     }
 
@@ -176,8 +176,9 @@ impl Connection {
             let mut offered = hello.client_hello().alpn().into_iter().flatten();
             offered.any(|protocol| protocol == BULK)
         };
-        let (kind, config) =
-            wanted.ok_or_else(|| io::Error::other("nobody of that name is here"))?;
+        let (kind, config) = wanted.ok_or_else(|| {
+            io::Error::other("unknown TLS server name: the peer may belong to another cluster")
+        })?;
         let stream = hello.into_stream(config).await?;
         let caller = match kind {
             CallerKind::Joining => Caller::Joining,
@@ -185,7 +186,9 @@ impl Connection {
                 let (_, session) = stream.get_ref();
                 let certificate = session.peer_certificates().and_then(|c| c.first());
                 let node = certificate.and_then(|c| node_of_certificate(cluster, c));
-                Caller::Node(node.ok_or_else(|| io::Error::other("no node's certificate"))?)
+                Caller::Node(node.ok_or_else(|| {
+                    io::Error::other("the peer presented no node certificate of this cluster")
+                })?)
             }
         };
         Ok((caller, is_bulk, stream))
@@ -210,7 +213,10 @@ impl Connection {
                     let answer = if is_member {
                         dispatch::answer(&services, caller, is_bulk, request).await
                     } else {
-                        Status::from(Refusal::NotAllowed("this node is no member now")).into_http()
+                        Status::from(Refusal::NotAllowed(
+                            "the calling node is not a member of the cluster",
+                        ))
+                        .into_http()
                     };
                     Ok::<_, Infallible>(answer)
                 }

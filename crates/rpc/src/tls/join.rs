@@ -22,8 +22,8 @@ pub struct JoinSecret(Secret<String>);
 /// A secret that could be guessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the join secret is too weak: it takes 128 random bits\n  fix: make one with `openssl rand -hex 32` \
-     and give it to every node"
+    "the join secret is too weak: it needs at least 128 random bits\n  fix: generate one with `openssl rand -hex \
+     32` and give it to every node"
 )]
 pub struct JoinSecretError;
 
@@ -75,9 +75,9 @@ pub(crate) fn why_not_joined(error: &io::Error) -> String {
         return error.to_string();
     };
     match certificate {
-        BadSignature | UnknownIssuer => "it was given another join secret".to_owned(),
+        BadSignature | UnknownIssuer => "it was started with another join secret".to_owned(),
         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
-            "its clock and the one here are days apart".to_owned()
+            "its clock differs from this node's by days".to_owned()
         }
         _ => error.to_string(),
     }

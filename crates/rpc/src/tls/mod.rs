@@ -30,6 +30,6 @@ pub enum TlsError {
     #[error("tls verifier: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
     /// The cryptographic library failed.
-    #[error("cryptography failed")]
+    #[error("a cryptographic operation failed")]
     Crypto,
 }

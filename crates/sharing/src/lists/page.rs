@@ -38,7 +38,7 @@ impl Page {
             match &*name {
                 "maxResults" => {
                     let max: u32 = value.parse().map_err(|_| {
-                        Error::parameter("'maxResults' must be a number that is not negative")
+                        Error::parameter("'maxResults' must be a non-negative integer")
                     })?;
                     page.max = PAGE_MAX.min(usize::try_from(max).unwrap_or(PAGE_MAX));
                 }

@@ -43,7 +43,9 @@ pub(crate) async fn query(
 pub(super) fn recipient_of(caller: &Caller) -> Result<&RecipientInfo, Error> {
     match &caller.principal {
         Principal::Recipient(recipient) => Ok(recipient),
-        _ => Err(Error::absent("shares are read by recipients only")),
+        _ => Err(Error::absent(
+            "a share can only be read with a recipient's bearer token",
+        )),
     }
 }
 
@@ -177,17 +179,17 @@ async fn read_request(body: Body) -> Result<QueryRequest, Error> {
     let body = axum::body::to_bytes(body, BODY_MAX);
     let body = tokio::time::timeout(BODY_TIME_MAX, body)
         .await
-        .map_err(|_| Error::malformed("the body did not come in time"))?
+        .map_err(|_| Error::malformed("timed out reading the request body"))?
         .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
             true => Error::too_large(BODY_MAX),
-            false => Error::malformed("the body was cut off"),
+            false => Error::malformed("the request body is incomplete"),
         })?;
     QueryRequest::parse(&body)
 }
 
 /// All files come in one answer, whatever `maxFiles` says.
 pub(super) fn foreign_page() -> Error {
-    Error::parameter("'pageToken' is not a token of this server")
+    Error::parameter("'pageToken' was not issued by this server")
 }
 
 /// Chooses the form of an answer, and counts what clients lack.
@@ -271,7 +273,7 @@ impl SharingDoor {
         let view = &found.view;
         let map = view
             .map()?
-            .ok_or_else(|| Error::absent("the store is not founded yet"))?;
+            .ok_or_else(|| Error::absent("the store is not initialised yet"))?;
         let finder = match map.nodes.len() {
             0 | 1 => None,
             _ => HolderFinder::new(&self.engine, bucket),

@@ -96,7 +96,7 @@ impl Under {
                 None
             }
             Err(error) => {
-                tracing::warn!(%error, "an answer was broken off");
+                tracing::warn!(%error, "a response was aborted");
                 metrics::counter!("lakeport_sharing_streams_aborted_total", "reason" => "server")
                     .increment(1);
                 self.lines = None;

@@ -47,11 +47,11 @@ impl HolderFinder {
         let found = match found {
             Ok(Ok(found)) => found,
             Ok(Err(error)) => {
-                tracing::debug!(%error, "holders of files are not known");
+                tracing::debug!(%error, "failed to look up the nodes that hold the files");
                 return HashMap::new();
             }
             Err(_) => {
-                tracing::debug!("holders of files did not become known in time");
+                tracing::debug!("timed out looking up the nodes that hold the files");
                 return HashMap::new();
             }
         };

@@ -119,7 +119,9 @@ impl SharingDoor {
         }
         let snapshot = self.open(&found.table, At::Version(pinned.version)).await?;
         if source_of(&snapshot) != pinned.source {
-            return Err(refused("is of a table that has been replaced"));
+            return Err(refused(
+                "was issued for a table that has since been replaced",
+            ));
         }
         Ok((snapshot, pinned))
     }

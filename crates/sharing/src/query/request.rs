@@ -32,8 +32,9 @@ impl QueryRequest {
     /// # Errors
     /// A body that is no JSON object, or a field of the wrong type or out of range.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Error> {
-        let json: Value = serde_json::from_slice(body)
-            .map_err(|error| Error::malformed(format!("the body is no JSON: {error}")))?;
+        let json: Value = serde_json::from_slice(body).map_err(|error| {
+            Error::malformed(format!("the request body is not valid JSON: {error}"))
+        })?;
         let Value::Object(fields) = json else {
             return Err(Error::malformed("the body must be a JSON object"));
         };
@@ -78,7 +79,7 @@ impl QueryRequest {
                 }
                 Some(start) if start > end => {
                     return Err(Error::parameter(
-                        "'endingVersion' lies before 'startingVersion'",
+                        "'endingVersion' must not be less than 'startingVersion'",
                     ));
                 }
                 Some(_) => {}
@@ -89,7 +90,7 @@ impl QueryRequest {
             && (n_wants > 0 || self.page_token.is_some())
         {
             return Err(Error::parameter(
-                "refresh tokens are for queries of the latest state and of the first page only",
+                "refresh tokens apply only to the first page of a query of the latest version",
             ));
         }
         Ok(())
@@ -110,7 +111,7 @@ impl QueryRequest {
 pub(super) fn check_max_files(max_files: Option<u64>) -> Result<(), Error> {
     match max_files {
         Some(n) if n == 0 || n > i32::MAX.unsigned_abs().into() => {
-            Err(Error::parameter("'maxFiles' must be a positive number"))
+            Err(Error::parameter("'maxFiles' must be a positive integer"))
         }
         _ => Ok(()),
     }
@@ -153,7 +154,7 @@ impl Fields {
             Some(_) => None,
         };
         let number = number.and_then(|n| u64::try_from(n).ok());
-        let wrong = || Error::parameter(format!("'{name}' must be a number that is not negative"));
+        let wrong = || Error::parameter(format!("'{name}' must be a non-negative integer"));
         number.map(Some).ok_or_else(wrong)
     }
 

@@ -206,10 +206,10 @@ async fn what_can_not_be_followed_is_said_with_the_reason() {
         ("endingVersion=1", "must be given"),
         ("startingVersion=0", "not recorded for version 0"),
         ("startingVersion=2", "the latest is 1"),
-        ("startingVersion=1&endingVersion=0", "before"),
+        ("startingVersion=1&endingVersion=0", "less than"),
         (
             "startingVersion=1&endingTimestamp=2023-11-14T22:13:30Z",
-            "before",
+            "less than",
         ),
         ("startingTimestamp=2033-01-01T00:00:00Z", "timestamp"),
         ("startingVersion=0&pageToken=x", "pageToken"),

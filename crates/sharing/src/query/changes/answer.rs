@@ -49,7 +49,7 @@ pub(in crate::query) async fn prepare_changes(
 ) -> Result<Prepared, Error> {
     let client = recipient_of(caller)?.recipient_id;
     let table = delta_table(found, request)?;
-    found.need_history("a query of changes")?;
+    found.need_history("a change data query")?;
     let began = Instant::now();
     let (latest, versions) = bounds(door, found, &table, request).await?;
     stage("snapshot", began);
@@ -166,7 +166,7 @@ async fn bounds(
     }
     if end < start {
         return Err(Error::parameter(format!(
-            "the last version asked for, {end}, lies before the first one, {start}"
+            "the ending version, {end}, is less than the starting version, {start}"
         )));
     }
     let end = end.min(latest.version);

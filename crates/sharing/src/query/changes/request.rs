@@ -73,7 +73,7 @@ fn bound(query: Option<&str>, version: &str, timestamp: &str) -> Result<Option<A
 
 fn number(query: Option<&str>, name: &str) -> Result<Option<u64>, Error> {
     let number = parameter(query, name).map(|text| text.parse::<u64>());
-    let wrong = |_| Error::parameter(format!("'{name}' must be a number that is not negative"));
+    let wrong = |_| Error::parameter(format!("'{name}' must be a non-negative integer"));
     number.transpose().map_err(wrong)
 }
 
