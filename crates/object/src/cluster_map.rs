@@ -2,9 +2,8 @@
 
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::put::SMALL_CELLS;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position};
+use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position, SMALL_CELLS};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_types::{DriveId, Geometry, PlacementGroupId};
 use std::sync::Arc;

@@ -7,11 +7,9 @@
 
 use lakeport_checksum::BLOCK;
 use lakeport_erasure::Layout;
+use lakeport_metadata::control::SMALL_CELLS;
 use lakeport_shard::small_shard_footprint;
 use lakeport_types::Geometry;
-
-/// The feature level from which small objects have cells below 64 KiB, and drives pack small shards.
-pub(crate) const SMALL_CELLS: u32 = 9;
 
 /// What an object may take beyond `size × (k+m)/k` in order to use fewer shards.
 const SLACK_BYTES: u64 = 32 * 1024;

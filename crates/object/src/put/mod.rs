@@ -15,7 +15,6 @@ mod receive;
 mod source;
 mod stripe_writer;
 
-pub(crate) use cell_size::SMALL_CELLS;
 pub(crate) use choose::STANDARD;
 pub(crate) use hold::Hold;
 pub use object::{Committed, PutRequest, RetryToken};

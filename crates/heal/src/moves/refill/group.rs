@@ -6,6 +6,7 @@ use crate::job::Job;
 use crate::pass::{PAGE, report};
 use crate::upkeep::Shared;
 use futures::StreamExt;
+use lakeport_metadata::control::PLACEMENT_FENCES;
 use lakeport_object::upkeep::{Placed, WriteRef};
 use lakeport_types::IndexGroupId;
 use std::sync::Arc;
@@ -14,9 +15,6 @@ use tokio::time::Instant;
 /// Writes that a node works on at a time, of all these groups: small ones spend their time waiting, for a
 /// flush above all. What large ones take of memory is bounded by the engine.
 pub(crate) const REFILLED_AT_ONCE: usize = 64;
-
-/// The feature level from which index groups know placement fences.
-const PLACEMENT_FENCES: u32 = 9;
 
 /// How far an attempt has come.
 pub(super) enum Reached {
