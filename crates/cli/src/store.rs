@@ -8,9 +8,10 @@ use crate::alias_file::Alias;
 use crate::error::ClientError;
 use bytes::Bytes;
 use lakeport_env::{Clock, SystemClock};
-use lakeport_gateway::sigv4::canonical::canonical_query;
-use lakeport_gateway::sigv4::{Scope, keys::derive, sign_headers, verify::amz_date};
 use lakeport_types::TimestampMs;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, Response, redirect};
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
@@ -24,9 +25,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two pieces of an answer. A share of many tables is answered after each was read.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Largest answer: ten thousand shares with some tables each, or the names of a million tables.
-const ANSWER_MAX_BYTES: usize = 256 << 20;
+pub(crate) const ANSWER_MAX_BYTES: usize = 256 << 20;
 /// How much of an answer that can't be read is shown.
 const SHOWN_MAX_CHARS: usize = 120;
+/// Signature Version 4 encodes all but the unreserved characters of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
 /// How to trust a server.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +110,11 @@ impl Store {
         &self.alias
     }
 
+    /// Its scheme, host and port.
+    pub(crate) fn url(&self) -> &Url {
+        &self.url
+    }
+
     /// The time of this machine.
     pub(crate) fn now(&self) -> TimestampMs {
         self.clock.wall()
@@ -109,42 +122,77 @@ impl Store {
 
     /// Sends a request and returns the answer, whatever its status.
     pub(crate) async fn send(&self, ask: Ask<'_>) -> Result<Response, ClientError> {
-        let mut url = self.url.clone();
-        url.set_path(ask.path);
-        if !ask.query.is_empty() {
-            url.set_query(Some(&canonical_query(ask.query)));
-        }
-        let host = authority(&self.url);
-        let now = self.clock.wall();
-        let scope = Scope {
-            date: amz_date(now)[..8].to_owned(),
-            region: REGION.to_owned(),
-            service: "s3".to_owned(),
-        };
-        let key = derive(&self.alias.secret_key, &scope);
-        let signed = sign_headers(
-            &key,
-            &self.alias.access_key,
-            &scope,
-            now,
-            ask.method.as_str(),
-            &host,
-            ask.signed_path,
-            ask.query,
-            &ask.body,
-        );
-        let mut request = self
-            .http
-            .request(ask.method.clone(), url)
-            .header("host", host)
-            .header("authorization", signed.authorization)
-            .header("x-amz-date", signed.amz_date)
-            .header("x-amz-content-sha256", signed.content_sha256);
+        self.send_with(ask, HeaderMap::new()).await
+    }
+
+    /// As [`Self::send`], with further headers, which are not signed.
+    pub(crate) async fn send_with(
+        &self,
+        ask: Ask<'_>,
+        headers: HeaderMap,
+    ) -> Result<Response, ClientError> {
+        let url = self.url_of(&ask)?;
+        let signature = self.sign(&ask, &url)?;
+        let request = self.http.request(ask.method.clone(), url);
+        let mut request = request.headers(headers).headers(signature);
         for (name, value) in ask.headers {
             request = request.header(*name, value);
         }
         let sent = request.body(ask.body).send().await;
         sent.map_err(|e| self.unanswered(&e, ask.is_repeatable))
+    }
+
+    fn url_of(&self, ask: &Ask<'_>) -> Result<Url, ClientError> {
+        let mut url = self.url.clone();
+        url.set_path(ask.path);
+        // URLs resolve `.` and `..`, so the request would be signed and sent for another name.
+        if url.path() != ask.path {
+            let message = format!("the path '{}' has a segment '.' or '..'", ask.path);
+            return Err(ClientError::usage(
+                message,
+                "check the names in the command",
+            ));
+        }
+        if !ask.query.is_empty() {
+            let pairs = ask.query.iter();
+            let pairs = pairs.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+            url.set_query(Some(&pairs.collect::<Vec<_>>().join("&")));
+        }
+        Ok(url)
+    }
+
+    /// The headers of Signature Version 4, over the host, path, query and body.
+    fn sign(&self, ask: &Ask<'_>, url: &Url) -> Result<HeaderMap, ClientError> {
+        // The signer panics on a key that cannot be sent.
+        if HeaderValue::from_str(&self.alias.access_key).is_err() {
+            let remedy = "set the alias again: `lakeport alias set NAME URL KEY SECRET`";
+            return Err(ClientError::usage(
+                "the access key contains control characters",
+                remedy,
+            ));
+        }
+        let credential = AwsCredential {
+            key_id: self.alias.access_key.clone(),
+            secret_key: self.alias.secret_key.clone(),
+            token: None,
+        };
+        // For every service but S3 the signer encodes the path a second time.
+        let service = match encode_path(ask.signed_path) == ask.path {
+            true => "s3",
+            false => "s3tables",
+        };
+        let failed =
+            |cause: String| ClientError::local("signing the request", std::io::Error::other(cause));
+        let request = http::Request::builder()
+            .method(ask.method.clone())
+            .uri(url.as_str());
+        let mut request = request
+            .body(ask.body.clone().into())
+            .map_err(|e| failed(e.to_string()))?;
+        let signed =
+            AwsAuthorizer::new(&credential, service, REGION).try_authorize(&mut request, None);
+        signed.map_err(|e| failed(e.to_string()))?;
+        Ok(request.into_parts().0.headers)
     }
 
     /// A request that makes something anew each time must not be called retryable once it may
@@ -202,6 +250,16 @@ impl Store {
     }
 }
 
+/// Percent-encodes a path segment, or a name or value of a query.
+pub(crate) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// Percent-encodes a path, keeping `/`.
+pub(crate) fn encode_path(path: &str) -> String {
+    utf8_percent_encode(path, RESERVED_IN_PATH).to_string()
+}
+
 /// An answer lost half-way leaves nothing in doubt when nothing was to be changed.
 pub(crate) fn harmless(error: ClientError) -> ClientError {
     match error {
@@ -235,7 +293,7 @@ pub(crate) fn authority(url: &Url) -> String {
 }
 
 /// The causes of an error. The outermost says only that sending failed, which is known.
-fn chain(error: &reqwest::Error) -> String {
+pub(crate) fn chain(error: &reqwest::Error) -> String {
     let outermost: &dyn std::error::Error = error;
     let first = outermost.source().unwrap_or(outermost);
     let mut text = first.to_string();

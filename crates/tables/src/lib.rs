@@ -11,7 +11,7 @@
 //!
 //! What commits of a Delta table did comes out in the same way ([`TableReader::changes_for`]).
 //!
-//! An [`Upkeep`] changes a Delta table for its owner, as a client of the store.
+//! This crate writes nothing to the store. `lakeport-table-write` does, on top of [`low_level`].
 //!
 //! **Freshness:** the latest state holds every commit acknowledged before the question; a remembered
 //! one is used only after a linearizable look at the end of the log.
@@ -26,6 +26,7 @@ mod iceberg;
 mod kernel;
 mod limits;
 mod log_files;
+pub mod low_level;
 mod predicate;
 mod reader;
 mod schema;
@@ -36,7 +37,6 @@ mod table_ref;
 mod timestamps;
 mod totals;
 mod turns;
-mod upkeep;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
 pub use check::TableReport;
@@ -60,8 +60,3 @@ pub use store::{
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorPlace};
 pub use totals::Totals;
-pub use upkeep::SkippedFile;
-pub use upkeep::{
-    COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, Garbage, GarbageFile, TableWriter,
-    Upkeep, UpkeepError, WrittenNew,
-};

@@ -66,7 +66,7 @@ pub(crate) enum Name {
 
 /// A Delta log, replayed up to a version.
 #[derive(Clone)]
-pub(crate) struct Log {
+pub struct Log {
     pub(crate) kernel: KernelSnapshot,
     pub(crate) engine: KernelEngine,
     /// Identity of the last commit's object; `None` for a version that is not the last.
@@ -164,7 +164,7 @@ impl TableSnapshot {
     }
 
     /// Its log, which only tables of Delta have.
-    pub(crate) fn log(&self) -> Result<&Log, Error> {
+    pub fn log(&self) -> Result<&Log, Error> {
         match &self.source {
             Source::Log(log) => Ok(log),
             Source::Iceberg(..) => Err(Error::Internal {

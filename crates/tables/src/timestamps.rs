@@ -18,11 +18,11 @@ pub(crate) const NANOS_PER_MICRO: i64 = 1_000;
 
 /// What the values of a timestamp column need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Precision {
+pub struct Precision {
     /// Some value has digits below the microsecond.
-    pub(crate) has_nanos: bool,
+    pub has_nanos: bool,
     /// Some value is outside the years 1677 to 2262, the range of 64-bit nanoseconds.
-    pub(crate) exceeds_nanos: bool,
+    pub exceeds_nanos: bool,
 }
 
 pub(crate) fn is_int96(column: &ColumnDescriptor) -> bool {
@@ -30,13 +30,13 @@ pub(crate) fn is_int96(column: &ColumnDescriptor) -> bool {
 }
 
 /// Whether the column can hold timestamps with digits below the microsecond.
-pub(crate) fn may_have_nanos(column: &ColumnDescriptor) -> bool {
+pub fn may_have_nanos(column: &ColumnDescriptor) -> bool {
     is_int96(column)
         || matches!(column.logical_type_ref(), Some(LogicalType::Timestamp(kind)) if kind.unit == ParquetUnit::NANOS)
 }
 
 /// Reads all values of a leaf column for which [`may_have_nanos`] holds.
-pub(crate) fn precision<R: ChunkReader + 'static>(
+pub fn precision<R: ChunkReader + 'static>(
     file: &Arc<R>,
     metadata: &ParquetMetaData,
     leaf: usize,

@@ -5,10 +5,9 @@
 
 use crate::ClientError;
 use crate::alias_file::Alias;
-use crate::store::{Ask, Store, Trust, harmless};
+use crate::store::{Ask, Store, Trust, encode, harmless};
 use bytes::Bytes;
 use lakeport_env::{Randomness, SystemRandom};
-use lakeport_gateway::sigv4::canonical::encode;
 use percent_encoding::percent_decode_str;
 use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};

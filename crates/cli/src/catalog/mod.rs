@@ -18,7 +18,7 @@ pub(crate) mod view;
 pub(crate) mod warehouse;
 
 pub(crate) use api::Catalog;
-pub(crate) use names::{Entry, parse_entry};
+pub(crate) use names::parse_entry;
 pub(crate) use table::Place;
 
 use super::ClientError;

@@ -1,9 +1,8 @@
 //! The command line of `lakeport table import`.
 
-use super::Format;
-use super::text::{DecimalMark, Escape, TextOptions, temporal};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
+use lakeport_table_write::import::{self, DecimalMark, TextOptions, parse_date_format};
 
 const CSV: &str = "CSV options";
 const VALUES: &str = "Value options";
@@ -55,7 +54,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "CHARACTER", value_parser = parse_decimal_mark, help_heading = VALUES)]
     decimal_separator: Option<DecimalMark>,
     /// strftime pattern of dates, such as %d/%m/%Y (default: auto-detect); repeatable
-    #[arg(long = "date-format", value_name = "PATTERN", value_parser = temporal::parse_format, help_heading = VALUES)]
+    #[arg(long = "date-format", value_name = "PATTERN", value_parser = parse_date_format, help_heading = VALUES)]
     date_formats: Vec<String>,
     /// Character encoding, such as windows-1250 (default: auto-detect)
     #[arg(long, value_name = "NAME", value_parser = parse_encoding, help_heading = VALUES)]
@@ -93,6 +92,18 @@ pub(crate) struct ImportArgs {
     pad_rows: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Format {
+    Iceberg,
+    Delta,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Escape {
+    Double,
+    Backslash,
+}
+
 /// The value of `--quote`.
 #[derive(Clone, Copy)]
 struct Quote(Option<u8>);
@@ -109,7 +120,10 @@ impl ImportArgs {
             encoding: self.encoding,
             delimiter: self.delimiter,
             quote: self.quote.map(|Quote(quote)| quote),
-            escape: self.escape,
+            escape: self.escape.map(|escape| match escape {
+                Escape::Double => import::Escape::Double,
+                Escape::Backslash => import::Escape::Backslash,
+            }),
             has_header: (self.header || self.no_header).then_some(self.header),
             columns: trimmed(&self.columns),
             skip_rows: self.skip_rows,

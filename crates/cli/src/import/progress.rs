@@ -82,6 +82,12 @@ impl Progress {
     }
 }
 
+impl lakeport_table_write::import::Progress for Progress {
+    fn add(&self, bytes: u64) {
+        Self::add(self, bytes);
+    }
+}
+
 impl Drop for Progress {
     /// Takes the bar away.
     fn drop(&mut self) {

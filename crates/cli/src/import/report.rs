@@ -1,92 +1,109 @@
-//! Prints the schema, and the result of a dry run.
+//! Prints what an import finds and does.
 
-use super::columns::{Column, Kind};
-use super::prepare::Prepared;
-use super::problem::{Problem, counted, printable};
+use super::Progress;
+use crate::admin::human_bytes;
 use crate::output::table;
 use crate::{ClientError, Output};
-use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::util::display::{ArrayFormatter, FormatOptions};
+use lakeport_table_write::import::{
+    self, Phase, Reporter, SchemaColumn, Summary, counted, printable,
+};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
-pub(super) const PREVIEW_ROWS: usize = 10;
+/// Reports on stderr.
+pub(super) struct Terminal(pub(super) Output);
 
-/// The first rows as they would be stored, each value as text.
-#[derive(Default)]
-pub(super) struct Preview(Vec<Vec<Option<String>>>);
-
-impl Preview {
-    pub(super) fn is_full(&self) -> bool {
-        self.0.len() == PREVIEW_ROWS
+impl Reporter for Terminal {
+    fn note(&self, text: &str) {
+        self.0.note(text);
     }
 
-    pub(super) fn add(&mut self, rows: &RecordBatch, columns: &[Column]) -> Result<(), Problem> {
-        let options = FormatOptions::new().with_null("null");
-        for row in (0..rows.num_rows()).take(PREVIEW_ROWS - self.0.len()) {
-            let values = rows.columns().iter().zip(columns).map(|(array, column)| {
-                if array.is_null(row) {
-                    return Ok(None);
-                }
-                if column.kind == Kind::Uuid {
-                    let uuid = Uuid::from_slice(array.as_fixed_size_binary().value(row));
-                    return Ok(Some(uuid.map_err(Problem::damaged)?.to_string()));
-                }
-                let text = ArrayFormatter::try_new(array, &options)
-                    .and_then(|f| f.value(row).try_to_string());
-                text.map(Some).map_err(Problem::damaged)
-            });
-            self.0.push(values.collect::<Result<_, _>>()?);
-        }
-        Ok(())
+    fn warning(&self, text: &str) {
+        self.0.warning(text);
+    }
+
+    fn schema(&self, columns: &[SchemaColumn]) {
+        self.0.note(&schema(columns));
+    }
+
+    fn start(&self, phase: Phase, total_bytes: u64) -> Box<dyn import::Progress> {
+        let progress = Progress::new(total_bytes, self.0);
+        Box::new(match phase {
+            Phase::Reading => progress.doing("reading"),
+            Phase::Writing => progress.doing("writing"),
+            Phase::Uploading => progress,
+        })
     }
 }
 
-pub(super) fn schema(columns: &[Column]) -> String {
+fn schema(columns: &[SchemaColumn]) -> String {
     let rows = columns
         .iter()
-        .map(|column| vec![printable(&column.name), column.kind.to_string()]);
+        .map(|column| vec![printable(&column.name), column.type_name.clone()]);
     table(&["COLUMN", "TYPE"], rows)
 }
 
-pub(super) fn schema_json(columns: &[Column]) -> Value {
+fn schema_json(columns: &[SchemaColumn]) -> Value {
     let columns = columns.iter();
     columns
-        .map(|c| json!({ "name": c.name, "type": c.kind.to_string() }))
+        .map(|c| json!({ "name": c.name, "type": c.type_name }))
         .collect()
 }
 
-pub(super) fn dry_run(prepared: &Prepared, out: Output) -> Result<(), ClientError> {
+/// Prints the result of an import into the table `name`, or of a dry run.
+pub(super) fn result(
+    summary: &Summary,
+    name: &str,
+    is_append: bool,
+    out: Output,
+) -> Result<(), ClientError> {
+    let Some(imported) = &summary.imported else {
+        return dry_run(summary, out);
+    };
     let object = json!({
-        "rows": prepared.n_rows,
-        "inputFiles": prepared.n_inputs,
-        "schema": schema_json(&prepared.columns),
-        "preview": prepared.preview.0,
-        "warnings": prepared.warnings,
+        "location": imported.location,
+        "rows": summary.n_rows,
+        "files": imported.n_files,
+        "bytes": imported.n_bytes,
+        "appended": is_append,
+        "schema": schema_json(&summary.columns),
+        "warnings": summary.warnings,
+    });
+    let rows = counted(summary.n_rows, "row");
+    let files = counted(imported.n_files as u64, "file");
+    let size = human_bytes(imported.n_bytes);
+    let text = match is_append {
+        true => format!("Appended to table '{name}': {rows} in {files}, {size}."),
+        false => format!("Table '{name}' made: {rows} in {files}, {size}."),
+    };
+    out.done("TableImported", &object, &text)
+}
+
+fn dry_run(summary: &Summary, out: Output) -> Result<(), ClientError> {
+    let object = json!({
+        "rows": summary.n_rows,
+        "inputFiles": summary.n_inputs,
+        "schema": schema_json(&summary.columns),
+        "preview": summary.preview,
+        "warnings": summary.warnings,
     });
     out.result("TableImportPlan", &object, || {
-        let names: Vec<String> = prepared
-            .columns
-            .iter()
-            .map(|c| printable(&c.name))
-            .collect();
+        let names: Vec<String> = summary.columns.iter().map(|c| printable(&c.name)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let shown = |value: &Option<String>| {
             value
                 .as_deref()
                 .map_or_else(|| "(null)".to_owned(), printable)
         };
-        let rows = prepared
+        let rows = summary
             .preview
-            .0
             .iter()
             .map(|row| row.iter().map(shown).collect());
         format!(
             "{}\n\n{}\n\nDry run: {} in {}. Nothing was written.",
-            schema(&prepared.columns),
+            schema(&summary.columns),
             table(&names, rows),
-            counted(prepared.n_rows, "row"),
-            counted(prepared.n_inputs as u64, "file"),
+            counted(summary.n_rows, "row"),
+            counted(summary.n_inputs as u64, "file"),
         )
     })
 }

@@ -1,10 +1,11 @@
-use super::remote::RemoteTables;
 use crate::admin::human_bytes;
 use crate::confirm::confirm;
 use crate::import::Progress;
+use crate::s3::RemoteTables;
 use crate::{ClientError, Output};
 use futures::future::LocalBoxFuture;
-use lakeport_tables::{COMMIT_TIME, Error, Garbage, SkippedFile, TableRef, Upkeep, UpkeepError};
+use lakeport_table_write::{COMMIT_TIME, Garbage, SkippedFile, Upkeep, UpkeepError};
+use lakeport_tables::{Error, TableRef};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,13 +1,12 @@
 //! `lakeport table optimize`, `checkpoint` and `vacuum`: upkeep of Delta tables, when their owner wants it.
 //!
 //! Each works as any engine would: over S3, with the rights of the user, on this machine. What becomes of
-//! the table is decided in [`lakeport_tables::Upkeep`]; here are the words, the questions and the answers.
+//! the table is decided in [`lakeport_table_write::Upkeep`]; here are the words, the questions and the answers.
 
 mod job;
 mod reading_time;
-pub(super) mod remote;
 
-use super::import::aside;
+use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;
 use super::{ClientError, Context, alias_of};
@@ -15,7 +14,6 @@ use clap::Args;
 use job::{Job, Sweep, Work};
 use lakeport_tables::TableRef;
 use reading_time::reading_time;
-use remote::RemoteTables;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,6 +130,7 @@ async fn look_after_one(
     let store = Store::new(alias_of(&named.alias)?, &context.trust)?;
     // Goes with all that is in it, also when the command is interrupted.
     let scratch = tempfile::tempdir().map_err(|e| ClientError::local("a folder for files", e))?;
+    let word = named.shown.clone();
     let job = Job {
         store: Arc::new(RemoteTables::new(store)),
         table: named.table,
@@ -139,7 +138,11 @@ async fn look_after_one(
         scratch: scratch.path().to_owned(),
         out: context.out,
     };
-    aside(move || job.run(work)).await
+    // On its own thread, so that Ctrl-C still ends the command.
+    let (done, finished) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || done.send(job.run(work)).is_ok());
+    let panicked = |_| ClientError::local(word, std::io::Error::other("internal error"));
+    finished.await.map_err(panicked)?
 }
 
 /// A table as users write it.

@@ -5,7 +5,7 @@ use tokio::sync::Notify;
 
 /// Tells a query that nobody waits for it any more.
 #[derive(Clone, Default)]
-pub(crate) struct Cancel(Arc<State>);
+pub struct Cancel(Arc<State>);
 
 #[derive(Default)]
 struct State {
@@ -19,7 +19,8 @@ impl Cancel {
         self.0.changed.notify_waiters();
     }
 
-    pub(crate) fn is_cancelled(&self) -> bool {
+    /// Whether the work should stop.
+    pub fn is_cancelled(&self) -> bool {
         self.0.is_cancelled.load(Ordering::SeqCst)
     }
 

@@ -1,7 +1,6 @@
 use super::KernelSnapshot;
 use super::error::explain;
 use crate::error::Error;
-use crate::upkeep::UpkeepError;
 use delta_kernel::actions::{Metadata, Protocol};
 use delta_kernel::engine::arrow_data::ArrowEngineData;
 use delta_kernel::engine::writer_options;
@@ -9,6 +8,7 @@ use delta_kernel::table_configuration::TableConfiguration;
 use delta_kernel::{Engine, KernelError, KernelResult, Snapshot};
 use parquet::arrow::ArrowWriter;
 use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,13 +21,27 @@ const ROW_RULES: [&str; 4] = [
 ];
 
 /// A checkpoint in a file of this machine.
-pub(crate) struct CheckpointFile {
+pub struct CheckpointFile {
     /// Entries in it.
-    pub(crate) n_actions: i64,
+    pub n_actions: i64,
     /// Live files among them.
-    pub(crate) n_files: i64,
+    pub n_files: i64,
     /// Bytes.
-    pub(crate) size: u64,
+    pub size: u64,
+}
+
+/// Why a checkpoint was not written.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckpointError {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Table(#[from] Error),
+    /// The table has a feature for which the kernel writes no checkpoint.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The local file cannot be written.
+    #[error(transparent)]
+    Local(io::Error),
 }
 
 /// Whether there is a checkpoint of this very version.
@@ -49,7 +63,7 @@ pub(crate) fn write_checkpoint(
     engine: &dyn Engine,
     kernel: &KernelSnapshot,
     path: &Path,
-) -> Result<CheckpointFile, UpkeepError> {
+) -> Result<CheckpointFile, CheckpointError> {
     let kernel = without_row_rules(kernel).map_err(refused)?;
     let writer = kernel.create_checkpoint_writer(engine);
     let writer = writer.map_err(refused)?;
@@ -64,21 +78,21 @@ pub(crate) fn write_checkpoint(
         let mut writer = match open.take() {
             Some(writer) => writer,
             None => {
-                let file = File::create(path).map_err(|error| UpkeepError::local(path, error))?;
+                let file = File::create(path).map_err(local)?;
                 let new = ArrowWriter::try_new_with_options(file, batch.schema(), writer_options());
-                new.map_err(|error| UpkeepError::local(path, error))?
+                new.map_err(local)?
             }
         };
         let written = writer.write(batch);
-        written.map_err(|error| UpkeepError::local(path, error))?;
+        written.map_err(local)?;
         open = Some(writer);
     }
     let writer = open.ok_or_else(|| Error::InvalidLog {
         what: "it has no entries".to_owned(),
     })?;
     let closed = writer.close();
-    closed.map_err(|error| UpkeepError::local(path, error))?;
-    let facts = std::fs::metadata(path).map_err(|error| UpkeepError::local(path, error))?;
+    closed.map_err(local)?;
+    let facts = std::fs::metadata(path).map_err(local)?;
     Ok(CheckpointFile {
         n_actions: state.actions_count(),
         n_files: state.add_actions_count(),
@@ -111,11 +125,13 @@ fn without_row_rules(kernel: &KernelSnapshot) -> KernelResult<KernelSnapshot> {
     Snapshot::new(kernel.log_segment().clone(), table).map(Arc::new)
 }
 
-fn refused(error: KernelError) -> UpkeepError {
+fn local(error: impl Into<io::Error>) -> CheckpointError {
+    CheckpointError::Local(error.into())
+}
+
+fn refused(error: KernelError) -> CheckpointError {
     match explain(error) {
-        Error::Unsupported { what } => UpkeepError::refused(format!(
-            "no checkpoint of this table can be written here ({what}): engines write them too"
-        )),
+        Error::Unsupported { what } => CheckpointError::Unsupported(what),
         other => other.into(),
     }
 }

@@ -8,6 +8,7 @@ mod columns;
 mod commits;
 mod error;
 mod executor;
+mod log;
 mod new_file;
 mod own_files;
 mod pool;
@@ -15,19 +16,19 @@ mod read;
 mod removed;
 mod scoped_store;
 
-pub(crate) use cancel::{Cancel, CancelOnDrop};
-pub(crate) use change_files::scan_change_files;
-pub(crate) use checkpoint::{has_checkpoint, write_checkpoint, writer_features};
+pub use cancel::Cancel;
+pub(crate) use cancel::CancelOnDrop;
+pub use checkpoint::{CheckpointError, CheckpointFile};
 pub use columns::{DeletionVector, FileBatch, FileRow};
 pub use commits::FileAction;
 pub(crate) use commits::{CommitFacts, commit_facts, list_commits, read_commit_files};
 pub(crate) use executor::Executor;
-pub(crate) use new_file::{FileShape, NewFile, inline_rows};
+pub use new_file::{FileShape, NewFile};
 pub(crate) use own_files::{OwnFile, OwnVector};
 pub(crate) use pool::{KernelPool, guarded};
 pub(crate) use read::{
     KernelEngine, Loaded, build_engine, load, load_later, load_newer, scan_files, version_as_of,
     version_from,
 };
-pub(crate) use removed::scan_removed;
+pub use removed::RemovedFile;
 pub(crate) type KernelSnapshot = delta_kernel::SnapshotRef;

@@ -49,12 +49,14 @@ const JULIAN_MARKS: [&str; 2] = [
 
 /// What the data files of a table hold.
 #[derive(Clone)]
-pub(crate) struct FileShape {
+pub struct FileShape {
     kernel: Arc<StructType>,
-    pub(crate) arrow: SchemaRef,
+    /// The columns that data files hold.
+    pub arrow: SchemaRef,
     /// Physical names of the partition columns.
-    pub(crate) partitions: Vec<String>,
-    pub(crate) has_column_mapping: bool,
+    pub partitions: Vec<String>,
+    /// Whether the table uses column mapping.
+    pub has_column_mapping: bool,
     compression: Compression,
     stats: Vec<ColumnName>,
     /// Whether there are days in them, which calendars count differently.
@@ -62,7 +64,7 @@ pub(crate) struct FileShape {
 }
 
 /// A data file that is being written.
-pub(crate) struct NewFile {
+pub struct NewFile {
     shape: FileShape,
     writer: ArrowWriter<File>,
     stats: FileStatsAccumulator,
@@ -71,7 +73,7 @@ pub(crate) struct NewFile {
 
 impl FileShape {
     /// Every column but those that the partition tells, under its physical name.
-    pub(crate) fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
+    pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         let configuration = snapshot.log()?.kernel.table_configuration();
         let columns = &snapshot.schema.columns;
         let partitions: Vec<String> = columns
@@ -157,7 +159,7 @@ fn stats_columns(columns: &[Column], properties: &TableProperties) -> Vec<Column
 
 impl NewFile {
     /// Begins a file. Errors are for people, here and below.
-    pub(crate) fn begin(file: File, shape: &FileShape) -> Result<Self, String> {
+    pub fn begin(file: File, shape: &FileShape) -> Result<Self, String> {
         let properties = WriterProperties::builder()
             .set_compression(shape.compression)
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES))
@@ -173,7 +175,7 @@ impl NewFile {
     }
 
     /// Adds the rows of an old file that are not deleted.
-    pub(crate) fn add(&mut self, file: File, deleted: &DeletedRows) -> Result<(), String> {
+    pub fn add(&mut self, file: File, deleted: &DeletedRows) -> Result<(), String> {
         let metadata = read_end(&file)?;
         let spark_version = spark_version(metadata.metadata(), self.shape.has_days)?;
         self.spark_version = self.spark_version.take().or(spark_version);
@@ -209,7 +211,7 @@ impl NewFile {
 
     /// Ends the file, and returns its statistics as the log has them. `None` when no row was left: then
     /// nobody needs the file.
-    pub(crate) fn finish(mut self) -> Result<Option<String>, String> {
+    pub fn finish(mut self) -> Result<Option<String>, String> {
         if let Some(version) = self.spark_version.take() {
             let mark = KeyValue::new(SPARK_VERSION.to_owned(), version);
             self.writer.append_key_value_metadata(mark);

@@ -11,13 +11,13 @@ use delta_kernel::actions::LOG_REMOVE_SCHEMA;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
 
 /// A file that the table had.
-pub(crate) struct RemovedFile<'a> {
+pub struct RemovedFile<'a> {
     /// As the log has it.
-    pub(crate) path: &'a str,
+    pub path: &'a str,
     /// The vector it had. Only its place is told.
-    pub(crate) vector: Option<DeletionVector<'a>>,
+    pub vector: Option<DeletionVector<'a>>,
     /// Milliseconds since the epoch; `None` when the log does not say.
-    pub(crate) removed_ms: Option<i64>,
+    pub removed_ms: Option<i64>,
 }
 
 /// Hands every file that the log has as removed to `give`, some of them more than once.

@@ -13,4 +13,3 @@ mod pruning;
 mod shown;
 mod slow_clients;
 mod support;
-mod upkeep;

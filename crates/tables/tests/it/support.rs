@@ -110,7 +110,7 @@ pub(crate) fn remove(path: &str) -> Value {
 
 /// Puts a log of `tests/data` into the lake; the answer is its files.
 pub(crate) fn load(lake: &Lake, name: &str) -> Vec<String> {
-    let root = Path::new("tests/data").join(name);
+    let root = Path::new("../tables/tests/data").join(name);
     let mut folders = vec![root.join("_delta_log")];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {

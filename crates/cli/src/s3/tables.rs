@@ -1,0 +1,179 @@
+//! The tables of a store over S3, as any engine sees them, with the permissions of the user.
+
+use super::S3;
+use super::keys::identity;
+use crate::ClientError;
+use crate::store::Store;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use lakeport_table_write::import::Content;
+use lakeport_table_write::{TableWriter, WrittenNew};
+use lakeport_tables::{Body, ListFrom, ListPage, ObjectFacts, StoreError, TableStore};
+use lakeport_types::TimestampMs;
+use object_store::{GetOptions, ObjectMeta, PutMode};
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A store whose tables are read and changed by requests.
+#[derive(Clone)]
+pub(crate) struct RemoteTables {
+    s3: S3,
+    /// The last error in the store's own words. Tables learn only that something failed.
+    refused: Arc<Mutex<Option<ClientError>>>,
+}
+
+impl RemoteTables {
+    pub(crate) fn new(store: Store) -> Self {
+        Self {
+            s3: S3::new(store),
+            refused: Arc::default(),
+        }
+    }
+
+    /// Why the store refused what it was last asked for, if it did.
+    pub(crate) fn take_refusal(&self) -> Option<ClientError> {
+        self.refused.lock().take()
+    }
+
+    /// What tables are told of a failure.
+    fn explain(&self, error: ClientError, key: &str) -> StoreError {
+        match status_of(&error) {
+            Some(404) if error.code() != "NoSuchBucket" => StoreError::NotFound {
+                key: key.to_owned(),
+            },
+            Some(416) => StoreError::Range { size: 0 },
+            _ => {
+                let what = error.to_string();
+                *self.refused.lock() = Some(error);
+                StoreError::Unavailable { what }
+            }
+        }
+    }
+
+    async fn page(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
+        let page = self.s3.list(request).await;
+        page.map_err(|error| self.explain(error, request.prefix))
+    }
+}
+
+fn status_of(error: &ClientError) -> Option<u16> {
+    match error {
+        ClientError::Refused { status, .. } | ClientError::Foreign { status, .. } => Some(*status),
+        _ => None,
+    }
+}
+
+fn facts(key: &str, object: &ObjectMeta) -> ObjectFacts {
+    let modified_ms = object.last_modified.timestamp_millis();
+    ObjectFacts {
+        key: key.to_owned(),
+        size: object.size,
+        modified: TimestampMs(u64::try_from(modified_ms).unwrap_or_default()),
+        identity: identity(object.e_tag.as_deref().unwrap_or_default()),
+    }
+}
+
+#[async_trait]
+impl TableStore for RemoteTables {
+    async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
+        let options = GetOptions::new().with_head(true);
+        let object = self.s3.open(bucket, key, options).await;
+        Ok(facts(
+            key,
+            &object.map_err(|error| self.explain(error, key))?.meta,
+        ))
+    }
+
+    async fn read(
+        &self,
+        bucket: &str,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
+        let options = GetOptions::new().with_range(range.filter(|range| !range.is_empty()));
+        let object = self.s3.open(bucket, key, options).await;
+        let object = object.map_err(|error| self.explain(error, key))?;
+        let (facts, range) = (facts(key, &object.meta), object.range.clone());
+        let (tables, key) = (self.clone(), key.to_owned());
+        let body = object.into_stream();
+        let body = body.map_err(move |error| tables.explain(tables.s3.explain(&error), &key));
+        Ok((facts, range, body.boxed()))
+    }
+
+    async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
+        let mut after = request.after.to_owned();
+        loop {
+            let from = ListFrom {
+                after: &after,
+                ..request.clone()
+            };
+            let mut page = self.page(&from).await?;
+            let is_here = |key: &str| {
+                let name = key.strip_prefix(request.prefix);
+                name.is_some_and(|name| !name.contains('/'))
+            };
+            page.objects.retain(|object| is_here(&object.key));
+            match page.next_after {
+                Some(next) if page.objects.is_empty() => after = next,
+                _ => return Ok(page),
+            }
+        }
+    }
+}
+
+#[async_trait(?Send)]
+impl TableWriter for RemoteTables {
+    async fn write_file(&self, bucket: &str, key: &str, file: &Path) -> Result<(), StoreError> {
+        let failed = |error| self.explain(error, key);
+        let facts = std::fs::metadata(file);
+        let shown = file.display().to_string();
+        let facts = facts.map_err(|error| failed(ClientError::local(shown, error)))?;
+        let content = Content {
+            path: file.to_owned(),
+            kept: facts.len(),
+            end: Bytes::new(),
+        };
+        let files = [(content, key.to_owned())];
+        self.s3
+            .upload(bucket, &files, &|_| ())
+            .await
+            .map_err(failed)
+    }
+
+    async fn write(&self, bucket: &str, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        let written = self.s3.put(bucket, key, bytes, PutMode::Overwrite).await;
+        written.map_err(|error| self.explain(error, key))
+    }
+
+    async fn write_new(
+        &self,
+        bucket: &str,
+        key: &str,
+        bytes: Bytes,
+    ) -> Result<WrittenNew, StoreError> {
+        let written = self.s3.put(bucket, key, bytes, PutMode::Create).await;
+        let Err(error) = written else {
+            return Ok(WrittenNew::Made);
+        };
+        match status_of(&error) {
+            // 409: two came at once, and this one did nothing.
+            Some(409 | 412) => Ok(WrittenNew::Exists),
+            Some(400..500) => Err(self.explain(error, key)),
+            _ => Ok(WrittenNew::Unknown {
+                what: error.to_string(),
+            }),
+        }
+    }
+
+    async fn list_below(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
+        self.page(request).await
+    }
+
+    async fn delete_all(&self, bucket: &str, keys: &[String]) -> Result<(), StoreError> {
+        let deleted = self.s3.delete_all(bucket, keys).await;
+        deleted.map_err(|error| self.explain(error, bucket))
+    }
+}

@@ -1,0 +1,226 @@
+//! Sends S3 requests to the store of an alias, and decides which of them are sent again.
+//!
+//! Every body is signed with its SHA-256, so what arrives is what was sent. A request that gets no response, or finds the
+//! store busy, is sent again: nodes may stop during a long import. A conditional write commits a table, so it is sent
+//! again only if it certainly had no effect; otherwise its outcome stays unknown.
+
+use crate::ClientError;
+use crate::store::{Ask, Store, chain, encode_path, harmless};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use lakeport_env::{Randomness, SystemRandom};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
+use reqwest::header::{HeaderMap, IF_NONE_MATCH};
+use reqwest::{Method, Response};
+use serde::Deserialize;
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// How often a request is sent.
+const SENT_MAX: u32 = 10;
+/// Between two tries: ten of them outlast the restart of a node.
+const PAUSE: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
+pub(super) struct Transport(Arc<Store>);
+
+/// An S3 request. Its path and query are not encoded.
+pub(super) struct Request {
+    pub(super) method: Method,
+    pub(super) path: String,
+    pub(super) query: Vec<(String, String)>,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+}
+
+/// An error as S3 writes it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct S3Error {
+    pub(super) code: String,
+    #[serde(default)]
+    message: String,
+}
+
+/// Carries our own error through `object_store`, which only lends its causes.
+#[derive(Debug, thiserror::Error)]
+#[error("the request failed")]
+struct Failure(Mutex<Option<ClientError>>);
+
+impl Transport {
+    pub(super) fn new(store: Store) -> Self {
+        Self(Arc::new(store))
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.0
+    }
+
+    /// Sends a request until it succeeds or fails for good. Each try is signed again, and has the same invocation id.
+    pub(super) async fn send(&self, request: &Request) -> Result<Response, ClientError> {
+        let is_conditional = request.headers.contains_key(IF_NONE_MATCH);
+        let id = Uuid::from_bytes(SystemRandom.uuid_bytes()).to_string();
+        let (path, headers) = (encode_path(&request.path), [("amz-sdk-invocation-id", id)]);
+        let mut n_sent = 0;
+        loop {
+            let ask = Ask {
+                method: &request.method,
+                path: &path,
+                signed_path: &request.path,
+                query: &request.query,
+                headers: &headers,
+                is_repeatable: !is_conditional,
+                body: request.body.clone(),
+            };
+            n_sent += 1;
+            let error = match self.0.send_with(ask, request.headers.clone()).await {
+                Ok(response) if response.status().is_success() => return Ok(response),
+                Ok(response) => {
+                    let status = response.status().as_u16();
+                    let body = self.0.body(response).await?;
+                    error_in(status, &body).unwrap_or_else(|| self.0.foreign(status, &body))
+                }
+                Err(error) => error,
+            };
+            if !may_resend(&error, is_conditional) || n_sent == SENT_MAX {
+                return Err(error);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn forward(&self, request: Request) -> Result<HttpResponse, ClientError> {
+        let response = self.send(&request).await?;
+        if request.method == Method::POST {
+            // S3 lets a store report in the body that completing an upload failed.
+            let body = self.0.body(response).await.map_err(harmless)?;
+            return error_in(500, &body).map_or_else(|| Ok(HttpResponse::new(body.into())), Err);
+        }
+        let url = self.0.alias().url.clone();
+        let broken = move |error: reqwest::Error| {
+            let (url, cause) = (url.clone(), chain(&error));
+            carry(ClientError::Network { url, cause })
+        };
+        let response = http::Response::<reqwest::Body>::from(response);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(broken))))
+    }
+}
+
+fn may_resend(error: &ClientError, is_conditional: bool) -> bool {
+    let had_no_effect = match error {
+        // For a conditional write, this means that no connection was made.
+        ClientError::Network { .. } => true,
+        ClientError::Refused { status, code, .. } => *status < 500 || code == "SlowDown",
+        _ => false,
+    };
+    error.exit_code() == 3 && (had_no_effect || !is_conditional)
+}
+
+impl S3Error {
+    pub(super) fn with_status(self, status: u16) -> ClientError {
+        ClientError::Refused {
+            status,
+            code: self.code,
+            message: self.message,
+            remedy: String::new(),
+        }
+    }
+}
+
+/// The error that a response body holds, if it is one.
+pub(super) fn error_in(status: u16, body: &[u8]) -> Option<ClientError> {
+    let error: S3Error = quick_xml::de::from_reader(body).ok()?;
+    Some(error.with_status(status))
+}
+
+/// `object_store` never sends a request again after an error of this kind.
+fn carry(error: ClientError) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, Failure(Mutex::new(Some(error))))
+}
+
+/// Takes the transport's error out of one of `object_store`.
+pub(super) fn failure_in(error: &object_store::Error) -> Option<ClientError> {
+    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    let failure = causes.find_map(|cause| cause.downcast_ref::<Failure>())?;
+    failure.0.lock().take()
+}
+
+#[async_trait]
+impl HttpService for Transport {
+    /// Takes only the path and query of the URL. `object_store` writes a space in a query as `+`, which S3 signs as itself.
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (parts, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        // Once for the URL, and once for `path_of`.
+        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let query = parts.uri.query().unwrap_or_default().as_bytes();
+        let request = Request {
+            method: parts.method,
+            path: decode(&decode(parts.uri.path())),
+            query: url::form_urlencoded::parse(query).into_owned().collect(),
+            headers: parts.headers,
+            body,
+        };
+        self.forward(request).await.map_err(carry)
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Transport")
+            .field(&self.0.url().as_str())
+            .finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_s3() {
+        let text = "<?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code>\
+                    <Message>a &lt;b&gt; &amp;amp;</Message></Error>";
+        let error = error_in(404, text.as_bytes()).unwrap();
+        assert_eq!(
+            (error.exit_code(), error.to_string()),
+            (5, "a <b> &amp;".to_owned())
+        );
+        for other in ["<CompleteMultipartUploadResult/>", "", "Bad Gateway"] {
+            assert!(error_in(200, other.as_bytes()).is_none(), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_commit_is_sent_again_only_if_it_had_no_effect() {
+        let check = |status, code: &str, expected: [bool; 2]| {
+            let body = format!("<Error><Code>{code}</Code></Error>");
+            let error = error_in(status, body.as_bytes()).unwrap();
+            assert_eq!(
+                [false, true].map(|c| may_resend(&error, c)),
+                expected,
+                "{code}"
+            );
+        };
+        check(503, "SlowDown", [true, true]);
+        check(503, "ServiceUnavailable", [true, false]);
+        check(500, "InternalError", [false, false]);
+        check(412, "PreconditionFailed", [false, false]);
+    }
+}

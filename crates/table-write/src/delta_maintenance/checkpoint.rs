@@ -1,0 +1,68 @@
+use super::{STEP_DEADLINE, Upkeep, UpkeepError};
+use lakeport_tables::low_level::CheckpointError;
+use lakeport_tables::{At, StoreError};
+use serde_json::json;
+
+/// Names the last checkpoint, so that readers needn't look for it.
+const HINT: &str = "_delta_log/_last_checkpoint";
+
+/// A checkpoint of the last version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checkpointed {
+    /// The version.
+    pub version: u64,
+    /// Live files in it, and its bytes; `None` when it was there already.
+    pub written: Option<(u64, u64)>,
+}
+
+impl Upkeep {
+    /// Writes a checkpoint of the last version, if there is none. What goes wrong on the way is seen by
+    /// nobody: readers take a checkpoint when it is whole.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub async fn checkpoint(&self) -> Result<Checkpointed, UpkeepError> {
+        let snapshot = self.reader.open(&self.table, At::Latest).await?;
+        let version = snapshot.version;
+        let log = snapshot.log()?.clone();
+        let name = format!("_delta_log/{version:020}.checkpoint.parquet");
+        let (bucket, key) = (&self.table.bucket, self.table.key(&name));
+        // The reader may know the version from before there was one.
+        let is_there = match self.store.head(bucket, &key).await {
+            Err(StoreError::NotFound { .. }) => log.has_checkpoint(),
+            head => head.map(|_| true)?,
+        };
+        if is_there {
+            let written = None;
+            return Ok(Checkpointed { version, written });
+        }
+        let path = self.scratch.join(format!("{version}.checkpoint"));
+        let file = path.clone();
+        let write = move |_: &_| Ok(log.write_checkpoint(&file));
+        let made = self.reader.run_blocking(STEP_DEADLINE, write).await?;
+        let made = made.map_err(|error| match error {
+            CheckpointError::Table(error) => error.into(),
+            CheckpointError::Unsupported(what) => UpkeepError::refused(format!(
+                "cannot write a checkpoint of this table ({what}): write it with an engine"
+            )),
+            CheckpointError::Local(error) => UpkeepError::local(&path, error),
+        })?;
+        self.store.write_file(bucket, &key, &path).await?;
+        // One that somebody else wrote of a later version must stay the last.
+        if self.reader.hinted_checkpoint(&self.table).await? <= Some(version) {
+            let hint = json!({
+                "version": version,
+                "size": made.n_actions,
+                "sizeInBytes": made.size,
+                "numOfAddFiles": made.n_files,
+            });
+            let key = self.table.key(HINT);
+            let hint = self.store.write(bucket, &key, hint.to_string().into());
+            hint.await?;
+        }
+        Ok(Checkpointed {
+            version,
+            written: Some((made.n_files.unsigned_abs(), made.size)),
+        })
+    }
+}

@@ -1,0 +1,213 @@
+//! Puts small files together.
+
+use super::commit::Base;
+use super::entry::{NewDataFile, Replaced};
+use super::plan::{CompactionPlan, FILES_MAX, Group, Planner};
+use super::refusals::check_rewritable;
+use super::rewrite::Rewrite;
+use super::{FILES_AT_ONCE, STEP_DEADLINE, Upkeep, UpkeepError, new_id};
+use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_tables::low_level::FileShape;
+use lakeport_tables::{At, TableSnapshot};
+use std::sync::Arc;
+
+/// Old files that go by one entry of the log, which is held in memory with half a kilobyte for each.
+const FILES_OF_ENTRY: usize = 20_000;
+/// Bytes of them: what has to be done again when something goes wrong.
+const BYTES_OF_ENTRY: u64 = 32 << 30;
+
+/// What became of a plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Compacted {
+    /// The last version that was made; `None` if none was.
+    pub version: Option<u64>,
+    /// Files that the table no longer has.
+    pub n_removed: u64,
+    /// Bytes of them.
+    pub removed_bytes: u64,
+    /// Files in their place.
+    pub n_added: u64,
+    /// Bytes of them.
+    pub added_bytes: u64,
+    /// Files that stay as they are, since others have changed some of them meanwhile.
+    pub n_left: u64,
+    /// Files that stay as they are, since a rewrite would lose some of their values.
+    pub skipped: Vec<SkippedFile>,
+}
+
+/// A file that can't be rewritten without loss.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SkippedFile {
+    /// As the log has it.
+    pub path: String,
+    /// The column, and the remedy.
+    pub reason: String,
+}
+
+impl Upkeep {
+    /// Looks for files to be put together up to this size, and for such with deleted rows.
+    ///
+    /// # Errors
+    /// [`UpkeepError::Refused`] for a table that would not be kept right.
+    pub async fn plan_compaction(&self, target_bytes: u64) -> Result<CompactionPlan, UpkeepError> {
+        let snapshot = self.reader.open(&self.table, At::Latest).await?;
+        check_rewritable(&snapshot)?;
+        let mut planner = Planner::new(target_bytes);
+        let mut files = self.reader.files(&snapshot).await?;
+        let is_partial = loop {
+            match files.next().await {
+                Some(batch) => batch?.rows().for_each(|row| planner.add(&row)),
+                None => break false,
+            }
+            if planner.n_files >= FILES_MAX {
+                break true;
+            }
+        };
+        Ok(CompactionPlan {
+            groups: planner.groups(),
+            snapshot,
+            target_bytes,
+            is_partial,
+        })
+    }
+
+    /// Does what was planned. The table has the same rows after each entry, and the files that were done
+    /// stay so when a later one fails. `seen` is told the bytes of old files, as they are done.
+    ///
+    /// # Errors
+    /// [`UpkeepError::Unknown`] when an entry may have been written; [`UpkeepError::Overtaken`] when
+    /// others changed more than rows.
+    pub async fn compact(
+        &self,
+        plan: CompactionPlan,
+        seen: impl Fn(u64),
+    ) -> Result<Compacted, UpkeepError> {
+        let mut base = Base::of(Arc::clone(&plan.snapshot), plan.target_bytes);
+        let shape = FileShape::of(&plan.snapshot)?;
+        let mut all = Compacted::default();
+        let mut groups = plan.groups.into_iter().peekable();
+        while groups.peek().is_some() {
+            let part = part_of(&mut groups);
+            let files = part.into_iter().map(|group| {
+                let bytes = group.bytes();
+                let done = self.replace(group, &plan.snapshot, shape.clone());
+                async move { Ok::<_, UpkeepError>((done.await?, bytes)) }
+            });
+            let files = stream::iter(files).buffer_unordered(FILES_AT_ONCE);
+            let files = files.inspect_ok(|(_, bytes)| seen(*bytes));
+            let files: Vec<_> = files.map_ok(|(done, _)| done).try_collect().await?;
+            let (mut replaced, skipped): (Vec<Replaced>, Vec<_>) = files.into_iter().unzip();
+            all.skipped.extend(skipped.into_iter().flatten());
+            replaced.retain(|one| !one.group.files.is_empty());
+            self.commit(&mut base, replaced, &mut all).await?;
+        }
+        Ok(all)
+    }
+
+    /// Writes the rows of a group into a new file of the table, which no version has yet.
+    async fn replace(
+        &self,
+        mut group: Group,
+        snapshot: &TableSnapshot,
+        shape: FileShape,
+    ) -> Result<(Replaced, Vec<SkippedFile>), UpkeepError> {
+        let id = new_id();
+        let local = self.scratch.join(format!("{id}.parquet"));
+        let rewrite = Rewrite {
+            store: Arc::clone(&self.store) as _,
+            handle: self.reader.runtime().clone(),
+            log: snapshot.log()?.clone(),
+            table: self.table.clone(),
+            shape,
+            files: group.files.clone(),
+            path: local.clone(),
+        };
+        let run = move |cancel: &_| Ok(rewrite.run(cancel));
+        let outcome = self.reader.run_blocking(STEP_DEADLINE, run).await??;
+        group.files = outcome.rewritten;
+        let facts = std::fs::metadata(&local);
+        let facts = facts.map_err(|error| UpkeepError::local(&local, error))?;
+        let new = match outcome.stats {
+            None => None,
+            Some(stats) => {
+                let path = path_beside(&group, &format!("part-00000-{id}.parquet"));
+                let key = self.table.resolve(&path)?;
+                let written = self.store.write_file(&self.table.bucket, &key, &local);
+                written.await?;
+                Some(NewDataFile {
+                    path,
+                    key,
+                    size: facts.len(),
+                    stats,
+                })
+            }
+        };
+        for path in [local.with_extension("old"), local] {
+            std::fs::remove_file(&path).map_err(|error| UpkeepError::local(&path, error))?;
+        }
+        Ok((Replaced { group, new }, outcome.skipped))
+    }
+}
+
+/// As many groups as go into one entry, and one at least.
+fn part_of(groups: &mut impl Iterator<Item = Group>) -> Vec<Group> {
+    let (mut n_files, mut bytes) = (0, 0);
+    let mut part = Vec::new();
+    while n_files < FILES_OF_ENTRY && bytes < BYTES_OF_ENTRY {
+        let Some(group) = groups.next() else {
+            break;
+        };
+        n_files += group.files.len();
+        bytes += group.bytes();
+        part.push(group);
+    }
+    part
+}
+
+/// The path of a new file in the folder where others of its partition are.
+fn path_beside(group: &Group, name: &str) -> String {
+    let first = group.files.first().map(|file| file.path.as_str());
+    let folder = first.and_then(|path| path.rsplit_once('/'));
+    match folder {
+        // Absolute ones lead into the table too, but new ones needn't be so.
+        Some((folder, _)) if !folder.contains("://") => format!("{folder}/{name}"),
+        _ => name.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::{OldFile, Partition};
+    use super::*;
+
+    fn group(path: &str, size: u64) -> Group {
+        let file = OldFile {
+            path: path.to_owned(),
+            size,
+            ..OldFile::default()
+        };
+        Group {
+            partition: Partition::new(),
+            files: vec![file],
+        }
+    }
+
+    #[test]
+    fn new_files_lie_beside_old_ones() {
+        let check = |path: &str, expected: &str| {
+            assert_eq!(path_beside(&group(path, 0), "new"), expected, "{path}");
+        };
+        check("a", "new");
+        check("p=a%20b/q=10%3A00/a", "p=a%20b/q=10%3A00/new");
+        check("p=10:00/a", "p=10:00/new");
+        check("s3://lake/t/p=1/a", "new");
+    }
+
+    #[test]
+    fn an_entry_has_one_group_at_least() {
+        let groups = [BYTES_OF_ENTRY + 1, 1, BYTES_OF_ENTRY - 1, 1];
+        let mut groups = groups.into_iter().map(|size| group("a", size));
+        let mut next = || part_of(&mut groups).len();
+        assert_eq!([next(), next(), next(), next()], [1, 2, 1, 0]);
+    }
+}

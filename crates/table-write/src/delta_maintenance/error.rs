@@ -1,0 +1,67 @@
+use lakeport_tables::{Error, StoreError};
+use std::io;
+use std::path::Path;
+
+/// Why a table was not looked after. But for [`UpkeepError::Unknown`] it is as it was, or as the last
+/// finished step left it.
+#[derive(Debug, thiserror::Error)]
+pub enum UpkeepError {
+    /// The table can't be read.
+    #[error(transparent)]
+    Table(#[from] Error),
+    /// It has something that would not be kept right.
+    #[error("{what}")]
+    Refused {
+        /// What, by its name.
+        what: String,
+    },
+    /// A file of it can't be used.
+    #[error("file '{path}' of the table: {what}")]
+    File {
+        /// As the log has it.
+        path: String,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// Somebody else changed the table meanwhile.
+    #[error("somebody else came first: {what}")]
+    Overtaken {
+        /// What was changed.
+        what: String,
+    },
+    /// The entry that changes the table may have been written or not.
+    #[error("it is not known whether version {version} was written: {what}")]
+    Unknown {
+        /// The version that it would be.
+        version: u64,
+        /// Why.
+        what: String,
+    },
+    /// A file of this machine.
+    #[error("{path}: {source}")]
+    Local {
+        /// The file.
+        path: String,
+        /// Why it failed.
+        source: io::Error,
+    },
+}
+
+impl UpkeepError {
+    pub(crate) fn refused(what: impl Into<String>) -> Self {
+        Self::Refused { what: what.into() }
+    }
+
+    pub(crate) fn local(path: &Path, source: impl Into<io::Error>) -> Self {
+        Self::Local {
+            path: path.display().to_string(),
+            source: source.into(),
+        }
+    }
+}
+
+impl From<StoreError> for UpkeepError {
+    fn from(error: StoreError) -> Self {
+        Self::Table(error.into())
+    }
+}

@@ -1,0 +1,91 @@
+//! Upkeep of Delta tables, when their owner asks for it: small files become large ones, checkpoints are
+//! written, and files that no version needs any more are deleted.
+//!
+//! [`Upkeep`] works on one table, as a client of its store: it reads as everybody does, and writes by a
+//! [`TableWriter`]. Data files are brought to this machine and put together there, so memory does not grow
+//! with them.
+//!
+//! **Invariant:** a table changes by one conditional put of an entry whose files are all there; what goes
+//! wrong before leaves files that nobody needs. No file is deleted that the last version has, that the log
+//! remembers within the retention, or that is younger than it; and none that somebody may be about to commit,
+//! unless the owner knows that nobody is.
+
+mod checkpoint;
+mod commit;
+mod compact;
+mod entry;
+mod error;
+mod garbage;
+mod needed;
+mod obstacles;
+mod plan;
+mod refusals;
+mod rewrite;
+mod writer;
+
+pub use checkpoint::Checkpointed;
+pub use compact::{Compacted, SkippedFile};
+pub use error::UpkeepError;
+pub use garbage::{COMMIT_TIME, Garbage, GarbageFile};
+pub use plan::CompactionPlan;
+pub use writer::{TableWriter, WrittenNew};
+
+use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
+use lakeport_tables::{Settings, TableReader, TableRef, TableStore};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use uuid::Uuid;
+
+/// Files that are written at a time: each takes a row group of memory, and a core when its old ones come
+/// fast enough.
+const FILES_AT_ONCE: usize = 4;
+/// Threads that may wait: one for each of these files, and some to read the log.
+const THREADS: usize = FILES_AT_ONCE + 2;
+/// Time limit of one step: a scan of the log, a checkpoint, or one new data file.
+const STEP_DEADLINE: Duration = Duration::from_secs(3600);
+
+/// Upkeep of one Delta table.
+pub struct Upkeep {
+    reader: Arc<TableReader>,
+    store: Arc<dyn TableWriter>,
+    table: TableRef,
+    scratch: PathBuf,
+}
+
+impl Upkeep {
+    /// Nothing is read yet. `scratch` is a folder for files, as large as some of the table's; who made it
+    /// removes it. Reads run on the runtime of `handle`, a multi-threaded one.
+    ///
+    /// # Errors
+    /// When the threads can't be started.
+    pub fn new(
+        store: Arc<dyn TableWriter>,
+        table: TableRef,
+        scratch: PathBuf,
+        handle: Handle,
+    ) -> io::Result<Self> {
+        let settings = Settings {
+            threads: THREADS,
+            ..Settings::default()
+        };
+        let readable: Arc<dyn TableStore> = store.clone();
+        Ok(Self {
+            reader: TableReader::new(readable, settings, handle)?,
+            store,
+            table,
+            scratch,
+        })
+    }
+}
+
+/// The time, as logs have it.
+fn now_ms() -> i64 {
+    i64::try_from(SystemClock::new().wall().0).unwrap_or(i64::MAX)
+}
+
+fn new_id() -> Uuid {
+    Uuid::from_bytes(SystemRandom.uuid_bytes())
+}

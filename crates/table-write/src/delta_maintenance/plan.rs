@@ -1,0 +1,278 @@
+//! Which files become one: small ones of the same partition, and those with deleted rows.
+
+use lakeport_tables::{DeletionVector, FileRow, TableSnapshot};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Files that are remembered for a plan, with half a kilobyte each. What is beyond comes in the next one.
+pub(super) const FILES_MAX: usize = 200_000;
+/// Files that become one. Each is an entry of the log, and a request that is waited for.
+const FILES_OF_ONE_MAX: usize = 10_000;
+/// Above this part of the size wanted, in percent, a file is large enough: writing it anew would win
+/// nothing.
+const LARGE_PERCENT: u64 = 75;
+
+/// The values of the partition columns, by their physical names.
+pub(super) type Partition = BTreeMap<String, Option<String>>;
+
+/// Files of a table that are to become others.
+pub struct CompactionPlan {
+    pub(super) snapshot: Arc<TableSnapshot>,
+    pub(super) target_bytes: u64,
+    pub(super) groups: Vec<Group>,
+    /// Whether there are more, for another plan.
+    pub is_partial: bool,
+}
+
+/// Files of a partition that become one.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Group {
+    pub(super) partition: Partition,
+    pub(super) files: Vec<OldFile>,
+}
+
+/// A file, as the log has it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct OldFile {
+    pub(super) path: String,
+    pub(super) size: u64,
+    pub(super) modified_ms: i64,
+    pub(super) tags: BTreeMap<String, Option<String>>,
+    pub(super) vector: Option<OldVector>,
+}
+
+/// Its deletion vector, as the log has it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OldVector {
+    pub(super) storage_type: String,
+    pub(super) path_or_inline_dv: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) offset: Option<i32>,
+    pub(super) size_in_bytes: i32,
+    pub(super) cardinality: i64,
+}
+
+/// Gathers the files that are worth it.
+#[derive(Default)]
+pub(super) struct Planner {
+    target_bytes: u64,
+    partitions: BTreeMap<Partition, Vec<OldFile>>,
+    pub(super) n_files: usize,
+}
+
+impl CompactionPlan {
+    /// Whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    /// Files that go.
+    pub fn n_files(&self) -> usize {
+        self.groups.iter().map(|group| group.files.len()).sum()
+    }
+
+    /// Files that they become, at most.
+    pub fn n_new_files(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// Bytes of the files that go.
+    pub fn bytes(&self) -> u64 {
+        self.groups.iter().map(Group::bytes).sum()
+    }
+}
+
+impl Group {
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.size).sum()
+    }
+}
+
+impl Planner {
+    pub(super) fn new(target_bytes: u64) -> Self {
+        Self {
+            target_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Looks at a live file.
+    pub(super) fn add(&mut self, row: &FileRow<'_>) {
+        let is_large = row.size() >= self.target_bytes / 100 * LARGE_PERCENT;
+        if is_large && row.deletion_vector().is_none() {
+            return;
+        }
+        let partition = row.partition_values().map(owned).collect();
+        let files: &mut Vec<OldFile> = self.partitions.entry(partition).or_default();
+        files.push(OldFile::of(row));
+        self.n_files += 1;
+    }
+
+    /// The files that become one, partition after partition.
+    pub(super) fn groups(self) -> Vec<Group> {
+        let target_bytes = self.target_bytes;
+        let groups = self.partitions.into_iter().flat_map(|(partition, files)| {
+            let groups = pack(files, target_bytes).into_iter();
+            groups.map(move |files| Group {
+                partition: partition.clone(),
+                files,
+            })
+        });
+        groups.collect()
+    }
+}
+
+/// Puts files together up to a size, the oldest first: rows that came together mostly are asked for
+/// together, and bounds stay narrow. Nothing is won by a file that would stay alone as it is.
+fn pack(mut files: Vec<OldFile>, target_bytes: u64) -> Vec<Vec<OldFile>> {
+    files.sort_by(|a, b| (a.modified_ms, &a.path).cmp(&(b.modified_ms, &b.path)));
+    let mut groups = vec![Vec::new()];
+    let mut bytes = 0;
+    for file in files {
+        let is_full = bytes + file.size > target_bytes;
+        match groups.last_mut() {
+            Some(open) if open.is_empty() || !is_full && open.len() < FILES_OF_ONE_MAX => {
+                bytes += file.size;
+                open.push(file);
+            }
+            _ => {
+                bytes = file.size;
+                groups.push(vec![file]);
+            }
+        }
+    }
+    groups.retain(|files| files.len() > 1 || files.iter().any(|file| file.vector.is_some()));
+    groups
+}
+
+fn owned((name, value): (&str, Option<&str>)) -> (String, Option<String>) {
+    (name.to_owned(), value.map(str::to_owned))
+}
+
+impl OldFile {
+    fn of(row: &FileRow<'_>) -> Self {
+        Self {
+            path: row.path().to_owned(),
+            size: row.size(),
+            modified_ms: row.modification_time(),
+            tags: row.tags().map(owned).collect(),
+            vector: row.deletion_vector().map(|vector| OldVector {
+                storage_type: vector.storage_type.to_owned(),
+                path_or_inline_dv: vector.path_or_inline.to_owned(),
+                offset: vector.offset,
+                size_in_bytes: vector.size_in_bytes,
+                cardinality: vector.cardinality,
+            }),
+        }
+    }
+
+    /// What makes it this very file: with other rows deleted it is another one.
+    pub(super) fn identity(&self) -> String {
+        identity(&self.path, self.vector.as_ref().map(OldVector::as_row))
+    }
+}
+
+impl OldVector {
+    pub(super) fn as_row(&self) -> DeletionVector<'_> {
+        DeletionVector {
+            is_virtual: false,
+            storage_type: &self.storage_type,
+            path_or_inline: &self.path_or_inline_dv,
+            offset: self.offset,
+            size_in_bytes: self.size_in_bytes,
+            cardinality: self.cardinality,
+        }
+    }
+}
+
+/// The same of a file in a scan.
+pub(super) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String {
+    match vector {
+        None => path.to_owned(),
+        Some(vector) => {
+            let offset = vector.offset.unwrap_or_default();
+            format!(
+                "{path}\n{}{}@{offset}",
+                vector.storage_type, vector.path_or_inline
+            )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Files as `NAME:SIZE`, with a `-` behind when rows of it are deleted; the first is the oldest.
+    fn check(files: &str, expected: &str) {
+        let files = files.split_whitespace().enumerate().map(|(at, file)| {
+            let (path, size) = file.split_once(':').unwrap();
+            let vector = size.ends_with('-').then(|| OldVector {
+                storage_type: "i".to_owned(),
+                path_or_inline_dv: String::new(),
+                offset: None,
+                size_in_bytes: 0,
+                cardinality: 1,
+            });
+            OldFile {
+                path: path.to_owned(),
+                size: size.trim_end_matches('-').parse().unwrap(),
+                modified_ms: at.try_into().unwrap(),
+                vector,
+                ..OldFile::default()
+            }
+        });
+        // The order of the log says nothing.
+        let mut files: Vec<OldFile> = files.collect();
+        files.reverse();
+        let groups = pack(files, 100);
+        let names = |files: &Vec<OldFile>| -> String {
+            files.iter().map(|file| file.path.as_str()).collect()
+        };
+        let found: Vec<String> = groups.iter().map(names).collect();
+        assert_eq!(found.join(" "), expected);
+    }
+
+    #[test]
+    fn small_files_are_put_together() {
+        check("", "");
+        check("a:10", "");
+        check("a:10 b:20 c:30", "abc");
+        check("a:60 b:40 c:1", "ab");
+        check("a:60 b:40 c:1 d:1", "ab cd");
+        // Neither fits to another one.
+        check("a:60 b:60 c:60", "");
+        check("a:50 b:40 c:30 d:30", "ab cd");
+    }
+
+    #[test]
+    fn deleted_rows_go_in_any_case() {
+        check("a:10-", "a");
+        check("a:900-", "a");
+        check("a:900- b:10 c:20", "a bc");
+        check("a:60 b:60- c:60", "b");
+    }
+
+    #[test]
+    fn other_deleted_rows_make_another_file() {
+        let vector = |path_or_inline, offset| DeletionVector {
+            is_virtual: false,
+            storage_type: "u",
+            path_or_inline,
+            offset,
+            size_in_bytes: 0,
+            cardinality: 0,
+        };
+        let all = [
+            identity("a", None),
+            identity("a", Some(vector("x", Some(1)))),
+            identity("a", Some(vector("x", Some(9)))),
+            identity("a", Some(vector("y", Some(1)))),
+            identity("b", None),
+        ];
+        let distinct: std::collections::BTreeSet<&String> = all.iter().collect();
+        assert_eq!(distinct.len(), all.len());
+    }
+}

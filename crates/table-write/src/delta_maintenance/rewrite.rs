@@ -1,0 +1,150 @@
+//! Makes one file of several, on a thread that may wait.
+
+use super::UpkeepError;
+use super::compact::SkippedFile;
+use super::obstacles::find_obstacle;
+use super::plan::OldFile;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use lakeport_iceberg::DeletedRows;
+use lakeport_tables::low_level::{Cancel, FileShape, Log, NewFile};
+use lakeport_tables::{Error, StoreError, TableRef, TableStore, VectorPlace};
+use std::fs::File;
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+
+/// Stands around a deletion vector in its file: the length before it, and the checksum behind.
+const AROUND_VECTOR: u64 = 4 + 4;
+/// Where the first vector of a file begins: behind the version.
+const FIRST_VECTOR: i32 = 1;
+
+/// Old files, and what is needed to read them.
+pub(super) struct Rewrite {
+    pub(super) store: Arc<dyn TableStore>,
+    pub(super) handle: Handle,
+    pub(super) log: Log,
+    pub(super) table: TableRef,
+    pub(super) shape: FileShape,
+    pub(super) files: Vec<OldFile>,
+    /// The new file on this machine. Beside it lies the old one that is being read.
+    pub(super) path: PathBuf,
+}
+
+/// What became of the old files.
+pub(super) struct Outcome {
+    /// Those whose rows are in the new file. Empty if a single file without deleted rows was left.
+    pub(super) rewritten: Vec<OldFile>,
+    pub(super) skipped: Vec<SkippedFile>,
+    /// Of the new file; `None` when it is not needed.
+    pub(super) stats: Option<String>,
+}
+
+impl Rewrite {
+    /// Writes the rows that are left into a new file.
+    pub(super) fn run(&self, cancel: &Cancel) -> Result<Outcome, UpkeepError> {
+        let failed = |what: String| UpkeepError::local(&self.path, io::Error::other(what));
+        let file = File::create(&self.path).map_err(|e| UpkeepError::local(&self.path, e))?;
+        let mut new = NewFile::begin(file, &self.shape).map_err(failed)?;
+        let (mut rewritten, mut skipped) = (Vec::new(), Vec::new());
+        for old in &self.files {
+            if cancel.is_cancelled() {
+                return Err(Error::Cancelled.into());
+            }
+            let deleted = self.deleted_rows(old)?;
+            let rows = self.fetch(old)?;
+            let obstacle = find_obstacle(&rows, &self.shape);
+            if let Some(reason) = obstacle.map_err(|error| fault(old, error.to_string()))? {
+                let path = old.path.clone();
+                skipped.push(SkippedFile { path, reason });
+                continue;
+            }
+            new.add(rows, &deleted).map_err(|what| fault(old, what))?;
+            rewritten.push(old.clone());
+        }
+        let stats = new.finish().map_err(failed)?;
+        if matches!(&rewritten[..], [only] if only.vector.is_none()) {
+            rewritten.clear();
+        }
+        Ok(Outcome {
+            stats: stats.filter(|_| !rewritten.is_empty()),
+            rewritten,
+            skipped,
+        })
+    }
+
+    /// Brings an old file here as a whole: column by column it would be many small reads.
+    fn fetch(&self, old: &OldFile) -> Result<File, UpkeepError> {
+        let key = self.table.resolve(&old.path)?;
+        let path = self.path.with_extension("old");
+        let local = |error: io::Error| UpkeepError::local(&path, error);
+        let mut options = File::options();
+        let options = options.read(true).write(true).create(true).truncate(true);
+        let mut file = options.open(&path).map_err(local)?;
+        self.handle.block_on(async {
+            let read = self.store.read(&self.table.bucket, &key, None).await;
+            let (_, _, mut body) = read.map_err(|error| missing(old, error))?;
+            while let Some(piece) = body.next().await {
+                file.write_all(&piece?).map_err(local)?;
+            }
+            Ok::<(), UpkeepError>(())
+        })?;
+        Ok(file)
+    }
+
+    fn deleted_rows(&self, old: &OldFile) -> Result<DeletedRows, UpkeepError> {
+        let Some(vector) = &old.vector else {
+            return Ok(DeletedRows::default());
+        };
+        let rows = match self.table.resolve_vector(&vector.as_row())? {
+            VectorPlace::Inline => self
+                .log
+                .inline_rows(&vector.path_or_inline_dv, vector.size_in_bytes)?,
+            VectorPlace::Object(key) => {
+                let start = vector.offset.unwrap_or(FIRST_VECTOR).max(0).unsigned_abs();
+                let len = u64::from(vector.size_in_bytes.max(0).unsigned_abs()) + AROUND_VECTOR;
+                let start = u64::from(start);
+                let blob = self.read(&key, start..start + len);
+                let blob = blob.map_err(|error| missing(old, error))?;
+                DeletedRows::from_blob(&blob).map_err(|error| fault(old, error.to_string()))?
+            }
+            VectorPlace::Virtual(_) => {
+                let what = "a Delta log names a deletion vector of an Iceberg table".to_owned();
+                return Err(Error::Internal { what }.into());
+            }
+        };
+        // Rows would come back, or others go.
+        if i64::try_from(rows.len()) != Ok(vector.cardinality) {
+            let (found, said) = (rows.len(), vector.cardinality);
+            let what = format!("its deletion vector deletes {found} rows, and the log says {said}");
+            return Err(fault(old, what));
+        }
+        Ok(rows)
+    }
+
+    fn read(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
+        self.handle.block_on(async {
+            let read = self.store.read(&self.table.bucket, key, Some(range));
+            let (_, _, body) = read.await?;
+            let pieces: Vec<Bytes> = body.try_collect().await?;
+            Ok(pieces.concat())
+        })
+    }
+}
+
+fn fault(old: &OldFile, what: String) -> UpkeepError {
+    UpkeepError::File {
+        path: old.path.clone(),
+        what,
+    }
+}
+
+/// A file that the table needs and that is not there is the fault of the table.
+fn missing(old: &OldFile, error: StoreError) -> UpkeepError {
+    match error {
+        StoreError::NotFound { key } => fault(old, format!("there is no object '{key}'")),
+        other => other.into(),
+    }
+}

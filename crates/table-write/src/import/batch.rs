@@ -1,0 +1,240 @@
+//! Turns the rows of a file into rows of the table: columns are matched by name, converted, and filled in where they are missing.
+//!
+//! **Invariant:** a conversion that would change a value is an error. The one exception is digits below microseconds, which
+//! are dropped with a warning.
+
+use super::Progress;
+use super::columns::{UUID_BYTES, fold_case, type_name};
+use super::hive::Partition;
+use super::notes::Notes;
+use super::problem::{Problem, printable};
+use super::text::shape::Readings;
+use super::text::values::Values;
+use super::text::{Cell, Origin, Reading, TextOptions};
+use crate::import::ImportError;
+use arrow::array::{
+    Array, ArrayRef, AsArray, ListArray, MapArray, RecordBatch, StringArray, StructArray,
+    UInt32Array, new_null_array,
+};
+use arrow::compute::{CastOptions, cast, cast_with_options, take};
+use arrow::datatypes::{DataType, Field, Fields, Int64Type, SchemaRef, TimeUnit};
+use arrow::error::ArrowError;
+use arrow::util::display::array_value_to_string;
+use std::collections::HashMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Most rows that are read at a time.
+pub(crate) const BATCH_ROWS: usize = 8_192;
+
+/// Rows of a file, with the file's column names.
+pub(crate) struct Batch {
+    pub(crate) n_rows: usize,
+    pub(crate) columns: Vec<(String, ArrayRef)>,
+}
+
+/// Receives the batches of a file.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(Batch) -> Result<(), ImportError>;
+
+/// The table's columns, and how text is read into each.
+pub(crate) struct Destination<'a> {
+    pub(super) schema: SchemaRef,
+    /// The position of each column, by its name without case.
+    pub(super) index: HashMap<String, usize>,
+    pub(super) readings: Vec<Readings>,
+    pub(crate) options: &'a TextOptions,
+    pub(crate) progress: &'a dyn Progress,
+    pub(super) notes: &'a Notes,
+}
+
+impl Destination<'_> {
+    fn position(&self, name: &str) -> Result<usize, Problem> {
+        let at = self.index.get(&fold_case(name)).copied();
+        at.ok_or_else(|| Problem::damaged(format!("unexpected column '{name}'")))
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Result<(&Field, &Readings), Problem> {
+        let at = self.position(name)?;
+        Ok((self.schema.field(at), &self.readings[at]))
+    }
+
+    /// `first_row` counts the file's rows before this batch.
+    pub(super) fn assemble(
+        &self,
+        batch: Batch,
+        partitions: &[Partition],
+        first_row: u64,
+    ) -> Result<RecordBatch, Problem> {
+        let mut arrays = vec![None; self.schema.fields().len()];
+        for (name, array) in batch.columns {
+            arrays[self.position(&name)?] = Some(array);
+        }
+        for partition in partitions {
+            let at = self.position(&partition.name)?;
+            let one: ArrayRef = Arc::new(StringArray::from(vec![partition.value.as_deref()]));
+            let one = self.conform(&one, self.schema.field(at), &partition.name)?;
+            let all = take(&one, &UInt32Array::from_value(0, batch.n_rows), None);
+            arrays[at] = Some(all.map_err(Problem::damaged)?);
+        }
+        let arrays = arrays.into_iter().zip(self.schema.fields());
+        let arrays = arrays.map(|(array, field)| {
+            let Some(array) = array else {
+                return Ok(new_null_array(field.data_type(), batch.n_rows));
+            };
+            let array = self.conform(&array, field, field.name())?;
+            let nulls = array.nulls().filter(|_| !field.is_nullable());
+            match nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid)) {
+                None => Ok(array),
+                Some(row) => Err(Problem::new(
+                    format!(
+                        "row {}: column '{}' is required but null",
+                        first_row + row as u64 + 1,
+                        field.name()
+                    ),
+                    "supply the value, or make the column optional",
+                )),
+            }
+        });
+        let arrays = arrays.collect::<Result<_, _>>()?;
+        RecordBatch::try_new(Arc::clone(&self.schema), arrays).map_err(Problem::damaged)
+    }
+
+    /// An array in the type of a field. `path` names it in messages.
+    fn conform(&self, array: &ArrayRef, to: &Field, path: &str) -> Result<ArrayRef, Problem> {
+        let in_column = |problem: Problem| problem.at(format_args!("column '{path}'"));
+        let rejected = |error: ArrowError| {
+            in_column(Problem::new(
+                error.to_string(),
+                "supply the missing values, or make the field optional",
+            ))
+        };
+        Ok(match (array.data_type(), to.data_type()) {
+            (from, to) if from == to => Arc::clone(array),
+            (DataType::Null, to) => new_null_array(to, array.len()),
+            (DataType::Struct(_), DataType::Struct(fields)) => {
+                let arrays = self.struct_fields(array.as_struct(), fields, path)?;
+                let new = StructArray::try_new(fields.clone(), arrays, array.nulls().cloned());
+                Arc::new(new.map_err(rejected)?)
+            }
+            (DataType::List(_), DataType::List(element)) => {
+                let (_, offsets, values, nulls) = array.as_list::<i32>().clone().into_parts();
+                let values = self.conform(&values, element, path)?;
+                Arc::new(
+                    ListArray::try_new(Arc::clone(element), offsets, values, nulls)
+                        .map_err(rejected)?,
+                )
+            }
+            (DataType::Map(..), DataType::Map(entries, _)) => {
+                let (_, offsets, pairs, nulls, _) = array.as_map().clone().into_parts();
+                let DataType::Struct(fields) = entries.data_type() else {
+                    return Err(Problem::damaged("a map has no keys and values"));
+                };
+                let both = pairs.columns().iter().zip(fields);
+                let both = both.map(|(array, field)| self.conform(array, field, path));
+                let new =
+                    StructArray::try_new(fields.clone(), both.collect::<Result<_, _>>()?, None)
+                        .and_then(|pairs| {
+                            MapArray::try_new(Arc::clone(entries), offsets, pairs, nulls, false)
+                        });
+                Arc::new(new.map_err(rejected)?)
+            }
+            (DataType::Utf8, to) => self.parse(array.as_string(), to).map_err(in_column)?,
+            (DataType::FixedSizeBinary(UUID_BYTES), DataType::Utf8) => {
+                let uuids = array.as_fixed_size_binary().iter();
+                let texts = uuids.map(|bytes| Some(Uuid::from_slice(bytes?).ok()?.to_string()));
+                Arc::new(texts.collect::<StringArray>())
+            }
+            (_, to) => self.convert(array, to, path).map_err(in_column)?,
+        })
+    }
+
+    fn struct_fields(
+        &self,
+        array: &StructArray,
+        fields: &Fields,
+        path: &str,
+    ) -> Result<Vec<ArrayRef>, Problem> {
+        let names = array.fields().iter().map(|field| fold_case(field.name()));
+        let own: HashMap<String, &ArrayRef> = names.zip(array.columns()).collect();
+        let arrays = fields
+            .iter()
+            .map(|field| match own.get(&fold_case(field.name())) {
+                Some(inner) => self.conform(inner, field, &format!("{path}.{}", field.name())),
+                None => Ok(new_null_array(field.data_type(), array.len())),
+            });
+        arrays.collect()
+    }
+
+    fn parse(&self, texts: &StringArray, to: &DataType) -> Result<ArrayRef, Problem> {
+        let mut values = Values::new(to, Reading::given(self.options), self.options);
+        for text in texts {
+            match text {
+                Some(text) => values.push(Cell {
+                    text,
+                    origin: Origin::String,
+                })?,
+                None => values.push_null(),
+            }
+        }
+        values.finish()
+    }
+
+    /// Casts simple values, and proves by casting back that none changed.
+    fn convert(&self, array: &ArrayRef, to: &DataType, path: &str) -> Result<ArrayRef, Problem> {
+        let (from, remedy) = (array.data_type(), "use a type that holds every value");
+        let strict = CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        };
+        let converted = cast_with_options(array, to, &strict).map_err(|error| {
+            Problem::new(
+                format!(
+                    "cannot convert {} to {}: {error}",
+                    type_name(from),
+                    type_name(to)
+                ),
+                remedy,
+            )
+        })?;
+        let is_time = |t: &DataType| matches!(t, DataType::Timestamp(..) | DataType::Time64(_));
+        if is_time(to)
+            && matches!(
+                from,
+                DataType::Timestamp(TimeUnit::Nanosecond, _)
+                    | DataType::Time64(TimeUnit::Nanosecond)
+            )
+        {
+            let nanos = cast(array, &DataType::Int64).map_err(Problem::damaged)?;
+            if nanos
+                .as_primitive::<Int64Type>()
+                .iter()
+                .flatten()
+                .any(|n| n % 1_000 != 0)
+            {
+                self.notes.warn(format!(
+                    "column '{path}': nanoseconds are truncated to microseconds. Give it the type string or long with --type \
+                     to keep every digit"
+                ));
+            }
+            return Ok(converted);
+        }
+        if matches!(to, DataType::Utf8 | DataType::Binary)
+            || (from.is_floating() && *to == DataType::Float64)
+        {
+            return Ok(converted);
+        }
+        let back = cast(&converted, from).map_err(Problem::damaged)?;
+        if back.as_ref() == array.as_ref() {
+            return Ok(converted);
+        }
+        let differs = |row: &usize| back.slice(*row, 1).as_ref() != array.slice(*row, 1).as_ref();
+        let value = (0..array.len())
+            .find(differs)
+            .and_then(|row| array_value_to_string(array, row).ok());
+        let value = printable(&value.unwrap_or_default());
+        Err(Problem::new(
+            format!("'{value}' would change as {}", type_name(to)),
+            remedy,
+        ))
+    }
+}

@@ -1,0 +1,71 @@
+//! The bytes of a data file to upload.
+
+use bytes::Bytes;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+/// The beginning of a local file, followed by a new end.
+#[derive(Debug)]
+pub struct Content {
+    /// The file.
+    pub path: PathBuf,
+    /// How many of its bytes are used.
+    pub kept: u64,
+    /// What follows them: a new Parquet footer, or nothing.
+    pub end: Bytes,
+}
+
+impl Content {
+    /// The size of the object.
+    pub fn size(&self) -> u64 {
+        self.kept + self.end.len() as u64
+    }
+
+    /// Reads `len` bytes from `start`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has become shorter.
+    pub fn read(&self, start: u64, len: u64) -> std::io::Result<Bytes> {
+        let stop = start + len;
+        let of_file = self.kept.clamp(start, stop) - start;
+        let mut bytes = vec![0; usize::try_from(of_file).map_err(std::io::Error::other)?];
+        if of_file > 0 {
+            File::open(&self.path)?.read_exact_at(&mut bytes, start)?;
+        }
+        let place = |at: u64| usize::try_from(at.saturating_sub(self.kept)).unwrap_or(usize::MAX);
+        let rest = self.end.get(place(start)..place(stop));
+        bytes.extend_from_slice(rest.unwrap_or_default());
+        Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_go_over_the_new_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a");
+        std::fs::write(&path, "0123456789").unwrap();
+        let content = Content {
+            path,
+            kept: 6,
+            end: Bytes::from_static(b"abcd"),
+        };
+        assert_eq!(content.size(), 10);
+        for (start, len, expected) in [
+            (0, 10, "012345abcd"),
+            (0, 3, "012"),
+            (4, 4, "45ab"),
+            (6, 2, "ab"),
+            (8, 2, "cd"),
+        ] {
+            let read = content.read(start, len).unwrap();
+            assert_eq!(read, expected, "{start} {len}");
+        }
+        std::fs::write(&content.path, "012").unwrap();
+        assert!(content.read(0, 10).is_err());
+    }
+}

@@ -1,0 +1,378 @@
+//! The entries that an import writes into the log of a Delta table.
+
+use super::super::columns::{Column, Kind};
+use super::super::footer::{Footer, Leaf};
+use super::super::notes::Notes;
+use super::super::problem::{printable, type_option};
+use super::super::schema::listed;
+use crate::import::ImportError;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// Columns with statistics: as many as Delta's own writers take.
+const STATS_COLUMNS_MAX: usize = 32;
+/// Characters that Spark does not put into column names without column mapping. The protocol allows them and delta-rs writes them.
+const SPECIAL_IN_NAMES: [char; 9] = [' ', ',', ';', '{', '}', '(', ')', '\t', '='];
+const ENGINE: &str = concat!("Lakeport/", env!("CARGO_PKG_VERSION"));
+
+/// An uploaded data file.
+pub(super) struct Added<'a> {
+    /// Its name in the table's folder.
+    pub(super) name: String,
+    pub(super) size: u64,
+    pub(super) footer: &'a Footer,
+}
+
+/// Checks that a Delta table can have these columns. Names are kept as they are and without column mapping, which recipients
+/// that only read Parquet cannot follow.
+///
+/// # Errors
+/// As [`schema`].
+pub(crate) fn check_columns(columns: &[Column], notes: &Notes) -> Result<(), ImportError> {
+    let names = columns.iter().map(|column| column.name.as_str());
+    let mut special = names
+        .filter(|name| name.contains(SPECIAL_IN_NAMES))
+        .peekable();
+    if special.peek().is_some() {
+        notes.info(format!(
+            "Column names with spaces or punctuation are kept: {}. Spark needs column mapping to alter such a Delta table",
+            listed(special)
+        ));
+    }
+    schema(columns).map(drop)
+}
+
+/// The schema of a table with these columns.
+///
+/// # Errors
+/// A name or type that Delta tables cannot have.
+fn schema(columns: &[Column]) -> Result<Value, ImportError> {
+    let fields = columns.iter().map(|column| {
+        let name = &column.name;
+        if name.contains('\n') {
+            return Err(ImportError::usage(
+                format!(
+                    "column '{}': names in Delta tables cannot contain line breaks",
+                    printable(name)
+                ),
+                "rename the column, or create an Iceberg table",
+            ));
+        }
+        let kind = type_of(&column.kind, name)?;
+        Ok(json!({ "name": name, "type": kind, "nullable": true, "metadata": {} }))
+    });
+    let fields: Vec<Value> = fields.collect::<Result<_, _>>()?;
+    Ok(json!({ "type": "struct", "fields": fields }))
+}
+
+/// The entry that creates the table.
+///
+/// # Errors
+/// As [`schema`].
+pub(super) fn first_entry(
+    id: Uuid,
+    now_ms: u64,
+    columns: &[Column],
+    files: &[Added<'_>],
+) -> Result<String, ImportError> {
+    let actions = vec![
+        json!({ "commitInfo": commit_info("ErrorIfExists", now_ms) }),
+        json!({ "protocol": protocol(columns) }),
+        json!({ "metaData": {
+            "id": id,
+            "format": { "provider": "parquet", "options": {} },
+            "schemaString": schema(columns)?.to_string(),
+            "partitionColumns": [],
+            "configuration": {},
+            "createdTime": now_ms,
+        }}),
+    ];
+    Ok(entry(actions, now_ms, files))
+}
+
+/// The entry that adds files to `read_version`.
+pub(super) fn append_entry(
+    read_version: u64,
+    now_ms: u64,
+    in_commit_ms: Option<u64>,
+    files: &[Added<'_>],
+) -> String {
+    let mut info = commit_info("Append", now_ms);
+    info["readVersion"] = read_version.into();
+    info["isBlindAppend"] = true.into();
+    if let Some(time) = in_commit_ms {
+        info["inCommitTimestamp"] = time.into();
+    }
+    entry(vec![json!({ "commitInfo": info })], now_ms, files)
+}
+
+fn commit_info(mode: &str, now_ms: u64) -> Value {
+    json!({
+        "timestamp": now_ms,
+        "operation": "WRITE",
+        "operationParameters": { "mode": mode, "partitionBy": "[]" },
+        "engineInfo": ENGINE,
+    })
+}
+
+/// The actions and an `add` for each file, one per line.
+fn entry(actions: Vec<Value>, now_ms: u64, files: &[Added<'_>]) -> String {
+    let adds = files.iter().map(|file| {
+        json!({ "add": {
+            "path": file.name,
+            "partitionValues": {},
+            "size": file.size,
+            "modificationTime": now_ms,
+            "dataChange": true,
+            "stats": stats(file.footer),
+        }})
+    });
+    actions
+        .into_iter()
+        .chain(adds)
+        .map(|line| format!("{line}\n"))
+        .collect()
+}
+
+/// Every reader and writer knows the first versions, but these know no local times.
+fn protocol(columns: &[Column]) -> Value {
+    if !columns.iter().any(|column| has_local_times(&column.kind)) {
+        return json!({ "minReaderVersion": 1, "minWriterVersion": 2 });
+    }
+    let features = ["timestampNtz"];
+    json!({
+        "minReaderVersion": 3, "minWriterVersion": 7,
+        "readerFeatures": features, "writerFeatures": features,
+    })
+}
+
+fn has_local_times(kind: &Kind) -> bool {
+    match kind {
+        Kind::LocalTimestamp => true,
+        Kind::List(element) => has_local_times(element),
+        Kind::Map(key, value) => has_local_times(key) || has_local_times(value),
+        Kind::Struct(columns) => columns.iter().any(|c| has_local_times(&c.kind)),
+        _ => false,
+    }
+}
+
+/// The type of what is in `column`.
+fn type_of(kind: &Kind, column: &str) -> Result<Value, ImportError> {
+    let name = match kind {
+        Kind::Boolean => "boolean",
+        Kind::Byte => "byte",
+        Kind::Short => "short",
+        Kind::Int => "integer",
+        Kind::Long => "long",
+        Kind::Float => "float",
+        Kind::Double => "double",
+        Kind::Date => "date",
+        Kind::Timestamp => "timestamp",
+        Kind::LocalTimestamp => "timestamp_ntz",
+        Kind::Text | Kind::Unknown => "string",
+        Kind::Binary => "binary",
+        Kind::Time => return Err(not_in_delta(column, "TIME", "string")),
+        Kind::Uuid => return Err(not_in_delta(column, "UUID", "string")),
+        Kind::Fixed(_) => return Err(not_in_delta(column, "FIXED_LEN_BYTE_ARRAY", "binary")),
+        Kind::Decimal { precision, scale } => {
+            return Ok(format!("decimal({precision},{scale})").into());
+        }
+        Kind::List(element) => {
+            let element = type_of(element, column)?;
+            return Ok(json!({ "type": "array", "elementType": element, "containsNull": true }));
+        }
+        Kind::Map(key, value) => {
+            let (key, value) = (type_of(key, column)?, type_of(value, column)?);
+            return Ok(json!({
+                "type": "map", "keyType": key, "valueType": value, "valueContainsNull": true,
+            }));
+        }
+        Kind::Struct(columns) => return schema(columns),
+    };
+    Ok(name.into())
+}
+
+fn not_in_delta(column: &str, what: &str, instead: &str) -> ImportError {
+    ImportError::usage(
+        format!("column '{column}': type {what} is not supported by Delta tables"),
+        format!(
+            "create an Iceberg table, or convert a top-level column with {}",
+            type_option(column, instead)
+        ),
+    )
+}
+
+/// Statistics of a file. They are written by hand, since a decimal must not pass through a float.
+fn stats(footer: &Footer) -> String {
+    let leaves = &footer.leaves[..footer.leaves.len().min(STATS_COLUMNS_MAX)];
+    let lower = |leaf: &Leaf| leaf.lower.as_ref()?.to_delta(&leaf.kind);
+    let upper = |leaf: &Leaf| {
+        // Where recipients sort what is no number, it is more than any number, and no bound says so.
+        let is_real = matches!(leaf.kind, Kind::Float | Kind::Double);
+        let upper = leaf.upper.as_ref().filter(|_| !is_real || leaf.has_no_nans);
+        upper?.to_delta(&leaf.kind)
+    };
+    let nulls = |leaf: &Leaf| leaf.n_nulls.map(|n| n.to_string());
+    format!(
+        "{{\"numRecords\":{},\"minValues\":{},\"maxValues\":{},\"nullCount\":{}}}",
+        footer.n_rows,
+        Tree::of(leaves, lower).written(),
+        Tree::of(leaves, upper).written(),
+        Tree::of(leaves, nulls).written(),
+    )
+}
+
+/// Values of columns inside of structs, each as JSON.
+#[derive(Default)]
+struct Tree<'a> {
+    values: BTreeMap<&'a str, String>,
+    inner: BTreeMap<&'a str, Tree<'a>>,
+}
+
+impl<'a> Tree<'a> {
+    fn of(leaves: &'a [Leaf], value: impl Fn(&Leaf) -> Option<String>) -> Self {
+        let mut tree = Self::default();
+        for leaf in leaves {
+            if let (Some(value), Some((name, outer))) = (value(leaf), leaf.path.split_last()) {
+                let holder = outer
+                    .iter()
+                    .fold(&mut tree, |tree, name| tree.inner.entry(name).or_default());
+                holder.values.insert(name, value);
+            }
+        }
+        tree
+    }
+
+    fn written(&self) -> String {
+        let inner = self.inner.iter().map(|(name, tree)| (name, tree.written()));
+        let values = self
+            .values
+            .iter()
+            .map(|(name, value)| (name, value.clone()));
+        let parts = values.chain(inner);
+        let parts: Vec<String> = parts
+            .map(|(name, value)| format!("{}:{value}", Value::from(*name)))
+            .collect();
+        format!("{{{}}}", parts.join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::bound::Bound;
+    use super::*;
+
+    fn leaf(path: &[&str], kind: Kind, lower: Bound, upper: Bound) -> Leaf {
+        Leaf {
+            path: path.iter().map(|name| (*name).to_owned()).collect(),
+            kind,
+            size: 1,
+            n_values: 3,
+            n_nulls: Some(1),
+            lower: Some(lower),
+            upper: Some(upper),
+            has_no_nans: false,
+        }
+    }
+
+    fn footer() -> Footer {
+        let price = Kind::Decimal {
+            precision: 20,
+            scale: 2,
+        };
+        let column = |name: &str, kind: &Kind| Column {
+            name: name.to_owned(),
+            kind: kind.clone(),
+        };
+        let number = |n| Bound::Decimal(n);
+        Footer {
+            n_rows: 3,
+            leaves: vec![
+                leaf(
+                    &["price"],
+                    price.clone(),
+                    number(-1),
+                    number(12_345_678_901_234_567_891),
+                ),
+                leaf(
+                    &["at", "x"],
+                    Kind::Double,
+                    Bound::Real(0.5),
+                    Bound::Real(1.5),
+                ),
+            ],
+            columns: vec![
+                column("price", &price),
+                column("at", &Kind::Struct(vec![column("x", &Kind::Double)])),
+            ],
+        }
+    }
+
+    #[test]
+    fn a_table_by_its_first_entry() {
+        let footer = footer();
+        let file = Added {
+            name: "part-0.parquet".to_owned(),
+            size: 99,
+            footer: &footer,
+        };
+        let entry = first_entry(Uuid::from_u128(7), 1_000, &footer.columns, &[file]).unwrap();
+        let lines: Vec<Value> = entry
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
+        assert_eq!(lines.len(), 4);
+        let protocol = json!({ "minReaderVersion": 1, "minWriterVersion": 2 });
+        assert_eq!(lines[1]["protocol"], protocol);
+        let schema = lines[2]["metaData"]["schemaString"].as_str().unwrap();
+        let schema: Value = serde_json::from_str(schema).unwrap();
+        assert_eq!(schema["fields"][0]["type"], "decimal(20,2)");
+        assert_eq!(schema["fields"][1]["type"]["fields"][0]["type"], "double");
+        assert_eq!(lines[3]["add"]["size"], 99);
+        let stats = lines[3]["add"]["stats"].as_str().unwrap();
+        let expected = "{\"numRecords\":3,\"minValues\":{\"price\":-0.01,\"at\":{\"x\":0.5}},\
+                        \"maxValues\":{\"price\":123456789012345678.91,\"at\":{}},\
+                        \"nullCount\":{\"price\":1,\"at\":{\"x\":1}}}";
+        // Without a bound there is no place for it either.
+        assert_eq!(stats, expected.replace(",\"at\":{}", ""));
+    }
+
+    #[test]
+    fn local_times_need_a_feature() {
+        let list = Kind::List(Box::new(Kind::LocalTimestamp));
+        let columns = [Column {
+            name: "t".to_owned(),
+            kind: list,
+        }];
+        assert_eq!(
+            protocol(&columns)["readerFeatures"],
+            json!(["timestampNtz"])
+        );
+    }
+
+    #[test]
+    fn what_such_tables_cannot_have() {
+        let column = |name: &str, kind: Kind| Column {
+            name: name.to_owned(),
+            kind,
+        };
+        let check = |column: Column, is_good: bool| {
+            let made = schema(std::slice::from_ref(&column));
+            let is_usage = made
+                .err()
+                .map(|error| matches!(error, ImportError::Usage { .. }));
+            assert_eq!(is_usage, (!is_good).then_some(true), "{column:?}");
+        };
+        check(column("größe", Kind::Int), true);
+        check(column("a b", Kind::Int), true);
+        let inner = |name: &str, kind: Kind| Kind::Struct(vec![column(name, kind)]);
+        check(column("s", inner("a\nb", Kind::Int)), false);
+        check(column("s", inner("a", Kind::Int)), true);
+        for kind in [Kind::Time, Kind::Uuid, Kind::Fixed(3)] {
+            check(column("a", kind.clone()), false);
+            check(column("a", Kind::List(Box::new(kind.clone()))), false);
+            check(column("s", inner("a", kind)), false);
+        }
+    }
+}

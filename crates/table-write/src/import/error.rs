@@ -1,0 +1,134 @@
+//! Why an import failed.
+
+use std::io;
+
+/// A failed import. Except after [`ImportError::OutcomeUnknown`], no rows were committed.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The options are invalid, or do not fit the files.
+    #[error("{message}")]
+    Usage {
+        /// The cause.
+        message: String,
+        /// What to do.
+        remedy: String,
+    },
+    /// An input file cannot be imported.
+    #[error("{message}")]
+    InvalidFile {
+        /// The file, the position and the cause.
+        message: String,
+        /// What to do.
+        remedy: String,
+    },
+    /// A local file or stream failed.
+    #[error("{what}: {source}")]
+    Local {
+        /// The file, or what was being done.
+        what: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The table to create exists.
+    #[error("table '{table}' already exists")]
+    TableExists {
+        /// Its name.
+        table: String,
+    },
+    /// The Delta table to append to does not exist.
+    #[error(transparent)]
+    NoSuchTable(lakeport_tables::Error),
+    /// The Delta table to append to cannot be read.
+    #[error(transparent)]
+    DamagedTable(lakeport_tables::Error),
+    /// The table has rules that an append would break.
+    #[error("cannot append to table '{table}': {reason}")]
+    Unsupported {
+        /// Its name.
+        table: String,
+        /// The feature in the way.
+        reason: String,
+    },
+    /// Other writers changed the table.
+    #[error("nothing was appended to table '{table}': {reason}")]
+    Conflict {
+        /// Its name.
+        table: String,
+        /// What changed.
+        reason: String,
+    },
+    /// The commit may or may not have taken effect.
+    #[error("{message}")]
+    OutcomeUnknown {
+        /// The cause.
+        message: String,
+        /// How to find out.
+        remedy: String,
+    },
+    /// The catalog returned metadata that is not that of a table in the store.
+    #[error("invalid metadata of the table at '{location}'")]
+    InvalidMetadata {
+        /// The location that it names.
+        location: String,
+    },
+    /// A request to the store or the catalog failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// A failed request, as a client reports it.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub struct RequestError {
+    /// The HTTP status, if the server sent an error response of its API.
+    pub status: Option<u16>,
+    /// The error code, such as `NoSuchKey`.
+    pub code: String,
+    /// Whether the request had no effect and may succeed later.
+    pub is_retryable: bool,
+    /// The client's own error.
+    pub cause: Box<dyn std::error::Error + Send + Sync>,
+}
+
+impl RequestError {
+    /// Whether the server rejected the request, so that nothing changed.
+    pub(super) fn is_rejected(&self) -> bool {
+        matches!(self.status, Some(400..500))
+    }
+}
+
+impl ImportError {
+    pub(super) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::Usage {
+            message: message.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    pub(super) fn local(what: impl Into<String>, source: io::Error) -> Self {
+        Self::Local {
+            what: what.into(),
+            source,
+        }
+    }
+
+    pub(super) fn exists(table: &str) -> Self {
+        Self::TableExists {
+            table: table.to_owned(),
+        }
+    }
+
+    pub(super) fn unsupported(table: &str, reason: &str) -> Self {
+        Self::Unsupported {
+            table: table.to_owned(),
+            reason: reason.to_owned(),
+        }
+    }
+
+    pub(super) fn conflict(table: &str, reason: &str) -> Self {
+        Self::Conflict {
+            table: table.to_owned(),
+            reason: reason.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! Turns the command's arguments into a list of files: folders, patterns and standard input are resolved here.
+
+use super::hive::{Partition, partitions};
+use super::notes::Notes;
+use super::problem::Problem;
+use super::text::decode::{evident_encoding, head};
+use crate::import::ImportError;
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+use walkdir::WalkDir;
+
+const PARQUET: &[u8; 4] = b"PAR1";
+/// How files begin that cannot be imported, what they are, and the remedy.
+const UNSUPPORTED: [(&[u8], &str, &str); 10] = [
+    (
+        b"PK\x03\x04",
+        "a ZIP archive or Excel workbook",
+        "extract it, or save the sheet as CSV",
+    ),
+    (
+        b"\xd0\xcf\x11\xe0",
+        "an Excel workbook",
+        "save the sheet as CSV",
+    ),
+    (b"Obj\x01", "an Avro file", "convert it to Parquet"),
+    (b"ARROW1\0", "an Arrow file", "convert it to Parquet"),
+    (b"PARE\x15", "an encrypted Parquet file", "decrypt it first"),
+    (
+        b"PAR1\x15",
+        "a compressed Parquet file",
+        "decompress it first",
+    ),
+    (
+        b"\xfd7zXZ",
+        "compressed with xz",
+        "decompress it, or use gzip or zstd",
+    ),
+    (
+        b"BZh91AY",
+        "compressed with bzip2",
+        "decompress it, or use gzip or zstd",
+    ),
+    (b"\xff\xfe\0\0", "UTF-32 text", "convert the file to UTF-8"),
+    (b"\0\0\xfe\xff", "UTF-32 text", "convert the file to UTF-8"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InputFormat {
+    Parquet,
+    Csv,
+    Json,
+}
+
+/// A file to import.
+#[derive(Debug)]
+pub(crate) struct Input {
+    pub(crate) path: PathBuf,
+    /// For messages.
+    pub(crate) name: Arc<str>,
+    pub(crate) format: InputFormat,
+    pub(crate) partitions: Vec<Partition>,
+    pub(crate) size: u64,
+    modified: Option<SystemTime>,
+}
+
+/// Resolves arguments.
+pub(super) struct Finder<'a> {
+    /// Where streams are copied to, since every file is read twice.
+    pub(super) scratch: &'a Path,
+    pub(super) uses_partitions: bool,
+    pub(super) has_delimiter: bool,
+    pub(super) notes: &'a Notes,
+}
+
+impl Input {
+    /// In lower case and without that of the compression: `csv` for `orders.CSV.gz`.
+    pub(crate) fn extension(&self) -> String {
+        extension(&self.name)
+    }
+
+    /// # Errors
+    /// The file was changed since it was found, so what was learned about it may be wrong.
+    pub(super) fn check_unchanged(&self) -> Result<(), ImportError> {
+        let now = std::fs::metadata(&self.path).map_err(local(&self.path))?;
+        if (now.len(), now.modified().ok()) == (self.size, self.modified) {
+            return Ok(());
+        }
+        let problem = Problem::new(
+            "the file changed during the import",
+            "run the command again when the file is complete",
+        );
+        Err(problem.in_file(&self.name))
+    }
+}
+
+/// Whether an argument is a pattern that the shell did not expand.
+pub fn is_pattern(word: &str) -> bool {
+    word.contains(['*', '?', '[']) && !Path::new(word).exists()
+}
+
+impl Finder<'_> {
+    /// # Errors
+    /// An argument names nothing that can be imported.
+    pub(super) fn find(&self, words: &[String]) -> Result<Vec<Input>, ImportError> {
+        let mut inputs = Vec::new();
+        for word in words {
+            if word == "-" {
+                self.add_stream(io::stdin().lock(), "standard input", &mut inputs)?;
+            } else if word.contains("://") && !Path::new(word).exists() {
+                let remedy = "download the files first, or pipe one in: aws s3 cp s3://BUCKET/KEY - | lakeport table import - TABLE";
+                return Err(ImportError::usage(
+                    format!("'{word}' is a URL; only local files can be imported"),
+                    remedy,
+                ));
+            } else if is_pattern(word) {
+                for path in expand(word)? {
+                    self.add_named(&path, &mut inputs)?;
+                }
+            } else {
+                self.add_named(Path::new(word), &mut inputs)?;
+            }
+        }
+        if inputs.is_empty() {
+            let message = format!(
+                "no data found in {}",
+                words.first().map_or("", String::as_str)
+            );
+            return Err(Problem::new(
+                message,
+                "name Parquet, CSV or JSON files that are not empty",
+            )
+            .into());
+        }
+        Ok(inputs)
+    }
+
+    fn add_named(&self, path: &Path, inputs: &mut Vec<Input>) -> Result<(), ImportError> {
+        let metadata = std::fs::metadata(path).map_err(local(path))?;
+        check_not_a_table(path)?;
+        if is_bookkeeping(&file_name(path)) {
+            Ok(())
+        } else if metadata.is_dir() {
+            self.add_folder(path, inputs)
+        } else if metadata.is_file() {
+            self.add_file(path, &path.display().to_string(), &metadata, inputs)
+        } else {
+            let pipe = File::open(path).map_err(local(path))?;
+            self.add_stream(pipe, &path.display().to_string(), inputs)
+        }
+    }
+
+    fn add_folder(&self, folder: &Path, inputs: &mut Vec<Input>) -> Result<(), ImportError> {
+        let n_before = inputs.len();
+        let walk = WalkDir::new(folder).min_depth(1).follow_links(true);
+        let mut walk = walk.sort_by_file_name().into_iter();
+        while let Some(entry) = walk.next() {
+            let entry = entry.map_err(|error| local(folder)(error.into()))?;
+            let (path, name) = (entry.path(), file_name(entry.path()));
+            let metadata = std::fs::metadata(path).map_err(local(path))?;
+            check_not_a_table(path)?;
+            if is_bookkeeping(&name) || is_ignored(&name, metadata.is_dir()) {
+                self.report_skipped(path, &name);
+                if metadata.is_dir() {
+                    walk.skip_current_dir();
+                }
+            } else if metadata.is_file() {
+                self.add_file(path, &path.display().to_string(), &metadata, inputs)?;
+            }
+        }
+        // A manifest or a note beside the data files must not become rows.
+        let found = &inputs[n_before..];
+        match found.iter().find(|input| input.format != found[0].format) {
+            Some(other) => Err(Problem::new(
+                format!(
+                    "the folder holds files of different formats: {} and {}",
+                    found[0].name, other.name
+                ),
+                "select the data files with a quoted pattern, such as 'FOLDER/**/*.parquet'",
+            )
+            .in_file(&folder.display().to_string())),
+            None => Ok(()),
+        }
+    }
+
+    fn report_skipped(&self, path: &Path, name: &str) {
+        let path = path.display().to_string();
+        if is_bookkeeping(name) {
+            return;
+        }
+        match name.starts_with('_') {
+            true => {
+                let text =
+                    "skipped because the name starts with '_'. Name it as an argument to import it";
+                self.notes.warn_about(&path, text.to_owned());
+            }
+            false => self
+                .notes
+                .info_about(&path, "Skipped (hidden or not a data file)".to_owned()),
+        }
+    }
+
+    fn add_stream(
+        &self,
+        mut stream: impl Read,
+        name: &str,
+        inputs: &mut Vec<Input>,
+    ) -> Result<(), ImportError> {
+        let path = self.scratch.join(format!("stream-{}", inputs.len()));
+        let mut copy = File::create(&path).map_err(local(&path))?;
+        io::copy(&mut stream, &mut copy).map_err(|error| ImportError::local(name, error))?;
+        let metadata = copy.metadata().map_err(local(&path))?;
+        self.add_file(&path, name, &metadata, inputs)
+    }
+
+    fn add_file(
+        &self,
+        path: &Path,
+        name: &str,
+        metadata: &Metadata,
+        inputs: &mut Vec<Input>,
+    ) -> Result<(), ImportError> {
+        if metadata.len() == 0 {
+            self.notes
+                .warn_about(name, "the file is empty and is skipped".to_owned());
+            return Ok(());
+        }
+        let mut magic = [0; 4];
+        let file = File::open(path).map_err(local(path))?;
+        file.read_at(&mut magic, 0).map_err(local(path))?;
+        let format = match &magic {
+            PARQUET => Ok(InputFormat::Parquet),
+            _ => self.text_format(path, name),
+        };
+        inputs.push(Input {
+            path: path.to_owned(),
+            name: name.into(),
+            format: format.map_err(|problem| problem.in_file(name))?,
+            partitions: match self.uses_partitions {
+                true => partitions(Path::new(name)),
+                false => Vec::new(),
+            },
+            size: metadata.len(),
+            modified: metadata.modified().ok(),
+        });
+        Ok(())
+    }
+
+    /// By the file's name, or else by its first characters.
+    fn text_format(&self, path: &Path, name: &str) -> Result<InputFormat, Problem> {
+        let head = head(path).map_err(Problem::damaged)?;
+        if let Some((_, what, remedy)) = UNSUPPORTED
+            .iter()
+            .find(|(start, ..)| head.starts_with(start))
+        {
+            return Err(Problem::new(
+                format!("the file is {what}, which is not supported"),
+                *remedy,
+            ));
+        }
+        let encoding = evident_encoding(&head).unwrap_or(encoding_rs::UTF_8);
+        let (text, ..) = encoding.decode(&head);
+        let start = text.trim_start();
+        let start = start.strip_prefix('[').unwrap_or(start).trim_start();
+        match extension(name).as_str() {
+            "csv" | "tsv" | "tab" => Ok(InputFormat::Csv),
+            "json" | "jsonl" | "ndjson" => Ok(InputFormat::Json),
+            _ if self.has_delimiter => Ok(InputFormat::Csv),
+            "parquet" => Err(Problem::damaged("it does not start like a Parquet file")),
+            _ if text.contains('\0') => Err(Problem::new(
+                "the file is neither Parquet, CSV nor JSON",
+                "convert it to one of these formats",
+            )),
+            _ if start.starts_with('{') => Ok(InputFormat::Json),
+            _ => Ok(InputFormat::Csv),
+        }
+    }
+}
+
+/// The paths that match a pattern. Wildcards do not descend into hidden folders, such as Spark's `_temporary`.
+fn expand(pattern: &str) -> Result<Vec<PathBuf>, ImportError> {
+    let options = glob::MatchOptions {
+        require_literal_leading_dot: true,
+        ..glob::MatchOptions::new()
+    };
+    let missing = || {
+        ImportError::local(
+            pattern,
+            io::Error::new(io::ErrorKind::NotFound, "no file matches"),
+        )
+    };
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for path in glob::glob_with(pattern, options).map_err(|_| missing())? {
+        let path = path.map_err(|error| ImportError::local(pattern, error.into()))?;
+        let mut folders = path
+            .parent()
+            .into_iter()
+            .flatten()
+            .map(|name| name.to_string_lossy());
+        let is_hidden = folders.any(|name| is_ignored(&name, true) && !pattern.contains(&*name));
+        // `**` matches a folder and then its contents, which the folder brings along anyway.
+        let is_covered = paths.last().is_some_and(|last| path.starts_with(last));
+        if !is_hidden && !is_covered {
+            paths.push(path);
+        }
+    }
+    match paths.is_empty() {
+        true => Err(missing()),
+        false => Ok(paths),
+    }
+}
+
+/// The folder of a table also holds files whose rows were deleted or replaced.
+fn check_not_a_table(path: &Path) -> Result<(), ImportError> {
+    let name = file_name(path);
+    let format = match name.as_str() {
+        "_delta_log" => "a Delta",
+        ".hoodie" => "a Hudi",
+        _ if name.ends_with(".metadata.json")
+            && path.parent().is_some_and(|p| p.ends_with("metadata")) =>
+        {
+            "an Iceberg"
+        }
+        _ => return Ok(()),
+    };
+    let problem = Problem::new(
+        format!("this belongs to {format} table, whose data files may include deleted rows"),
+        "export the table's current rows with an engine and import those; a Delta table can also be copied into a bucket as \
+         it is",
+    );
+    Err(problem.in_file(&path.display().to_string()))
+}
+
+/// Files that engines write beside their data. They are skipped even when a shell pattern names them.
+fn is_bookkeeping(name: &str) -> bool {
+    matches!(
+        name,
+        "_SUCCESS" | "_metadata" | "_common_metadata" | "_temporary" | ".DS_Store"
+    ) || ["_committed_", "_started_"]
+        .iter()
+        .any(|start| name.starts_with(start))
+        || [".crc", "_$folder$"].iter().any(|end| name.ends_with(end))
+}
+
+/// What a folder holds besides data: by Hadoop's convention names that start with `.` or `_`, and documentation.
+fn is_ignored(name: &str, is_folder: bool) -> bool {
+    let lower = name.to_ascii_lowercase();
+    let stem = lower.strip_suffix(".txt").unwrap_or(&lower);
+    let is_other = matches!(stem, "readme" | "license" | "thumbs.db" | "desktop.ini")
+        || lower.ends_with(".md");
+    let is_partition = is_folder && name.contains('=');
+    name.starts_with('.') || (name.starts_with('_') && !is_partition) || (is_other && !is_folder)
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
+fn extension(name: &str) -> String {
+    let name = file_name(Path::new(name)).to_ascii_lowercase();
+    let inner = name.strip_suffix(".gz").or(name.strip_suffix(".zst"));
+    let parts = inner.unwrap_or(&name).rsplit_once('.');
+    parts.map_or_else(String::new, |(_, extension)| extension.to_owned())
+}
+
+/// The error for a file that cannot be opened or read, whatever its content.
+pub(super) fn local(path: &Path) -> impl FnOnce(io::Error) -> ImportError {
+    move |error| ImportError::local(path.display().to_string(), error)
+}

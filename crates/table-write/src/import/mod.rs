@@ -1,0 +1,200 @@
+//! Creates a table from Parquet, CSV and JSON files, or appends them to one.
+//!
+//! `inputs` finds the files, `schema` decides the table's columns, and `prepare` converts to Parquet whatever does not
+//! have exactly those. Other Parquet files are uploaded as they are, except for their footer (`ids`).
+//!
+//! **Invariant:** nothing is uploaded before every file is checked, and one commit makes all rows visible.
+
+mod batch;
+mod bound;
+mod clients;
+mod columns;
+mod content;
+mod delta;
+mod error;
+mod footer;
+mod forms;
+mod hive;
+mod iceberg;
+mod ids;
+mod inputs;
+mod notes;
+mod prepare;
+mod problem;
+mod rewrite;
+mod schema;
+mod source;
+mod summary;
+mod text;
+mod types;
+
+pub use clients::{CatalogClient, LogSource, ObjectClient, Phase, Progress, Reporter};
+pub use content::Content;
+pub use error::{ImportError, RequestError};
+pub use inputs::is_pattern;
+pub use problem::{counted, printable};
+pub use summary::{Imported, SchemaColumn, Summary};
+pub use text::temporal::parse_format as parse_date_format;
+pub use text::{DecimalMark, Escape, TextOptions};
+
+use futures::future::LocalBoxFuture;
+use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
+use lakeport_tables::TableRef;
+use prepare::{Preparation, Prepared};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use types::Types;
+use uuid::Uuid;
+
+/// How often a commit is tried when other writers keep coming first.
+const COMMIT_TRIES: u32 = 30;
+
+/// The format of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Apache Iceberg.
+    Iceberg,
+    /// Delta Lake.
+    Delta,
+}
+
+/// What to import, and how.
+#[derive(Debug)]
+pub struct ImportOptions {
+    /// Files, folders and patterns; `-` is standard input.
+    pub inputs: Vec<String>,
+    /// How CSV and JSON files are read.
+    pub text: TextOptions,
+    /// Column types that replace the inferred ones, each as `COLUMN=TYPE`.
+    pub types: Vec<String>,
+    /// Whether folders named `KEY=VALUE` become columns.
+    pub uses_partitions: bool,
+    /// Whether the rows go into an existing table.
+    pub is_append: bool,
+    /// Whether the files are only checked and previewed.
+    pub is_dry_run: bool,
+    /// An empty folder for converted files. The caller removes it.
+    pub scratch: PathBuf,
+}
+
+/// An import whose options are valid.
+pub struct Import {
+    preparation: Preparation,
+    is_append: bool,
+}
+
+type Outcome = Result<Summary, ImportError>;
+
+impl Import {
+    /// Nothing is read yet.
+    ///
+    /// # Errors
+    /// [`ImportError::Usage`] for an invalid column type.
+    pub fn new(options: ImportOptions, reporter: Arc<dyn Reporter>) -> Result<Self, ImportError> {
+        let preparation = Preparation {
+            inputs: options.inputs,
+            options: options.text,
+            types: Types::parse(&options.types)?,
+            uses_partitions: options.uses_partitions,
+            format: Format::Iceberg,
+            table: None,
+            is_dry: options.is_dry_run,
+            scratch: options.scratch,
+            reporter,
+        };
+        Ok(Self {
+            preparation,
+            is_append: options.is_append,
+        })
+    }
+
+    /// Checks the files for a new table of this format, and writes nothing.
+    ///
+    /// # Errors
+    /// The first file that cannot be imported.
+    pub fn preview(mut self, format: Format) -> LocalBoxFuture<'static, Outcome> {
+        self.preparation.format = format;
+        self.preparation.is_dry = true;
+        Box::pin(async { Ok(prepare(self.preparation).await?.summary(None)) })
+    }
+
+    /// Imports into a Delta table. Messages call it `name`.
+    ///
+    /// # Errors
+    /// See [`ImportError`].
+    pub fn into_delta<'a>(
+        mut self,
+        name: &'a str,
+        table: &'a TableRef,
+        objects: &'a dyn ObjectClient,
+    ) -> LocalBoxFuture<'a, Outcome> {
+        self.preparation.format = Format::Delta;
+        let table = delta::Table {
+            name,
+            folder: table,
+            objects,
+        };
+        match (self.is_append, self.preparation.is_dry) {
+            (true, _) => Box::pin(table.append(self.preparation)),
+            (false, true) => self.preview(Format::Delta),
+            (false, false) => Box::pin(table.create(self.preparation)),
+        }
+    }
+
+    /// Imports into an Iceberg table. Messages call it `name`.
+    ///
+    /// # Errors
+    /// See [`ImportError`].
+    pub fn into_iceberg<'a>(
+        self,
+        name: &'a str,
+        catalog: &'a dyn CatalogClient,
+        objects: &'a dyn ObjectClient,
+    ) -> LocalBoxFuture<'a, Outcome> {
+        let table = iceberg::Table {
+            name,
+            catalog,
+            objects,
+        };
+        match (self.is_append, self.preparation.is_dry) {
+            (true, _) => Box::pin(table.append(self.preparation)),
+            (false, true) => self.preview(Format::Iceberg),
+            (false, false) => Box::pin(table.create(self.preparation)),
+        }
+    }
+}
+
+async fn prepare(preparation: Preparation) -> Result<Prepared, ImportError> {
+    aside(move || preparation.run()).await
+}
+
+fn new_id() -> Uuid {
+    Uuid::from_bytes(SystemRandom.uuid_bytes())
+}
+
+fn now_ms() -> u64 {
+    SystemClock::new().wall().0
+}
+
+/// Waits a random time before the next try of a commit, so that competing writers spread out.
+async fn back_off(n_tries: u32) {
+    let longest_ms = 20 << n_tries.min(6);
+    tokio::time::sleep(Duration::from_millis(SystemRandom.next_u64() % longest_ms)).await;
+}
+
+/// Runs long work on its own thread, so that the caller can stop waiting for it.
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ImportError> + Send + 'static,
+) -> Result<T, ImportError> {
+    let (done, finished) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        // Nobody waits any more after an interruption.
+        let _ = done.send(work());
+    });
+    let lost = |_| {
+        let error = std::io::Error::other("internal error");
+        Err(ImportError::local("reading the files", error))
+    };
+    finished.await.unwrap_or_else(lost)
+}

@@ -1,0 +1,223 @@
+//! From the user's arguments to Parquet files that can be uploaded into the table.
+//!
+//! All files are inspected before any is converted, so most errors come before the long part of the work.
+
+use super::batch::Destination;
+use super::columns::{Column, fold_case};
+use super::footer::{self, Footer};
+use super::inputs::{Finder, local};
+use super::notes::Notes;
+use super::problem::Problem;
+use super::rewrite::Writer;
+use super::schema::{Target, listed};
+use super::source::{Content, Scanner, Source};
+use super::summary::{PREVIEW_ROWS, Preview, describe};
+use super::text::TextOptions;
+use super::text::shape::{Fields, Inference};
+use super::types::Types;
+use super::{Format, ImportError, Phase, Reporter, delta};
+use arrow::array::RecordBatch;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A Parquet file that is ready for upload.
+#[derive(Debug)]
+pub(super) struct DataFile {
+    pub(super) path: PathBuf,
+    pub(super) size: u64,
+    pub(super) footer: Footer,
+}
+
+/// What to read, and how.
+pub(super) struct Preparation {
+    /// Files, folders and patterns.
+    pub(super) inputs: Vec<String>,
+    pub(super) options: TextOptions,
+    pub(super) types: Types,
+    pub(super) uses_partitions: bool,
+    pub(super) format: Format,
+    /// The schema of the table that is appended to.
+    pub(super) table: Option<Target>,
+    /// Whether rows are only converted and previewed, not written.
+    pub(super) is_dry: bool,
+    /// For converted files.
+    pub(super) scratch: PathBuf,
+    pub(super) reporter: Arc<dyn Reporter>,
+}
+
+#[derive(Default)]
+pub(super) struct Prepared {
+    pub(super) columns: Vec<Column>,
+    /// Empty after a dry run.
+    pub(super) files: Vec<DataFile>,
+    pub(super) n_inputs: usize,
+    pub(super) n_rows: u64,
+    /// Filled by a dry run.
+    pub(super) preview: Preview,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Preparation {
+    /// # Errors
+    /// The first file that cannot be imported, and why.
+    pub(super) fn run(&self) -> Result<Prepared, ImportError> {
+        let (notes, mut prepared) = (Notes::default(), Prepared::default());
+        let done = self.fill(&mut prepared, &notes);
+        // They may explain an error too.
+        prepared.warnings.extend(notes.report(&*self.reporter));
+        done.map(|()| prepared)
+    }
+
+    fn fill(&self, prepared: &mut Prepared, notes: &Notes) -> Result<(), ImportError> {
+        let mut fields = Fields::default();
+        let sources = self.scan(&mut fields, notes)?;
+        let text = Inference::new(&fields, &self.options, notes);
+        let target = self.target(&sources, &text, notes)?;
+        let mut n_bytes = 0;
+        for source in &sources {
+            if let Some(conversion) = source.conversion(&target) {
+                notes.info_about(&source.input.name, conversion);
+                n_bytes += source.input.size;
+            }
+        }
+        let readings = target.columns.iter().map(|column| text.readings(column));
+        let readings = readings.collect::<Result<_, _>>()?;
+        prepared.warnings = notes.report(&*self.reporter);
+        if !self.is_dry && self.table.is_none() {
+            self.reporter.schema(&describe(&target.columns));
+        }
+        let progress = self.reporter.start(Phase::Writing, n_bytes);
+        let to = Destination {
+            schema: target.arrow_schema(),
+            index: target
+                .columns
+                .iter()
+                .map(|c| fold_case(&c.name))
+                .zip(0..)
+                .collect(),
+            readings,
+            options: &self.options,
+            progress: &*progress,
+            notes,
+        };
+        prepared.n_inputs = sources.len();
+        prepared.columns.clone_from(&target.columns);
+        for (at, source) in sources.into_iter().enumerate() {
+            prepared.n_rows += source.n_rows();
+            let is_kept = source.conversion(&target).is_none();
+            if self.is_dry {
+                if !is_kept || !prepared.preview.is_full() {
+                    let limit = is_kept.then_some(PREVIEW_ROWS);
+                    convert(&source, &to, limit, |rows| {
+                        Ok(prepared.preview.add(rows, &target.columns)?)
+                    })?;
+                }
+            } else if !is_kept {
+                prepared
+                    .files
+                    .extend(self.write(&source, at, &to, &target)?);
+            } else if let Content::Parquet(file) = source.content {
+                source.input.check_unchanged()?;
+                let (path, size, footer) = (source.input.path, source.input.size, file.footer);
+                prepared.files.push(DataFile { path, size, footer });
+            }
+        }
+        Ok(())
+    }
+
+    fn scan(&self, fields: &mut Fields, notes: &Notes) -> Result<Vec<Source>, ImportError> {
+        let finder = Finder {
+            scratch: &self.scratch,
+            uses_partitions: self.uses_partitions,
+            has_delimiter: self.options.delimiter.is_some(),
+            notes,
+        };
+        let inputs = finder.find(&self.inputs)?;
+        let n_bytes = inputs.iter().map(|input| input.size).sum();
+        let progress = self.reporter.start(Phase::Reading, n_bytes);
+        let mut scanner = Scanner {
+            format: self.format,
+            options: &self.options,
+            notes,
+            progress: &*progress,
+            fields,
+        };
+        let sources = inputs.into_iter().map(|input| scanner.scan(input));
+        let sources: Vec<Source> = sources.collect::<Result<_, _>>()?;
+        if sources.iter().all(|source| source.columns().is_empty()) {
+            let problem = Problem::new(
+                "the file has no columns",
+                "check that the export is complete",
+            );
+            return Err(problem.in_file(&sources[0].input.name));
+        }
+        let partitions = sources.iter().flat_map(|source| &source.input.partitions);
+        let names: BTreeSet<&str> = partitions.map(|p| p.name.as_str()).collect();
+        if !names.is_empty() {
+            let names = listed(names.into_iter());
+            notes.info(format!(
+                "Columns from folder names: {names}. Pass --no-partition-columns to leave them out"
+            ));
+        }
+        Ok(sources)
+    }
+
+    fn target(
+        &self,
+        sources: &[Source],
+        text: &Inference<'_>,
+        notes: &Notes,
+    ) -> Result<Target, ImportError> {
+        if let Some(table) = &self.table {
+            table.check(sources, &self.types, notes)?;
+            return Ok(table.clone());
+        }
+        let target = Target::union(sources, text, &self.types, notes)?;
+        if self.format == Format::Delta {
+            delta::check_columns(&target.columns, notes)?;
+        }
+        Ok(target)
+    }
+
+    /// Converts the `at`-th input into files in the scratch folder.
+    fn write(
+        &self,
+        source: &Source,
+        at: usize,
+        to: &Destination<'_>,
+        target: &Target,
+    ) -> Result<Vec<DataFile>, ImportError> {
+        let mut writer = Writer::new(to.schema.clone(), self.scratch.join(at.to_string()));
+        convert(source, to, None, |rows| writer.write(rows))?;
+        let files = writer.finish()?.into_iter().map(|path| {
+            let file = File::open(&path).map_err(local(&path))?;
+            let size = file.metadata().map_err(local(&path))?.len();
+            let read = footer::read(&file, self.format);
+            let mut footer = read
+                .map_err(|problem| problem.in_file(&source.input.name))?
+                .footer;
+            // The written file does not say which of its columns are UUIDs.
+            footer.columns.clone_from(&target.columns);
+            Ok(DataFile { path, size, footer })
+        });
+        files.collect()
+    }
+}
+
+/// Passes the rows of a file on as rows of the table.
+fn convert(
+    source: &Source,
+    to: &Destination<'_>,
+    limit: Option<usize>,
+    mut take: impl FnMut(&RecordBatch) -> Result<(), ImportError>,
+) -> Result<(), ImportError> {
+    let (input, mut n_rows) = (&source.input, 0);
+    source.read(to, limit, &mut |batch| {
+        let rows = to.assemble(batch, &input.partitions, n_rows);
+        let rows = rows.map_err(|problem| problem.in_file(&input.name))?;
+        n_rows += rows.num_rows() as u64;
+        take(&rows)
+    })
+}

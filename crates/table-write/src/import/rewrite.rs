@@ -1,0 +1,167 @@
+//! Reads the rows of Parquet files that need converting, and writes the Parquet files that every engine reads.
+
+use super::Progress;
+use super::batch::{BATCH_ROWS, Batch, Sink};
+use super::footer::ParquetFile;
+use super::forms;
+use super::inputs::{Input, local};
+use super::problem::Problem;
+use crate::import::ImportError;
+use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+use arrow::datatypes::SchemaRef;
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
+    ParquetRecordBatchReaderBuilder,
+};
+use parquet::basic::{Compression, ZstdLevel};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::properties::WriterProperties;
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Bytes after which the next file is started: the size that engines aim at.
+const FILE_BYTES: usize = 512 << 20;
+/// Bytes of a row group, which is held in memory until it is complete.
+const ROW_GROUP_BYTES: usize = 128 << 20;
+
+/// Passes on the rows of a Parquet file, or only the first `limit`.
+pub(super) fn read(
+    input: &Input,
+    described: &ParquetFile,
+    limit: Option<usize>,
+    progress: &dyn Progress,
+    sink: Sink<'_>,
+) -> Result<(), ImportError> {
+    let damaged = |cause: &dyn std::fmt::Display| Problem::damaged(cause).in_file(&input.name);
+    let file = File::open(&input.path).map_err(local(&input.path))?;
+    let all_rows = described.footer.n_rows;
+    let mut row_numbers = 0..all_rows;
+    for rows in open(file, all_rows, limit).map_err(|error| damaged(&error))? {
+        let rows = rows.map_err(|error| damaged(&error))?;
+        let n_rows = rows.num_rows();
+        let names = rows
+            .schema_ref()
+            .fields()
+            .iter()
+            .map(|field| field.name().clone());
+        let mut columns: Vec<(String, ArrayRef)> = names.zip(rows.columns().to_vec()).collect();
+        if let Some(index) = &described.index {
+            let values = row_numbers
+                .by_ref()
+                .take(n_rows)
+                .map(|row| index.start + row * index.step);
+            columns.push((
+                index.column.name.clone(),
+                Arc::new(Int64Array::from_iter_values(values)),
+            ));
+        }
+        sink(Batch { n_rows, columns })?;
+        progress.add(input.size.saturating_mul(n_rows as u64) / all_rows.unsigned_abs().max(1));
+    }
+    Ok(())
+}
+
+fn open(
+    file: File,
+    n_rows: i64,
+    limit: Option<usize>,
+) -> Result<ParquetRecordBatchReader, ParquetError> {
+    let stored = ParquetMetaDataReader::new().parse_and_finish(&file)?;
+    // The reader sizes its batches by the file's total, and reads nothing if that is wrongly 0.
+    let head = stored.file_metadata();
+    let created_by = head.created_by().map(str::to_owned);
+    let head = FileMetaData::new(
+        head.version(),
+        n_rows,
+        created_by,
+        None,
+        head.schema_descr_ptr(),
+        None,
+    );
+    let metadata = Arc::new(ParquetMetaData::new(head, stored.row_groups().to_vec()));
+    let mut found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), ArrowReaderOptions::new())?;
+    if let Some(schema) = forms::to_read(found.schema(), found.parquet_schema().columns()) {
+        let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
+        found = ArrowReaderMetadata::try_new(metadata, options)?;
+    }
+    let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, found);
+    let reader = reader.with_batch_size(BATCH_ROWS);
+    match limit {
+        Some(limit) => reader.with_limit(limit).build(),
+        None => reader.build(),
+    }
+}
+
+/// Writes rows into files of a good size.
+pub(super) struct Writer {
+    schema: SchemaRef,
+    /// The path of each file, without its number and extension.
+    stem: PathBuf,
+    files: Vec<PathBuf>,
+    open: Option<ArrowWriter<File>>,
+}
+
+impl Writer {
+    pub(super) fn new(schema: SchemaRef, stem: PathBuf) -> Self {
+        Self {
+            schema,
+            stem,
+            files: Vec::new(),
+            open: None,
+        }
+    }
+
+    pub(super) fn write(&mut self, rows: &RecordBatch) -> Result<(), ImportError> {
+        let mut writer = match self.open.take() {
+            Some(writer) => writer,
+            None => self.begin()?,
+        };
+        writer.write(rows).map_err(|error| self.failed(error))?;
+        if writer.bytes_written() + writer.in_progress_size() < FILE_BYTES {
+            self.open = Some(writer);
+        } else {
+            writer.close().map_err(|error| self.failed(error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the files. There is one even without rows.
+    pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, ImportError> {
+        if self.files.is_empty() {
+            self.open = Some(self.begin()?);
+        }
+        if let Some(writer) = self.open.take() {
+            writer.close().map_err(|error| self.failed(error))?;
+        }
+        Ok(self.files)
+    }
+
+    fn begin(&mut self) -> Result<ArrowWriter<File>, ImportError> {
+        let path = self
+            .stem
+            .with_extension(format!("{}.parquet", self.files.len()));
+        let file = File::create_new(&path).map_err(local(&path))?;
+        self.files.push(path);
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::ZSTD(ZstdLevel::default()))
+            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES))
+            .build();
+        ArrowWriter::try_new(file, Arc::clone(&self.schema), Some(properties))
+            .map_err(|error| self.failed(error))
+    }
+
+    /// Keeps the kind of an I/O error, so that a full disk gets its remedy.
+    fn failed(&self, error: ParquetError) -> ImportError {
+        let error = match error {
+            ParquetError::External(cause) => cause
+                .downcast()
+                .map_or_else(io::Error::other, |error| *error),
+            other => io::Error::other(other),
+        };
+        local(self.files.last().unwrap_or(&self.stem))(error)
+    }
+}

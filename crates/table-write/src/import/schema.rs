@@ -1,0 +1,320 @@
+//! The schema that the files are converted to: the union of their columns for a new table, or that of an existing table.
+
+use super::columns::{Column, Kind, Required, check_names, fold_case};
+use super::hive::Partition;
+use super::notes::Notes;
+use super::problem::{Problem, printable, type_option};
+use super::source::Source;
+use super::text::shape::Inference;
+use super::types::Types;
+use crate::import::ImportError;
+use arrow::datatypes::{Schema, SchemaRef};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// Most column names that a message lists.
+const NAMES_SHOWN: usize = 8;
+
+/// The columns of the table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Target {
+    pub(super) columns: Vec<Column>,
+    pub(super) required: Required,
+    /// Columns with a default value, which the import does not evaluate.
+    pub(super) defaults: HashSet<String>,
+}
+
+/// One column across all files.
+#[derive(Default)]
+struct Occurrences<'a> {
+    name: &'a str,
+    /// The distinct types in Parquet files, each with the first file that has it.
+    declared: Vec<(&'a Kind, &'a str)>,
+    is_in_text: bool,
+    partitions: Vec<&'a Partition>,
+}
+
+impl Target {
+    pub(super) fn arrow_schema(&self) -> SchemaRef {
+        let fields = self.columns.iter();
+        let fields = fields.map(|column| column.kind.field(&column.name, &[], &self.required));
+        Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+
+    /// The schema of a new table: every column that some file has, in a type that holds the values of all files.
+    pub(super) fn union(
+        sources: &[Source],
+        text: &Inference<'_>,
+        types: &Types,
+        notes: &Notes,
+    ) -> Result<Self, ImportError> {
+        check_related(sources)?;
+        let all = occurrences(sources, types)?;
+        let mut columns = Vec::with_capacity(all.len());
+        for column in &all {
+            let mut kind = match types.get(column.name) {
+                Some(given) => given.clone(),
+                None => column.common_kind(text, notes)?,
+            };
+            kind.settle();
+            columns.push(Column {
+                name: column.name.to_owned(),
+                kind,
+            });
+        }
+        check_names(&columns)?;
+        let target = Self {
+            columns,
+            ..Self::default()
+        };
+        target.check_missing(sources, notes)?;
+        Ok(target)
+    }
+
+    /// Checks by name that the files fit an existing table. Values are checked when they are converted.
+    pub(super) fn check(
+        &self,
+        sources: &[Source],
+        types: &Types,
+        notes: &Notes,
+    ) -> Result<(), ImportError> {
+        let kinds = self.columns.iter().map(|c| (fold_case(&c.name), &c.kind));
+        let kinds: HashMap<String, &Kind> = kinds.collect();
+        for source in sources {
+            let unknown = names(source).find(|name| !kinds.contains_key(&fold_case(name)));
+            if let Some(name) = unknown {
+                let is_partition = source.input.partitions.iter().any(|p| p.name == name);
+                let remedy = match is_partition {
+                    true => "pass --no-partition-columns to ignore folder names",
+                    false => {
+                        "rename it: --columns A,B,... names the columns of a CSV file, and with --header replaces its header"
+                    }
+                };
+                let known = listed(self.columns.iter().map(|c| c.name.as_str()));
+                let message = format!(
+                    "the table has no column '{}' (it has {known})",
+                    printable(name)
+                );
+                let remedy = format!("add the column to the table with an engine, or {remedy}");
+                return Err(Problem::new(message, remedy).in_file(&source.input.name));
+            }
+        }
+        for column in occurrences(sources, types)? {
+            let (name, given) = (column.name, types.get(column.name));
+            let Some(&kind) = kinds.get(&fold_case(name)) else {
+                continue;
+            };
+            if let Some(given) = given.filter(|given| *given != kind) {
+                let message =
+                    format!("--type: column '{name}' is {kind} in the table, not {given}");
+                return Err(ImportError::usage(
+                    message,
+                    "remove the option; --append uses the table's types",
+                ));
+            }
+            let other = column
+                .declared
+                .iter()
+                .find(|(found, _)| !found.converts_to(kind));
+            if let (Some((found, file)), None) = (other, given) {
+                let message =
+                    format!("column '{name}' is {found} in the file and {kind} in the table");
+                let remedy = match kind.data_type().is_nested() {
+                    true => "change the column in the file or in the table".to_owned(),
+                    false => format!(
+                        "pass {} to convert it",
+                        type_option(name, &kind.to_string())
+                    ),
+                };
+                return Err(Problem::new(message, remedy).in_file(file));
+            }
+        }
+        self.check_missing(sources, notes)
+    }
+
+    /// A column that a file lacks is null in its rows, if the table allows that.
+    fn check_missing(&self, sources: &[Source], notes: &Notes) -> Result<(), ImportError> {
+        for source in sources.iter().filter(|source| source.n_rows() > 0) {
+            let present: HashSet<String> = names(source).map(fold_case).collect();
+            let all = self.columns.iter().map(|column| column.name.as_str());
+            let missing: Vec<&str> = all
+                .filter(|name| !present.contains(&fold_case(name)))
+                .collect();
+            for name in &missing {
+                let why = match (
+                    self.required.contains(&[(*name).to_owned()][..]),
+                    self.defaults.contains(*name),
+                ) {
+                    (true, _) => "is required",
+                    (_, true) => "has a default value, which import does not apply",
+                    _ => continue,
+                };
+                let message = format!("the file has no column '{name}', which {why}");
+                return Err(
+                    Problem::new(message, "add the column to the file").in_file(&source.input.name)
+                );
+            }
+            if !missing.is_empty() {
+                let text = format!(
+                    "missing columns are filled with nulls: {}",
+                    listed(missing.into_iter())
+                );
+                notes.warn_about(&source.input.name, text);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Occurrences<'_> {
+    fn common_kind(&self, text: &Inference<'_>, notes: &Notes) -> Result<Kind, ImportError> {
+        let mut declared = Kind::Unknown;
+        for (kind, file) in &self.declared {
+            declared = declared
+                .widen(kind)
+                .ok_or_else(|| self.conflict(kind, file))?;
+        }
+        // Text has no type of its own: it is parsed as the type that the Parquet files declare.
+        if self.is_in_text && declared == Kind::Text {
+            return Ok(declared);
+        }
+        let in_text = if self.is_in_text {
+            text.kind(self.name)
+        } else {
+            Kind::Unknown
+        };
+        let mut kinds = self.partitions.iter().map(|partition| &partition.kind);
+        let inferred = kinds.try_fold(in_text, |all, kind| all.widen(kind));
+        let inferred = inferred.unwrap_or(Kind::Text);
+        if inferred == Kind::Text && declared == Kind::Unknown {
+            self.explain_text_partition(notes);
+        }
+        Ok(declared.widen(&inferred).unwrap_or(declared))
+    }
+
+    fn conflict(&self, kind: &Kind, file: &str) -> ImportError {
+        let mut earlier = self.declared.iter();
+        let other = earlier.find(|(other, _)| other.widen(kind).is_none());
+        let other = other.map_or_else(
+            || "another type in earlier files".to_owned(),
+            |(kind, file)| format!("{kind} in {file}"),
+        );
+        let remedy = match kind {
+            Kind::List(_) | Kind::Map(..) | Kind::Struct(_) => {
+                "import the files into separate tables".to_owned()
+            }
+            Kind::Timestamp | Kind::LocalTimestamp => {
+                format!(
+                    "pass {} to read timestamps without a zone as UTC",
+                    type_option(self.name, "timestamptz")
+                )
+            }
+            _ => format!(
+                "choose one type, such as {}",
+                type_option(self.name, "string")
+            ),
+        };
+        Problem::new(
+            format!("column '{}' is {kind} here and {other}", self.name),
+            remedy,
+        )
+        .in_file(file)
+    }
+
+    fn explain_text_partition(&self, notes: &Notes) {
+        let mut values = self.partitions.iter().filter_map(|p| p.value.as_deref());
+        if values.clone().all(|value| value.parse::<i64>().is_ok())
+            && let Some(value) = values.find(|value| value.len() > 1 && value.starts_with('0'))
+        {
+            notes.warn(format!(
+                "column '{}' stays text: the partition value '{value}' has a leading zero. Pass {} to convert the column",
+                self.name,
+                type_option(self.name, "long")
+            ));
+        }
+    }
+}
+
+/// The columns of a file, those of its folders included.
+fn names(source: &Source) -> impl Iterator<Item = &str> {
+    let partitions = source.input.partitions.iter().map(|p| p.name.as_str());
+    source
+        .columns()
+        .into_iter()
+        .map(|(name, _)| name)
+        .chain(partitions)
+}
+
+/// All columns in the order in which they appear, partition columns last.
+fn occurrences<'a>(
+    sources: &'a [Source],
+    types: &Types,
+) -> Result<Vec<Occurrences<'a>>, ImportError> {
+    let (mut all, mut index) = (Vec::<Occurrences<'a>>::new(), HashMap::new());
+    let mut slot = |all: &mut Vec<Occurrences<'a>>, name: &'a str| -> usize {
+        *index.entry(fold_case(name)).or_insert_with(|| {
+            all.push(Occurrences {
+                name,
+                ..Occurrences::default()
+            });
+            all.len() - 1
+        })
+    };
+    for source in sources {
+        for (name, declared) in source.columns() {
+            let at = slot(&mut all, name);
+            match declared {
+                None => all[at].is_in_text = true,
+                Some(column)
+                    if all[at]
+                        .declared
+                        .iter()
+                        .any(|(kind, _)| **kind == column.kind) => {}
+                Some(column) => all[at].declared.push((&column.kind, &source.input.name)),
+            }
+        }
+    }
+    for partition in sources.iter().flat_map(|source| &source.input.partitions) {
+        let at = slot(&mut all, &partition.name);
+        all[at].partitions.push(partition);
+    }
+    let names = all.iter().map(|column| column.name);
+    match types.unused(names.clone()) {
+        Some(name) => Err(ImportError::usage(
+            format!("--type: no file has a column '{name}'"),
+            format!("use one of {}", listed(names)),
+        )),
+        None => Ok(all),
+    }
+}
+
+/// A file that shares no column with the files before it was named by mistake, or has lost its header.
+fn check_related(sources: &[Source]) -> Result<(), ImportError> {
+    let mut known = HashSet::new();
+    for source in sources {
+        let own: Vec<String> = source
+            .columns()
+            .iter()
+            .map(|(name, _)| fold_case(name))
+            .collect();
+        if !known.is_empty() && !own.is_empty() && !own.iter().any(|name| known.contains(name)) {
+            let message = format!(
+                "the file has no column in common with {}",
+                sources[0].input.name
+            );
+            let remedy = "leave the file out; if it is a CSV file without a header, name the columns with --columns A,B,...";
+            return Err(Problem::new(message, remedy).in_file(&source.input.name));
+        }
+        known.extend(own);
+    }
+    Ok(())
+}
+
+pub(super) fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
+    let shown = names.by_ref().take(NAMES_SHOWN);
+    let shown: Vec<String> = shown.map(|name| format!("'{}'", printable(name))).collect();
+    match names.count() {
+        0 => shown.join(", "),
+        n_more => format!("{} and {n_more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,314 @@
+//! The two passes over a CSV file.
+
+mod rows;
+mod totals;
+
+use super::decode::{Charset, Decoded, with_charset};
+use super::layout::{self, Layout, Sample, is_typed};
+use super::profile::Position;
+use super::shape::Fields;
+use super::tokens::{Dialect, Escape, Record};
+use super::values::Values;
+use super::{BATCH_BYTES, Fault, Origin, TextOptions};
+use crate::import::ImportError;
+use crate::import::Progress;
+use crate::import::batch::{BATCH_ROWS, Batch, Destination, Sink};
+use crate::import::inputs::Input;
+use crate::import::notes::Notes;
+use crate::import::problem::{Problem, counted, printable};
+use rows::Rows;
+use std::collections::VecDeque;
+
+/// A CSV file after the first pass.
+pub(crate) struct CsvFile {
+    charset: Charset,
+    layout: Layout,
+    /// The fields that become columns, by position and name.
+    columns: Vec<(usize, String)>,
+    pub(crate) n_rows: u64,
+}
+
+/// What a pass needs besides the file's layout.
+#[derive(Clone, Copy)]
+struct Pass<'a> {
+    input: &'a Input,
+    options: &'a TextOptions,
+    charset: Charset,
+    progress: Option<&'a dyn Progress>,
+}
+
+/// One attempt at the first pass. Its findings count only if it reaches the end of the file.
+struct Scan<'a> {
+    pass: Pass<'a>,
+    layout: Layout,
+    fields: Fields,
+    names: Vec<String>,
+    /// For each field of a row, its index in `fields` and whether it is known to be a column.
+    slots: Vec<(usize, bool)>,
+    n_rows: u64,
+    header_has_quotes: bool,
+    swallowed: Option<Swallowed>,
+}
+
+/// How likely a quoted value that spans lines consists of rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Swallowed {
+    /// The lines have as many fields as rows.
+    Perhaps,
+    /// They also start with a number or date, like the row that holds them.
+    Surely,
+}
+
+impl CsvFile {
+    /// Reads the whole file and adds its values to the profiles in `fields`.
+    pub(crate) fn scan(
+        input: &Input,
+        options: &TextOptions,
+        fields: &mut Fields,
+        notes: &Notes,
+        progress: &dyn Progress,
+    ) -> Result<Self, Problem> {
+        let usual = match input.extension().as_str() {
+            "tsv" | "tab" => b'\t',
+            _ => b',',
+        };
+        let scan = with_charset(&input.path, &input.name, options, notes, |charset| {
+            let sample = Sample::read(Decoded::open(&input.path, charset, None)?)?;
+            let progress = Some(progress);
+            let pass = Pass {
+                input,
+                options,
+                charset,
+                progress,
+            };
+            pass.scan(&layout::detect(&sample, usual, options)?, fields)
+        })?;
+        for warning in &scan.layout.warnings {
+            notes.warn_about(&input.name, warning.clone());
+        }
+        let columns = scan.names.into_iter().enumerate();
+        let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
+        *fields = scan.fields;
+        Ok(Self {
+            charset: scan.pass.charset,
+            layout: scan.layout,
+            columns,
+            n_rows: scan.n_rows,
+        })
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|(_, name)| name.as_str())
+    }
+
+    pub(crate) fn description(&self) -> String {
+        let dialect = self.layout.dialect;
+        let quoting = match (dialect.quote, dialect.escape) {
+            (None, _) => ", no quoting",
+            (_, Escape::Backslash) => ", backslash escapes",
+            (_, Escape::Double) => "",
+        };
+        let padding = if dialect.trims {
+            ", spaces trimmed"
+        } else {
+            ""
+        };
+        let delimiter = shown(dialect.delimiter);
+        format!("Converting CSV (delimiter {delimiter}{quoting}{padding}) to Parquet")
+    }
+
+    /// Converts the rows and passes them on in batches.
+    pub(crate) fn read(
+        &self,
+        input: &Input,
+        to: &Destination<'_>,
+        sink: Sink<'_>,
+    ) -> Result<(), ImportError> {
+        let in_file = |problem: Problem| problem.in_file(&input.name);
+        let of_fault = |fault: Fault| in_file(fault.into_problem());
+        let pass = Pass {
+            input,
+            options: to.options,
+            charset: self.charset,
+            progress: Some(to.progress),
+        };
+        let mut rows = Rows::open(pass, &self.layout).map_err(of_fault)?;
+        let mut columns = Vec::with_capacity(self.columns.len());
+        for (_, name) in &self.columns {
+            let (field, readings) = to.column(name).map_err(in_file)?;
+            columns.push(Values::new(
+                field.data_type(),
+                readings.scalar(),
+                to.options,
+            ));
+        }
+        let (mut record, mut n_rows, mut n_bytes) = (Record::default(), 0, 0);
+        for n_left in (0..self.n_rows).rev() {
+            if !rows.next(&mut record).map_err(of_fault)? {
+                break;
+            }
+            for ((at, name), values) in self.columns.iter().zip(&mut columns) {
+                let position = || format!("line {}, column '{name}'", record.line);
+                let pushed = values.push(record.cell(*at));
+                pushed.map_err(|problem| in_file(problem.at(position())))?;
+            }
+            n_rows += 1;
+            n_bytes += record.n_bytes() + columns.len() * size_of::<i64>();
+            if n_rows == BATCH_ROWS || n_bytes >= BATCH_BYTES || n_left == 0 {
+                let arrays = columns.iter_mut().map(Values::finish);
+                let arrays: Vec<_> = arrays.collect::<Result<_, _>>().map_err(in_file)?;
+                let columns = self.names().map(str::to_owned).zip(arrays).collect();
+                sink(Batch { n_rows, columns })?;
+                (n_rows, n_bytes) = (0, 0);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn shown(delimiter: u8) -> String {
+    format!("'{}'", printable(&char::from(delimiter).to_string()))
+}
+
+impl<'a> Pass<'a> {
+    /// Scans with standard quoting. If that fails, tries the other ways of quoting that leave no doubt about the values.
+    fn scan(self, layout: &Layout, fields: &Fields) -> Result<Scan<'a>, Fault> {
+        let attempt = |dialect: Dialect| {
+            let mut scan = Scan {
+                pass: self,
+                layout: Layout {
+                    dialect,
+                    ..layout.clone()
+                },
+                fields: fields.clone(),
+                names: Vec::new(),
+                slots: Vec::new(),
+                n_rows: 0,
+                header_has_quotes: false,
+                swallowed: None,
+            };
+            (scan.run(), scan)
+        };
+        let (escape, quote) = (Escape::Backslash, None);
+        let (done, first) = attempt(layout.dialect);
+        // Most programs that write TSV never quote, so a quote in such a file is part of the value.
+        let may_be_literal = layout.dialect.delimiter == b'\t'
+            && self.options.quote.is_none()
+            && !first.header_has_quotes;
+        let literal = Dialect {
+            quote,
+            ..layout.dialect
+        };
+        let bad_quote = match done {
+            Err(Fault::Quote(bad_quote)) => bad_quote,
+            Ok(()) if may_be_literal && first.swallowed == Some(Swallowed::Surely) => {
+                let (done, scan) = attempt(literal);
+                return Ok(if done.is_ok() { scan } else { first });
+            }
+            other => return other.map(|()| first),
+        };
+        let may_escape = self.options.escape.is_none() && !bad_quote.follows_escapes;
+        let others = [
+            may_escape.then_some(Dialect {
+                escape,
+                ..layout.dialect
+            }),
+            (may_be_literal && !bad_quote.follows_escapes).then_some(literal),
+        ];
+        for dialect in others.into_iter().flatten() {
+            match attempt(dialect) {
+                (Ok(()), scan) => return Ok(scan),
+                (Err(fault @ Fault::Encoding { .. }), _) => return Err(fault),
+                _ => {}
+            }
+        }
+        Err(bad_quote.problem(&first.names).into())
+    }
+}
+
+impl Scan<'_> {
+    fn run(&mut self) -> Result<(), Fault> {
+        let options = self.pass.options;
+        let mut rows = Rows::open(self.pass, &self.layout)?;
+        let Some(first) = rows.first().cloned() else {
+            return Ok(());
+        };
+        self.header_has_quotes = (0..first.len()).any(|at| first.cell(at).origin == Origin::Quoted);
+        for (name, is_named) in rows.names(&mut self.layout.warnings)? {
+            self.slots.push((self.fields.index_of(&name), is_named));
+            self.names.push(name);
+        }
+        // The last rows are held back until it is known whether they are a footer.
+        let n_held = options.skip_footer.unwrap_or(1);
+        let (mut held, mut record) = (VecDeque::new(), Record::default());
+        while rows.next(&mut record)? {
+            held.push_back(std::mem::take(&mut record));
+            if held.len() > n_held {
+                record = held.pop_front().unwrap_or_default();
+                rows.check_width(&record, false)?;
+                self.add(&record);
+            }
+        }
+        if let Some(last) = held.pop_front().filter(|_| options.skip_footer.is_none()) {
+            let warnings = &mut Vec::new();
+            if options.keeps_all_rows || !totals::is_total(&last, self, warnings)? {
+                rows.check_width(&last, true)?;
+                self.add(&last);
+            }
+            self.layout.warnings.append(warnings);
+        }
+        self.layout.warnings.extend(rows.warnings());
+        Ok(())
+    }
+
+    fn add(&mut self, record: &Record) {
+        self.n_rows += 1;
+        let position = Position {
+            file: &self.pass.input.name,
+            line: record.line,
+            delimiter: Some(self.layout.dialect.delimiter),
+        };
+        for (at, (index, is_column)) in self.slots.iter_mut().enumerate() {
+            let cell = record.cell(at);
+            *is_column = *is_column || !cell.text.trim().is_empty();
+            if let Some(profile) = self.fields.at(*index).profile() {
+                profile.add(cell, position, self.pass.options);
+            }
+        }
+        if record.last_line > record.line && self.swallowed.is_none() {
+            self.check_swallowed_rows(record);
+        }
+    }
+
+    /// Two stray quotes make valid CSV in which the rows between them are one value. Warns where a value looks like that.
+    fn check_swallowed_rows(&mut self, record: &Record) {
+        let (delimiter, width) = (char::from(self.layout.dialect.delimiter), record.len());
+        let holds_rows = |at: &usize| {
+            let lines: Vec<&str> = record.cell(*at).text.lines().collect();
+            let starts_alike = |line: &&str| {
+                let first = line.split(delimiter).next().unwrap_or_default();
+                *at == 0 || is_typed(first) == is_typed(record.cell(0).text)
+            };
+            let n_delimiters = lines.iter().map(|line| line.matches(delimiter).count());
+            width > 1
+                && lines.len() > 1
+                && n_delimiters.sum::<usize>() == (lines.len() - 1) * (width - 1)
+                && lines[1..].iter().all(starts_alike)
+        };
+        if let Some(name) = (0..width)
+            .find(holds_rows)
+            .and_then(|at| self.names.get(at))
+        {
+            self.swallowed = Some(match is_typed(record.cell(0).text) {
+                true => Swallowed::Surely,
+                false => Swallowed::Perhaps,
+            });
+            self.layout.warnings.push(format!(
+                "line {}, column '{name}': a quoted value spans {} that look like rows. If the quotes are ordinary \
+                 characters, pass --quote none",
+                record.line,
+                counted(record.last_line - record.line + 1, "line"),
+            ));
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Numbers as people write them: with a decimal point or comma, thousands separators, and the signs of accounting.
+
+use super::is_digits;
+
+const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
+/// Thousands separators beside either decimal mark: spaces, no-break spaces and Swiss apostrophes.
+const GROUPING: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
+
+/// What separates the whole part from the fraction. The other one of the two may separate thousands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DecimalMark {
+    /// `1,234.5`
+    Point,
+    /// `1.234,5`
+    Comma,
+}
+
+/// A way of writing that a number column would not preserve. Such values convert only when the type is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Oddity {
+    LeadingZero,
+    PlusSign,
+    Currency,
+    /// `(12)`, `12-` or `12.`
+    Punctuation,
+    /// A string in JSON.
+    Quoted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Number<'a> {
+    pub(super) is_negative: bool,
+    /// With its thousands separators.
+    pub(super) whole: &'a str,
+    pub(super) fraction: &'a str,
+    /// From the `e` on; may be empty.
+    pub(super) exponent: &'a str,
+    pub(super) separator: Option<char>,
+    pub(super) oddity: Option<Oddity>,
+}
+
+impl DecimalMark {
+    pub(super) const BOTH: [Self; 2] = [Self::Point, Self::Comma];
+
+    /// The decimal mark, and the thousands separator that goes with it.
+    fn chars(self) -> (char, char) {
+        match self {
+            Self::Point => ('.', ','),
+            Self::Comma => (',', '.'),
+        }
+    }
+}
+
+impl<'a> Number<'a> {
+    pub(super) fn parse(text: &'a str, mark: DecimalMark) -> Option<Self> {
+        let (is_negative, text, mut oddity) = unsigned(text);
+        let (text, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
+        let power = exponent.get(1..);
+        if power.is_some_and(|p| !is_digits(p.strip_prefix(['+', '-']).unwrap_or(p))) {
+            return None;
+        }
+        let (mark, thousands) = mark.chars();
+        let (whole, fraction) = text.split_once(mark).unwrap_or((text, ""));
+        let separator = whole.chars().find(|c| !c.is_ascii_digit());
+        let is_whole = match separator {
+            None => !whole.is_empty() || (mark == '.' && !fraction.is_empty()),
+            Some(c) => (c == thousands || GROUPING.contains(&c)) && is_grouped(whole, c),
+        };
+        if !is_whole || !(fraction.is_empty() || is_digits(fraction)) {
+            return None;
+        }
+        if oddity == Some(Oddity::Punctuation) && !fraction.is_empty() {
+            oddity = None;
+        }
+        if whole.len() > 1 && whole.starts_with('0') {
+            oddity = Some(Oddity::LeadingZero);
+        } else if text.ends_with(mark) {
+            oddity = Some(Oddity::Punctuation);
+        }
+        Some(Self {
+            is_negative,
+            whole,
+            fraction,
+            exponent,
+            separator,
+            oddity,
+        })
+    }
+
+    fn whole_digits(&self) -> impl Iterator<Item = char> {
+        self.whole.chars().filter(char::is_ascii_digit)
+    }
+
+    /// Digits before the decimal mark, without leading zeros.
+    pub(super) fn n_whole_digits(&self) -> usize {
+        self.whole_digits().skip_while(|c| *c == '0').count()
+    }
+
+    /// As Rust reads and writes numbers.
+    pub(super) fn plain(&self) -> String {
+        let mut text = String::from(if self.is_negative { "-" } else { "" });
+        text.extend(self.whole_digits());
+        if self.whole.is_empty() {
+            text.push('0');
+        }
+        if !self.fraction.is_empty() {
+            text.push('.');
+            text.push_str(self.fraction);
+        }
+        text + self.exponent
+    }
+
+    /// The nearest double, unless the number is too large or too small for one.
+    pub(super) fn to_double(self) -> Option<f64> {
+        let value: f64 = self.plain().parse().ok()?;
+        (value.is_finite() && (value != 0.0 || self.is_zero())).then_some(value)
+    }
+
+    pub(super) fn is_zero(&self) -> bool {
+        self.n_whole_digits() == 0 && self.fraction.bytes().all(|digit| digit == b'0')
+    }
+
+    /// The number times ten to the power of `scale`, if that is an integer and fits.
+    pub(super) fn scaled(&self, scale: i8) -> Option<i128> {
+        let power: i64 = self.exponent.get(1..).map_or(Ok(0), str::parse).ok()?;
+        let fraction = self.fraction.trim_end_matches('0');
+        let mut value: i128 = 0;
+        for digit in self.whole_digits().chain(fraction.chars()) {
+            let digit = digit.to_digit(10)?.into();
+            value = value.checked_mul(10)?.checked_add(digit)?;
+        }
+        let shift = i64::from(scale) - i64::try_from(fraction.len()).ok()?;
+        let shift = shift.checked_add(power)?;
+        let factor = 10_i128.checked_pow(u32::try_from(shift.unsigned_abs()).ok()?)?;
+        let value = match shift >= 0 {
+            true => value.checked_mul(factor)?,
+            false => (value % factor == 0).then(|| value / factor)?,
+        };
+        Some(if self.is_negative { -value } else { value })
+    }
+
+    /// Whether a double keeps every digit of a number without an exponent.
+    pub(super) fn fits_double(&self) -> bool {
+        if self.whole.len() + self.fraction.len() <= f64::DIGITS as usize {
+            return true;
+        }
+        let fraction = self.fraction.trim_end_matches('0');
+        let written = Self { fraction, ..*self }.plain();
+        let value = written.parse::<f64>();
+        value.is_ok_and(|value| value.to_string() == written)
+    }
+
+    /// Whether it looks like a product code, such as `12E3`. Programs write `1.2E4`, `12e+3` or `1e5`.
+    pub(super) fn is_code(&self) -> bool {
+        let is_unsigned = self.exponent.get(1..).is_some_and(is_digits);
+        let is_normalised = self.exponent.starts_with('e') && self.whole.len() == 1;
+        is_unsigned && self.fraction.is_empty() && !is_normalised
+    }
+}
+
+/// Infinity as programs write it.
+pub(super) fn infinity(text: &str) -> Option<f64> {
+    let word = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let is_infinite = word.eq_ignore_ascii_case("inf") || word.eq_ignore_ascii_case("infinity");
+    is_infinite.then(|| text.parse().ok()).flatten()
+}
+
+/// Whether a value is a number followed by `%`, or by a space and a short word.
+pub(super) fn has_unit(text: &str) -> bool {
+    let number = text.strip_suffix('%').or_else(|| {
+        let (number, unit) = text.rsplit_once([' ', '\u{a0}'])?;
+        (unit.chars().count() <= 3).then_some(number)
+    });
+    number.is_some_and(|number| {
+        let mut marks = DecimalMark::BOTH.into_iter();
+        marks.any(|mark| Number::parse(number.trim_end(), mark).is_some())
+    })
+}
+
+/// Removes the sign and any currency symbol. Returns whether the number is negative.
+fn unsigned(text: &str) -> (bool, &str, Option<Oddity>) {
+    let mut oddity = None;
+    let mut without_currency = |text| {
+        let rest = str::strip_prefix(text, CURRENCIES).or(str::strip_suffix(text, CURRENCIES));
+        oddity = oddity.or(rest.map(|_| Oddity::Currency));
+        rest.map_or(text, str::trim)
+    };
+    let text = without_currency(text);
+    let in_brackets = text.strip_prefix('(').and_then(|t| t.strip_suffix(')'));
+    let (is_negative, text, sign) = if let Some(rest) = text.strip_prefix(['-', '−']) {
+        (true, rest, None)
+    } else if let Some(rest) = in_brackets.or(text.strip_suffix('-')) {
+        (true, rest, Some(Oddity::Punctuation))
+    } else if let Some(rest) = text.strip_prefix('+') {
+        (false, rest, Some(Oddity::PlusSign))
+    } else {
+        (false, text, None)
+    };
+    let text = without_currency(text);
+    (is_negative, text, oddity.or(sign))
+}
+
+/// Whether digits stand in groups of three, or in India's groups of two before the last three.
+fn is_grouped(whole: &str, separator: char) -> bool {
+    let Some((first, rest)) = whole.split_once(separator) else {
+        return false;
+    };
+    let has_groups_of = |size: usize| {
+        let mut groups = rest.rsplit(separator).enumerate();
+        let fits = |(at, group): (usize, &str)| group.len() == if at == 0 { 3 } else { size };
+        first.len() <= size && groups.all(|group| is_digits(group.1) && fits(group))
+    };
+    let is_indian = || separator == ',' && has_groups_of(2);
+    is_digits(first) && !first.starts_with('0') && (has_groups_of(3) || is_indian())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_readings() {
+        for (text, point, comma) in [
+            ("17", Some("17"), Some("17")),
+            ("1.250", Some("1.250"), Some("1250")),
+            ("1,250", Some("1250"), Some("1.250")),
+            ("0,250", None, Some("0.250")),
+            ("1234.567", Some("1234.567"), None),
+            ("-1,234.5", Some("-1234.5"), None),
+            ("1.234,5", None, Some("1234.5")),
+            ("1\u{a0}234,5", None, Some("1234.5")),
+            ("1'234.5", Some("1234.5"), None),
+            ("12,34,567", Some("1234567"), None),
+            ("−.5", Some("-0.5"), None),
+            ("(17.75)", Some("-17.75"), None),
+            ("17,75-", None, Some("-17.75")),
+            ("-$1,200.5", Some("-1200.5"), None),
+            ("3,50 €", None, Some("3.50")),
+            ("1,5E-3", None, Some("1.5E-3")),
+            ("1.2.3", None, None),
+            ("1,2,3", None, None),
+            ("--1", None, None),
+            ("1e", None, None),
+            ("e5", None, None),
+            (".", None, None),
+            ("-", None, None),
+            ("", None, None),
+        ] {
+            let found = DecimalMark::BOTH.map(|mark| Number::parse(text, mark).map(|n| n.plain()));
+            let found = found.each_ref().map(Option::as_deref);
+            assert_eq!(found, [point, comma], "{text}");
+        }
+    }
+
+    #[test]
+    fn scaling_never_rounds() {
+        for (text, scale, expected) in [
+            ("1.50", 1, Some(15)),
+            ("1.55", 1, None),
+            ("15e-2", 1, None),
+            ("-1.5e3", 0, Some(-1500)),
+            ("1500e-2", 0, Some(15)),
+            ("007", 2, Some(700)),
+            ("1e99", 0, None),
+            ("1e99999999999999999999", 0, None),
+        ] {
+            let number = Number::parse(text, DecimalMark::Point).unwrap();
+            assert_eq!(number.scaled(scale), expected, "{text}");
+        }
+    }
+}

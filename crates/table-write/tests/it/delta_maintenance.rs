@@ -1,0 +1,549 @@
+//! Tables that are looked after, also while others write to them.
+
+use crate::support::{EPOCH, Lake, metadata, metadata_with, protocol, remove};
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
+use arrow::datatypes::Int64Type;
+use async_trait::async_trait;
+use bytes::Bytes;
+use lakeport_env::{Clock, SystemClock};
+use lakeport_iceberg::DeletedRows;
+use lakeport_table_write::{
+    COMMIT_TIME, Compacted, Garbage, TableWriter, Upkeep, UpkeepError, WrittenNew,
+};
+use lakeport_tables::{
+    At, Body, ListFrom, ListPage, MemoryTableStore, ObjectFacts, StoreError, TableStore,
+};
+use lakeport_types::TimestampMs;
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use serde_json::{Value, json};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tempfile::TempDir;
+
+const TARGET_BYTES: u64 = 1 << 20;
+const WEEK: Duration = Duration::from_hours(7 * 24);
+
+/// Upkeep of the table, with a folder for its files.
+fn open_by(lake: &Lake, store: Arc<dyn TableWriter>) -> (Upkeep, TempDir) {
+    let scratch = tempfile::tempdir().unwrap();
+    let handle = tokio::runtime::Handle::current();
+    let path = scratch.path().to_owned();
+    let upkeep = Upkeep::new(store, lake.table.clone(), path, handle).unwrap();
+    (upkeep, scratch)
+}
+
+fn open(lake: &Lake) -> (Upkeep, TempDir) {
+    open_by(lake, lake.store.clone())
+}
+
+async fn compact(upkeep: &Upkeep) -> Result<Compacted, UpkeepError> {
+    let plan = upkeep.plan_compaction(TARGET_BYTES).await?;
+    upkeep.compact(plan, |_| ()).await
+}
+
+/// Writes a data file with these numbers, and returns the line that adds it.
+fn data(lake: &Lake, path: &str, numbers: Range<i64>, deleted: &[u64]) -> Value {
+    let column: ArrayRef = Arc::new(Int64Array::from_iter_values(numbers.clone()));
+    let batch = RecordBatch::try_from_iter([("n", column)]).unwrap();
+    let mut bytes = Vec::new();
+    let mut writer = ArrowWriter::try_new(&mut bytes, batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    writer.close().unwrap();
+    let size = bytes.len();
+    lake.put(path, bytes);
+    let partition = path
+        .split_once('/')
+        .map(|(folder, _)| folder.replace("p=", ""));
+    let mut add = json!({
+        "path": path, "partitionValues": {"p": partition}, "size": size, "dataChange": true,
+        "modificationTime": EPOCH, "stats": json!({"numRecords": numbers.count()}).to_string(),
+    });
+    if !deleted.is_empty() {
+        let rows: DeletedRows = deleted.iter().copied().collect();
+        let inline = rows.to_inline();
+        add["deletionVector"] = json!({"storageType": "i", "pathOrInlineDv": inline.text,
+            "sizeInBytes": inline.len, "cardinality": rows.len()});
+    }
+    json!({ "add": add })
+}
+
+/// The lines of a first commit.
+fn table(head: &[Value], files: &[Value]) -> Vec<Value> {
+    [head, files].concat()
+}
+
+fn with_vectors() -> Value {
+    let features = ["deletionVectors"];
+    json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": features,
+        "writerFeatures": features}})
+}
+
+/// The numbers in all live files of a partition, none of which may have deleted rows.
+async fn numbers(lake: &Lake, partition: &str) -> Vec<i64> {
+    let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+    let mut files = lake.reader.files(&snapshot).await.unwrap();
+    let mut numbers = Vec::new();
+    while let Some(batch) = files.next().await {
+        for row in batch.unwrap().rows() {
+            assert_eq!(row.deletion_vector(), None, "{}", row.path());
+            if row.partition_values().next() != Some(("p", Some(partition))) {
+                continue;
+            }
+            let key = lake.table.resolve(row.path()).unwrap();
+            let bytes = lake.store.get("lake", &key).unwrap();
+            assert_eq!(bytes.len() as u64, row.size());
+            let rows = ParquetRecordBatchReaderBuilder::try_new(bytes).unwrap();
+            for batch in rows.build().unwrap() {
+                let batch = batch.unwrap();
+                numbers.extend(batch.column(0).as_primitive::<Int64Type>().values());
+            }
+        }
+    }
+    numbers.sort_unstable();
+    numbers
+}
+
+fn last_entry(lake: &Lake, version: u64) -> Vec<Value> {
+    let key = lake.table.key(&format!("_delta_log/{version:020}.json"));
+    let entry = lake.store.get("lake", &key).unwrap();
+    let lines = std::str::from_utf8(&entry).unwrap().lines();
+    lines
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_files_and_deleted_rows_become_one_file_of_each_partition() {
+    let lake = Lake::new();
+    let files = [
+        data(&lake, "p=a/1", 0..5, &[]),
+        data(&lake, "p=a/2", 5..10, &[0, 4]),
+        data(&lake, "p=b/1", 10..12, &[]),
+        data(&lake, "p=c/1", 20..22, &[0, 1]),
+    ];
+    lake.commit(0, &table(&[with_vectors(), metadata()], &files));
+    let (upkeep, _scratch) = open(&lake);
+    let plan = upkeep.plan_compaction(TARGET_BYTES).await.unwrap();
+    assert_eq!(
+        (plan.n_files(), plan.n_new_files(), plan.is_partial),
+        (3, 2, false)
+    );
+    let done = upkeep.compact(plan, |_| ()).await.unwrap();
+    // Of the last partition no row is left, and no file either.
+    assert_eq!(
+        (done.version, done.n_removed, done.n_added, done.n_left),
+        (Some(1), 3, 1, 0)
+    );
+    assert_eq!(numbers(&lake, "a").await, [0, 1, 2, 3, 4, 6, 7, 8]);
+    assert_eq!(numbers(&lake, "b").await, [10, 11]);
+    assert_eq!(numbers(&lake, "c").await, [0_i64; 0]);
+    let entry = last_entry(&lake, 1);
+    let added = entry.iter().find(|line| !line["add"].is_null()).unwrap();
+    let added = &added["add"];
+    assert_eq!(added["dataChange"], false);
+    assert!(
+        added["path"].as_str().unwrap().starts_with("p=a/part-"),
+        "{added}"
+    );
+    let stats: Value = serde_json::from_str(added["stats"].as_str().unwrap()).unwrap();
+    assert_eq!(
+        (&stats["numRecords"], &stats["maxValues"]["n"]),
+        (&json!(8), &json!(8))
+    );
+    // Earlier versions have their files, and a second time there is nothing to do.
+    assert_eq!(lake.paths(At::Version(0)).await.unwrap().len(), 4);
+    assert_eq!(compact(&upkeep).await.unwrap(), Compacted::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn others_write_in_between() {
+    let lake = Lake::new();
+    let files: Vec<Value> = ["p=a/1", "p=a/2", "p=b/1", "p=b/2"]
+        .iter()
+        .zip(0..)
+        .map(|(path, n)| data(&lake, path, n..n + 1, &[]))
+        .collect();
+    lake.commit(0, &table(&[protocol(), metadata()], &files));
+    let (upkeep, _scratch) = open(&lake);
+    let plan = upkeep.plan_compaction(TARGET_BYTES).await.unwrap();
+    // One file more, and one less: what was to become one with that stays as it is.
+    lake.commit(1, &[data(&lake, "p=a/3", 7..8, &[])]);
+    lake.commit(2, &[remove("p=b/1")]);
+    let done = upkeep.compact(plan, |_| ()).await.unwrap();
+    assert_eq!(
+        (done.version, done.n_removed, done.n_added, done.n_left),
+        (Some(3), 2, 1, 2)
+    );
+    assert_eq!(numbers(&lake, "a").await, [0, 1, 7]);
+    assert_eq!(numbers(&lake, "b").await, [3]);
+    assert_eq!(last_entry(&lake, 3)[0]["commitInfo"]["readVersion"], 2);
+    // The file that nobody will have is gone.
+    assert_eq!(lake.store.keys("lake", "some/table/p=b/part-"), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_columns_or_properties_end_it() {
+    let lake = Lake::new();
+    let files = [
+        data(&lake, "p=a/1", 0..1, &[]),
+        data(&lake, "p=a/2", 1..2, &[]),
+    ];
+    lake.commit(0, &table(&[protocol(), metadata()], &files));
+    let (upkeep, _scratch) = open(&lake);
+    let plan = upkeep.plan_compaction(TARGET_BYTES).await.unwrap();
+    lake.commit(
+        1,
+        &[metadata_with(&["p"], json!({"delta.appendOnly": "true"}))],
+    );
+    let ended = upkeep.compact(plan, |_| ()).await;
+    assert!(
+        matches!(ended, Err(UpkeepError::Overtaken { .. })),
+        "{ended:?}"
+    );
+    assert_eq!(lake.paths(At::Latest).await.unwrap(), ["p=a/1", "p=a/2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_in_the_log_go_on() {
+    let lake = Lake::new();
+    let features = json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 7,
+        "writerFeatures": ["inCommitTimestamp"]}});
+    let properties = metadata_with(&["p"], json!({"delta.enableInCommitTimestamps": "true"}));
+    // A clock that was wrong by a century.
+    let time = EPOCH + 100 * 365 * 86_400_000;
+    let info = json!({"commitInfo": {"timestamp": time, "inCommitTimestamp": time}});
+    let files = [
+        data(&lake, "p=a/1", 0..1, &[]),
+        data(&lake, "p=a/2", 1..2, &[]),
+    ];
+    lake.commit(0, &table(&[info, features, properties], &files));
+    let (upkeep, _scratch) = open(&lake);
+    assert_eq!(compact(&upkeep).await.unwrap().version, Some(1));
+    let entry = last_entry(&lake, 1);
+    assert_eq!(entry[0]["commitInfo"]["inCommitTimestamp"], time + 1);
+    assert_eq!(numbers(&lake, "a").await, [0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_would_not_be_kept_right_is_refused_by_name() {
+    for feature in ["rowTracking", "clustering", "fromTheFuture"] {
+        let lake = Lake::new();
+        let features = ["domainMetadata", feature];
+        let protocol = json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 7,
+            "writerFeatures": features}});
+        lake.commit(0, &[protocol, metadata()]);
+        let (upkeep, _scratch) = open(&lake);
+        let refused = compact(&upkeep).await.unwrap_err().to_string();
+        assert!(refused.contains(&format!("'{feature}'")), "{refused}");
+        let swept = upkeep.find_garbage(WEEK, COMMIT_TIME).await;
+        assert_eq!(swept.is_err(), feature == "fromTheFuture", "{feature}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_takes_the_place_of_the_log() {
+    let lake = Lake::new();
+    let files = [
+        data(&lake, "p=a/1", 0..1, &[]),
+        data(&lake, "p=a/2", 1..2, &[]),
+    ];
+    lake.commit(0, &[protocol(), metadata(), files[0].clone()]);
+    lake.commit(1, &[files[1].clone(), remove("p=a/1")]);
+    let (upkeep, _scratch) = open(&lake);
+    let made = upkeep.checkpoint().await.unwrap();
+    assert_eq!(
+        (made.version, made.written.map(|(n_files, _)| n_files)),
+        (1, Some(1))
+    );
+    assert_eq!(upkeep.checkpoint().await.unwrap().written, None);
+    for version in 0..2 {
+        let key = lake.table.key(&format!("_delta_log/{version:020}.json"));
+        lake.store.delete("lake", &key);
+    }
+    lake.commit(2, &[data(&lake, "p=a/3", 2..3, &[])]);
+    assert_eq!(numbers(&lake, "a").await, [1, 2]);
+}
+
+fn keys(garbage: &Garbage) -> Vec<String> {
+    let files = garbage.files().unwrap().map(Result::unwrap);
+    files
+        .map(|file| file.key.replace("some/table/", ""))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_nothing_needs() {
+    let lake = Lake::new();
+    let now = TimestampMs(u64::MAX / 2);
+    let removed_now = |path: &str| {
+        let mut line = remove(path);
+        line["remove"]["deletionTimestamp"] = json!(now.0);
+        line
+    };
+    let files: Vec<Value> = ["p=a/live", "p=a/old", "p=a/young"]
+        .iter()
+        .map(|path| data(&lake, path, 0..1, &[]))
+        .collect();
+    lake.commit(0, &table(&[protocol(), metadata()], &files));
+    lake.commit(1, &[remove("p=a/old"), removed_now("p=a/young")]);
+    for stray in [
+        "_change_data/cdc.parquet",
+        "deletion_vector_1.bin",
+        "p=a/lost.parquet",
+        // None of its business.
+        "_tmp/x.parquet",
+        "notes.txt",
+        "inner/_delta_log/00000000000000000000.json",
+        "inner/x.parquet",
+        "inner.parquet",
+    ] {
+        lake.put(stray, "x");
+    }
+    lake.store
+        .put("lake", "some/table/p=a/new.parquet", "x", now);
+    lake.store
+        .put("lake", "some/table2/x.parquet", "x", TimestampMs(EPOCH));
+    let (upkeep, _scratch) = open(&lake);
+    // Data files without an ending are not found, so nothing says that they may go.
+    let expected = [
+        "_change_data/cdc.parquet",
+        "deletion_vector_1.bin",
+        "inner.parquet",
+        "p=a/lost.parquet",
+    ];
+    let garbage = upkeep.find_garbage(WEEK, COMMIT_TIME).await.unwrap();
+    assert_eq!(keys(&garbage), expected);
+    assert_eq!((garbage.n_files, garbage.bytes), (4, 4));
+    let before = lake.store.keys("lake", "some/").len();
+    // Somebody brings one of them back in the meantime.
+    lake.commit(2, &[data(&lake, "p=a/lost.parquet", 5..6, &[])]);
+    assert_eq!(upkeep.delete(&garbage, |_| ()).await.unwrap(), (3, 3));
+    assert_eq!(lake.store.keys("lake", "some/").len(), before + 1 - 3);
+    assert_eq!(numbers(&lake, "a").await, [0, 5]);
+    let again = upkeep.find_garbage(WEEK, COMMIT_TIME).await.unwrap();
+    assert_eq!((again.n_files, keys(&again)), (0, Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_files_stay_for_their_time() {
+    let lake = Lake::new();
+    let files = ["old.parquet", "young.parquet"].map(|path| data(&lake, path, 0..1, &[]));
+    lake.commit(
+        0,
+        &table(&[protocol(), metadata_with(&[], json!({}))], &files),
+    );
+    let mut young = remove("young.parquet");
+    young["remove"]["deletionTimestamp"] = json!(u64::MAX / 2);
+    lake.commit(1, &[remove("old.parquet"), young]);
+    let (upkeep, _scratch) = open(&lake);
+    assert_eq!(
+        keys(&upkeep.find_garbage(WEEK, COMMIT_TIME).await.unwrap()),
+        ["old.parquet"]
+    );
+    // A checkpoint remembers the young one, and no other.
+    upkeep.checkpoint().await.unwrap();
+    let (upkeep, _scratch) = open(&lake);
+    assert_eq!(
+        keys(&upkeep.find_garbage(WEEK, COMMIT_TIME).await.unwrap()),
+        ["old.parquet"]
+    );
+    // The log can't say more than it remembers.
+    let longer = upkeep.find_garbage(2 * WEEK, COMMIT_TIME).await;
+    assert!(matches!(longer, Err(UpkeepError::Refused { .. })));
+}
+
+/// What a job writes before it commits looks like a file that nobody needs.
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_somebody_may_be_about_to_commit() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    let lake = Lake::new();
+    let removed = data(&lake, "removed.parquet", 0..1, &[]);
+    let head = [protocol(), metadata_with(&[], json!({}))];
+    lake.commit(0, &table(&head, &[removed]));
+    lake.commit(1, &[remove("removed.parquet")]);
+    let hour_ago = TimestampMs(SystemClock::new().wall().0 - 3_600_000);
+    for name in ["removed.parquet", "written.parquet"] {
+        let key = lake.table.key(name);
+        lake.store.put("lake", &key, "x", hour_ago);
+    }
+    let (upkeep, _scratch) = open(&lake);
+    // The log says that nobody is about to commit the first.
+    let garbage = upkeep.find_garbage(MINUTE, COMMIT_TIME).await.unwrap();
+    assert_eq!(keys(&garbage), ["removed.parquet"]);
+    assert_eq!((garbage.n_files, garbage.n_uncommitted), (1, 1));
+    let garbage = upkeep.find_garbage(MINUTE, Duration::ZERO).await.unwrap();
+    assert_eq!(keys(&garbage), ["removed.parquet", "written.parquet"]);
+    assert_eq!((garbage.n_files, garbage.n_uncommitted), (2, 0));
+    let garbage = upkeep.find_garbage(WEEK, Duration::ZERO).await.unwrap();
+    assert_eq!(keys(&garbage), [""; 0]);
+}
+
+/// No version removes them, so the log can only say which version has written them down.
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_rows_go_with_their_version() {
+    const HOURS: Duration = Duration::from_hours(2);
+    let cdc = |path: &str| {
+        let partition = json!({"p": "a"});
+        json!({"cdc": {"path": path, "partitionValues": partition, "size": 1, "dataChange": false}})
+    };
+    let lake = Lake::new();
+    let now = SystemClock::new().wall().0;
+    let hours_ago = |hours: u64| now - hours * 3_600_000;
+    let written = [
+        "_change_data/lost.parquet",
+        "_change_data/p=a/old%201.parquet",
+        "_change_data/slow.parquet",
+    ];
+    for name in written {
+        let key = lake.table.key(&name.replace("%20", " "));
+        lake.store.put("lake", &key, "x", TimestampMs(hours_ago(5)));
+    }
+    lake.commit_at(0, hours_ago(6), &[protocol(), metadata()]);
+    lake.commit_at(1, hours_ago(4), &[cdc(written[1])]);
+    // A job that took hours, and so many versions since that their times are not in one list.
+    lake.commit_at(2, hours_ago(1), &[cdc(written[2])]);
+    for version in 3..600 {
+        lake.commit_at(version, now, &[json!({"commitInfo": {}})]);
+    }
+    let (upkeep, _scratch) = open(&lake);
+    let garbage = upkeep.find_garbage(HOURS, COMMIT_TIME).await.unwrap();
+    assert_eq!(keys(&garbage), ["_change_data/p=a/old 1.parquet"]);
+    assert_eq!((garbage.n_files, garbage.n_uncommitted), (1, 1));
+    let garbage = upkeep.find_garbage(HOURS, Duration::ZERO).await.unwrap();
+    assert_eq!(garbage.n_files, 2);
+    // One of them is committed after all.
+    lake.commit_at(600, now, &[cdc(written[0])]);
+    assert_eq!(upkeep.delete(&garbage, |_| ()).await.unwrap(), (1, 1));
+    let left = lake.store.keys("lake", "some/table/_change_data/");
+    let expected = [written[0], written[2]].map(|name| lake.table.key(name));
+    assert_eq!(left, expected);
+}
+
+/// Had the names in the log another meaning than it seems, everything would be garbage.
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_goes_when_files_of_the_table_are_not_found() {
+    let lake = Lake::new();
+    let add = data(&lake, "p=a/1", 0..1, &[]);
+    lake.commit(0, &[protocol(), metadata(), add]);
+    lake.put("p=a/stray.parquet", "x");
+    lake.store.delete("lake", "some/table/p=a/1");
+    let (upkeep, _scratch) = open(&lake);
+    let refused = upkeep.find_garbage(WEEK, COMMIT_TIME).await;
+    assert!(matches!(refused, Err(UpkeepError::Refused { .. })));
+}
+
+/// What a store does with a new object instead of saying that it is there.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// Writes it, and says nothing.
+    Silent,
+    /// Loses it, and says nothing.
+    Lost,
+    /// Takes the first one for a clash with another, and writes it when something comes again.
+    Late,
+    /// Writes it, refuses it as if it were there before, and does not let it be read.
+    Closed,
+}
+
+/// A store that does not say what became of new objects.
+struct Faulty {
+    store: Arc<MemoryTableStore>,
+    fault: Fault,
+    /// The first one that was to be written.
+    first: OnceLock<Bytes>,
+}
+
+#[async_trait]
+impl TableStore for Faulty {
+    async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
+        self.store.head(bucket, key).await
+    }
+
+    async fn read(
+        &self,
+        bucket: &str,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
+        if self.fault == Fault::Closed && key.ends_with("1.json") {
+            let what = "no answer".to_owned();
+            return Err(StoreError::Unavailable { what });
+        }
+        self.store.read(bucket, key, range).await
+    }
+
+    async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
+        self.store.list(request).await
+    }
+}
+
+#[async_trait(?Send)]
+impl TableWriter for Faulty {
+    async fn write_file(&self, bucket: &str, key: &str, file: &Path) -> Result<(), StoreError> {
+        self.store.write_file(bucket, key, file).await
+    }
+
+    async fn write(&self, bucket: &str, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.store.write(bucket, key, bytes).await
+    }
+
+    async fn write_new(
+        &self,
+        bucket: &str,
+        key: &str,
+        bytes: Bytes,
+    ) -> Result<WrittenNew, StoreError> {
+        let written = match self.fault {
+            Fault::Silent | Fault::Closed => Some(&bytes),
+            Fault::Lost => None,
+            Fault::Late => self.first.get(),
+        };
+        if let Some(written) = written {
+            self.store.write(bucket, key, written.clone()).await?;
+        }
+        self.first.get_or_init(|| bytes);
+        if matches!(self.fault, Fault::Late | Fault::Closed) {
+            return Ok(WrittenNew::Exists);
+        }
+        let what = "no answer".to_owned();
+        Ok(WrittenNew::Unknown { what })
+    }
+
+    async fn list_below(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
+        self.store.list_below(request).await
+    }
+
+    async fn delete_all(&self, bucket: &str, keys: &[String]) -> Result<(), StoreError> {
+        self.store.delete_all(bucket, keys).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_without_an_answer_is_looked_for() {
+    for fault in [Fault::Silent, Fault::Lost, Fault::Late, Fault::Closed] {
+        let lake = Lake::new();
+        let files = [
+            data(&lake, "p=a/1", 0..1, &[]),
+            data(&lake, "p=a/2", 1..2, &[]),
+        ];
+        lake.commit(0, &table(&[protocol(), metadata()], &files));
+        let store = Faulty {
+            store: Arc::clone(&lake.store),
+            fault,
+            first: OnceLock::new(),
+        };
+        let (upkeep, _scratch) = open_by(&lake, Arc::new(store));
+        let is_known = match compact(&upkeep).await {
+            Ok(done) => done.version == Some(1),
+            Err(UpkeepError::Unknown { version: 1, .. }) => false,
+            Err(other) => panic!("{fault:?}: {other:?}"),
+        };
+        assert_eq!(is_known, matches!(fault, Fault::Silent | Fault::Late));
+        // It may still come, so what it names has to be there.
+        assert_eq!(lake.store.keys("lake", "some/table/p=a/part-").len(), 1);
+        assert_eq!(numbers(&lake, "a").await, [0, 1]);
+    }
+}
