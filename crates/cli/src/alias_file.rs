@@ -56,7 +56,7 @@ impl AliasFile {
         let base = named("XDG_CONFIG_HOME").or_else(|| named("HOME").map(|h| h.join(".config")));
         let base = base.ok_or_else(|| {
             ClientError::usage(
-                "there is no place for aliases",
+                "cannot find a folder for the alias file",
                 "set HOME or XDG_CONFIG_HOME",
             )
         })?;
@@ -86,7 +86,7 @@ impl AliasFile {
             serde_json::from_slice(&bytes).map_err(|e| malformed(e.to_string()))?;
         if content.version != VERSION {
             return Err(malformed(format!(
-                "version {} is not known here",
+                "version {} is not supported",
                 content.version
             )));
         }

@@ -6,14 +6,14 @@ use std::io::{IsTerminal, Write};
 /// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
 pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {
     let unsaid = |what: &str| {
-        let remedy = format!("say {flag} to do it without being asked");
+        let remedy = format!("pass {flag} to skip the confirmation prompt");
         Err(ClientError::usage(
             format!("{what}: nothing was done"),
             remedy,
         ))
     };
     if !std::io::stdin().is_terminal() {
-        return unsaid("nobody is there to say yes");
+        return unsaid("confirmation is required, but standard input is not a terminal");
     }
     // Nowhere is left to ask when stderr is gone; the answer is then no.
     let _ = write!(std::io::stderr(), "{question} [y/N] ");

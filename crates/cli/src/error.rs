@@ -31,7 +31,7 @@ pub enum ClientError {
         name: String,
     },
     /// A command that is known and not part of this version.
-    #[error("{what}: not part of this version")]
+    #[error("{what}: not supported in this version")]
     NotImplemented {
         /// What is asked for.
         what: &'static str,
@@ -61,7 +61,7 @@ pub enum ClientError {
         cause: String,
     },
     /// The request may or may not have been carried out.
-    #[error("{url} did not answer, so it is not known whether it was done: {cause}")]
+    #[error("{url} did not respond, so the outcome of the request is unknown: {cause}")]
     OutcomeUnknown {
         /// The endpoint.
         url: String,
@@ -81,7 +81,7 @@ pub enum ClientError {
         remedy: String,
     },
     /// An answer that no Lakeport server gives.
-    #[error("{url} answered {status} in a form that is not Lakeport's: {cause}")]
+    #[error("{url} sent a response (status {status}) that is not Lakeport's: {cause}")]
     Foreign {
         /// The endpoint.
         url: String,
@@ -166,9 +166,9 @@ impl ClientError {
         match self {
             Self::Usage { remedy, .. } => remedy.clone(),
             Self::NoSuchAlias(name) => {
-                format!("`lakeport alias set {name} URL KEY SECRET`; `lakeport alias list` shows those there are")
+                format!("`lakeport alias set {name} URL KEY SECRET`; `lakeport alias list` lists the aliases")
             }
-            Self::NotImplemented { .. } => "`lakeport table --help` lists what there is".to_owned(),
+            Self::NotImplemented { .. } => "`lakeport table --help` lists the supported commands".to_owned(),
             Self::Network { cause, .. } if cause.contains("certificate") => {
                 remedy_of_certificate(cause).to_owned()
             }
@@ -177,7 +177,7 @@ impl ClientError {
                     .to_owned()
             }
             Self::OutcomeUnknown { .. } => {
-                "look with `info` or `list` whether it was done before trying again".to_owned()
+                "check with `info` or `list` whether it took effect before trying again".to_owned()
             }
             Self::Foreign { .. } => {
                 "check that the URL of the alias names a Lakeport server and its S3 port: `lakeport alias list`"
@@ -186,7 +186,7 @@ impl ClientError {
             Self::Refused { code, remedy, .. } if remedy.is_empty() => remedy_of_code(code).to_owned(),
             Self::Refused { remedy, .. } => remedy.clone(),
             Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
-            Self::NotFound { .. } => "`list` shows those there are".to_owned(),
+            Self::NotFound { .. } => "`list` shows the existing names".to_owned(),
             Self::Local { source, .. } => remedy_of_kind(source.kind()).to_owned(),
             Self::JobFailed { .. } | Self::Interrupted => String::new(),
         }
@@ -232,9 +232,9 @@ fn exit_code_of_status(status: u16, code: &str) -> u8 {
 /// What to do about a failure of this machine.
 fn remedy_of_kind(kind: ErrorKind) -> &'static str {
     match kind {
-        ErrorKind::NotFound => "check how its name is written",
+        ErrorKind::NotFound => "check the spelling of the file name",
         ErrorKind::StorageFull => {
-            "make room there; TMPDIR names another folder for temporary files"
+            "free some disk space, or set TMPDIR to another folder for temporary files"
         }
         _ => "",
     }
@@ -243,16 +243,15 @@ fn remedy_of_kind(kind: ErrorKind) -> &'static str {
 /// What to do about a server whose certificate is refused.
 fn remedy_of_certificate(cause: &str) -> &'static str {
     if cause.contains("CaUsedAsEndEntity") {
-        "it is the certificate of an authority, as `openssl req -x509` makes them by itself, and no --ca-file makes it \
-         a server's: make another one with `-addext basicConstraints=critical,CA:FALSE -addext \
-         subjectAltName=DNS:NAME`, or trust any with --insecure"
+        "the server uses a CA certificate, which `openssl req -x509` creates by default, and --ca-file cannot fix that: \
+         create another one with `-addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:NAME`, or skip \
+         verification with --insecure"
     } else if cause.contains("not valid for name") {
-        "write the URL with a name that the certificate has, or make one with `subjectAltName=DNS:NAME`; --insecure \
-         trusts any"
+        "use a host name that the certificate covers, or create one with `subjectAltName=DNS:NAME`; --insecure skips verification"
     } else if cause.contains("expired") {
-        "renew the certificate of the server, or trust any with --insecure"
+        "renew the certificate of the server, or skip verification with --insecure"
     } else {
-        "name the authority that signed the server's certificate with --ca-file FILE, or trust any with --insecure"
+        "pass the CA that signed the server's certificate with --ca-file FILE, or skip verification with --insecure"
     }
 }
 
@@ -265,17 +264,17 @@ fn remedy_of_code(code: &str) -> &'static str {
         | "NotAuthorizedException" => {
             "the credentials of the alias are wrong: `lakeport alias set NAME URL KEY SECRET`"
         }
-        "RequestTimeTooSkewed" => "set the clock of this machine and of the server by NTP",
+        "RequestTimeTooSkewed" => "synchronise the clocks of this machine and the server with NTP",
         "AccessDenied" | "ForbiddenException" => {
             "ask an administrator for a policy that allows the action"
         }
-        "AlreadyExists" => "choose another name, or change what is there with `update`",
-        "Changed" => "look again, then repeat the change",
+        "AlreadyExists" => "choose another name, or change the existing one with `update`",
+        "Changed" => "check the current state, then repeat the change",
         "Unavailable" | "ServiceUnavailableException" | "TooManyRequestsException" => {
             "try again; `lakeport admin cluster health ALIAS` says what is wrong with the store"
         }
         "OutcomeUnknown" | "CommitStateUnknownException" => {
-            "look with `info` or `list` whether it was done before trying again"
+            "check with `info` or `list` whether it took effect before trying again"
         }
         _ => remedy_of_catalog_code(code),
     }
@@ -285,23 +284,22 @@ fn remedy_of_code(code: &str) -> &'static str {
 fn remedy_of_catalog_code(code: &str) -> &'static str {
     match code {
         "NoSuchWarehouseException" => {
-            "`lakeport table warehouse create ALIAS/WAREHOUSE` makes one; `lakeport table warehouse list ALIAS` shows \
-             those there are"
+            "`lakeport table warehouse create ALIAS/WAREHOUSE` creates one; `lakeport table warehouse list ALIAS` lists them"
         }
         "NoSuchNamespaceException" => {
-            "`lakeport table namespace create ALIAS/WAREHOUSE/NAMESPACE` makes one; `lakeport table namespace list \
-             ALIAS/WAREHOUSE` shows those there are"
+            "`lakeport table namespace create ALIAS/WAREHOUSE/NAMESPACE` creates one; `lakeport table namespace list \
+             ALIAS/WAREHOUSE` lists them"
         }
         "NoSuchTableException" => {
-            "`lakeport table list ALIAS/WAREHOUSE/NAMESPACE` shows those there are"
+            "`lakeport table list ALIAS/WAREHOUSE/NAMESPACE` lists the tables"
         }
         "NoSuchViewException" => {
-            "`lakeport table view list ALIAS/WAREHOUSE/NAMESPACE` shows those there are"
+            "`lakeport table view list ALIAS/WAREHOUSE/NAMESPACE` lists the views"
         }
         "AlreadyExistsException" => "choose another name",
-        "NamespaceNotEmptyException" => "remove what is in it first",
-        "CommitFailedException" => "somebody else changed it meanwhile: try again",
-        "NoSuchBucket" => "make the bucket first, with any S3 client",
+        "NamespaceNotEmptyException" => "remove its tables, views and namespaces first",
+        "CommitFailedException" => "another writer changed it: try again",
+        "NoSuchBucket" => "create the bucket first, with any S3 client",
         _ => "",
     }
 }

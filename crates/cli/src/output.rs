@@ -65,7 +65,7 @@ impl Output {
             return items.iter().try_for_each(|item| self.line(kind, item));
         }
         if items.is_empty() {
-            self.note("nothing there");
+            self.note("no results");
             return Ok(());
         }
         print(&table(headings, items.iter().map(row)))

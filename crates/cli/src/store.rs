@@ -241,7 +241,7 @@ impl Store {
         while let Some(piece) = answer.chunk().await.map_err(|e| lost(chain(&e)))? {
             if body.len() + piece.len() > ANSWER_MAX_BYTES {
                 return Err(lost(format!(
-                    "the answer is longer than {ANSWER_MAX_BYTES} bytes"
+                    "the response is longer than {ANSWER_MAX_BYTES} bytes"
                 )));
             }
             body.extend_from_slice(&piece);

@@ -25,13 +25,13 @@ pub(crate) fn parse_share(
         None => {
             let share = words
                 .get(1)
-                .ok_or_else(|| wrong("no share is named".to_owned()))?;
+                .ok_or_else(|| wrong("missing share name".to_owned()))?;
             (first, share.as_str(), &words[2..])
         }
     };
     if rest.len() != n_rest {
         let what = format!(
-            "{} words are given after the share, {n_rest} are wanted",
+            "got {} arguments after the share, expected {n_rest}",
             rest.len()
         );
         return Err(wrong(what));
@@ -62,7 +62,7 @@ pub(crate) fn check_word(what: &str, word: &str) -> Result<(), ClientError> {
     if is_bad {
         return Err(ClientError::usage(
             format!("'{word}' can't be the name of a {what}"),
-            "names are not empty and hold no '/'",
+            "a name must not be empty, '.' or '..', or contain '/' or control characters",
         ));
     }
     Ok(())

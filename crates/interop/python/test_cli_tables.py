@@ -63,7 +63,7 @@ def test_life_of_a_warehouse(cli, bucket):
     name = f"wh-{uuid.uuid4().hex[:12]}"
     assert cli("table", "warehouse", "create", "it", name) == f"Warehouse '{name}' created.\n"
     fails(cli, 6, "table", "warehouse", "create", f"it/{name}")
-    assert "is there already" in cli("table", "warehouse", "create", f"it/{name}", "--ignore-existing")
+    assert "already exists" in cli("table", "warehouse", "create", f"it/{name}", "--ignore-existing")
     info = cli("table", "warehouse", "info", f"it/{name}")
     assert f"Warehouse: {name}\n" in info and f"Location: s3://{name}\n" in info
     assert name in [line["name"] for line in cli.json("table", "warehouse", "list", "it")]
@@ -320,7 +320,7 @@ def test_import_into_iceberg(cli, namespace, catalog, db, parquet_files):
 
 def test_import_into_delta(cli, bucket, storage_options, shared, parquet_files):
     made = cli("table", "import", *parquet_files, f"it/{bucket}/hr/t", "--format", "delta")
-    assert made.startswith(f"Table 'it/{bucket}/hr/t' made: 2000 rows in 2 files"), made
+    assert made.startswith(f"Table 'it/{bucket}/hr/t' created: 2000 rows in 2 files"), made
     table = DeltaTable(f"s3://{bucket}/hr/t", storage_options=storage_options)
     expected = rows_of_all_kinds(0, 2_000)
     same_rows(table.to_pyarrow_table(), expected)

@@ -66,7 +66,7 @@ def test_optimize(cli, orders, shared):
     assert orders.ids(version=2) == list(range(30))
     frame = delta_sharing.load_as_pandas(shared(orders.spec).table("t"))
     assert sorted(frame["id"]) == list(range(80))
-    assert "nothing to be put together" in cli("table", "optimize", orders.word)
+    assert "no files to compact" in cli("table", "optimize", orders.word)
     # Others go on with it.
     orders.append(pa.table({"id": [80], "at": ["10:00 %x"]}))
     orders.open().delete("id < 5")
@@ -162,7 +162,7 @@ def test_vacuum(cli, s3, orders):
         assert time.monotonic() < ends + 30
         done = cli.run(*soon, "--yes", "--uncommitted")
         assert done.returncode == 0, done
-    assert "nobody writes" in done.stderr and keys(s3, orders) == new
+    assert "nothing writes" in done.stderr and keys(s3, orders) == new
     assert orders.ids() == list(range(80))
 
 

@@ -109,7 +109,7 @@ impl TableReader {
         warnings.extend_from_slice(snapshot.client_warnings());
         if !is_counted {
             let n_files = seen.files;
-            warnings.push(format!("only its newest {n_files} files were looked at"));
+            warnings.push(format!("only its newest {n_files} files were checked"));
         }
         Ok(TableReport {
             format: "delta",
@@ -165,7 +165,7 @@ impl Seen {
         }
         if self.without_stats > 0 {
             warnings.push(format!(
-                "{} files have no statistics: filters and limits can't leave them out",
+                "{} files have no statistics: filters and limits can't skip them",
                 self.without_stats
             ));
         }

@@ -20,7 +20,7 @@ pub enum Error {
     },
     /// The commit was cleaned up, as writers do after some weeks.
     #[error(
-        "version {version} is no longer in the table's log; the earliest that is there is {earliest}"
+        "version {version} is no longer in the table's log; the earliest available version is {earliest}"
     )]
     CleanedUp {
         /// The one asked for.
@@ -30,15 +30,14 @@ pub enum Error {
     },
     /// Writers did not write down which rows they changed.
     #[error(
-        "change data was not recorded for version {version}: the table had no \
-         delta.enableChangeDataFeed then"
+        "change data was not recorded for version {version}: delta.enableChangeDataFeed was not enabled then"
     )]
     NoChangeData {
         /// The first such version in the range asked for.
         version: u64,
     },
     /// More commits than one query goes through.
-    #[error("versions {start} to {end} are too much for one query: ask for fewer at once")]
+    #[error("versions {start} to {end} are too many for one query: request fewer at once")]
     TooManyVersions {
         /// The first one asked for.
         start: u64,
@@ -84,13 +83,13 @@ pub enum Error {
         what: String,
     },
     /// A file that the log names lies outside of the table.
-    #[error("the table names a file outside of its own folder: '{path}'")]
+    #[error("the table references a file outside of its own folder: '{path}'")]
     OutsidePath {
         /// As the log has it.
         path: String,
     },
     /// Too many queries at once.
-    #[error("too many queries read tables now")]
+    #[error("too many table queries are running")]
     Busy,
     /// The store did not answer.
     #[error(transparent)]
@@ -99,7 +98,7 @@ pub enum Error {
     #[error("reading the table took too long")]
     Deadline,
     /// Nobody waits for the result any more.
-    #[error("the query was given up")]
+    #[error("the query was cancelled")]
     Cancelled,
     /// A broken expectation of our own.
     #[error("internal error: {what}")]

@@ -61,8 +61,8 @@ impl TableSchema {
         let invalid = |what: &str| Error::InvalidLog {
             what: format!("the schema {what}"),
         };
-        let json: Value =
-            serde_json::from_str(&metadata.schema_string).map_err(|_| invalid("is no JSON"))?;
+        let json: Value = serde_json::from_str(&metadata.schema_string)
+            .map_err(|_| invalid("is not valid JSON"))?;
         let mode = metadata
             .configuration
             .get("delta.columnMapping.mode")

@@ -30,7 +30,7 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
             let subject = Subject::of(&of.words, context).await?;
             subject.change(Method::DELETE, job, &Value::Null).await?;
             let object = json!({ "type": job, "of": subject.level });
-            let text = format!("{} says nothing of {job} any more.", subject.shown);
+            let text = format!("{}: {job} settings removed.", subject.shown);
             context.out.done("MaintenanceRemoved", &object, &text)
         }
         Verb::Status(args) => status(&args, context).await,
@@ -145,7 +145,7 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
     let job = args.of.job.name();
     let (status, numbers) = (args.status.as_deref(), args.numbers.given());
     if numbers.is_empty() && status.is_none() {
-        let remedy = "give --status, or a number such as --interval";
+        let remedy = "pass --status, or a setting such as --interval";
         return Err(ClientError::usage("nothing to change", remedy));
     }
     let subject = Subject::of(&args.of.words, context).await?;
@@ -156,7 +156,7 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
     }
     let body = json!({ "value": said });
     subject.change(Method::PATCH, job, &body).await?;
-    let text = format!("{} says of {job} now: {changes}.", subject.shown);
+    let text = format!("{}: {job} updated: {changes}.", subject.shown);
     subject.tell(job, &said, &text, context)
 }
 

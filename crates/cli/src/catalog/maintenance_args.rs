@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
   lakeport table maintenance set here/lake --type icebergSnapshotManagement --max-age-hours 72
   lakeport table maintenance set here/lake --type icebergCompaction
   lakeport table maintenance status here/lake/tpch/orders",
-    after_help = "Nothing is done unless somebody says so: what has gone does not come back.
-What is said of a warehouse holds for those of its tables that say nothing themselves."
+    after_help = "All jobs are disabled by default, because expired snapshots and deleted files cannot be restored.
+Warehouse settings apply to the tables that have no settings of their own."
 )]
 pub(crate) struct MaintenanceArgs {
     #[command(subcommand)]

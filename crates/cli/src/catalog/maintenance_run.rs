@@ -36,7 +36,7 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
         before = end_of(&subject, job, &before, &mut shown).await?;
     }
     let ended = if before["status"] == "Running" {
-        context.out.note("it is being done already");
+        context.out.note("the job is already running");
         None
     } else {
         start(&subject, job, args, &mut shown).await?
@@ -140,8 +140,8 @@ async fn end_of(
     }
     Err(ClientError::JobFailed {
         job: job.to_owned(),
-        message: "nobody knows what came of it: its node does not answer. `lakeport table maintenance status` says \
-                  so when it is back"
+        message: "the outcome is unknown: the node that runs the job does not respond. Check `lakeport table maintenance \
+                  status` when it is back"
             .to_owned(),
     })
 }

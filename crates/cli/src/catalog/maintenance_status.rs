@@ -68,10 +68,10 @@ async fn of_many(of: &Namespace, jobs: &[&str], context: &Context) -> Result<(),
     }
     let others = match n_rows.saturating_sub(ROWS_MAX) {
         0 => String::new(),
-        n_more => format!(", and {n_more} more that are older"),
+        n_more => format!(", and {n_more} older ones"),
     };
     context.out.note(&format!(
-        "{n_tables} tables: {n_rows} jobs are at work or have something to say{others}"
+        "{n_tables} tables: {n_rows} jobs are running or need attention{others}"
     ));
     Ok(())
 }
@@ -147,7 +147,7 @@ pub(super) fn how_far(running: &Value) -> String {
     }
     let number = |name: &str| running[name].as_u64();
     let (Some(files), Some(bytes)) = (number("filesTotal"), number("bytesTotal")) else {
-        return "finding out what there is to do".to_owned();
+        return "planning".to_owned();
     };
     let more = if running["hasMore"] == true {
         " and more"
@@ -171,7 +171,7 @@ pub(super) fn result(run: &Value) -> String {
     let files = number("files").unwrap_or(0);
     if let Some(new_files) = number("newFiles") {
         return match files {
-            0 => "there was nothing to put together".to_owned(),
+            0 => "no files to compact".to_owned(),
             _ => format!(
                 "{files} files ({}) became {new_files} ({})",
                 size("bytes"),
@@ -184,7 +184,7 @@ pub(super) fn result(run: &Value) -> String {
     }
     match number("markedFiles") {
         Some(n_marked) => format!(
-            "{files} files ({}) deleted, {n_marked} more wait for their time",
+            "{files} files ({}) deleted, {n_marked} more marked for later deletion",
             size("bytes")
         ),
         None => String::new(),
@@ -200,10 +200,7 @@ mod tests {
     #[test]
     fn how_far_a_run_is() {
         let check = |running: &Value, expected: &str| assert_eq!(how_far(running), expected);
-        check(
-            &json!({ "filesDone": 0 }),
-            "finding out what there is to do",
-        );
+        check(&json!({ "filesDone": 0 }), "planning");
         let mut running = json!({
             "filesDone": 3, "filesTotal": 10, "bytesDone": 1024, "bytesTotal": 4096, "etaS": 40,
         });
@@ -221,12 +218,12 @@ mod tests {
         let compacted = json!({ "files": 3, "bytes": 3072, "newFiles": 1, "newBytes": 2048 });
         check(compacted, "3 files (3.0 KiB) became 1 (2.0 KiB)");
         let nothing = json!({ "files": 0, "newFiles": 0 });
-        check(nothing, "there was nothing to put together");
+        check(nothing, "no files to compact");
         check(json!({ "snapshots": 2 }), "2 snapshots expired");
         let swept = json!({ "files": 1, "bytes": 1024, "markedFiles": 7 });
         check(
             swept,
-            "1 files (1.0 KiB) deleted, 7 more wait for their time",
+            "1 files (1.0 KiB) deleted, 7 more marked for later deletion",
         );
         check(json!({ "status": "Successful" }), "");
         check(Value::Null, "");

@@ -30,7 +30,7 @@ fn parse_properties(option: &str, pairs: &[String]) -> Result<Map<String, Value>
     for pair in pairs {
         let Some((key, value)) = pair.split_once('=').filter(|(key, _)| !key.is_empty()) else {
             let remedy = format!("write {option} KEY=VALUE");
-            let what = format!("{option} '{pair}': it has no key and value");
+            let what = format!("{option} '{pair}': expected KEY=VALUE");
             return Err(ClientError::usage(what, remedy));
         };
         properties.insert(key.to_owned(), value.into());
@@ -68,7 +68,7 @@ async fn or_existing(
             match look.await {
                 // Something of another kind has the name.
                 Err(missing) if missing.exit_code() == 5 => Err(error),
-                there => Ok((there?, "is there already")),
+                there => Ok((there?, "already exists")),
             }
         }
         made => Ok((made?, "created")),
@@ -107,7 +107,7 @@ mod tests {
         let new = or_existing(Ok(json!(2)), false, there()).await.unwrap();
         assert_eq!(new, (json!(2), "created"));
         let old = or_existing(taken(), true, there()).await.unwrap();
-        assert_eq!(old, (json!(1), "is there already"));
+        assert_eq!(old, (json!(1), "already exists"));
         let error = or_existing(taken(), false, there()).await.unwrap_err();
         assert_eq!(error.exit_code(), 6);
         // A view has the name of the table that was wanted.

@@ -55,7 +55,10 @@ pub(crate) fn parse_warehouse(
     if namespace.levels.is_empty() {
         return Ok((namespace.alias, namespace.warehouse));
     }
-    let what = format!("'{}' is more than a warehouse", words.join(" "));
+    let what = format!(
+        "'{}' is not a warehouse name: it has too many parts",
+        words.join(" ")
+    );
     Err(ClientError::usage(what, format!("write {form}")))
 }
 
@@ -66,7 +69,7 @@ pub(crate) fn parse_namespace(words: &[String], form: &str) -> Result<Namespace,
         return Ok(namespace);
     }
     Err(ClientError::usage(
-        "no namespace is named",
+        "missing namespace",
         format!("write {form}"),
     ))
 }
@@ -76,7 +79,7 @@ pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientErr
     let parts = parts(words);
     let [alias, warehouse, levels @ ..] = &parts[..] else {
         let remedy = format!("write {form}");
-        return Err(ClientError::usage("no warehouse is named", remedy));
+        return Err(ClientError::usage("missing warehouse", remedy));
     };
     check_word("alias", alias)?;
     check_word("warehouse", warehouse)?;
@@ -92,10 +95,10 @@ pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientE
     let parts = parts(words);
     let [outer @ .., name] = &parts[..] else {
         let remedy = format!("write {form}");
-        return Err(ClientError::usage("nothing is named", remedy));
+        return Err(ClientError::usage("missing name", remedy));
     };
     if outer.len() < 3 {
-        let what = format!("'{}' is not whole", words.join(" "));
+        let what = format!("'{}' is an incomplete name", words.join(" "));
         return Err(ClientError::usage(what, format!("write {form}")));
     }
     check_word("table or view", name)?;

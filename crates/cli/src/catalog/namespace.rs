@@ -177,7 +177,7 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
         return Err(ClientError::usage("nothing to change", remedy));
     }
     if let Some(both) = args.remove.iter().find(|key| updates.contains_key(*key)) {
-        let what = format!("'{both}' is to be set and to be removed");
+        let what = format!("'{both}' is in both --set and --remove");
         return Err(ClientError::usage(what, "leave one of them out"));
     }
     let asked = json!({ "updates": updates, "removals": args.remove });
@@ -187,7 +187,9 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
     let changed = catalog.change(Method::POST, &path, &[], &asked).await?;
     for missing in items(&changed, "missing") {
         let missing = missing.as_str().unwrap_or_default();
-        context.out.note(&format!("there was no '{missing}'"));
+        context
+            .out
+            .note(&format!("property '{missing}' was not set"));
     }
     let text = format!("Namespace '{}' updated.", name.shown());
     context.out.done("NamespaceUpdated", &changed, &text)

@@ -153,7 +153,7 @@ pub(super) fn parse_schema(text: String) -> Result<Box<RawValue>, ClientError> {
     RawValue::from_string(text).map_err(|error| {
         let remedy = "write an Iceberg schema, such as \
                       {\"type\":\"struct\",\"fields\":[{\"id\":1,\"name\":\"id\",\"type\":\"long\",\"required\":true}]}";
-        ClientError::usage(format!("--schema is no JSON: {error}"), remedy)
+        ClientError::usage(format!("--schema is not valid JSON: {error}"), remedy)
     })
 }
 
@@ -240,7 +240,7 @@ pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), C
     let text = format!("Table '{}' is now '{}'.", from.shown(), to.shown());
     context.out.done("TableRenamed", &asked, &text)?;
     if let Some(shares) = shares {
-        let text = format!("It stays shared, under the name that it has there: {shares}");
+        let text = format!("It stays shared under its existing name: {shares}");
         context.out.note(&text);
     }
     Ok(())
@@ -251,7 +251,7 @@ fn names(args: &RenameArgs) -> Result<(Entry, Entry), ClientError> {
     let form = "table rename ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME [--to-namespace NAMESPACE]";
     let [old @ .., new] = &args.words[..] else {
         let remedy = format!("write {form}");
-        return Err(ClientError::usage("no table is named", remedy));
+        return Err(ClientError::usage("missing table name", remedy));
     };
     let from = parse_entry(old, form)?;
     let mut to = if new.contains('/') {
@@ -272,7 +272,7 @@ fn names(args: &RenameArgs) -> Result<(Entry, Entry), ClientError> {
     if is_near {
         return Ok((from, to));
     }
-    let remedy = "its files lie in the bucket of its warehouse: copy it with an engine instead";
+    let remedy = "its files are stored in its warehouse's bucket: copy it with an engine instead";
     Err(ClientError::usage(
         "a table can't move to another warehouse",
         remedy,

@@ -4,6 +4,7 @@ use super::property_lines;
 use crate::admin::{human_bytes, items, text};
 use crate::local_time::local_ms;
 use crate::output;
+use lakeport_table_write::import::counted;
 use serde_json::Value;
 
 /// What there is to know of a table at a glance. `table` is the catalog's answer.
@@ -54,7 +55,7 @@ fn rows(metadata: &Value) -> String {
     };
     let size = count("total-files-size").map(|n| format!(", {}", human_bytes(n)));
     let deletes = count("total-delete-files").filter(|n| *n > 0);
-    let deletes = deletes.map(|n| format!(", and {n} with rows that are deleted"));
+    let deletes = deletes.map(|n| format!(", and {}", counted(n, "delete file")));
     let (size, deletes) = (size.unwrap_or_default(), deletes.unwrap_or_default());
     format!("{rows} in {files} files{size}{deletes}")
 }
@@ -142,7 +143,7 @@ mod tests {
         for line in [
             "Table: tpch.orders",
             "Metadata file: s3://lake/t/metadata/2.json",
-            "Rows: 1500 in 3 files, 2.0 KiB, and 1 with rows that are deleted",
+            "Rows: 1500 in 3 files, 2.0 KiB, and 1 delete file",
             "Snapshots: 1",
             "Partitioned by: region, id_bucket (bucket[4])",
             "  owner: Ada",

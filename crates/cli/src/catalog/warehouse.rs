@@ -17,8 +17,8 @@ use std::time::Duration;
 /// What the catalog says of a warehouse that is not there.
 const MISSING: &str = "NoSuchWarehouseException";
 /// What helps where the name is taken, by a warehouse or by a mere bucket.
-const TAKEN: &str = "--upgrade-existing makes a bucket that is there a warehouse, and its objects stay; \
-                     --ignore-existing takes a warehouse that is there as it is";
+const TAKEN: &str = "--upgrade-existing turns an existing bucket into a warehouse and keeps its objects; \
+                             --ignore-existing accepts an existing warehouse";
 /// Between two looks at a warehouse that takes long to remove.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Looks until the store is asked again to remove it: the node that did it may be gone.
@@ -229,7 +229,7 @@ async fn remove_wholly(
         match removed {
             // It takes longer than the store lets a client wait, and goes on.
             Err(ClientError::Refused { status: 504, .. }) => {
-                out.note("there is much to remove: still at it");
+                out.note("still removing the warehouse");
                 is_begun = true;
             }
             Err(error) if is_begun && error.code() == MISSING => return Ok(()),

@@ -73,7 +73,7 @@ pub(super) fn result(
     let size = human_bytes(imported.n_bytes);
     let text = match is_append {
         true => format!("Appended to table '{name}': {rows} in {files}, {size}."),
-        false => format!("Table '{name}' made: {rows} in {files}, {size}."),
+        false => format!("Table '{name}' created: {rows} in {files}, {size}."),
     };
     out.done("TableImported", &object, &text)
 }

@@ -104,13 +104,14 @@ impl Job {
         if done.n_left > 0 {
             let n_left = done.n_left;
             let text = format!(
-                "{n_left} files stay as they are, since somebody changed some of them meanwhile: run it again"
+                "{n_left} files were not compacted because another writer changed some of them: run the command again"
             );
             self.out.note(&text);
         }
         self.warn_of_skipped(&done.skipped);
         if has_more {
-            self.out.note("there are more small files: run it again");
+            self.out
+                .note("there are more small files: run the command again");
         }
         let object = json!({
             "version": done.version,
@@ -123,7 +124,7 @@ impl Job {
         });
         let text = match done.version {
             None if !done.skipped.is_empty() => format!("Table '{}' is unchanged.", self.name),
-            None => format!("Table '{}' has nothing to be put together.", self.name),
+            None => format!("Table '{}' has no files to compact.", self.name),
             Some(version) => format!(
                 "Table '{}' optimized: {} files ({}) became {} ({}), version {version}.",
                 self.name,
@@ -164,7 +165,7 @@ impl Job {
             "bytes": made.written.map(|(_, bytes)| bytes),
         });
         let text = match made.written {
-            None => format!("Table '{name}' has a checkpoint of version {version} already."),
+            None => format!("Table '{name}' already has a checkpoint of version {version}."),
             Some((n_files, bytes)) => format!(
                 "Checkpoint of table '{name}' written: version {version}, {n_files} files, {}.",
                 human_bytes(bytes)
@@ -180,9 +181,9 @@ impl Job {
         if let Some(least) = sweep.at_least.filter(|least| retention < *least) {
             let (kept, least) = (shown(retention), shown(least));
             let what = format!(
-                "recipients of shares may still read files that went {kept} ago: nothing was deleted"
+                "recipients of shares may still read files that were removed {kept} ago: nothing was deleted"
             );
-            let remedy = format!("keep them for {least} (--retain {least}), or say --force");
+            let remedy = format!("keep them for {least} (--retain {least}), or pass --force");
             return Err(ClientError::usage(what, remedy));
         }
         let commit_time = match sweep.takes_uncommitted {
@@ -223,13 +224,13 @@ impl Job {
         if garbage.n_uncommitted > 0 {
             let (n_files, kept) = (garbage.n_uncommitted, shown(kept));
             self.out.note(&format!(
-                "{n_files} files that no version names stay until they are {kept} old: jobs may be about to commit them"
+                "{n_files} uncommitted files are kept until they are {kept} old: jobs may be about to commit them"
             ));
         }
         if garbage.n_files > 0 && kept < COMMIT_TIME {
             self.out.warning(&format!(
-                "files that running jobs have written to '{}' and not committed yet go too: go on only if nobody \
-                 writes to it, or the table will name files that are gone",
+                "files that running jobs have written to '{}' and not committed yet are deleted too: continue only if \
+                 nothing writes to it, or the table will reference missing files",
                 self.name
             ));
         }
@@ -255,18 +256,22 @@ impl Job {
         let (status, code, remedy) = match error {
             UpkeepError::Unknown { version, .. } => {
                 let remedy =
-                    format!("look whether the table has version {version} before you try again");
+                    format!("check whether the table has version {version} before you try again");
                 return self.refused(500, "OutcomeUnknown", error, &remedy);
             }
             UpkeepError::Refused { .. } => (501, "UnsupportedTable", ""),
-            UpkeepError::Overtaken { .. } => (409, "Changed", "run it again when less is going on"),
+            UpkeepError::Overtaken { .. } => (
+                409,
+                "Changed",
+                "run the command again when the table has fewer writers",
+            ),
             UpkeepError::File { .. } => (500, "DamagedTable", ""),
             UpkeepError::Local { .. } => (500, "LocalFile", ""),
             UpkeepError::Table(Error::NotATable { .. }) => (
                 404,
                 "NoSuchTable",
-                "write ALIAS/BUCKET/PATH of a Delta table; an Iceberg table of the catalog is looked after by `lakeport \
-                 table maintenance run ALIAS/WAREHOUSE/NAMESPACE/TABLE --type icebergCompaction`",
+                "write ALIAS/BUCKET/PATH of a Delta table; for an Iceberg table of the catalog, use `lakeport table \
+                 maintenance run ALIAS/WAREHOUSE/NAMESPACE/TABLE --type icebergCompaction`",
             ),
             UpkeepError::Table(error) => match error.class() {
                 ErrorClass::Unavailable | ErrorClass::Throttled => {

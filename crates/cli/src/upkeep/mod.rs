@@ -53,9 +53,9 @@ pub(crate) struct CheckpointArgs {
   lakeport table vacuum here/analytics/orders --dry-run
   lakeport table vacuum here/analytics/orders --yes
   lakeport table vacuum here/analytics/orders --retain 2d",
-    after_help = "Versions that are older than what is kept can't be read any more afterwards.
-Files that a running job has written and not committed yet look like files that nobody needs. So what no version
-names stays for a day, whatever --retain and --force say, unless --uncommitted is said too."
+    after_help = "Versions older than the retention can't be read afterwards.
+Files that a running job has written but not yet committed look unreferenced. So files that no version references
+are kept for a day, regardless of --retain and --force, unless you pass --uncommitted."
 )]
 pub(crate) struct VacuumArgs {
     /// Delta tables
@@ -129,7 +129,7 @@ async fn look_after_one(
     }
     let store = Store::new(alias_of(&named.alias)?, &context.trust)?;
     // Goes with all that is in it, also when the command is interrupted.
-    let scratch = tempfile::tempdir().map_err(|e| ClientError::local("a folder for files", e))?;
+    let scratch = tempfile::tempdir().map_err(|e| ClientError::local("temporary folder", e))?;
     let word = named.shown.clone();
     let job = Job {
         store: Arc::new(RemoteTables::new(store)),
@@ -158,7 +158,7 @@ fn parse_table(word: &str) -> Result<Named, ClientError> {
     let shown = word.trim_end_matches('/');
     let mut parts = shown.splitn(3, '/');
     let (Some(alias), Some(bucket)) = (parts.next(), parts.next()) else {
-        let what = format!("'{word}' names no table in a bucket");
+        let what = format!("'{word}' is not a table path in a bucket");
         return Err(ClientError::usage(what, "write ALIAS/BUCKET/PATH"));
     };
     check_word("alias", alias)?;

@@ -46,7 +46,7 @@ impl Base {
         }
         let last = self.time_ms.ok_or_else(|| {
             let what =
-                "the log does not say when the last version was made, though the table wants it";
+                "the table has in-commit timestamps enabled, but its latest version has none";
             UpkeepError::refused(what)
         })?;
         Ok(Some(now_ms.max(last.saturating_add(1))))
@@ -96,7 +96,7 @@ impl Upkeep {
             *base = Base::of(latest, base.target_bytes);
         }
         self.give_up(&replaced).await;
-        let what = format!("it has had {TRIES_MAX} versions meanwhile");
+        let what = format!("other writers committed first {TRIES_MAX} times");
         Err(UpkeepError::Overtaken { what })
     }
 
@@ -123,7 +123,7 @@ impl Upkeep {
                 (Err(error), Ok(_)) => return Err(unknown(error.to_string())),
             }
         }
-        let what = "the store refuses it as if there were one, and there is none";
+        let what = "the store reports a conflict, but the log entry does not exist";
         Err(unknown(what.to_owned()))
     }
 

@@ -24,7 +24,7 @@ pub enum UpkeepError {
         what: String,
     },
     /// Somebody else changed the table meanwhile.
-    #[error("somebody else came first: {what}")]
+    #[error("conflict with another writer: {what}")]
     Overtaken {
         /// What was changed.
         what: String,

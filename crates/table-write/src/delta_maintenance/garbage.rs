@@ -125,7 +125,7 @@ impl Upkeep {
         check_sweepable(&snapshot)?;
         if retention > retention_of(&snapshot)? {
             return Err(UpkeepError::refused(format!(
-                "the log forgets removed files sooner than that: set the property {RETENTION_PROPERTY} first"
+                "the retention is longer than the table's log records removed files: raise the property {RETENTION_PROPERTY} first"
             )));
         }
         let now_ms = now_ms();
@@ -247,7 +247,7 @@ fn retention_of(snapshot: &TableSnapshot) -> Result<Duration, UpkeepError> {
     let read = snapshot.log()?.deleted_file_retention();
     read.ok_or_else(|| {
         UpkeepError::refused(format!(
-            "the property {RETENTION_PROPERTY} of the table is '{said}', which can't be read: write 'interval 7 days'"
+            "table property {RETENTION_PROPERTY} is '{said}', which is invalid: use a value such as 'interval 7 days'"
         ))
     })
 }
@@ -315,7 +315,7 @@ impl Survey {
         let n_unseen = self.needed.n_unseen();
         if n_unseen > 0 {
             return Err(UpkeepError::refused(format!(
-                "{n_unseen} files that the table has are not in its folder: as long as it is damaged, nothing is deleted"
+                "{n_unseen} files of the table are missing from its folder: nothing is deleted while the table is damaged"
             )));
         }
         if let Some(kind) = self.cohabitant {
@@ -325,8 +325,8 @@ impl Survey {
                 "a"
             };
             return Err(UpkeepError::refused(format!(
-                "{article} {} table lies in the same folder, and needs files that the log doesn't name: delete its \
-                 metadata if it is no longer used",
+                "{article} {} table is stored in the same folder, and needs files that the Delta log does not list: delete \
+                 its metadata if it is no longer used",
                 kind.name()
             )));
         }

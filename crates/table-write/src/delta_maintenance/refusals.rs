@@ -47,17 +47,17 @@ pub(super) fn check_rewritable(snapshot: &TableSnapshot) -> Result<(), UpkeepErr
     let features = snapshot.log()?.writer_features();
     if let Some(feature) = first_unknown(&features, &[&COMMON_FEATURES, &KEPT]) {
         let why = match feature {
-            "clustering" => "its rows would no longer lie as they are clustered",
+            "clustering" => "its rows would lose their clustering",
             "rowTracking" => "its rows would lose their ids",
-            _ => "it would not be kept right",
+            _ => "compaction does not support it",
         };
         return Err(UpkeepError::refused(format!(
-            "the table has the feature '{feature}', and {why}: an engine that knows it can optimize the table"
+            "the table has the feature '{feature}', and {why}: optimize the table with an engine that supports the feature"
         )));
     }
     match first_unknown(&snapshot.schema.types, &[&TYPES]) {
         Some(name) => Err(UpkeepError::refused(format!(
-            "the table has a column of type '{name}', which is not written here"
+            "the table has a column of type '{name}', which compaction can't write"
         ))),
         None => Ok(()),
     }
@@ -69,7 +69,7 @@ pub(super) fn check_sweepable(snapshot: &TableSnapshot) -> Result<(), UpkeepErro
     let features = snapshot.log()?.writer_features();
     match first_unknown(&features, &[&COMMON_FEATURES, &KEPT, &WITHOUT_FILES]) {
         Some(feature) => Err(UpkeepError::refused(format!(
-            "the table has the feature '{feature}', which is not known here: it may need files that its log doesn't name"
+            "the table has the feature '{feature}', which vacuum does not support: it may need files that its log does not list"
         ))),
         None => Ok(()),
     }
@@ -80,7 +80,7 @@ fn check_version(snapshot: &TableSnapshot) -> Result<(), UpkeepError> {
     match version <= WRITER_VERSION_MAX {
         true => Ok(()),
         false => Err(UpkeepError::refused(format!(
-            "the table wants writers of version {version}, which is not known here"
+            "the table requires writer version {version}, which is not supported"
         ))),
     }
 }

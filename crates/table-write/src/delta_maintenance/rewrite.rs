@@ -118,7 +118,8 @@ impl Rewrite {
         // Rows would come back, or others go.
         if i64::try_from(rows.len()) != Ok(vector.cardinality) {
             let (found, said) = (rows.len(), vector.cardinality);
-            let what = format!("its deletion vector deletes {found} rows, and the log says {said}");
+            let what =
+                format!("its deletion vector deletes {found} rows, but the log records {said}");
             return Err(fault(old, what));
         }
         Ok(rows)

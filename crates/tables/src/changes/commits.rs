@@ -244,7 +244,7 @@ impl Look {
             ChangesOf::Rows if facts.has_cdc => Ok(&[FileAction::Cdc]),
             ChangesOf::Rows if facts.is_idle_merge => Ok(&[]),
             ChangesOf::Rows if facts.lacks_sizes => Err(Error::Unsupported {
-                what: format!("version {version} does not say how large its files are"),
+                what: format!("version {version} does not record the sizes of its files"),
             }),
             ChangesOf::Rows => Ok(changed),
         }

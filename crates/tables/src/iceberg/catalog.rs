@@ -53,7 +53,7 @@ impl<'a> CatalogTable<'a> {
                 let later = self.first_after(timestamp)?;
                 let too_early = || Error::NoSuchTimestamp {
                     timestamp,
-                    reason: "it lies before the first version that is kept".to_owned(),
+                    reason: "it is before the earliest retained version".to_owned(),
                 };
                 let before = later.checked_sub(1);
                 before
@@ -96,7 +96,7 @@ impl<'a> CatalogTable<'a> {
         }
         Err(Error::NoSuchTimestamp {
             timestamp,
-            reason: "it lies behind the last version".to_owned(),
+            reason: "it is after the latest version".to_owned(),
         })
     }
 
@@ -129,7 +129,7 @@ impl<'a> CatalogTable<'a> {
 
 fn id(bytes: &[u8]) -> Result<Uuid, Error> {
     Uuid::from_slice(bytes).map_err(|_| Error::Internal {
-        what: "an id of the catalog is none".to_owned(),
+        what: "the catalog holds an invalid id".to_owned(),
     })
 }
 

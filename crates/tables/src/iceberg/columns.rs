@@ -152,7 +152,8 @@ fn type_at(fields: &Fields, path: &[String]) -> Option<DataType> {
 
 /// A column inside of structs is null where one of them is.
 fn column(batch: &RecordBatch, path: &[String]) -> Result<ArrayRef, ArrowError> {
-    let missing = || ArrowError::SchemaError("a column is not where the schema says".to_owned());
+    let missing =
+        || ArrowError::SchemaError("a column's position does not match the schema".to_owned());
     let (first, rest) = path.split_first().ok_or_else(missing)?;
     let mut array = batch.column_by_name(first).ok_or_else(missing)?.clone();
     for name in rest {

@@ -144,7 +144,7 @@ impl DeleteIndex {
         let deletes = Arc::new(DeleteFile::new(entry, scope.clone(), is_global));
         match file.content {
             FileContent::Data => {
-                let what = "a delete manifest names a data file".to_owned();
+                let what = "a delete manifest lists a data file".to_owned();
                 return Err(Error::invalid_metadata(what));
             }
             FileContent::PositionDeletes => match referenced(file) {
@@ -201,7 +201,10 @@ impl DeleteIndex {
         let group = self.by_partition.get(&scope);
         if let Some(vector) = self.vectors.get(target.uri) {
             if !is_younger(vector) || vector.scope != scope {
-                let what = format!("the deletion vector of '{}' is not for it", target.uri);
+                let what = format!(
+                    "the deletion vector of '{}' references another file",
+                    target.uri
+                );
                 return Err(Error::invalid_metadata(what));
             }
             found.vector = Some(Arc::clone(vector));
@@ -209,7 +212,10 @@ impl DeleteIndex {
             let for_it = self.by_path.get(target.uri).into_iter().flatten();
             let for_it = for_it.filter(|file| is_younger(file));
             if for_it.clone().any(|file| file.scope != scope) {
-                let what = format!("deletes of '{}' are of another partition", target.uri);
+                let what = format!(
+                    "the deletes of '{}' belong to another partition",
+                    target.uri
+                );
                 return Err(Error::invalid_metadata(what));
             }
             let for_all = group.iter().flat_map(|group| &group.positions);

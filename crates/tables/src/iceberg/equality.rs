@@ -147,8 +147,7 @@ impl DeletedKeys {
             return Err(Error::Busy);
         }
         if self.bytes > DELETED_KEYS_BYTES_MAX {
-            let what = "it has more equality deletes than can be applied while it is shared; \
-                        compacting it takes them away";
+            let what = "it has too many equality deletes to apply while sharing; compacting it removes them";
             return Err(Error::Unsupported {
                 what: what.to_owned(),
             });
@@ -200,7 +199,7 @@ impl<'a> Keys<'a> {
         let (told, place) = (Told::default(), (&*file.uri, file.size));
         let keys = Self::open(files, place, &file.columns, columns, &told, kinds)?;
         if !keys.reader.has_all() {
-            let what = format!("'{}' lacks the columns that it compares", file.uri);
+            let what = format!("'{}' lacks its equality columns", file.uri);
             return Err(Error::invalid_metadata(what));
         }
         Ok(keys)

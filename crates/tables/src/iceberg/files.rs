@@ -121,7 +121,7 @@ impl Files {
             tokio::select! {
                 result = work => result,
                 () = self.cancel.cancelled_future() => Err(StoreError::Unavailable {
-                    what: "the query was given up".to_owned(),
+                    what: "the query was cancelled".to_owned(),
                 }),
             }
         })
@@ -135,7 +135,7 @@ pub(crate) fn explain(uri: &str, error: FileError) -> Error {
             let inner = error.get_ref().and_then(|e| e.downcast_ref::<StoreError>());
             match inner {
                 Some(error) => explain_store(error.clone()),
-                None => Error::invalid_metadata(format!("'{uri}' is cut off")),
+                None => Error::invalid_metadata(format!("'{uri}' is truncated")),
             }
         }
         FileError::Invalid { what } => Error::invalid_metadata(format!("'{uri}': {what}")),
@@ -150,7 +150,7 @@ pub(crate) fn explain_store(error: StoreError) -> Error {
             Error::invalid_metadata(format!("a file of the table is missing: '{key}'"))
         }
         StoreError::Range { .. } => {
-            Error::invalid_metadata("a file of the table is cut off".to_owned())
+            Error::invalid_metadata("a file of the table is truncated".to_owned())
         }
         other => Error::Store(other),
     }

@@ -349,7 +349,7 @@ impl Reader<'_> {
 fn check(file: &DataFile<'_>) -> Result<(), Error> {
     let (path, format) = (file.path, file.format);
     if file.content != FileContent::Data {
-        let what = "a manifest of data files names a delete file".to_owned();
+        let what = "a data manifest lists a delete file".to_owned();
         return Err(Error::invalid_metadata(what));
     }
     let what = if !format.eq_ignore_ascii_case("parquet") {

@@ -158,7 +158,7 @@ impl TableReader {
 
     async fn gather(&self, snapshot: &TableSnapshot, file: GatheredFor) -> Result<Bytes, Error> {
         let Source::Iceberg(iceberg, _) = snapshot.source.clone() else {
-            let what = "a Delta table has no gathered vectors".to_owned();
+            let what = "a Delta table has no generated deletion vectors".to_owned();
             return Err(Error::Internal { what });
         };
         let files = self.files_in(snapshot.table.clone());

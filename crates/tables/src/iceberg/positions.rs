@@ -25,7 +25,7 @@ impl Positions {
             },
         ];
         let invalid = || {
-            let what = format!("'{}' is no file of deleted positions", file.uri);
+            let what = format!("'{}' is not a position delete file", file.uri);
             Error::invalid_metadata(what)
         };
         let mut reader = ColumnReader::of_deletes(files, file, &wanted)?;

@@ -101,7 +101,7 @@ pub(crate) fn load(
 ) -> Result<LoadedIceberg, Error> {
     let table = read_metadata(files, &state.metadata_location)?;
     if table.uuid().is_some_and(|uuid| uuid != state.uuid) {
-        let what = "its metadata file is of another table".to_owned();
+        let what = "its metadata file belongs to another table".to_owned();
         return Err(Error::invalid_metadata(what));
     }
     let table = table.with_uuid(state.uuid);

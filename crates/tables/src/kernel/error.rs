@@ -54,11 +54,11 @@ fn of_found(error: &(dyn std::error::Error + 'static)) -> Error {
 fn of_store(error: StoreError) -> Error {
     match error {
         StoreError::NotFound { key } => {
-            let what = format!("a file of the log is missing: '{key}'");
+            let what = format!("a log file is missing: '{key}'");
             Error::InvalidLog { what }
         }
         StoreError::Range { .. } => {
-            let what = "a file of the log is cut off".to_owned();
+            let what = "a log file is truncated".to_owned();
             Error::InvalidLog { what }
         }
         StoreError::TooLarge { .. } => Error::InvalidLog {

@@ -248,7 +248,8 @@ fn spark_version(metadata: &ParquetMetaData, has_days: bool) -> Result<Option<St
     let is_old = major.is_some_and(|major| major.parse::<u32>().is_ok_and(|n| n < 3));
     let is_julian = is_old || JULIAN_MARKS.iter().any(|key| note(key).is_some());
     if is_julian && has_days {
-        let what = "Spark wrote it with the calendar of before 1582: let Spark write it anew";
+        let what =
+            "Spark wrote it with the legacy calendar for dates before 1582; rewrite it with Spark";
         return Err(what.to_owned());
     }
     Ok(version.filter(|_| !is_julian))

@@ -59,7 +59,7 @@ impl OwnVector {
         n_rows: u64,
     ) -> Result<Self, Error> {
         let too_long = || Error::Unsupported {
-            what: "a deletion vector that is too long for Delta".to_owned(),
+            what: "a deletion vector is too large for Delta".to_owned(),
         };
         Ok(Self {
             path_or_inline,

@@ -29,7 +29,7 @@ const ROOT: &str = "lakeport://table/";
 pub(super) fn in_log(name: &str) -> Result<Url, Error> {
     let url = Url::parse(&format!("{ROOT}_delta_log/{name}"));
     url.map_err(|error| Error::Internal {
-        what: format!("'{name}' makes no URL: {error}"),
+        what: format!("'{name}' is not a valid URL: {error}"),
     })
 }
 

@@ -129,7 +129,7 @@ fn wrap(error: StoreError) -> object_store::Error {
 }
 
 fn read_only() -> object_store::Error {
-    let source = "tables are only read here".into();
+    let source = "the table reader is read-only".into();
     object_store::Error::NotSupported { source }
 }
 
@@ -154,7 +154,7 @@ impl ObjectStore for ScopedStore {
         }
         let no_meta = || {
             wrap(StoreError::Damaged {
-                what: "a time out of range".to_owned(),
+                what: "a timestamp is out of range".to_owned(),
             })
         };
         if options.head {

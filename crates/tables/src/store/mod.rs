@@ -87,7 +87,7 @@ pub enum StoreError {
         key: String,
     },
     /// The range lies behind the end.
-    #[error("a range behind the end of an object of {size} bytes")]
+    #[error("the range starts past the end of an object of {size} bytes")]
     Range {
         /// Bytes of the object.
         size: u64,

@@ -217,12 +217,16 @@ async fn what_would_be_read_wrongly_is_refused() {
         // The rows came from another table, whose first column had this id.
         (&long, ("n", &one, Some(2)), Some("ids")),
         (&long, ("n", &one, Some(1)), None),
-        (&long, ("N", &one, None), Some("letters")),
+        (&long, ("N", &one, None), Some("differs in case")),
         (&long, ("other", &one, None), None),
         (&long, ("other", &one, Some(1)), Some("ids")),
-        (&long, ("n", &text, None), Some("way of their own")),
+        (&long, ("n", &text, None), Some("incompatible Parquet type")),
         (&long, ("n", &narrow, None), None),
-        (&time, ("n", &millis, None), Some("way of their own")),
+        (
+            &time,
+            ("n", &millis, None),
+            Some("incompatible Parquet type"),
+        ),
     ] {
         let lake = Lake::new();
         let (name, array, id) = column;

@@ -209,7 +209,7 @@ impl<'a> Inputs<'a> {
         let spec = specs.iter().find(|spec| spec.id() == file.spec_id);
         let partition = spec.and_then(|spec| identities(spec, &file.partition));
         let unknown = || Error::Unsupported {
-            what: "a file in a partition of no known spec".to_owned(),
+            what: "a file has an unknown partition spec".to_owned(),
         };
         Ok(Lacking {
             partition: partition.ok_or_else(unknown)?,
@@ -304,7 +304,10 @@ impl InputRows<'_> {
             return match self.n_read == self.file.n_records {
                 true => Ok(None),
                 false => {
-                    let what = format!("'{}' has another number of rows", self.file.uri);
+                    let what = format!(
+                        "the row count of '{}' differs from its manifest entry",
+                        self.file.uri
+                    );
                     Err(Error::invalid_metadata(what))
                 }
             };
@@ -347,7 +350,7 @@ fn or_inherited(
     own: &ArrayRef,
     inherited: impl Fn(i64) -> Option<i64>,
 ) -> Result<ArrayRef, ArrowError> {
-    let misplaced = || ArrowError::SchemaError("a row id is no number".to_owned());
+    let misplaced = || ArrowError::SchemaError("a row id is not a number".to_owned());
     let own = own.as_primitive_opt::<Int64Type>().ok_or_else(misplaced)?;
     let values = own
         .iter()

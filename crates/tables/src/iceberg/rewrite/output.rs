@@ -220,6 +220,6 @@ fn body(pieces: mpsc::Receiver<Piece>) -> Body {
 
 fn given_up() -> StoreError {
     StoreError::Unavailable {
-        what: "the work was given up".to_owned(),
+        what: "the work was cancelled".to_owned(),
     }
 }

@@ -56,7 +56,7 @@ impl Target {
         if has_lineage {
             for (name, id) in LINEAGE {
                 if fields.iter().any(|field| field.name() == name) {
-                    return unsupported(format!("a column of its own that is called '{name}'"));
+                    return unsupported(format!("it has a column with the reserved name '{name}'"));
                 }
                 fields.push(Arc::new(with_id(
                     Field::new(name, DataType::Int64, true),
@@ -71,7 +71,7 @@ impl Target {
         Ok(Self {
             schema: Arc::new(schema),
             descriptor: descriptor.map_err(|error| Error::Unsupported {
-                what: format!("columns that Parquet has not: {error}"),
+                what: format!("its columns can't be written as Parquet: {error}"),
             })?,
             has_lineage,
         })

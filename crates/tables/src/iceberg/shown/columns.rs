@@ -41,7 +41,7 @@ pub(super) enum Kind {
 /// [`Error::Unsupported`] for what Iceberg can't say.
 pub(super) fn columns_of(snapshot: &TableSnapshot) -> Result<(Vec<Column>, i32), Error> {
     let schema: Value = serde_json::from_str(&snapshot.metadata.schema_string)
-        .map_err(|_| invalid("is no JSON".to_owned()))?;
+        .map_err(|_| invalid("is not valid JSON".to_owned()))?;
     let is_mapped = snapshot.schema.mapping != ColumnMapping::None;
     let last_id = match snapshot.property("delta.columnMapping.maxColumnId") {
         Some(last) if is_mapped => last.parse::<i32>().map_err(|_| no_ids())?,
@@ -146,7 +146,7 @@ impl Walk {
                 let value = self.part(kind, "valueType", "value", inner)?;
                 Kind::Map(Box::new([key, value]))
             }
-            _ => return Err(invalid("has a column of no known type".to_owned())),
+            _ => return Err(invalid("has a column of an unknown type".to_owned())),
         })
     }
 
@@ -229,7 +229,7 @@ impl Seen {
                 && self.names.insert(name.clone())
                 && self.physical.insert(in_files.clone());
             if !is_new {
-                let what = format!("Iceberg can't tell column '{name}' from another one");
+                let what = format!("the name of column '{name}' is ambiguous in Iceberg");
                 return Err(Error::Unsupported { what });
             }
             self.last_id = self.last_id.max(column.id);

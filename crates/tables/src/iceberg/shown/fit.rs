@@ -17,10 +17,10 @@ use parquet::schema::types::{Type, TypePtr};
 use std::collections::HashMap;
 
 /// Why a column can't be read whose values are stored in a way that tables don't have.
-const ODD: &str = "some files store it in a way of their own";
+const ODD: &str = "some files store it with an incompatible Parquet type";
 
 /// Why a column would be taken for another one.
-const FOREIGN_IDS: &str = "some files have ids of columns that are not the table's";
+const FOREIGN_IDS: &str = "some files have field ids that differ from the table's";
 
 /// Columns that manifests have statistics of, as engines have it. Those of wide tables would be larger than the files.
 const MEASURED_MAX: usize = 100;
@@ -127,7 +127,7 @@ impl Check {
             if let Some(at) = found {
                 self.column(column, &fields[at], Some(path))?;
             } else if !self.goes_by_id && is_there_otherwise(fields, &column.physical) {
-                let why = "some files call it by other letters, big or small";
+                let why = "its name differs in case in some files";
                 return Err(wrongly_read(column, why));
             }
         }
@@ -196,7 +196,7 @@ impl Check {
     /// The element of a list, or the key or value of a map. Delta finds it by its place.
     fn part(&mut self, part: &Column, found: &Type) -> Result<(), Error> {
         if self.has_ids && id_of(found) != Some(part.id) {
-            let why = "some files have ids for columns, and none for what is in lists and maps";
+            let why = "some files have field ids for columns, but none for list and map elements";
             return Err(wrongly_read(part, why));
         }
         self.column(part, found, None)
@@ -278,9 +278,7 @@ fn stored(kind: SimpleType, field: &Type) -> Result<Stored, &'static str> {
         (SimpleType::TimestampTz, Physical::INT96, _) => Stored::VagueTime,
         // Spark's reader of columns takes the length from the schema, and there it has none.
         (SimpleType::Decimal { .. }, Physical::BYTE_ARRAY, ConvertedType::DECIMAL) => {
-            return Err(
-                "some files store its decimals as bytes of any length, which Spark can't read",
-            );
+            return Err("some files store its decimals as BYTE_ARRAY, which Spark can't read");
         }
         (SimpleType::Decimal { precision, scale }, _, ConvertedType::DECIMAL)
             if field.get_scale() == i32::from(scale) =>
@@ -326,7 +324,7 @@ mod tests {
         );
         check("int32 d (DECIMAL(9,2))", Ok(Stored::Narrower));
         check("binary d (DECIMAL(10,2))", Err("Spark"));
-        check("int64 d (DECIMAL(12,2))", Err("way of their own"));
-        check("int64 d (DECIMAL(10,3))", Err("way of their own"));
+        check("int64 d (DECIMAL(12,2))", Err("incompatible Parquet type"));
+        check("int64 d (DECIMAL(10,3))", Err("incompatible Parquet type"));
     }
 }

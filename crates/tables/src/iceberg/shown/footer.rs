@@ -41,7 +41,7 @@ pub(super) fn read_footers(
         let footer = footer.and_then(|f| ParquetMetaDataReader::decode_metadata(&f).ok());
         footer.ok_or_else(|| Error::InvalidLog {
             what: format!(
-                "'{}' is no readable Parquet file of {} bytes",
+                "'{}' is not a readable Parquet file of {} bytes",
                 file.key, file.size
             ),
         })

@@ -15,7 +15,7 @@ pub(super) fn metadata(
 ) -> Result<Value, Error> {
     let part = |text: &str| -> Result<Value, Error> {
         serde_json::from_str(text).map_err(|error| Error::Internal {
-            what: format!("metadata were made that can't be read: {error}"),
+            what: format!("the generated metadata is invalid: {error}"),
         })
     };
     let (id, ms) = (table.snapshot_id, table.timestamp);

@@ -30,7 +30,7 @@ impl Partitions {
         for (id, name) in (FIRST_ID..).zip(&snapshot.metadata.partition_columns) {
             let column = columns.iter().find(|column| column.name == *name);
             let Some((column, Kind::Simple(kind))) = column.map(|c| (c, &c.kind)) else {
-                let what = format!("there is no column '{name}' to partition by");
+                let what = format!("partition column '{name}' does not exist");
                 return Err(Error::InvalidLog { what });
             };
             this.fields.push(IdentityField {
@@ -95,7 +95,7 @@ impl Partitions {
 
 fn unreadable(column: &str, text: &str) -> Error {
     Error::Unsupported {
-        what: format!("'{text}' is no value of the partition column '{column}'"),
+        what: format!("'{text}' is not a valid value of the partition column '{column}'"),
     }
 }
 

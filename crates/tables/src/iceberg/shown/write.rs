@@ -78,7 +78,7 @@ fn known(files: &Files, options: &ShowOptions) -> HashSet<FileHash> {
     match seen {
         Ok(()) => known,
         Err(error) => {
-            tracing::info!(%error, earlier, "what was written of an earlier version can't be used");
+            tracing::info!(%error, earlier, "cannot reuse the Iceberg metadata of an earlier version");
             HashSet::new()
         }
     }
