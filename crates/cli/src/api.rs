@@ -2,9 +2,8 @@
 
 use crate::alias_file::Alias;
 use crate::error::ClientError;
-use crate::store::{Ask, Store, Trust, harmless};
+use crate::store::{Ask, Service, Store, Trust, encode_path, harmless};
 use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route};
-use lakeport_gateway::sigv4::canonical::encode_path;
 use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
@@ -122,7 +121,7 @@ impl Api {
         let ask = Ask {
             method: &Method::GET,
             path: HEALTH_PATH,
-            signed_path: HEALTH_PATH,
+            service: Service::S3,
             query: &query,
             headers: &[],
             is_repeatable: true,
@@ -165,7 +164,7 @@ impl Api {
         let ask = Ask {
             method,
             path: &encode_path(&path),
-            signed_path: &path,
+            service: Service::S3,
             query: &[],
             headers: &headers,
             is_repeatable: method.is_idempotent(),

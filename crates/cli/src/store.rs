@@ -53,13 +53,21 @@ pub(crate) struct Store {
     clock: SystemClock,
 }
 
+/// How a request is signed.
+#[derive(Clone, Copy)]
+pub(crate) enum Service {
+    /// Over the path as it is sent. The admin API expects this too.
+    S3,
+    /// Over the path encoded a second time, as for every AWS service but S3.
+    Catalog,
+}
+
 /// What is asked of a store.
 pub(crate) struct Ask<'a> {
     pub(crate) method: &'a Method,
     /// As it is sent, encoded.
     pub(crate) path: &'a str,
-    /// What is signed in its place: the decoded path for S3, the encoded one for other services.
-    pub(crate) signed_path: &'a str,
+    pub(crate) service: Service,
     /// Decoded.
     pub(crate) query: &'a [(String, String)],
     /// None that begins with `x-amz-`: those are signed, and added here.
@@ -176,10 +184,9 @@ impl Store {
             secret_key: self.alias.secret_key.clone(),
             token: None,
         };
-        // For every service but S3 the signer encodes the path a second time.
-        let service = match encode_path(ask.signed_path) == ask.path {
-            true => "s3",
-            false => "s3tables",
+        let service = match ask.service {
+            Service::S3 => "s3",
+            Service::Catalog => "s3tables",
         };
         let failed =
             |cause: String| ClientError::local("signing the request", std::io::Error::other(cause));

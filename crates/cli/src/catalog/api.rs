@@ -5,7 +5,7 @@
 
 use crate::ClientError;
 use crate::alias_file::Alias;
-use crate::store::{Ask, Store, Trust, encode, harmless};
+use crate::store::{Ask, Service, Store, Trust, encode, harmless};
 use bytes::Bytes;
 use lakeport_env::{Randomness, SystemRandom};
 use percent_encoding::percent_decode_str;
@@ -151,7 +151,7 @@ impl Catalog {
         let ask = Ask {
             method: &method,
             path: &path,
-            signed_path: &path,
+            service: Service::Catalog,
             query: &query,
             headers: &headers,
             is_repeatable: method == Method::GET,

@@ -5,7 +5,7 @@
 //! again only if it certainly had no effect; otherwise its outcome stays unknown.
 
 use crate::ClientError;
-use crate::store::{Ask, Store, chain, encode_path, harmless};
+use crate::store::{Ask, Service, Store, chain, encode_path, harmless};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -76,7 +76,7 @@ impl Transport {
             let ask = Ask {
                 method: &request.method,
                 path: &path,
-                signed_path: &request.path,
+                service: Service::S3,
                 query: &request.query,
                 headers: &headers,
                 is_repeatable: !is_conditional,

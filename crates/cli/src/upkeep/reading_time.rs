@@ -3,16 +3,14 @@
 use crate::{ClientError, Context};
 use lakeport_admin_api::{LIST_SETTINGS, Setting};
 use lakeport_env::{Clock, SystemClock};
-use lakeport_gateway::{Gateway, MAX_URL_LIFE_S};
+use lakeport_settings::SHARING_URL_EXPIRY;
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Life of the URLs when nothing is set.
-const URL_LIFE: Duration = Duration::from_hours(1);
 /// The longest that can be set. Where it is not known what was set, this alone has to do: tables keep
 /// removed files no longer unless they are told to.
-const URL_LIFE_MAX: Duration = Duration::from_secs(MAX_URL_LIFE_S);
+const URL_LIFE_MAX: Duration = Duration::from_hours(7 * 24);
 /// How long a query goes on that hands out URLs, with room for clocks that differ.
 const QUERY_TIME_MAX: Duration = Duration::from_hours(2);
 
@@ -23,7 +21,7 @@ pub(super) async fn reading_time(alias: &str, context: &Context) -> Result<Durat
         answer => answer?,
     };
     let mut settings = answer.settings.into_iter();
-    let set = settings.find(|setting| setting.key == Gateway::URL_LIFE_SETTING);
+    let set = settings.find(|setting| setting.key == SHARING_URL_EXPIRY.name());
     let now = i64::try_from(SystemClock::new().wall().secs()).unwrap_or_default();
     let now = OffsetDateTime::from_unix_timestamp(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     Ok(by_setting(&set.unwrap_or_default(), now))
@@ -31,7 +29,7 @@ pub(super) async fn reading_time(alias: &str, context: &Context) -> Result<Durat
 
 fn by_setting(setting: &Setting, now: OffsetDateTime) -> Duration {
     let Some(changed) = &setting.changed_at else {
-        return URL_LIFE + QUERY_TIME_MAX;
+        return SHARING_URL_EXPIRY.default_value() + QUERY_TIME_MAX;
     };
     let changed = OffsetDateTime::parse(changed, &Rfc3339);
     // URLs keep the life that they were made with.
@@ -39,8 +37,8 @@ fn by_setting(setting: &Setting, now: OffsetDateTime) -> Duration {
         return URL_LIFE_MAX;
     }
     let life = match &setting.value {
-        None => URL_LIFE,
-        Some(life) => Gateway::parse_url_life(life).unwrap_or(URL_LIFE_MAX),
+        None => SHARING_URL_EXPIRY.default_value(),
+        Some(life) => SHARING_URL_EXPIRY.parse(life).unwrap_or(URL_LIFE_MAX),
     };
     life + QUERY_TIME_MAX
 }
@@ -49,6 +47,13 @@ fn by_setting(setting: &Setting, now: OffsetDateTime) -> Duration {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+
+    #[test]
+    fn no_longer_life_can_be_set() {
+        let parse = |seconds: u64| SHARING_URL_EXPIRY.parse(&format!("{seconds}s"));
+        assert_eq!(parse(URL_LIFE_MAX.as_secs()), Ok(URL_LIFE_MAX));
+        assert!(parse(URL_LIFE_MAX.as_secs() + 1).is_err());
+    }
 
     #[test]
     fn what_was_set_long_ago_holds() {
