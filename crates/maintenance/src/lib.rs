@@ -32,7 +32,7 @@ pub use wiring::MaintainedCatalog;
 
 use lakeport_catalog::extension::{CatalogDoor, Error, is_gc_disabled};
 use lakeport_iceberg::TableMetadata;
-use lakeport_tables::RewriteMode;
+use lakeport_table_write::RewriteMode;
 use lakeport_types::TimestampMs;
 use std::time::Duration;
 

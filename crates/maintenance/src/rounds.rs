@@ -12,7 +12,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Job;
-use lakeport_tables::RewriteMode;
+use lakeport_table_write::RewriteMode;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

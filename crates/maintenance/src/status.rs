@@ -12,7 +12,7 @@ use crate::{exemption, exemption_from};
 use axum::response::Response;
 use lakeport_catalog::extension::{Asked, CatalogDoor, Error, Kind, Site, json, place_of};
 use lakeport_settings::maintenance::Job;
-use lakeport_tables::RewriteMode;
+use lakeport_table_write::RewriteMode;
 use lakeport_types::NodeId;
 use serde::Serialize;
 use serde_json::{Map, Value, json as object};

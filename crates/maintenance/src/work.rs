@@ -8,7 +8,7 @@ use crate::sweep::Sweep;
 use lakeport_catalog::extension::{CatalogDoor, Error, Kind, Site, Warehouse, id_of};
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Job;
-use lakeport_tables::RewriteMode;
+use lakeport_table_write::RewriteMode;
 use lakeport_types::TimestampMs;
 use tokio::time::Instant;
 use uuid::Uuid;

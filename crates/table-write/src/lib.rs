@@ -2,17 +2,29 @@
 //!
 //! - [`import`] creates a Delta or Iceberg table from Parquet, CSV and JSON files, or appends them to one.
 //! - [`Upkeep`] compacts, checkpoints and vacuums a Delta table.
+//! - [`survey_files`] and [`rewrite_files`] compact the data files of an Iceberg table; the caller plans and commits.
+//! - [`write_iceberg_metadata`] lets Iceberg engines read a Delta table.
 //!
 //! The crate has no HTTP client and prints nothing: callers provide the store, the catalog and the output through traits.
 //!
 //! **Invariant:** data files are complete before one commit makes them visible, and a commit whose outcome is unknown is
 //! never reported as failed.
 
+mod bounds;
+mod delta_as_iceberg;
 mod delta_features;
 mod delta_maintenance;
+mod iceberg_rewrite;
 pub mod import;
 
+pub use delta_as_iceberg::{
+    NameOfFile, ShowOptions, ShownFiles, ShownTable, write_iceberg_metadata,
+};
 pub use delta_maintenance::{
     COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, Garbage, GarbageFile, SkippedFile,
     TableWriter, Upkeep, UpkeepError, WrittenNew,
+};
+pub use iceberg_rewrite::{
+    NewFileStore, RewriteMode, RewriteOptions, Rewritten, Selection, SkipReason, Skipped, Survey,
+    SurveyedFile, rewrite_files, survey_files,
 };

@@ -109,7 +109,8 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn invalid_metadata(what: String) -> Self {
+    /// Invalid metadata of an Iceberg table.
+    pub fn invalid_metadata(what: String) -> Self {
         Self::InvalidMetadata { what }
     }
 }

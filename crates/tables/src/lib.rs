@@ -1,9 +1,7 @@
 //! Tables as one stream of files, whatever their format.
 //!
 //! A [`TableReader`] finds the state of a Delta table in a bucket of this store and streams its live
-//! files. Tables of the Iceberg catalog come out the same way ([`TableReader::open_iceberg`]), and
-//! their files are written anew for who maintains them ([`TableReader::rewrite`]). A Delta table is written down for
-//! readers of Iceberg by [`TableReader::show`]. Logs are replayed by
+//! files. Tables of the Iceberg catalog come out the same way ([`TableReader::open_iceberg`]). Logs are replayed by
 //! `delta_kernel` on threads of its own, through a view of the store that reaches the log of that one
 //! table and nothing else; results come through bounded channels, and whoever stops listening stops
 //! the work. What a log says is never believed: paths that lead out of the table are refused, sizes are
@@ -43,11 +41,7 @@ pub use check::TableReport;
 pub use error::Error;
 pub use features::Feature;
 pub use file_stream::FileStream;
-pub use iceberg::{
-    CatalogTable, GatheredFor, IcebergState, NameOfFile, NewFileStore, RewriteOptions, Rewritten,
-    ShowOptions, ShownFiles, ShownTable, Survey, SurveyedFile, VectorObject, VirtualVector,
-};
-pub use iceberg::{RewriteMode, Selection, SkipReason, Skipped};
+pub use iceberg::{CatalogTable, GatheredFor, IcebergState, VectorObject, VirtualVector};
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use predicate::Pruning;
 pub use reader::{At, Settings, TableReader};

@@ -1,20 +1,85 @@
 //! The building blocks of `lakeport-table-write`. Code that only reads tables needs none of them.
 //!
+//! They are the replayed Delta log ([`Log`]), reads confined to a table ([`Files`]), the deletes of an Iceberg snapshot
+//! ([`DeleteIndex`]), and the rules for names and timestamps that readers and writers must share.
+//!
 //! Most of them block, so they run inside [`TableReader::run_blocking`]. None exposes a type of `delta_kernel`.
 
+pub use crate::iceberg::delete_reader::DeleteReader;
+pub use crate::iceberg::deletes::{
+    Applicable, DeleteFile, DeleteIndex, DeleteTarget, Group, Scope,
+};
+pub use crate::iceberg::equality::{DeletedKeys, KeyColumn, KeyColumns, Told, common_type};
+pub use crate::iceberg::fallbacks::NAME_MAPPING;
+pub use crate::iceberg::files::{
+    FileBody, Files, ParquetFile, PartReader, Windows, explain, explain_store,
+};
+pub use crate::iceberg::footers::{NameMapping, any_id};
+pub use crate::iceberg::state::{key_columns, manifests_of, without_partitions};
 pub use crate::kernel::{Cancel, CheckpointError, CheckpointFile, FileShape, NewFile, RemovedFile};
+pub use crate::predicate::{Kind as ValueKind, Value as ParsedValue};
 pub use crate::snapshot::Log;
-pub use crate::timestamps::{Precision, may_have_nanos, precision};
+pub use crate::timestamps::{
+    NANOS_PER_MICRO, Precision, is_int96, may_have_nanos, precision, read_as_micros,
+};
 
 use crate::error::Error;
+use crate::kernel::{self, FileBatch};
 use crate::log_files::LogFolder;
 use crate::reader::TableReader;
+use crate::snapshot::TableSnapshot;
 use crate::store::StoreError;
 use crate::table_ref::TableRef;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
+/// Most manifests of one snapshot.
+pub const MANIFESTS_MAX: usize = crate::limits::MANIFESTS_MAX;
+/// Time limit for reading all manifests of a table before a compaction.
+pub const SURVEY_DEADLINE: Duration = crate::limits::SURVEY_DEADLINE;
+/// Time limit for rewriting one group of data files.
+pub const REWRITE_DEADLINE: Duration = crate::limits::REWRITE_DEADLINE;
+/// Time limit for writing the Iceberg metadata of one version of a Delta table.
+pub const SHOW_DEADLINE: Duration = crate::limits::SHOW_DEADLINE;
+
+/// Runs work on a thread of the caller's, and turns a panic of a decoder into an error.
+///
+/// # Errors
+/// The work's own error, or [`Error::InvalidLog`] after a panic.
+pub fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    kernel::guarded(work)
+}
+
+impl TableSnapshot {
+    /// Passes on all live files of a Delta table. Blocks.
+    ///
+    /// # Errors
+    /// When the log cannot be read, or the first error of `each`.
+    pub fn scan_files(
+        &self,
+        cancel: &Cancel,
+        mut each: impl FnMut(&FileBatch) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if let Some(batches) = &self.files {
+            return batches.iter().try_for_each(each);
+        }
+        let log = self.log()?;
+        let mut seen = Ok(());
+        kernel::scan_files(&*log.engine, log.kernel.clone(), cancel, |batch| {
+            seen = each(&batch);
+            seen.is_ok()
+        })?;
+        seen
+    }
+}
+
 impl TableReader {
+    /// Reads Iceberg delete files through this reader's caches.
+    pub fn delete_reader(&self) -> DeleteReader {
+        DeleteReader(Arc::clone(&self.deletes))
+    }
+
     /// Runs blocking work on one of the reader's threads. Dropping the call cancels the work.
     ///
     /// # Errors

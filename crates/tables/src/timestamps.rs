@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// Rows that are decoded at a time.
 const BATCH_ROWS: usize = 8_192;
 
-pub(crate) const NANOS_PER_MICRO: i64 = 1_000;
+/// Nanoseconds in a microsecond.
+pub const NANOS_PER_MICRO: i64 = 1_000;
 
 /// What the values of a timestamp column need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,7 +26,8 @@ pub struct Precision {
     pub exceeds_nanos: bool,
 }
 
-pub(crate) fn is_int96(column: &ColumnDescriptor) -> bool {
+/// Whether the column holds INT96 timestamps.
+pub fn is_int96(column: &ColumnDescriptor) -> bool {
     column.physical_type() == Physical::INT96
 }
 
@@ -80,7 +82,7 @@ fn for_each<T: parquet::data_type::DataType>(
 
 /// Makes the reader decode some INT96 leaf columns as microseconds. Its default, nanoseconds, wraps around for dates
 /// such as 9999-12-31. `leaves` has one flag for each leaf column of the file.
-pub(crate) fn read_as_micros(
+pub fn read_as_micros(
     metadata: ArrowReaderMetadata,
     options: ArrowReaderOptions,
     leaves: &[bool],

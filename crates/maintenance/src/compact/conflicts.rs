@@ -1,7 +1,7 @@
 //! What others may have done to files while these were written anew.
 
 use lakeport_iceberg::{DataFile, FileContent, FileError, ManifestFile, ManifestReader};
-use lakeport_tables::{Rewritten, Survey};
+use lakeport_table_write::{Rewritten, Survey};
 use std::collections::HashSet;
 
 /// The column that names data files in files of positions.

@@ -2,7 +2,8 @@
 
 use lakeport_catalog::extension::{Error, Kind};
 use lakeport_metadata::control::location_remedy_for;
-use lakeport_tables::{Error as TableError, SkipReason, Skipped, SurveyedFile};
+use lakeport_table_write::{SkipReason, Skipped, SurveyedFile};
+use lakeport_tables::Error as TableError;
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::{BTreeMap, HashMap};
 

@@ -26,9 +26,11 @@ use lakeport_iceberg::TableMetadata;
 use lakeport_metadata::control::{TableLocations, table_path};
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Number;
-use lakeport_tables::{
-    NewFileStore, RewriteMode, RewriteOptions, Rewritten, Selection, Survey, SurveyedFile, TableRef,
+use lakeport_table_write::{
+    NewFileStore, RewriteMode, RewriteOptions, Rewritten, Selection, Survey, SurveyedFile,
+    rewrite_files, survey_files,
 };
+use lakeport_tables::TableRef;
 use lakeport_types::{ErrorClass, HasClass};
 use left::Left;
 use plan::{plan, small_bytes};
@@ -166,10 +168,7 @@ impl Compaction<'_> {
             run: run.to_owned(),
         };
         let table = Arc::new(base.metadata.clone());
-        let survey = self
-            .door
-            .reader()
-            .survey(&setup.locations, table, selection);
+        let survey = survey_files(self.door.reader(), &setup.locations, table, selection);
         let Some(survey) = survey.await.map_err(|error| left.explain(&error))? else {
             return Ok(Pass::default());
         };
@@ -237,8 +236,14 @@ impl Compaction<'_> {
                 let options = self.options(setup, of_group.bytes);
                 self.progress.begin_step(of_group.bytes);
                 let (reader, store) = (self.door.reader(), Arc::clone(store));
-                let rewrite =
-                    reader.rewrite(&setup.locations, survey, group.clone(), options, store);
+                let rewrite = rewrite_files(
+                    reader,
+                    &setup.locations,
+                    survey,
+                    group.clone(),
+                    options,
+                    store,
+                );
                 let rewritten = rewrite.await;
                 self.progress.end_step(of_group);
                 match rewritten {

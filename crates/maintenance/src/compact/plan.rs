@@ -4,7 +4,7 @@
 //! stay beside those that came with them, and engines go on to skip files by time.
 
 use lakeport_iceberg::PartitionKey;
-use lakeport_tables::SurveyedFile;
+use lakeport_table_write::SurveyedFile;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 

@@ -15,7 +15,7 @@ use lakeport_catalog::extension::{
 use lakeport_iceberg::{
     ListedManifest, ManifestFile, Snapshot, TableMetadata, TableUpdate, read_listed_manifests,
 };
-use lakeport_tables::{Rewritten, Survey};
+use lakeport_table_write::{Rewritten, Survey};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;

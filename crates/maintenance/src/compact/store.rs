@@ -7,7 +7,8 @@ use lakeport_object::{
     BodyChecks, BodyError, BodyStream, BucketHandle, Engine, ObjectMeta, Precondition, PutRequest,
     body_of,
 };
-use lakeport_tables::{Body, NewFileStore, StoreError};
+use lakeport_table_write::NewFileStore;
+use lakeport_tables::{Body, StoreError};
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -3,13 +3,11 @@
 //! A bound that is not exact may only be too wide: one that is too narrow hides rows.
 
 use super::columns::Kind;
+use crate::bounds::{BOUND_BYTES_MAX, shortest};
 use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime};
 use parquet::basic::Type as Physical;
 use serde_json::Value;
 
-/// Longest text or bytes of a bound. What is longer tells files apart no better, and is copied into the
-/// metadata of each.
-const LENGTH_MAX: usize = 32;
 /// The first of January 1970, in days since the beginning of year one.
 const EPOCH_DAY: i32 = 719_163;
 
@@ -61,11 +59,11 @@ impl Bound {
     pub(super) fn lower(self) -> Self {
         match self {
             Self::Text(text) => {
-                let end = text.floor_char_boundary(LENGTH_MAX);
+                let end = text.floor_char_boundary(BOUND_BYTES_MAX);
                 Self::Text(text[..end].to_owned())
             }
             Self::Bytes(mut bytes) => {
-                bytes.truncate(LENGTH_MAX);
+                bytes.truncate(BOUND_BYTES_MAX);
                 Self::Bytes(bytes)
             }
             // Writers differ in which of the two zeros is the lesser one.
@@ -77,8 +75,8 @@ impl Bound {
     /// The same, if it is short.
     pub(super) fn upper(self) -> Option<Self> {
         match self {
-            Self::Text(text) if text.len() > LENGTH_MAX => None,
-            Self::Bytes(bytes) if bytes.len() > LENGTH_MAX => None,
+            Self::Text(text) if text.len() > BOUND_BYTES_MAX => None,
+            Self::Bytes(bytes) if bytes.len() > BOUND_BYTES_MAX => None,
             Self::Real(0.0) => Some(Self::Real(0.0)),
             other => Some(other),
         }
@@ -100,7 +98,7 @@ impl Bound {
                 number.to_le_bytes().to_vec()
             }
             (Self::Real(number), _) => number.to_le_bytes().to_vec(),
-            (Self::Decimal(digits), _) => shortest(*digits),
+            (Self::Decimal(digits), _) => shortest(&digits.to_be_bytes()).to_vec(),
             (Self::Text(text), _) => text.clone().into_bytes(),
             (Self::Bytes(bytes), _) => bytes.clone(),
         }
@@ -147,18 +145,6 @@ fn big_endian(bytes: &[u8]) -> Option<i128> {
     let start = whole.len().checked_sub(bytes.len())?;
     whole[start..].copy_from_slice(bytes);
     Some(i128::from_be_bytes(whole))
-}
-
-/// The same in as few bytes as keep its sign.
-fn shortest(number: i128) -> Vec<u8> {
-    let bytes = number.to_be_bytes();
-    let mut rest = &bytes[..];
-    while let [first, next, ..] = rest
-        && ((*first == 0 && *next < 0x80) || (*first == 0xff && *next >= 0x80))
-    {
-        rest = &rest[1..];
-    }
-    rest.to_vec()
 }
 
 /// Years that need more than four digits are read differently by everybody.
@@ -250,8 +236,8 @@ mod tests {
                 SingleValue::Decimal(digits),
             );
         }
-        assert_eq!(shortest(128), [0, 128]);
-        assert_eq!(shortest(-1), [0xff]);
+        assert_eq!(shortest(&128_i128.to_be_bytes()), [0, 128]);
+        assert_eq!(shortest(&(-1_i128).to_be_bytes()), [0xff]);
     }
 
     #[test]

@@ -1,7 +1,15 @@
 //! Tables in memory that are compacted, vacuumed and converted.
 #![allow(clippy::unwrap_used, reason = "helpers of a test binary")]
 
+mod delta_as_iceberg;
 mod delta_maintenance;
+mod iceberg_rewrite;
+#[path = "../../../tables/tests/it/iceberg/recipient.rs"]
+#[allow(dead_code, reason = "shared with the tests of `tables`")]
+mod recipient;
+#[path = "../../../tables/tests/it/iceberg/story.rs"]
+#[allow(dead_code, reason = "shared with the tests of `tables`")]
+mod story;
 #[path = "../../../tables/tests/it/support.rs"]
 #[allow(dead_code, reason = "shared with the tests of `tables`")]
 mod support;

@@ -15,15 +15,17 @@ const PATH_COLUMN: i32 = 2_147_483_546;
 
 /// A delete file, or a deletion vector in one.
 #[derive(Debug)]
-pub(crate) struct DeleteFile {
-    pub(crate) uri: Box<str>,
+pub struct DeleteFile {
+    /// Its location.
+    pub uri: Box<str>,
     pub(crate) size: u64,
-    pub(crate) sequence_number: i64,
+    /// Its data sequence number.
+    pub sequence_number: i64,
     /// What it deletes, at most.
-    pub(crate) n_records: u64,
+    pub n_records: u64,
     pub(crate) vector: Option<DeletedAs>,
     /// Columns that are compared, for equality deletes.
-    pub(crate) columns: BTreeSet<i32>,
+    pub columns: BTreeSet<i32>,
     ranges: Vec<Range>,
     scope: Scope,
     /// Whether it is for the whole table.
@@ -47,49 +49,61 @@ struct Bounds {
 }
 
 /// A data file, as far as deletes look at it.
-pub(crate) struct DeleteTarget<'a> {
-    pub(crate) uri: &'a str,
-    pub(crate) size: u64,
-    pub(crate) n_records: u64,
-    pub(crate) sequence_number: i64,
-    pub(crate) spec_id: i32,
-    pub(crate) partition: PartitionKey,
+pub struct DeleteTarget<'a> {
+    /// Its location.
+    pub uri: &'a str,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its rows, including deleted ones.
+    pub n_records: u64,
+    /// Its data sequence number.
+    pub sequence_number: i64,
+    /// Its partition spec.
+    pub spec_id: i32,
+    /// Its partition.
+    pub partition: PartitionKey,
 }
 
 /// The deletes of a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct DeleteIndex {
+pub struct DeleteIndex {
     vectors: HashMap<Box<str>, Arc<DeleteFile>>,
     /// Positions in a single data file.
-    pub(super) by_path: HashMap<Box<str>, Vec<Arc<DeleteFile>>>,
+    pub by_path: HashMap<Box<str>, Vec<Arc<DeleteFile>>>,
     /// By partition spec and partition.
-    pub(super) by_partition: HashMap<Scope, Group>,
+    pub by_partition: HashMap<Scope, Group>,
     /// For the whole table.
-    pub(super) everywhere: Vec<Arc<DeleteFile>>,
+    pub everywhere: Vec<Arc<DeleteFile>>,
     n_files: usize,
 }
 
 /// A partition spec and a partition of it.
-pub(crate) type Scope = (i32, PartitionKey);
+pub type Scope = (i32, PartitionKey);
 
+/// The delete files of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Group {
-    pub(super) positions: Vec<Arc<DeleteFile>>,
-    pub(super) equalities: Vec<Arc<DeleteFile>>,
+pub struct Group {
+    /// Position delete files.
+    pub positions: Vec<Arc<DeleteFile>>,
+    /// Equality delete files.
+    pub equalities: Vec<Arc<DeleteFile>>,
 }
 
 /// The deletes that apply to a data file.
 #[derive(Debug, Default)]
-pub(crate) struct Applicable {
-    pub(crate) vector: Option<Arc<DeleteFile>>,
-    pub(crate) positions: Vec<Arc<DeleteFile>>,
-    pub(crate) equalities: Vec<Arc<DeleteFile>>,
+pub struct Applicable {
+    /// Its deletion vector.
+    pub vector: Option<Arc<DeleteFile>>,
+    /// Position delete files.
+    pub positions: Vec<Arc<DeleteFile>>,
+    /// Equality delete files.
+    pub equalities: Vec<Arc<DeleteFile>>,
 }
 
 impl DeleteIndex {
     /// Reads all delete manifests of a snapshot. `global_specs` are those without partitions: their
     /// equality deletes are for the whole table.
-    pub(crate) fn load(
+    pub fn load(
         files: &Files,
         manifests: &[ManifestFile],
         global_specs: &BTreeSet<i32>,
@@ -177,7 +191,8 @@ impl DeleteIndex {
         Ok(())
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether the snapshot has no deletes.
+    pub fn is_empty(&self) -> bool {
         self.n_files == 0
     }
 
@@ -191,7 +206,7 @@ impl DeleteIndex {
     /// # Errors
     /// Its deletion vector is older than the file, or of another partition: then nobody can know what
     /// is deleted.
-    pub(crate) fn of(&self, target: &DeleteTarget<'_>) -> Result<Applicable, Error> {
+    pub fn of(&self, target: &DeleteTarget<'_>) -> Result<Applicable, Error> {
         let mut found = Applicable::default();
         if self.is_empty() {
             return Ok(found);
@@ -246,12 +261,12 @@ impl DeleteIndex {
 
 impl DeleteFile {
     /// Whether it is for the whole table, not for one partition.
-    pub(crate) fn is_global(&self) -> bool {
+    pub fn is_global(&self) -> bool {
         self.is_global
     }
 
     /// Whether a value of the data file may be equal to one of the delete file, in every column.
-    pub(crate) fn may_match(&self, data: &DataFile<'_>, types: &HashMap<i32, KeyColumn>) -> bool {
+    pub fn may_match(&self, data: &DataFile<'_>, types: &HashMap<i32, KeyColumn>) -> bool {
         self.ranges.iter().all(|range| {
             // Old files lack new columns, whose values are then null or a default.
             let Some(nulls) = find(&data.null_counts, range.column) else {

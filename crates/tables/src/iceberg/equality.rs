@@ -23,30 +23,30 @@ mod tests;
 
 /// A column whose values are compared.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct KeyColumn {
+pub struct KeyColumn {
     /// Its type; [`SimpleType::Other`] for a dropped column that had unrelated types. Values are then
     /// compared in the type that the delete files have.
-    pub(crate) kind: SimpleType,
+    pub kind: SimpleType,
     /// Whether it has a value in the rows of files that lack it.
     pub(crate) has_default: bool,
 }
 
 /// All columns of a table, dropped ones too: what was deleted by them stays deleted.
-pub(crate) type KeyColumns = HashMap<i32, KeyColumn>;
+pub type KeyColumns = HashMap<i32, KeyColumn>;
 
 /// What a table knows of the columns of a data file that does not say it itself.
 #[derive(Default)]
-pub(crate) struct Told<'a> {
+pub struct Told<'a> {
     /// What its names mean, if it has no ids.
-    pub(crate) mapping: Option<&'a NameMapping>,
+    pub mapping: Option<&'a NameMapping>,
     /// The values that all its rows have in columns that it lacks, by the ids of these: arrays of one row. Where there
     /// is none it is null.
-    pub(crate) values: HashMap<i32, ArrayRef>,
+    pub values: HashMap<i32, ArrayRef>,
 }
 
 /// The values of some columns that are deleted, each with the age of its youngest deletion.
 #[derive(Debug)]
-pub(crate) struct DeletedKeys {
+pub struct DeletedKeys {
     ages: HashMap<Box<[u8]>, i64>,
     /// The types that they are compared in; empty until the first delete file is open.
     kinds: Vec<DataType>,
@@ -162,7 +162,7 @@ impl DeletedKeys {
     }
 
     /// Finds the rows of a data file that they delete. Reads only the columns that are compared.
-    pub(crate) fn find_in(
+    pub fn find_in(
         &self,
         files: &Files,
         target: &DeleteTarget<'_>,
@@ -286,7 +286,7 @@ fn broken(uri: &str, error: &ArrowError) -> Error {
 }
 
 /// The type in which values of a column are compared: files may have narrower ones.
-pub(super) fn common_type(kind: SimpleType) -> Option<DataType> {
+pub fn common_type(kind: SimpleType) -> Option<DataType> {
     Some(match kind {
         SimpleType::Boolean => DataType::Boolean,
         SimpleType::Int | SimpleType::Long => DataType::Int64,

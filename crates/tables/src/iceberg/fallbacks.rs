@@ -13,7 +13,7 @@ use lakeport_iceberg::{Json, PartitionSpec, Schema, TableMetadata};
 use std::collections::HashMap;
 
 /// The table property with the name mapping.
-pub(super) const NAME_MAPPING: &str = "schema.name-mapping.default";
+pub const NAME_MAPPING: &str = "schema.name-mapping.default";
 
 /// The fallbacks of a table, for reading it with one of its schemas.
 pub(crate) struct Fallbacks {

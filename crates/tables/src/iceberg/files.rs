@@ -21,11 +21,15 @@ use tokio::runtime::Handle;
 
 /// Reads files of one table. Iceberg names them by URIs, which are not encoded.
 #[derive(Clone)]
-pub(crate) struct Files {
-    pub(crate) store: Arc<dyn TableStore>,
-    pub(crate) handle: Handle,
-    pub(crate) table: TableRef,
-    pub(crate) cancel: Cancel,
+pub struct Files {
+    /// The store.
+    pub store: Arc<dyn TableStore>,
+    /// The runtime on which reads wait.
+    pub handle: Handle,
+    /// The locations that may be read.
+    pub table: TableRef,
+    /// Stops the reads.
+    pub cancel: Cancel,
 }
 
 /// Bucket and key of a URI.
@@ -37,7 +41,7 @@ pub(crate) fn split_uri(uri: &str) -> Option<(&str, &str)> {
 
 impl Files {
     /// The same, for as long as a query is not given up.
-    pub(crate) fn until(&self, cancel: &Cancel) -> Self {
+    pub fn until(&self, cancel: &Cancel) -> Self {
         Self {
             cancel: cancel.clone(),
             ..self.clone()
@@ -45,7 +49,7 @@ impl Files {
     }
 
     /// The key of a file, which must be in one of the table's locations.
-    pub(crate) fn key<'a>(&self, uri: &'a str) -> Result<&'a str, Error> {
+    pub fn key<'a>(&self, uri: &'a str) -> Result<&'a str, Error> {
         let is_inside = |(bucket, key): &(&str, &str)| {
             *bucket == self.table.bucket && key.len() <= MAX_KEY_BYTES && self.table.contains(key)
         };
@@ -58,7 +62,7 @@ impl Files {
     }
 
     /// A whole file, from its beginning.
-    pub(crate) fn open(&self, uri: &str) -> Result<FileBody, Error> {
+    pub fn open(&self, uri: &str) -> Result<FileBody, Error> {
         let key = self.key(uri)?;
         self.open_key(&self.table.bucket, key)
     }
@@ -95,13 +99,8 @@ impl Files {
         self.parquet_in(uri, size, Windows::default())
     }
 
-    /// The same in windows of another size or number.
-    pub(crate) fn parquet_in(
-        &self,
-        uri: &str,
-        size: u64,
-        kept: Windows,
-    ) -> Result<ParquetFile, Error> {
+    /// A Parquet file of `size` bytes, read in the given windows.
+    pub fn parquet_in(&self, uri: &str, size: u64, kept: Windows) -> Result<ParquetFile, Error> {
         Ok(ParquetFile(Arc::new(Windowed {
             key: self.key(uri)?.to_owned(),
             files: self.clone(),
@@ -113,7 +112,7 @@ impl Files {
     }
 
     /// Waits for the store, but no longer than somebody waits for the query.
-    pub(super) fn wait<T>(
+    pub fn wait<T>(
         &self,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
@@ -129,7 +128,7 @@ impl Files {
 }
 
 /// What is wrong with a file of the table.
-pub(crate) fn explain(uri: &str, error: FileError) -> Error {
+pub fn explain(uri: &str, error: FileError) -> Error {
     match error {
         FileError::Read(error) => {
             let inner = error.get_ref().and_then(|e| e.downcast_ref::<StoreError>());
@@ -144,7 +143,7 @@ pub(crate) fn explain(uri: &str, error: FileError) -> Error {
 }
 
 /// A file that is named and is not there is the fault of the table.
-pub(crate) fn explain_store(error: StoreError) -> Error {
+pub fn explain_store(error: StoreError) -> Error {
     match error {
         StoreError::NotFound { key } => {
             Error::invalid_metadata(format!("a file of the table is missing: '{key}'"))
@@ -157,7 +156,7 @@ pub(crate) fn explain_store(error: StoreError) -> Error {
 }
 
 /// The bytes of a file, as they come.
-pub(crate) struct FileBody {
+pub struct FileBody {
     files: Files,
     body: Option<Body>,
     piece: Bytes,
@@ -184,13 +183,15 @@ impl io::Read for FileBody {
 /// A Parquet file, read in windows: its reader asks for many small parts that lie side by side, and
 /// each question to the store costs as much as a window.
 #[derive(Clone)]
-pub(crate) struct ParquetFile(Arc<Windowed>);
+pub struct ParquetFile(Arc<Windowed>);
 
 /// How much of a file is read at once, and how many such parts are kept.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Windows {
-    pub(crate) bytes: u64,
-    pub(crate) number: usize,
+pub struct Windows {
+    /// The size of one.
+    pub bytes: u64,
+    /// How many are kept.
+    pub number: usize,
 }
 
 impl Default for Windows {
@@ -216,7 +217,7 @@ struct Windowed {
 
 impl ParquetFile {
     /// What an error of its reader means.
-    pub(crate) fn explain(&self, error: &impl fmt::Display) -> Error {
+    pub fn explain(&self, error: &impl fmt::Display) -> Error {
         match self.0.failure.lock().take() {
             Some(error) => explain_store(error),
             None => Error::invalid_metadata(format!("'{}': {error}", self.0.key)),
@@ -293,7 +294,7 @@ impl ChunkReader for ParquetFile {
 }
 
 /// Reads a Parquet file from somewhere on.
-pub(crate) struct PartReader {
+pub struct PartReader {
     file: Arc<Windowed>,
     at: u64,
 }

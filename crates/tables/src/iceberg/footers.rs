@@ -10,7 +10,7 @@ use parquet::schema::types::Type;
 
 /// Which names mean which columns, level by level.
 #[derive(Debug, Default)]
-pub(crate) struct NameMapping(Vec<Mapped>);
+pub struct NameMapping(Vec<Mapped>);
 
 #[derive(Debug)]
 struct Mapped {
@@ -21,7 +21,7 @@ struct Mapped {
 
 impl NameMapping {
     /// The mapping of a table, if it has one.
-    pub(crate) fn of(table: &TableMetadata) -> Result<Option<Self>, Error> {
+    pub fn of(table: &TableMetadata) -> Result<Option<Self>, Error> {
         let Some(text) = table.properties().get(NAME_MAPPING) else {
             return Ok(None);
         };
@@ -64,7 +64,7 @@ impl NameMapping {
     }
 
     /// Which column a name means, and what names mean inside of it.
-    pub(crate) fn column(&self, name: &str) -> Option<(Option<i32>, &Self)> {
+    pub fn column(&self, name: &str) -> Option<(Option<i32>, &Self)> {
         self.find(name).map(|mapped| (mapped.id, &mapped.inner))
     }
 
@@ -79,7 +79,7 @@ impl NameMapping {
     }
 
     /// The same, as if no name meant one of these columns.
-    pub(crate) fn without(&self, is_left_out: &dyn Fn(i32) -> bool) -> Self {
+    pub fn without(&self, is_left_out: &dyn Fn(i32) -> bool) -> Self {
         let fields = self.0.iter().map(|field| Mapped {
             names: field.names.clone(),
             id: field.id.filter(|id| !is_left_out(*id)),
@@ -89,14 +89,12 @@ impl NameMapping {
     }
 
     /// The field id listed for exactly this name; `Some(None)` if the name is listed without one.
-    pub(crate) fn exact_id(&self, name: &str) -> Option<Option<i32>> {
+    pub fn exact_id(&self, name: &str) -> Option<Option<i32>> {
         self.find_exact(name).map(|mapped| mapped.id)
     }
 
     /// A mapping with one name for each column, given with its field id and the mapping of its fields.
-    pub(crate) fn of_entries<'a>(
-        entries: impl Iterator<Item = (&'a str, Option<i32>, Self)>,
-    ) -> Self {
+    pub fn of_entries<'a>(entries: impl Iterator<Item = (&'a str, Option<i32>, Self)>) -> Self {
         let entries = entries.map(|(name, id, inner)| Mapped {
             names: vec![name.into()],
             id,
@@ -123,7 +121,7 @@ impl NameMapping {
 }
 
 /// Whether the file says of any column which it is.
-pub(crate) fn any_id(kind: &Type) -> bool {
+pub fn any_id(kind: &Type) -> bool {
     kind.is_group()
         && kind
             .get_fields()

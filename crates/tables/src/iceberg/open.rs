@@ -193,7 +193,7 @@ impl TableReader {
     }
 
     /// The files of a table, for a thread of the pool.
-    pub(crate) fn files_in(&self, table: TableRef) -> Files {
+    pub fn files_in(&self, table: TableRef) -> Files {
         Files {
             store: Arc::clone(&self.store),
             handle: self.handle.clone(),

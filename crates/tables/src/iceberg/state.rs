@@ -279,7 +279,8 @@ fn is_encrypted(table: &IcebergMetadata, snapshot: Option<&Snapshot>) -> bool {
         || snapshot.is_some_and(|snapshot| snapshot.key_id().is_some())
 }
 
-pub(super) fn manifests_of(files: &Files, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
+/// The manifests of a snapshot.
+pub fn manifests_of(files: &Files, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
     match snapshot.manifest_list() {
         Some(uri) => {
             let list = read_manifest_list(files.open(uri)?, MANIFESTS_MAX);
@@ -293,7 +294,7 @@ pub(super) fn manifests_of(files: &Files, snapshot: &Snapshot) -> Result<Vec<Man
 }
 
 /// Specs that divide nothing: also those all of whose fields were given up.
-pub(super) fn without_partitions(table: &IcebergMetadata) -> BTreeSet<i32> {
+pub fn without_partitions(table: &IcebergMetadata) -> BTreeSet<i32> {
     let specs = table.partition_specs().iter();
     let whole = specs.filter(|spec| spec.fields().iter().all(|f| &*f.transform == "void"));
     whole.map(|spec| spec.id()).collect()
@@ -309,7 +310,7 @@ fn partition_sources(table: &IcebergMetadata) -> HashSet<i32> {
 }
 
 /// The columns that equality deletes may compare, for reading the table with its current schema.
-pub(super) fn key_columns(table: &IcebergMetadata) -> KeyColumns {
+pub fn key_columns(table: &IcebergMetadata) -> KeyColumns {
     key_columns_of(table, table.current_schema())
 }
 

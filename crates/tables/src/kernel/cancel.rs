@@ -24,6 +24,11 @@ impl Cancel {
         self.0.is_cancelled.load(Ordering::SeqCst)
     }
 
+    /// Waits until the work should stop.
+    pub async fn cancelled(&self) {
+        self.cancelled_future().await;
+    }
+
     pub(crate) fn token(&self) -> Arc<dyn CancellationToken> {
         Arc::new(self.clone())
     }

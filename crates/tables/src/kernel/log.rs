@@ -12,6 +12,11 @@ use std::path::Path;
 use std::time::Duration;
 
 impl Log {
+    /// The identity of the last commit's object; `None` for a version that is not the latest.
+    pub fn head(&self) -> Option<u64> {
+        self.head
+    }
+
     /// The names of the table's writer features, as the log spells them.
     pub fn writer_features(&self) -> Vec<String> {
         writer_features(&self.kernel)

@@ -16,7 +16,7 @@ mod value;
 
 pub use eval::Pruning;
 use literal::{Literal, LiteralType};
-pub(crate) use value::{Kind, Value};
+pub use value::{Kind, Value};
 
 /// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,29 +4,39 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime};
 
 /// How values of a column are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// `boolean`
     Bool,
+    /// Any integer type.
     Int,
     /// Of 32 bits.
     Single,
     /// Of 64 bits.
     Float,
+    /// `string`
     String,
+    /// `date`
     Date,
     /// A moment: only texts that name their zone are read.
     Timestamp,
     /// A time of day somewhere, without a zone.
     TimestampNtz,
+    /// `decimal`
     Decimal,
 }
 
 /// A value of a column.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A boolean.
     Bool(bool),
+    /// An integer.
     Int(i64),
+    /// A `float`.
     Single(f32),
+    /// A `double`.
     Float(f64),
+    /// A string.
     String(String),
     /// Days since the epoch.
     Date(i32),
@@ -59,7 +69,7 @@ impl Kind {
     }
 
     /// Reads a value of this kind.
-    pub(crate) fn parse(self, text: &str) -> Option<Value> {
+    pub fn parse(self, text: &str) -> Option<Value> {
         match self {
             Self::Bool if text.eq_ignore_ascii_case("true") => Some(Value::Bool(true)),
             Self::Bool if text.eq_ignore_ascii_case("false") => Some(Value::Bool(false)),

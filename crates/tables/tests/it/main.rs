@@ -10,6 +10,5 @@ mod log_files;
 mod logs;
 mod mutated;
 mod pruning;
-mod shown;
 mod slow_clients;
 mod support;

@@ -1,6 +1,6 @@
 //! Delta tables of a share, for recipients whose clients know Iceberg alone.
 //!
-//! When somebody loads a table, its last version is written down once ([`lakeport_tables::ShownTable`]), in a hidden folder
+//! When somebody loads a table, its last version is written down once ([`lakeport_table_write::ShownTable`]), in a hidden folder
 //! beside its files ([`lakeport_gateway::SHOWN_FOLDER`]): manifests that name the files as they are, and a [record] with
 //! the metadata, or the reason why there are none. All nodes find it there, and [`ShownUpkeep`] deletes it when newer ones
 //! have been there for some hours. Rows that a client would read wrongly are refused, and read through Delta Sharing.

@@ -12,7 +12,8 @@ use lakeport_iceberg::METADATA_BYTES_MAX;
 use lakeport_object::{
     BodyChecks, BodyError, BucketHandle, Engine, GetRequest, ObjectMeta, Precondition, PutRequest,
 };
-use lakeport_tables::{Body, NewFileStore, ShownFiles, StoreError};
+use lakeport_table_write::{NewFileStore, ShownFiles};
+use lakeport_tables::{Body, StoreError};
 use lakeport_types::{HasClass, ObjectKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -6,7 +6,8 @@ use crate::door::CatalogDoor;
 use crate::error::{Error, Kind};
 use crate::place::Place;
 use lakeport_object::{BucketHandle, ListObjects};
-use lakeport_tables::{At, NameOfFile, ShowOptions, ShownTable, TableRef, TableSnapshot};
+use lakeport_table_write::{NameOfFile, ShowOptions, ShownTable, write_iceberg_metadata};
+use lakeport_tables::{At, TableRef, TableSnapshot};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -52,7 +53,7 @@ impl State {
                 snapshot.version
             )));
         }
-        let shown = snapshot.shown().map_err(|error| unreadable(&error))?;
+        let shown = ShownTable::of(&snapshot).map_err(|error| unreadable(&error))?;
         let file = place.join(&format!("{}.json", shown.name()));
         Ok(Self {
             table: table.clone(),
@@ -116,9 +117,8 @@ impl State {
                 bucket: bucket.clone(),
             }),
         };
-        let shown = door
-            .reader
-            .show(&self.snapshot, self.shown.clone(), options);
+        let shown =
+            write_iceberg_metadata(&door.reader, &self.snapshot, self.shown.clone(), options);
         let record = match shown.await {
             Ok(shown) => Record::from(shown),
             Err(lakeport_tables::Error::Unsupported { what }) => Record::refused(what),

@@ -3,6 +3,5 @@
 
 mod recipient;
 mod refusals;
-mod rewritten;
 mod stories;
 mod story;

@@ -173,12 +173,11 @@ fn with_kernel(client: Arc<InMemory>, handle: tokio::runtime::Handle) -> Rows {
 /// The rows of a Parquet file that has all of a version.
 pub(crate) fn expected(file: Bytes) -> Rows {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-    let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(file, options).unwrap();
-    let schema = Arc::clone(reader.schema());
-    let names: Vec<&str> = schema.fields().iter().map(|f| f.name().as_str()).collect();
-    let batches = reader.build().unwrap();
-    let rows = batches.flat_map(|batch| texts(&batch.unwrap())).collect();
-    behind(&names, rows)
+    let reader =
+        ParquetRecordBatchReaderBuilder::try_new_with_options(file.clone(), options).unwrap();
+    let fields = reader.schema().fields().iter();
+    let names: Vec<&str> = fields.map(|f| f.name().as_str()).collect();
+    selected([file], &names)
 }
 
 /// These columns of some Parquet files.

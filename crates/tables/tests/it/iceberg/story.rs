@@ -44,7 +44,7 @@ pub(crate) struct Lake {
 
 impl Lake {
     pub(crate) fn new() -> Self {
-        let packed = std::fs::read("tests/data/iceberg.json.gz").unwrap();
+        let packed = std::fs::read("../tables/tests/data/iceberg.json.gz").unwrap();
         let mut text = String::new();
         let mut unpacked = flate2::read::GzDecoder::new(&packed[..]);
         unpacked.read_to_string(&mut text).unwrap();

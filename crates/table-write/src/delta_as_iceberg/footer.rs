@@ -1,0 +1,98 @@
+//! The ends of new data files, read side by side.
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::try_join_all;
+use lakeport_tables::low_level::{Files, explain_store};
+use lakeport_tables::{Error, StoreError};
+use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use std::ops::Range;
+
+/// Files that are read at a time: as many as some drives answer at once.
+pub(super) const AT_ONCE: usize = 16;
+/// Bytes that are read first. What stands at the end of most files is shorter.
+const TAIL_BYTES: u64 = 32 * 1024;
+/// Bytes of the longest end of a file: a thousand columns in a hundred row groups. As many as are read at a time are in
+/// memory together.
+const FOOTER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Length of the footer and the mark behind it.
+const LAST_BYTES: usize = 8;
+const MARK: &[u8] = b"PAR1";
+
+/// A data file, by its key and its size.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DataFile<'a> {
+    pub(super) key: &'a str,
+    pub(super) size: u64,
+}
+
+/// What stands at the end of some files, in their order.
+///
+/// # Errors
+/// One can't be read, or is no Parquet file of its size.
+pub(super) fn read_footers(
+    files: &Files,
+    wanted: &[DataFile<'_>],
+) -> Result<Vec<ParquetMetaData>, Error> {
+    let reads = wanted.iter().map(|file| read(files, *file));
+    let footers = files.wait(try_join_all(reads)).map_err(explain_store)?;
+    let parse = |(file, footer): (&DataFile<'_>, Option<Bytes>)| {
+        let footer = footer.and_then(|f| ParquetMetaDataReader::decode_metadata(&f).ok());
+        footer.ok_or_else(|| Error::InvalidLog {
+            what: format!(
+                "'{}' is not a readable Parquet file of {} bytes",
+                file.key, file.size
+            ),
+        })
+    };
+    wanted.iter().zip(footers).map(parse).collect()
+}
+
+/// Reads the footer of a file; `None` if it has none.
+async fn read(files: &Files, file: DataFile<'_>) -> Result<Option<Bytes>, StoreError> {
+    let start = file.size.saturating_sub(TAIL_BYTES);
+    let tail = match part(files, file, start..file.size).await {
+        Ok(Some(tail)) => tail,
+        Ok(None) | Err(StoreError::Range { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let Some((rest, last)) = tail.split_last_chunk::<LAST_BYTES>() else {
+        return Ok(None);
+    };
+    let Some((length, MARK)) = last.split_first_chunk() else {
+        return Ok(None);
+    };
+    let length = u64::from(u32::from_le_bytes(*length));
+    if let Some(start) = usize::try_from(length)
+        .ok()
+        .and_then(|length| rest.len().checked_sub(length))
+    {
+        return Ok(Some(tail.slice(start..rest.len())));
+    }
+    let end = file.size - LAST_BYTES as u64;
+    match end.checked_sub(length) {
+        Some(start) if length <= FOOTER_BYTES_MAX => part(files, file, start..end).await,
+        _ => Ok(None),
+    }
+}
+
+/// Some bytes of a file; `None` if it has another size than the log says.
+async fn part(
+    files: &Files,
+    file: DataFile<'_>,
+    range: Range<u64>,
+) -> Result<Option<Bytes>, StoreError> {
+    if range.is_empty() {
+        return Ok(None);
+    }
+    let bucket = &files.table.bucket;
+    let (facts, _, body) = files.store.read(bucket, file.key, Some(range)).await?;
+    if facts.size != file.size {
+        return Ok(None);
+    }
+    let pieces: Vec<Bytes> = body.try_collect().await?;
+    Ok(Some(match pieces.as_slice() {
+        [whole] => whole.clone(),
+        pieces => pieces.concat().into(),
+    }))
+}

@@ -1,0 +1,174 @@
+//! New manifests, as the files of a table come.
+
+use super::{ShowOptions, ShownTable};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use lakeport_iceberg::{
+    Entry, ListedManifest, ManifestHead, ManifestList, ManifestReader, ManifestWriter, NewDataFile,
+    read_manifest_list,
+};
+use lakeport_tables::low_level::{Files, MANIFESTS_MAX, explain, explain_store};
+use lakeport_tables::{Body, Error};
+
+/// Bytes after which another manifest is begun, as other writers do it. One of them is in memory at a time for each
+/// kind of files.
+const MANIFEST_BYTES: usize = 8 * 1024 * 1024;
+/// There is one snapshot, and nothing is older than others.
+pub(super) const SEQUENCE_NUMBER: i64 = 1;
+/// How names of manifests end whose files have vague times: the next version that takes them over has to know it.
+const VAGUE: &str = "-vague.avro";
+
+/// Manifests that are being written.
+pub(super) struct Manifests<'a> {
+    files: &'a Files,
+    table: &'a ShownTable,
+    options: &'a ShowOptions,
+    /// Of files as they should be, and of those with vague times.
+    open: [Option<ManifestWriter>; 2],
+    done: Vec<ListedManifest>,
+    totals: Totals,
+}
+
+/// What is in them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub(super) files: u64,
+    pub(super) rows: u64,
+    pub(super) bytes: u64,
+    pub(super) has_vague_times: bool,
+}
+
+impl<'a> Manifests<'a> {
+    pub(super) fn new(files: &'a Files, table: &'a ShownTable, options: &'a ShowOptions) -> Self {
+        Self {
+            files,
+            table,
+            options,
+            open: [None, None],
+            done: Vec::new(),
+            totals: Totals::default(),
+        }
+    }
+
+    /// Adds a file that no earlier version had.
+    pub(super) fn add(
+        &mut self,
+        file: &NewDataFile,
+        partition: &[u8],
+        is_vague: bool,
+    ) -> Result<(), Error> {
+        let positive = |number: i64| u64::try_from(number).unwrap_or(0);
+        self.count(positive(file.n_records), positive(file.size), is_vague);
+        self.write_with(is_vague, |writer| writer.add(file, partition, None))
+    }
+
+    /// Takes over a file of an earlier version.
+    pub(super) fn keep(&mut self, entry: &Entry<'_>, is_vague: bool) -> Result<(), Error> {
+        self.count(entry.file.n_records, entry.file.size, is_vague);
+        self.write_with(is_vague, |writer| writer.keep(entry))
+    }
+
+    fn count(&mut self, rows: u64, bytes: u64, is_vague: bool) {
+        let totals = &mut self.totals;
+        totals.files += 1;
+        totals.rows = totals.rows.saturating_add(rows);
+        totals.bytes = totals.bytes.saturating_add(bytes);
+        totals.has_vague_times |= is_vague;
+    }
+
+    fn write_with(
+        &mut self,
+        is_vague: bool,
+        write: impl FnOnce(&mut ManifestWriter),
+    ) -> Result<(), Error> {
+        let place = usize::from(is_vague);
+        let mut writer = match self.open[place].take() {
+            Some(writer) => writer,
+            None => self.begin(is_vague)?,
+        };
+        write(&mut writer);
+        if writer.len() >= MANIFEST_BYTES {
+            return self.end(writer, is_vague);
+        }
+        self.open[place] = Some(writer);
+        Ok(())
+    }
+
+    fn begin(&self, is_vague: bool) -> Result<ManifestWriter, Error> {
+        let table = self.table;
+        let head = ManifestHead {
+            format_version: 2,
+            has_deletes: false,
+            schema: &table.schema,
+            schema_id: 0,
+            spec_fields: &table.spec_fields,
+            spec_id: 0,
+            partition_type: &table.partition_type,
+            snapshot_id: table.snapshot_id,
+        };
+        let number = 2 * self.done.len() + usize::from(is_vague);
+        let writer = ManifestWriter::new(&head, self.options.random(number));
+        writer.map_err(|error| explain("a new manifest", error))
+    }
+
+    fn end(&mut self, writer: ManifestWriter, is_vague: bool) -> Result<(), Error> {
+        let ending = if is_vague { VAGUE } else { ".avro" };
+        let uri = self.uri(&format!("m{}{ending}", self.done.len()));
+        let (bytes, listed) = writer.finish(uri, SEQUENCE_NUMBER);
+        self.write(&listed.manifest.path, bytes)?;
+        self.done.push(listed);
+        Ok(())
+    }
+
+    /// Writes the rest, and the list of all, and returns where that is.
+    pub(super) fn finish(mut self) -> Result<(String, Totals), Error> {
+        for is_vague in [false, true] {
+            if let Some(writer) = self.open[usize::from(is_vague)].take() {
+                self.end(writer, is_vague)?;
+            }
+        }
+        let list = ManifestList {
+            format_version: 2,
+            snapshot_id: self.table.snapshot_id,
+            parent_id: None,
+            sequence_number: SEQUENCE_NUMBER,
+        };
+        let uri = self.uri("list.avro");
+        let bytes = list.write(&self.done, self.options.random(usize::MAX));
+        self.write(&uri, bytes.map_err(|error| explain(&uri, error))?)?;
+        Ok((uri, self.totals))
+    }
+
+    /// Of a file that nobody has written before.
+    fn uri(&self, name: &str) -> String {
+        let ShowOptions { location, id, .. } = self.options;
+        format!("{location}/{}/{id}-{name}", self.table.name())
+    }
+
+    fn write(&self, uri: &str, bytes: Vec<u8>) -> Result<(), Error> {
+        let body: Body = stream::iter([Ok(Bytes::from(bytes))]).boxed();
+        let written = self.files.wait(self.options.store.write(uri, body));
+        written.map_err(explain_store)
+    }
+}
+
+/// Shows all files of an earlier version to `see`, and whether they have vague times.
+pub(super) fn see_earlier(
+    files: &Files,
+    list: &str,
+    mut see: impl FnMut(&Entry<'_>, bool) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let manifests = read_manifest_list(files.open(list)?, MANIFESTS_MAX);
+    for manifest in &manifests.map_err(|error| explain(list, error))? {
+        let path = manifest.path.as_str();
+        let is_vague = path.ends_with(VAGUE);
+        let broken = |error| explain(path, error);
+        let mut reader = ManifestReader::open(files.open(path)?, manifest).map_err(broken)?;
+        while let Some(entries) = reader.next_block().map_err(broken)? {
+            for entry in entries {
+                see(&entry.map_err(broken)?, is_vague)?;
+            }
+        }
+    }
+    Ok(())
+}

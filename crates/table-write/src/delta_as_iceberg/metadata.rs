@@ -1,0 +1,59 @@
+//! The metadata of a table that is written down for readers of Iceberg: all that it ever was is one snapshot.
+
+use super::ShownTable;
+use super::manifests::{SEQUENCE_NUMBER, Totals};
+use lakeport_tables::Error;
+use serde_json::{Value, json};
+
+/// The metadata of a table whose manifests are in the list at `manifest_list`. All names that readers get lie in
+/// `location`.
+pub(super) fn metadata(
+    table: &ShownTable,
+    location: &str,
+    manifest_list: &str,
+    totals: Totals,
+) -> Result<Value, Error> {
+    let part = |text: &str| -> Result<Value, Error> {
+        serde_json::from_str(text).map_err(|error| Error::Internal {
+            what: format!("the generated metadata is invalid: {error}"),
+        })
+    };
+    let (id, ms) = (table.snapshot_id, table.timestamp);
+    let snapshot = json!({
+        "snapshot-id": id,
+        "sequence-number": SEQUENCE_NUMBER,
+        "timestamp-ms": ms,
+        "manifest-list": manifest_list,
+        "schema-id": 0,
+        "summary": {
+            "operation": "append",
+            "total-data-files": totals.files.to_string(),
+            "total-records": totals.rows.to_string(),
+            "total-files-size": totals.bytes.to_string(),
+            "total-delete-files": "0",
+            "total-position-deletes": "0",
+            "total-equality-deletes": "0",
+        },
+    });
+    Ok(json!({
+        "format-version": 2,
+        "table-uuid": table.uuid,
+        "location": location,
+        "last-sequence-number": SEQUENCE_NUMBER,
+        "last-updated-ms": ms,
+        "last-column-id": table.last_column_id,
+        "schemas": [part(&table.schema)?],
+        "current-schema-id": 0,
+        "partition-specs": [{"spec-id": 0, "fields": part(&table.spec_fields)?}],
+        "default-spec-id": 0,
+        "last-partition-id": table.partitions.last_id(),
+        "sort-orders": [{"order-id": 0, "fields": []}],
+        "default-sort-order-id": 0,
+        "properties": {"schema.name-mapping.default": table.names},
+        "current-snapshot-id": id,
+        "refs": {"main": {"snapshot-id": id, "type": "branch"}},
+        "snapshots": [snapshot],
+        "snapshot-log": [{"snapshot-id": id, "timestamp-ms": ms}],
+        "metadata-log": [],
+    }))
+}

@@ -1,0 +1,110 @@
+//! Which rows of some files are deleted, in whatever way.
+
+use super::fault::is_about_files;
+use super::input::Inputs;
+use super::survey::SurveyedFile;
+use lakeport_iceberg::DeletedRows;
+use lakeport_tables::Error;
+use lakeport_tables::low_level::{DeleteFile, DeleteReader, DeleteTarget};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// Deletes that compare the same columns: they are looked up together.
+#[derive(Default)]
+struct ByValue {
+    deletes: Vec<Arc<DeleteFile>>,
+    /// The files that they may be about, by their places among those that are wanted.
+    concerned: Vec<usize>,
+}
+
+/// What is deleted of each file; `wanted` are their places in the survey. Where that can't be known stands why.
+///
+/// # Errors
+/// Nothing is known now.
+pub(super) fn deleted_rows(
+    inputs: &Inputs<'_>,
+    wanted: &[usize],
+    delete_reader: &DeleteReader,
+) -> Result<Vec<Result<DeletedRows, Error>>, Error> {
+    let survey = inputs.survey;
+    let mut rows = Vec::with_capacity(wanted.len());
+    let mut by_value: HashMap<BTreeSet<i32>, ByValue> = HashMap::new();
+    let targets = wanted.iter().map(|at| target_of(&survey.files[*at]));
+    let targets: Vec<DeleteTarget<'_>> = targets.collect();
+    for (place, target) in targets.iter().enumerate() {
+        let found = survey.deletes.of(target).and_then(|deletes| {
+            let found = delete_reader.by_position(
+                inputs.files,
+                &survey.deletes,
+                &survey.columns,
+                target,
+                &deletes,
+            )?;
+            for file in deletes.equalities {
+                let beside = by_value.entry(file.columns.clone()).or_default();
+                beside.add(file, place);
+            }
+            Ok(found)
+        });
+        rows.push(of_file(found)?);
+    }
+    for (compared, ByValue { deletes, concerned }) in &by_value {
+        let (files, columns) = (inputs.files, &survey.columns);
+        let looked = delete_reader.keys_in_parts(files, deletes, columns, |keys| {
+            for place in concerned {
+                let file = &survey.files[wanted[*place]];
+                let found = inputs.deleted_by_value(&targets[*place], file, keys, compared);
+                add(&mut rows[*place], of_file(found)?);
+            }
+            Ok(())
+        });
+        // Whoever can't read the deletes knows of none of these files what is left.
+        if let Err(error) = of_file(looked)? {
+            for place in concerned {
+                rows[*place] = Err(error.clone());
+            }
+        }
+    }
+    Ok(rows)
+}
+
+/// Passes on at once what says nothing of the file.
+fn of_file<T>(found: Result<T, Error>) -> Result<Result<T, Error>, Error> {
+    match found {
+        Err(error) if !is_about_files(&error) => Err(error),
+        found => Ok(found),
+    }
+}
+
+fn add(rows: &mut Result<DeletedRows, Error>, more: Result<DeletedRows, Error>) {
+    match more {
+        Err(error) => *rows = Err(error),
+        Ok(more) => {
+            if let Ok(rows) = rows {
+                *rows |= &more;
+            }
+        }
+    }
+}
+
+impl ByValue {
+    fn add(&mut self, file: Arc<DeleteFile>, place: usize) {
+        if self.concerned.last() != Some(&place) {
+            self.concerned.push(place);
+        }
+        if !self.deletes.iter().any(|known| Arc::ptr_eq(known, &file)) {
+            self.deletes.push(file);
+        }
+    }
+}
+
+fn target_of(file: &SurveyedFile) -> DeleteTarget<'_> {
+    DeleteTarget {
+        uri: &file.uri,
+        size: file.size,
+        n_records: file.n_records,
+        sequence_number: file.sequence_number,
+        spec_id: file.spec_id,
+        partition: file.partition.clone(),
+    }
+}

@@ -1,0 +1,35 @@
+use lakeport_tables::{Error, StoreError};
+
+/// Why new files were not written.
+pub(super) struct Fault {
+    /// The file whose rows can't be had, by its place in the survey, if it is the fault of one.
+    pub(super) at: Option<usize>,
+    pub(super) error: Error,
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self { at: None, error }
+    }
+}
+
+impl Fault {
+    /// Of reading a file.
+    pub(super) fn of(at: usize, error: Error) -> Self {
+        Self {
+            at: is_about_files(&error).then_some(at),
+            error,
+        }
+    }
+}
+
+/// Whether an error of reading says something of the files, so that it comes again whenever they are read, and not
+/// of this moment.
+pub(super) fn is_about_files(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unsupported { .. }
+            | Error::InvalidMetadata { .. }
+            | Error::Store(StoreError::Damaged { .. })
+    )
+}

@@ -1,0 +1,381 @@
+//! The rows that are left of a data file, as the table has them now.
+
+use super::identify::{Identified, identify};
+use super::projection::{Lacking, Projection, loses_nanos};
+use super::survey::{Survey, SurveyedFile};
+use super::table_columns::TableColumns;
+use super::target::{Target, find_field, unsupported};
+use super::values::of_partition;
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::{DataType, Int64Type};
+use arrow::error::ArrowError;
+use lakeport_iceberg::{DeletedRows, Json, PartitionKey, PartitionSpec};
+use lakeport_tables::Error;
+use lakeport_tables::low_level::{
+    DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type, is_int96, precision,
+    read_as_micros,
+};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
+    ParquetRecordBatchReaderBuilder,
+};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+#[cfg(test)]
+mod tests;
+
+/// Most rows that are decoded at once.
+const BATCH_ROWS: u64 = 8_192;
+
+/// Bytes that they may take: rows with long texts come in smaller numbers.
+const BATCH_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Files up to this size are read in one piece.
+const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Bytes that are read ahead of all columns of a larger one together, and twice as many are kept.
+const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Bytes that are read ahead of a column, at least: each read costs as much as so many.
+const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
+
+/// For reading a footer alone.
+const FOOTER: Windows = Windows {
+    bytes: 64 * 1024,
+    number: 1,
+};
+
+/// Opens the data files of a survey, to read them as the table is now.
+pub(super) struct Inputs<'a> {
+    pub(super) files: &'a Files,
+    pub(super) survey: &'a Survey,
+    pub(super) target: Target,
+    pub(super) columns: TableColumns,
+    /// Of the table's columns.
+    defaults: HashMap<i32, Json>,
+}
+
+/// A data file whose columns are known.
+pub(super) struct Input<'a> {
+    file: &'a SurveyedFile,
+    parquet: ParquetFile,
+    metadata: ArrowReaderMetadata,
+    projection: Projection,
+}
+
+/// Its rows, batch after batch.
+pub(super) struct InputRows<'a> {
+    file: &'a SurveyedFile,
+    parquet: ParquetFile,
+    projection: Projection,
+    batches: ParquetRecordBatchReader,
+    deleted: &'a DeletedRows,
+    /// Rows that were read, deleted ones too.
+    n_read: u64,
+}
+
+impl<'a> Inputs<'a> {
+    /// Nothing is read yet.
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] when new files can't have the columns of the table.
+    pub(super) fn new(files: &'a Files, survey: &'a Survey) -> Result<Self, Error> {
+        let schema = survey.table.current_schema();
+        let columns = schema.columns();
+        let defaults = columns
+            .iter()
+            .filter_map(|c| Some((c.id, c.initial_default?.clone())));
+        Ok(Self {
+            files,
+            survey,
+            target: Target::new(schema, survey.table.format_version() >= 3, &survey.names)?,
+            columns: TableColumns::new(&survey.table),
+            defaults: defaults.collect(),
+        })
+    }
+
+    /// Reads the end of a file, which is named by its place in the survey; of a small one all, so that its rows are
+    /// here too.
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] when its rows can't be had as they are.
+    pub(super) fn open(&self, at: usize) -> Result<Input<'_>, Error> {
+        let file = &self.survey.files[at];
+        let windows = match file.size <= WHOLE_BYTES {
+            true => Windows {
+                bytes: file.size,
+                number: 1,
+            },
+            false => Windows::default(),
+        };
+        let parquet = self.files.parquet_in(&file.uri, file.size, windows)?;
+        let metadata = self.with_exact_int96(&parquet, read_footer(&parquet)?)?;
+        Ok(Input {
+            projection: self.project(file, &metadata)?,
+            metadata,
+            parquet,
+            file,
+        })
+    }
+
+    /// Reads a file's footer to see whether it needs a rewrite: see [`Projection::is_outdated`].
+    pub(super) fn is_outdated(&self, file: &SurveyedFile) -> Result<bool, Error> {
+        let metadata = read_footer(&self.files.parquet_in(&file.uri, file.size, FOOTER)?)?;
+        Ok(self.project(file, &metadata)?.is_outdated)
+    }
+
+    fn identify(&self, metadata: &ArrowReaderMetadata) -> Result<Identified, Error> {
+        let (mapping, mode) = (self.survey.mapping.as_ref(), self.survey.mode);
+        identify(metadata.schema().fields(), &self.columns, mapping, mode)
+    }
+
+    fn project(
+        &self,
+        file: &SurveyedFile,
+        metadata: &ArrowReaderMetadata,
+    ) -> Result<Projection, Error> {
+        let (found, lacking) = (self.identify(metadata)?, self.lacking(file)?);
+        Projection::new(&self.target.schema, &found, &lacking, self.survey.mode)
+    }
+
+    /// Chooses for each INT96 column the unit that holds all of its values exactly.
+    fn with_exact_int96(
+        &self,
+        parquet: &ParquetFile,
+        metadata: ArrowReaderMetadata,
+    ) -> Result<ArrowReaderMetadata, Error> {
+        let (file, mut as_micros) = (Arc::new(parquet.clone()), Vec::new());
+        for (at, leaf) in metadata.parquet_schema().columns().iter().enumerate() {
+            if !is_int96(leaf) {
+                as_micros.push(false);
+                continue;
+            }
+            let found = precision(&file, metadata.metadata(), at);
+            let found = found.map_err(|error| parquet.explain(&error))?;
+            if found.has_nanos && found.exceeds_nanos && !self.survey.mode.truncates_timestamps() {
+                return Err(loses_nanos(&leaf.path().string()));
+            }
+            as_micros.push(!found.has_nanos || found.exceeds_nanos);
+        }
+        read_as_micros(metadata, reader_options(), &as_micros).map_err(|e| parquet.explain(&e))
+    }
+
+    /// Finds rows of a file that are deleted by their values.
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] when the columns that are compared can't be found in it.
+    pub(super) fn deleted_by_value(
+        &self,
+        target: &DeleteTarget<'_>,
+        file: &SurveyedFile,
+        keys: &DeletedKeys,
+        compared: &BTreeSet<i32>,
+    ) -> Result<DeletedRows, Error> {
+        let metadata = read_footer(&self.files.parquet_in(&file.uri, file.size, FOOTER)?)?;
+        let (found, lacking) = (self.identify(&metadata)?, self.lacking(file)?);
+        check_comparable(&metadata, &found, compared)?;
+        // The keys must be the values that the projection gives, so they are found by the same names.
+        let is_partition = |id: i32| lacking.partition.contains_key(&id);
+        let mapping = found.mapping().without(&is_partition);
+        let values = compared.iter();
+        let values = values.filter_map(|id| Some((*id, self.value_of_all(&lacking, *id)?)));
+        let told = Told {
+            mapping: Some(&mapping),
+            values: values.collect(),
+        };
+        keys.find_in(self.files, target, compared, &self.survey.columns, &told)
+    }
+
+    /// The value that all rows have in a column that their file lacks, as far as it can be had.
+    fn value_of_all(&self, lacking: &Lacking<'_>, id: i32) -> Option<ArrayRef> {
+        match find_field(self.target.schema.fields(), id) {
+            // Should it be needed and not be had, the file can't be opened either. The default of a nested column
+            // depends on its struct, so it is not given.
+            Some((positions, field)) if positions.len() == 1 => lacking.value(field).ok(),
+            // What was deleted by a column that was dropped since stays deleted.
+            _ => {
+                let kind = common_type(self.survey.columns.get(&id)?.kind)?;
+                of_partition(*lacking.partition.get(&id)?, &kind)
+            }
+        }
+    }
+
+    fn lacking<'f>(&'f self, file: &'f SurveyedFile) -> Result<Lacking<'f>, Error> {
+        let specs = self.survey.table.partition_specs();
+        let spec = specs.iter().find(|spec| spec.id() == file.spec_id);
+        let partition = spec.and_then(|spec| identities(spec, &file.partition));
+        let unknown = || Error::Unsupported {
+            what: "a file has an unknown partition spec".to_owned(),
+        };
+        Ok(Lacking {
+            partition: partition.ok_or_else(unknown)?,
+            defaults: &self.defaults,
+            columns: &self.columns,
+        })
+    }
+}
+
+/// The reader of equality deletes decodes INT96 as nanoseconds, in which early and late dates wrap around.
+fn check_comparable(
+    metadata: &ArrowReaderMetadata,
+    found: &Identified,
+    compared: &BTreeSet<i32>,
+) -> Result<(), Error> {
+    let mut leaves = metadata.parquet_schema().columns().iter();
+    let keys = compared
+        .iter()
+        .filter_map(|id| find_field(&found.fields, *id));
+    let mut keys = keys.map(|(_, field)| field);
+    match keys.find(|field| matches!(field.data_type(), DataType::Timestamp(_, None))) {
+        Some(key) if leaves.any(|leaf| is_int96(leaf)) => unsupported(format!(
+            "equality deletes compare column '{}' in a file with INT96 timestamps; rewrite the file with an engine",
+            key.name()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The Arrow types that a writer has recorded say nothing about the table's.
+fn reader_options() -> ArrowReaderOptions {
+    ArrowReaderOptions::new().with_skip_arrow_metadata(true)
+}
+
+fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, Error> {
+    ArrowReaderMetadata::load(parquet, reader_options()).map_err(|error| parquet.explain(&error))
+}
+
+impl<'a> Input<'a> {
+    /// Begins to read its rows, without the deleted ones.
+    pub(super) fn rows(
+        self,
+        files: &Files,
+        deleted: &'a DeletedRows,
+    ) -> Result<InputRows<'a>, Error> {
+        let groups = self.metadata.metadata().row_groups().iter();
+        let bytes = groups.fold(0_u64, |sum, group| {
+            sum.saturating_add(u64::try_from(group.total_byte_size()).unwrap_or(0))
+        });
+        let bytes_per_row = bytes / self.file.n_records.max(1);
+        let n_rows = (BATCH_BYTES / bytes_per_row.max(1)).clamp(1, BATCH_ROWS);
+        let parquet = match self.file.size <= WHOLE_BYTES {
+            true => self.parquet,
+            false => {
+                let windows = column_windows(self.metadata.parquet_schema().num_columns());
+                files.parquet_in(&self.file.uri, self.file.size, windows)?
+            }
+        };
+        let mask = ProjectionMask::roots(
+            self.metadata.parquet_schema(),
+            self.projection.roots.iter().copied(),
+        );
+        let builder =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
+        let batches = builder
+            .with_projection(mask)
+            .with_batch_size(usize::try_from(n_rows).unwrap_or(1))
+            .build();
+        Ok(InputRows {
+            file: self.file,
+            batches: batches.map_err(|error| parquet.explain(&error))?,
+            parquet,
+            projection: self.projection,
+            deleted,
+            n_read: 0,
+        })
+    }
+}
+
+/// A reader goes through all columns side by side, each in pieces of its own.
+fn column_windows(n_columns: usize) -> Windows {
+    Windows {
+        bytes: (AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN),
+        number: 2 * n_columns,
+    }
+}
+
+impl InputRows<'_> {
+    /// The next rows. There may be none in a batch.
+    pub(super) fn next(&mut self, target: &Target) -> Result<Option<RecordBatch>, Error> {
+        let Some(batch) = self.batches.next() else {
+            return match self.n_read == self.file.n_records {
+                true => Ok(None),
+                false => {
+                    let what = format!(
+                        "the row count of '{}' differs from its manifest entry",
+                        self.file.uri
+                    );
+                    Err(Error::invalid_metadata(what))
+                }
+            };
+        };
+        let batch = batch.map_err(|error| self.parquet.explain(&error))?;
+        let columns = self.projection.read(batch.columns(), batch.num_rows())?;
+        let rows = self.rows(columns, batch.num_rows(), target);
+        rows.map(Some).map_err(|error| self.parquet.explain(&error))
+    }
+
+    fn rows(
+        &mut self,
+        mut columns: Vec<ArrayRef>,
+        n_rows: usize,
+        target: &Target,
+    ) -> Result<RecordBatch, ArrowError> {
+        if target.has_lineage
+            && let [.., row_id, age] = &mut columns[..]
+        {
+            let first = self.file.first_row_id;
+            let first = first.and_then(|id| id.checked_add(i64::try_from(self.n_read).ok()?));
+            let sequence_number = self.file.sequence_number;
+            *row_id = or_inherited(row_id, |at| first?.checked_add(at))?;
+            *age = or_inherited(age, |_| Some(sequence_number))?;
+        }
+        let rows = RecordBatch::try_new(Arc::clone(&target.schema), columns)?;
+        let first = self.n_read;
+        self.n_read += n_rows as u64;
+        if self.deleted.is_empty() {
+            return Ok(rows);
+        }
+        let is_left = |at: usize| !self.deleted.contains(first + at as u64);
+        let left = BooleanBuffer::collect_bool(n_rows, is_left);
+        filter_record_batch(&rows, &BooleanArray::new(left, None))
+    }
+}
+
+/// What a row has of its own, or inherits by its place in the batch.
+fn or_inherited(
+    own: &ArrayRef,
+    inherited: impl Fn(i64) -> Option<i64>,
+) -> Result<ArrayRef, ArrowError> {
+    let misplaced = || ArrowError::SchemaError("a row id is not a number".to_owned());
+    let own = own.as_primitive_opt::<Int64Type>().ok_or_else(misplaced)?;
+    let values = own
+        .iter()
+        .zip(0..)
+        .map(|(own, at)| own.or_else(|| inherited(at)));
+    Ok(Arc::new(values.collect::<Int64Array>()))
+}
+
+/// The columns whose values a partition is made of, with these values; `None` when they don't fit together.
+fn identities<'a>(
+    spec: &PartitionSpec,
+    partition: &'a PartitionKey,
+) -> Option<HashMap<i32, Option<&'a [u8]>>> {
+    let values = partition.values()?;
+    let mut fields: Vec<_> = spec.fields().iter().collect();
+    fields.sort_by_key(|field| field.id);
+    if fields.len() != values.len() {
+        return None;
+    }
+    let identities = fields.into_iter().zip(values).filter_map(|(field, value)| {
+        let is_identity = field.transform.eq_ignore_ascii_case("identity");
+        match field.source_ids[..] {
+            [column] if is_identity => Some((column, value)),
+            _ => None,
+        }
+    });
+    Some(identities.collect())
+}

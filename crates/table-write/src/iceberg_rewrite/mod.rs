@@ -1,0 +1,87 @@
+//! Data files of an Iceberg table, written anew: many small ones become one, and what was deleted is gone.
+//!
+//! A [`Survey`] says which files a table has that are worth it; who asks for them decides what goes together, and
+//! what becomes of the new files. The rows stay as every reader of Iceberg has them, with the columns, types and
+//! values of today; so do their identities and ages, where the table keeps these. What can't be written without a
+//! change is left alone.
+//!
+//! All of it runs on the threads that also read tables for recipients, and on one more that reads while they write.
+//! Beside the deletes of a partition, memory holds the row group that is being written and the one that is being
+//! sent, what is read ahead, and some thousand rows: half a gigabyte at the very most. A table with a sort order adds
+//! [`RewriteOptions::sort_bytes_max`].
+
+mod ahead;
+mod deleted;
+pub(crate) mod facts;
+mod fault;
+mod group;
+mod identify;
+mod idle;
+mod input;
+mod layout;
+mod metrics;
+mod mode;
+mod new_files;
+mod output;
+mod projection;
+mod settings;
+mod sort;
+mod survey;
+mod suspects;
+mod table_columns;
+mod target;
+mod transform;
+mod values;
+
+pub use group::{RewriteOptions, Rewritten};
+pub use mode::{RewriteMode, Selection};
+pub use output::NewFileStore;
+pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
+
+use futures::future::BoxFuture;
+use lakeport_iceberg::TableMetadata;
+use lakeport_tables::low_level::{Cancel, REWRITE_DEADLINE, SURVEY_DEADLINE};
+use lakeport_tables::{Error, TableReader, TableRef};
+use std::sync::Arc;
+
+/// Inspects all files of a table's `main` branch; `None` if it has none. Files outside `locations` are skipped. Dropping
+/// the call stops the work.
+///
+/// # Errors
+/// See [`Error`]. [`Error::Unsupported`] for a table that must be left alone.
+pub fn survey_files<'a>(
+    reader: &'a TableReader,
+    locations: &TableRef,
+    table: Arc<TableMetadata>,
+    selection: Selection,
+) -> BoxFuture<'a, Result<Option<Arc<Survey>>, Error>> {
+    let (files, delete_reader) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let look = move |cancel: &Cancel| {
+        let survey = survey::survey(&files.until(cancel), table, &delete_reader, &selection);
+        Ok(survey?.map(Arc::new))
+    };
+    Box::pin(reader.run_blocking(SURVEY_DEADLINE, look))
+}
+
+/// Rewrites files of one partition; `wanted` are their positions in the survey. Files that can't be read without a change
+/// of their rows are left alone, and do not block the others; so is a single file with nothing to gain. Dropping the call
+/// stops the work; files that are complete by then stay.
+///
+/// # Errors
+/// As [`survey_files`].
+pub fn rewrite_files<'a>(
+    reader: &'a TableReader,
+    locations: &TableRef,
+    survey: &Arc<Survey>,
+    wanted: Vec<usize>,
+    options: RewriteOptions,
+    store: Arc<dyn NewFileStore>,
+) -> BoxFuture<'a, Result<Rewritten, Error>> {
+    let (files, delete_reader) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let survey = Arc::clone(survey);
+    let rewrite = move |cancel: &Cancel| {
+        let files = files.until(cancel);
+        group::rewrite(&files, &survey, wanted, &options, &delete_reader, &store)
+    };
+    Box::pin(reader.run_blocking(REWRITE_DEADLINE, rewrite))
+}

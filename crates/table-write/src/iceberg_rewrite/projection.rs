@@ -1,0 +1,383 @@
+//! Projects the columns of a data file onto the table's current schema, by the rules of the Iceberg specification.
+//!
+//! A column that a file lacks gets its identity partition value, its initial default, or null, in this order. Values are
+//! never changed: a file with a value that the table's type can't hold is refused.
+
+use super::identify::Identified;
+use super::mode::RewriteMode;
+use super::table_columns::TableColumns;
+use super::target::{id_of, unsupported};
+use super::values::{cast_exactly, of_json, of_partition, truncate_to_micros};
+use arrow::array::{
+    Array, ArrayRef, AsArray, ListArray, MapArray, StructArray, UInt32Array, new_null_array,
+};
+use arrow::compute::take;
+use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
+use arrow::error::ArrowError;
+use lakeport_iceberg::Json;
+use lakeport_tables::Error;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// How the columns of one file become those of the table.
+pub(super) struct Projection {
+    parts: Vec<Part>,
+    /// Top-level columns of the file that are read, in their order.
+    pub(super) roots: Vec<usize>,
+    /// Whether only a reader that knows Iceberg gets the table's values from the file: it lacks a column that is not
+    /// null, or has dates for timestamps.
+    pub(super) is_outdated: bool,
+}
+
+/// The values of columns that a file lacks, by field id.
+pub(super) struct Lacking<'a> {
+    /// The file's identity partition values.
+    pub(super) partition: HashMap<i32, Option<&'a [u8]>>,
+    pub(super) defaults: &'a HashMap<i32, Json>,
+    pub(super) columns: &'a TableColumns,
+}
+
+/// A column of the table, at any depth.
+struct Part {
+    field: FieldRef,
+    /// Its dotted name, for messages.
+    path: String,
+    origin: Origin,
+}
+
+enum Origin {
+    /// One value for all rows.
+    Constant(ArrayRef),
+    /// A column of the file, by its position among its siblings.
+    File(usize, Inner),
+}
+
+enum Inner {
+    Primitive,
+    /// Nanoseconds that the caller has agreed to lose.
+    Truncated,
+    /// A column that must agree with this partition value.
+    Partition(ArrayRef),
+    Struct(Vec<Part>),
+    List(Box<Part>),
+    /// Key and value.
+    Map(Box<[Part; 2]>),
+}
+
+struct Planner<'a> {
+    lacking: &'a Lacking<'a>,
+    by_name: &'a HashSet<i32>,
+    mode: RewriteMode,
+    is_outdated: bool,
+}
+
+impl Projection {
+    /// # Errors
+    /// [`Error::Unsupported`] when the file's types don't fit the table's.
+    pub(super) fn new(
+        target: &Schema,
+        file: &Identified,
+        lacking: &Lacking<'_>,
+        mode: RewriteMode,
+    ) -> Result<Self, Error> {
+        let mut planner = Planner {
+            lacking,
+            by_name: &file.by_name,
+            mode,
+            is_outdated: false,
+        };
+        let mut parts = planner.parts(target.fields(), &file.fields)?;
+        let position = |part: &Part| match part.origin {
+            Origin::File(at, _) => Some(at),
+            Origin::Constant(_) => None,
+        };
+        let mut roots: Vec<usize> = parts.iter().filter_map(position).collect();
+        roots.sort_unstable();
+        for part in &mut parts {
+            if let Origin::File(at, _) = &mut part.origin {
+                // Only these are read.
+                *at = roots.partition_point(|root| *root < *at);
+            }
+        }
+        Ok(Self {
+            parts,
+            roots,
+            is_outdated: planner.is_outdated,
+        })
+    }
+
+    /// The columns of the table, for some rows of the file.
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] when a value would change.
+    pub(super) fn read(&self, columns: &[ArrayRef], n_rows: usize) -> Result<Vec<ArrayRef>, Error> {
+        let read = |part: &Part| {
+            let column = part.read(columns, n_rows)?;
+            match part.field.is_nullable() || column.null_count() == 0 {
+                true => Ok(column),
+                false => unsupported(format!(
+                    "required column '{}' has nulls; make the column optional",
+                    part.path
+                )),
+            }
+        };
+        self.parts.iter().map(read).collect()
+    }
+}
+
+impl Planner<'_> {
+    fn parts(&mut self, target: &Fields, file: &Fields) -> Result<Vec<Part>, Error> {
+        let positions = file.iter().enumerate();
+        let positions = positions.filter_map(|(at, field)| Some((id_of(field)?, at)));
+        let positions: HashMap<i32, usize> = positions.collect();
+        let part = |field: &FieldRef| match id_of(field).and_then(|id| positions.get(&id)) {
+            Some(at) => self.present(field, *at, file[*at].data_type()),
+            None => self.missing(field),
+        };
+        target.iter().map(part).collect()
+    }
+
+    fn missing(&mut self, field: &FieldRef) -> Result<Part, Error> {
+        let value = self.lacking.value(field)?;
+        self.is_outdated |= value.is_valid(0);
+        Ok(self.part(field, Origin::Constant(value)))
+    }
+
+    fn present(&mut self, field: &FieldRef, at: usize, found: &DataType) -> Result<Part, Error> {
+        let id = id_of(field).unwrap_or_default();
+        // For a column without a field id, the specification puts the partition value before the name mapping.
+        let is_partition = self.by_name.contains(&id) && self.lacking.partition.contains_key(&id);
+        let origin = match (is_partition, self.mode) {
+            (true, RewriteMode::All { .. }) => return self.missing(field),
+            (true, _) => Origin::File(at, Inner::Partition(self.lacking.value(field)?)),
+            _ if *found == DataType::Null => Origin::Constant(new_null_array(field.data_type(), 1)),
+            _ => Origin::File(at, self.inner(field, found)?),
+        };
+        Ok(self.part(field, origin))
+    }
+
+    fn part(&self, field: &FieldRef, origin: Origin) -> Part {
+        Part {
+            field: Arc::clone(field),
+            path: self.lacking.path(field).to_owned(),
+            origin,
+        }
+    }
+
+    fn inner(&mut self, target: &Field, found: &DataType) -> Result<Inner, Error> {
+        use DataType as D;
+        match (target.data_type(), found) {
+            (D::Struct(wanted), D::Struct(fields)) => {
+                return Ok(Inner::Struct(self.parts(wanted, fields)?));
+            }
+            (D::List(wanted), D::List(found)) => {
+                let element = self.present(wanted, 0, found.data_type())?;
+                return Ok(Inner::List(Box::new(element)));
+            }
+            (D::Map(wanted, _), D::Map(found, _)) => {
+                if let (D::Struct(wanted), D::Struct(found)) =
+                    (wanted.data_type(), found.data_type())
+                    && let ([key, value], [found_key, found_value]) = (&wanted[..], &found[..])
+                {
+                    return Ok(Inner::Map(Box::new([
+                        self.present(key, 0, found_key.data_type())?,
+                        self.present(value, 1, found_value.data_type())?,
+                    ])));
+                }
+            }
+            (D::Timestamp(TimeUnit::Microsecond, _), D::Timestamp(TimeUnit::Nanosecond, _))
+                if self.mode.truncates_timestamps() =>
+            {
+                return Ok(Inner::Truncated);
+            }
+            (wanted, found) if is_convertible(found, wanted) => {
+                self.is_outdated |= *found == D::Date32 && wanted != found;
+                return Ok(Inner::Primitive);
+            }
+            _ => {}
+        }
+        let (path, wanted) = (self.lacking.path(target), target.data_type());
+        let (found, wanted) = (type_name(found), type_name(wanted));
+        unsupported(format!(
+            "column '{path}' is {found} in the file and {wanted} in the table; replace the file with one that has \
+             the table's type"
+        ))
+    }
+}
+
+fn type_name(kind: &DataType) -> String {
+    match kind {
+        DataType::Struct(_) => "a struct".to_owned(),
+        DataType::List(_) => "a list".to_owned(),
+        DataType::Map(..) => "a map".to_owned(),
+        primitive => primitive.to_string(),
+    }
+}
+
+/// Whether values of one type mean the same in another. Each value is still checked when it is converted.
+fn is_convertible(from: &DataType, to: &DataType) -> bool {
+    use DataType as D;
+    from == to
+        || match (from, to) {
+            (from, D::Int32 | D::Int64) => from.is_integer(),
+            (D::Float16, D::Float32) | (D::Float16 | D::Float32, D::Float64) => true,
+            (D::Utf8 | D::FixedSizeBinary(_), D::Binary) => true,
+            (D::Binary, D::Utf8 | D::FixedSizeBinary(_)) => true,
+            (D::Decimal128(_, scale) | D::Decimal256(_, scale), D::Decimal128(_, same)) => {
+                scale == same
+            }
+            (D::Time32(_) | D::Time64(_), D::Time64(_)) => true,
+            (D::Date32, D::Timestamp(_, None)) | (D::Timestamp(..), D::Timestamp(..)) => true,
+            _ => false,
+        }
+}
+
+impl Lacking<'_> {
+    /// The value of a column in all rows of a file that lacks it, as an array of one row.
+    pub(super) fn value(&self, field: &Field) -> Result<ArrayRef, Error> {
+        let (kind, path) = (field.data_type(), self.path(field));
+        let id = id_of(field).unwrap_or_default();
+        let default = self.defaults.get(&id).filter(|value| **value != Json::Null);
+        let value = match (self.partition.get(&id), default, kind) {
+            (Some(value), ..) => of_partition(*value, kind),
+            // The fields of a default struct have their own defaults.
+            (None, Some(Json::Object(given)), DataType::Struct(fields))
+                if given.iter().next().is_none() =>
+            {
+                self.of_fields(fields)?
+            }
+            (None, Some(default), _) => of_json(default, kind),
+            (None, None, DataType::Struct(fields)) if self.has_partition_value(fields) => {
+                self.of_fields(fields)?
+            }
+            (None, None, _) if field.is_nullable() => Some(new_null_array(kind, 1)),
+            (None, None, _) => {
+                return unsupported(format!(
+                    "the file lacks required column '{path}'; make the column optional, or replace the file"
+                ));
+            }
+        };
+        value.ok_or_else(|| Error::Unsupported {
+            what: format!(
+                "the file lacks column '{path}', whose partition value or default does not have the column's type; \
+                 replace the file with one that has the column"
+            ),
+        })
+    }
+
+    fn of_fields(&self, fields: &Fields) -> Result<Option<ArrayRef>, Error> {
+        let values = fields.iter().map(|field| self.value(field));
+        let value = StructArray::try_new(fields.clone(), values.collect::<Result<_, _>>()?, None);
+        Ok(value.ok().map(|value| Arc::new(value) as ArrayRef))
+    }
+
+    fn has_partition_value(&self, fields: &Fields) -> bool {
+        fields.iter().any(|field| match field.data_type() {
+            DataType::Struct(fields) => self.has_partition_value(fields),
+            _ => id_of(field).is_some_and(|id| matches!(self.partition.get(&id), Some(Some(_)))),
+        })
+    }
+
+    fn path<'f>(&'f self, field: &'f Field) -> &'f str {
+        let path = id_of(field).and_then(|id| self.columns.path(id));
+        path.unwrap_or(field.name())
+    }
+}
+
+impl Part {
+    fn read(&self, siblings: &[ArrayRef], n_rows: usize) -> Result<ArrayRef, Error> {
+        match &self.origin {
+            Origin::Constant(value) => repeat(value, n_rows).map_err(|error| self.unfit(&error)),
+            Origin::File(at, inner) => {
+                self.convert(siblings.get(*at).ok_or_else(misplaced)?, inner)
+            }
+        }
+    }
+
+    fn convert(&self, column: &ArrayRef, inner: &Inner) -> Result<ArrayRef, Error> {
+        let (kind, path) = (self.field.data_type(), &self.path);
+        let read_all = |parts: &[Part], from: &StructArray| -> Result<Vec<ArrayRef>, Error> {
+            let parts = parts.iter();
+            parts.map(|p| p.read(from.columns(), from.len())).collect()
+        };
+        let nulls = column.nulls().cloned();
+        let converted: Result<ArrayRef, ArrowError> = match (inner, kind) {
+            (Inner::Primitive, _) => match cast_exactly(column, kind) {
+                Err(_) if is_nanos(column.data_type()) => return Err(loses_nanos(path)),
+                converted => converted,
+            },
+            (Inner::Truncated, _) => truncate_to_micros(column, kind),
+            (Inner::Partition(value), _) => {
+                let expected = repeat(value, column.len()).map_err(|error| self.unfit(&error))?;
+                if !cast_exactly(column, kind).is_ok_and(|found| *found == *expected) {
+                    return unsupported(format!(
+                        "the values of column '{path}' differ from the file's partition value; to replace them with \
+                         the partition value, run `lakeport table maintenance run` with --rewrite-all"
+                    ));
+                }
+                Ok(expected)
+            }
+            (Inner::Struct(parts), DataType::Struct(fields)) => {
+                let parts = read_all(parts, column.as_struct_opt().ok_or_else(misplaced)?)?;
+                StructArray::try_new(fields.clone(), parts, nulls).map(|s| Arc::new(s) as _)
+            }
+            (Inner::List(element), DataType::List(field)) => {
+                let column = column.as_list_opt::<i32>().ok_or_else(misplaced)?;
+                let (values, offsets) = (column.values(), column.offsets().clone());
+                let values = element.read(std::slice::from_ref(values), values.len())?;
+                let list = ListArray::try_new(Arc::clone(field), offsets, values, nulls);
+                list.map(|list| Arc::new(list) as _)
+            }
+            (Inner::Map(parts), DataType::Map(field, _)) => {
+                let column = column.as_map_opt().ok_or_else(misplaced)?;
+                let DataType::Struct(fields) = field.data_type() else {
+                    return Err(misplaced());
+                };
+                let (field, offsets) = (Arc::clone(field), column.offsets().clone());
+                let parts = read_all(&parts[..], column.entries())?;
+                StructArray::try_new(fields.clone(), parts, None)
+                    .and_then(|entries| MapArray::try_new(field, offsets, entries, nulls, false))
+                    .map(|map| Arc::new(map) as _)
+            }
+            _ => return Err(misplaced()),
+        };
+        converted.map_err(|error| self.unfit(&error))
+    }
+
+    /// Arrow's message is left out where it may quote a value: the status is not limited to readers of the data.
+    fn unfit(&self, error: &ArrowError) -> Error {
+        let (path, kind) = (&self.path, self.field.data_type());
+        let what = match kind.is_nested() {
+            true => format!(
+                "column '{path}' does not fit the table's schema ({error}); make its fields optional, or replace \
+                 the file"
+            ),
+            false => format!(
+                "column '{path}' has a value that {kind} can't hold; widen the column's type, or replace the file"
+            ),
+        };
+        Error::Unsupported { what }
+    }
+}
+
+fn is_nanos(kind: &DataType) -> bool {
+    matches!(kind, DataType::Timestamp(TimeUnit::Nanosecond, _))
+}
+
+/// The refusal of timestamps that their column can't hold exactly.
+pub(super) fn loses_nanos(path: &str) -> Error {
+    Error::Unsupported {
+        what: format!(
+            "column '{path}' has timestamps with digits below the microsecond, which a rewrite would lose; to \
+             accept that, run `lakeport table maintenance run` with --rewrite-all --truncate-timestamps"
+        ),
+    }
+}
+
+fn repeat(value: &ArrayRef, n_rows: usize) -> Result<ArrayRef, ArrowError> {
+    take(value, &UInt32Array::from(vec![0; n_rows]), None)
+}
+
+fn misplaced() -> Error {
+    Error::invalid_metadata("a data file's columns don't match its own schema".to_owned())
+}
