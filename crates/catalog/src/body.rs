@@ -105,7 +105,7 @@ mod tests {
         for (body, named) in [
             ("[]", "object"),
             ("{", "JSON"),
-            (r#"{"a": "1", "a": "2"}"#, "twice"),
+            (r#"{"a": "1", "a": "2"}"#, "duplicate key"),
         ] {
             let error = Body::parse(body.as_bytes()).map(|_| ()).unwrap_err();
             assert!(error.message.contains(named), "{error}");

@@ -71,21 +71,21 @@ impl DeletedRows {
         let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
         let (len, rest) = blob
             .split_first_chunk()
-            .ok_or_else(|| invalid("is cut off"))?;
+            .ok_or_else(|| invalid("is truncated"))?;
         let (vector, checksum) = rest
             .split_last_chunk()
-            .ok_or_else(|| invalid("is cut off"))?;
+            .ok_or_else(|| invalid("is truncated"))?;
         if usize::try_from(u32::from_be_bytes(*len)) != Ok(vector.len()) {
-            return Err(invalid("has another length than it says"));
+            return Err(invalid("does not match its declared length"));
         }
         if crc32(vector) != *checksum {
             return Err(invalid("does not match its checksum"));
         }
         let bitmap = vector
             .strip_prefix(&MAGIC)
-            .ok_or_else(|| invalid("is of an unknown form"))?;
+            .ok_or_else(|| invalid("has an unknown format"))?;
         let rows = RoaringTreemap::deserialize_from(bitmap);
-        rows.map(Self).map_err(|_| invalid("has a broken bitmap"))
+        rows.map(Self).map_err(|_| invalid("has an invalid bitmap"))
     }
 
     /// The blob, or the record: length, magic number, bitmap, checksum. The same rows make the same

@@ -9,7 +9,7 @@ use std::fmt::Display;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No JSON, or deeper, longer or less clear than it may be.
-    #[error("not readable as JSON at byte {at}: {reason}")]
+    #[error("invalid JSON at byte {at}: {reason}")]
     Json {
         /// Where reading stopped.
         at: usize,
@@ -25,7 +25,7 @@ pub enum Error {
         reason: String,
     },
     /// More parts than are handled.
-    #[error("{path}: {found} are more than {max}")]
+    #[error("{path}: {found} exceeds the limit of {max}")]
     TooMany {
         /// The way to them.
         path: String,

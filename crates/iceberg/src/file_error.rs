@@ -14,7 +14,7 @@ pub enum FileError {
         what: String,
     },
     /// It may be sound, but is not understood here.
-    #[error("{what} can't be read here")]
+    #[error("{what} is not supported")]
     Unsupported {
         /// What.
         what: String,

@@ -37,7 +37,7 @@ impl PartitionSpec {
         let fields = json.list("fields", SPEC_FIELDS_MAX, read_field)?;
         let mut seen = HashSet::new();
         if let Some(twice) = fields.iter().find(|f: &&PartitionField| !seen.insert(f.id)) {
-            let reason = format!("partition field id {} is there twice", twice.id);
+            let reason = format!("duplicate partition field id {}", twice.id);
             return Err(Error::invalid("fields", reason));
         }
         Ok(Self {
@@ -110,7 +110,7 @@ impl PartitionSpec {
             let sources = &field.source_ids;
             let is_of_other = |id| !sources.contains(&id);
             let checked = if field.name.is_empty() || !names.insert(&field.name) {
-                Err("the name is empty or there twice".to_owned())
+                Err("the name is empty or a duplicate".to_owned())
             } else if columns.id_of(&field.name).is_some_and(is_of_other) {
                 Err("another column has this name".to_owned())
             } else {

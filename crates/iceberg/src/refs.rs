@@ -32,10 +32,10 @@ impl SnapshotRef {
             match json.find::<i64>(name)? {
                 None => {}
                 Some(_) if is_tag && !is_of_tags => {
-                    return Err(Error::invalid(name, "tags don't have this"));
+                    return Err(Error::invalid(name, "not allowed for a tag"));
                 }
                 Some(1..) => {}
-                Some(_) => return Err(Error::invalid(name, "must be more than 0")),
+                Some(_) => return Err(Error::invalid(name, "must be greater than 0")),
             }
         }
         Ok(Self {

@@ -55,8 +55,8 @@ impl TableCommit {
         let mut seen = HashSet::new();
         for (at, change) in changes.iter().enumerate() {
             let reason = match &change.identifier {
-                None => "missing: a transaction names its tables",
-                Some(name) if !seen.insert(name) => "this table is there twice",
+                None => "missing: every table change needs an identifier",
+                Some(name) if !seen.insert(name) => "this table is listed twice",
                 Some(_) => continue,
             };
             let path = format!("table-changes[{at}].identifier");

@@ -37,7 +37,7 @@ pub(crate) fn check(
                 format!("column {source} is not of a primitive type")
             }
             Some(c) if !columns.is_in_structs_only(c) => {
-                format!("column {source} is inside of a list or map")
+                format!("column {source} is inside a list or map")
             }
             Some(_) => continue,
         };

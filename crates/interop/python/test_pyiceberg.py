@@ -142,7 +142,7 @@ def test_incompatible_changes(catalog, namespace):
     table.append(row(table, id="x", more=1))
     table.update_schema().delete_column("more").commit()
     table.append(row(table, id="y"))
-    with pytest.raises(BadRequestError, match="its type string can't become long"):
+    with pytest.raises(BadRequestError, match="its type can't change from string to long"):
         change(table, LongType())
     with table.transaction() as transaction:
         change(transaction, LongType())

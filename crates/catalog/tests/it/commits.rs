@@ -86,8 +86,7 @@ async fn a_schema_fits_the_rows_that_are_there() {
     let refused = world.commit("t", json!([]), retype.clone()).await;
     refused.is(400, "ValidationException");
     let error = refused.json()["error"]["message"].clone();
-    let expected =
-        "column \"id\": its type long can't become int: types may only go from int to long";
+    let expected = "column \"id\": its type can't change from long to int: the allowed promotions are int to long";
     assert!(error.as_str().unwrap().contains(expected), "{error}");
     world.table("empty").await;
     world.commit("empty", json!([]), retype).await.ok();

@@ -42,7 +42,7 @@ impl<R: Read> Container<R> {
         let mut magic = [0; 4];
         input.read_exact(&mut magic)?;
         if &magic != b"Obj\x01" {
-            return Err(FileError::invalid("it is no Avro file"));
+            return Err(FileError::invalid("it is not an Avro file"));
         }
         let metadata = read_metadata(&mut input)?;
         let mut sync = [0; 16];
@@ -75,12 +75,12 @@ impl<R: Read> Container<R> {
             return Ok(None);
         };
         let n_values = usize::try_from(n_values)
-            .map_err(|_| FileError::invalid("a block says that it has less than no values"))?;
+            .map_err(|_| FileError::invalid("an Avro block has a negative record count"))?;
         let packed = read_sized(&mut self.input, BLOCK_BYTES_MAX)?;
         let mut sync = [0; 16];
         self.input.read_exact(&mut sync)?;
         if sync != self.sync {
-            return Err(FileError::invalid("a block does not end where it should"));
+            return Err(FileError::invalid("an Avro block has a wrong sync marker"));
         }
         let bytes = self.codec.unpack(packed)?;
         Ok(Some(Block { n_values, bytes }))
@@ -89,7 +89,7 @@ impl<R: Read> Container<R> {
 
 impl Codec {
     fn unpack(self, packed: Vec<u8>) -> Result<Vec<u8>, FileError> {
-        let broken = |_| FileError::invalid("a block can't be unpacked");
+        let broken = |_| FileError::invalid("an Avro block can't be decompressed");
         match self {
             Self::Null => Ok(packed),
             Self::Deflate => read_whole(flate2::read::DeflateDecoder::new(&packed[..])),
@@ -99,17 +99,20 @@ impl Codec {
             Self::Snappy => {
                 // The checksum of the plain bytes stands behind the packed ones.
                 let Some((packed, expected)) = packed.split_last_chunk() else {
-                    return Err(FileError::invalid("a block has no checksum"));
+                    return Err(FileError::invalid("an Avro block has no checksum"));
                 };
                 let len = snap::raw::decompress_len(packed).unwrap_or(usize::MAX);
                 if len > BLOCK_BYTES_MAX {
                     return Err(too_long());
                 }
                 let plain = snap::raw::Decoder::new().decompress_vec(packed);
-                let plain = plain.map_err(|_| FileError::invalid("a block can't be unpacked"))?;
+                let plain =
+                    plain.map_err(|_| FileError::invalid("an Avro block can't be decompressed"))?;
                 let found = crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, &plain);
                 if found != u64::from(u32::from_be_bytes(*expected)) {
-                    return Err(FileError::invalid("a block does not match its checksum"));
+                    return Err(FileError::invalid(
+                        "an Avro block does not match its checksum",
+                    ));
                 }
                 Ok(plain)
             }
@@ -118,7 +121,7 @@ impl Codec {
 }
 
 fn too_long() -> FileError {
-    FileError::invalid("a part of it is longer than any real one")
+    FileError::invalid("an Avro block or header exceeds the size limit")
 }
 
 /// Unpacks no more than a block may have, however small it was packed.
@@ -129,7 +132,7 @@ fn read_whole(input: impl Read) -> Result<Vec<u8>, FileError> {
     match read {
         Ok(_) if plain.len() <= BLOCK_BYTES_MAX => Ok(plain),
         Ok(_) => Err(too_long()),
-        Err(_) => Err(FileError::invalid("a block can't be unpacked")),
+        Err(_) => Err(FileError::invalid("an Avro block can't be decompressed")),
     }
 }
 
@@ -150,7 +153,7 @@ fn read_metadata(input: &mut impl Read) -> Result<HashMap<String, Vec<u8>>, File
             }
             let name = read_sized(input, METADATA_BYTES_MAX)?;
             let name = String::from_utf8(name)
-                .map_err(|_| FileError::invalid("a name in its head is no UTF-8"))?;
+                .map_err(|_| FileError::invalid("a key in its Avro header is not valid UTF-8"))?;
             let value = read_sized(input, METADATA_BYTES_MAX)?;
             metadata.insert(name, value);
         }
@@ -192,5 +195,5 @@ fn varint_or_end(input: &mut impl Read) -> Result<Option<i64>, FileError> {
             return Ok(Some(number));
         }
     }
-    Err(FileError::invalid("a number is too long"))
+    Err(FileError::invalid("an Avro integer is too long"))
 }

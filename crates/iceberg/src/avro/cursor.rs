@@ -19,12 +19,12 @@ pub(crate) struct Cursor<'a> {
 }
 
 fn cut_off() -> FileError {
-    FileError::invalid("it ends in the middle of a value")
+    FileError::invalid("it is truncated in the middle of a value")
 }
 
 fn unexpected(wanted: &str) -> FileError {
     FileError::invalid(format!(
-        "its schema has another type where {wanted} belongs"
+        "its Avro schema has a different type where {wanted} is expected"
     ))
 }
 
@@ -41,7 +41,7 @@ impl<'a> Cursor<'a> {
     pub(crate) fn finish(&self) -> Result<(), FileError> {
         match self.rest {
             [] => Ok(()),
-            _ => Err(FileError::invalid("a block is longer than its values")),
+            _ => Err(FileError::invalid("an Avro block has trailing bytes")),
         }
     }
 
@@ -79,7 +79,7 @@ impl<'a> Cursor<'a> {
     fn resolve(&mut self, node: NodeId) -> Result<&'a Node, FileError> {
         let left = self.n_values_left.checked_sub(1);
         self.n_values_left =
-            left.ok_or_else(|| FileError::invalid("it has more values than bytes"))?;
+            left.ok_or_else(|| FileError::invalid("it declares more values than its size allows"))?;
         match self.schema.node(node) {
             Node::Union(branches) => {
                 let branch = self.length()?;
@@ -134,7 +134,7 @@ impl<'a> Cursor<'a> {
     /// A string, unless it is null.
     pub(crate) fn text(&mut self, node: NodeId) -> Result<Option<&'a str>, FileError> {
         let text = self.bytes(node)?.map(std::str::from_utf8).transpose();
-        text.map_err(|_| FileError::invalid("a string is no UTF-8"))
+        text.map_err(|_| FileError::invalid("a string is not valid UTF-8"))
     }
 
     /// Hands each item of an array to `read`, with its type. Nothing, if it is null.
@@ -170,7 +170,7 @@ impl<'a> Cursor<'a> {
                 item(self)?;
                 // Items without bytes could be as many as anybody says.
                 if self.rest.len() == before {
-                    return Err(FileError::invalid("a list has items without bytes"));
+                    return Err(FileError::invalid("an Avro array has zero-length items"));
                 }
             }
         }
@@ -183,7 +183,7 @@ impl<'a> Cursor<'a> {
 
     fn skip_within(&mut self, node: NodeId, depth: usize) -> Result<(), FileError> {
         if depth > DEPTH_MAX {
-            return Err(FileError::invalid("its values are nested too deep"));
+            return Err(FileError::invalid("its values are nested too deeply"));
         }
         match self.resolve(node)? {
             Node::Null => Ok(()),

@@ -128,7 +128,10 @@ fn after(ids: impl Iterator<Item = i32>) -> i32 {
 pub(super) fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
     match list.len() {
         0..VERSIONS_MAX => Ok(()),
-        _ => refused(action, format!("the table has {VERSIONS_MAX} already")),
+        _ => refused(
+            action,
+            format!("the table has reached the limit of {VERSIONS_MAX}"),
+        ),
     }
 }
 

@@ -85,7 +85,7 @@ impl Draft<'_> {
         if !self.removed_snapshots.is_empty() {
             if table.current_snapshot_id().is_some_and(|id| !is_there(id)) {
                 // Somebody rolled back to it after the client had looked. The table would be empty.
-                let reason = format!("it removes the snapshot that {MAIN} has now");
+                let reason = format!("it removes the current snapshot of {MAIN}");
                 return stale("remove-snapshots", reason);
             }
             let mut at = 0..;

@@ -12,7 +12,7 @@ const KEY_ID: &str = "encryption.key-id";
 impl Draft<'_> {
     pub(super) fn assign_uuid(&mut self, uuid: Uuid) -> Result<(), Error> {
         if *self.table.uuid.get_or_insert(uuid) != uuid {
-            return refused("assign-uuid", "a table keeps its uuid for life");
+            return refused("assign-uuid", "the UUID of a table can't be changed");
         }
         Ok(())
     }
@@ -21,7 +21,7 @@ impl Draft<'_> {
         let version = check_format_version(version)?;
         let current = self.table.format_version;
         if version < current {
-            let reason = format!("version {current} can't go back to {version}");
+            let reason = format!("format version {current} can't be downgraded to {version}");
             return refused("upgrade-format-version", reason);
         }
         self.table.format_version = version;
@@ -59,9 +59,10 @@ impl Draft<'_> {
 
     fn check_key_stays(&self, action: &'static str, key: Option<&String>) -> Result<(), Error> {
         match self.base {
-            Some(base) if base.properties.get(KEY_ID) != key => {
-                refused(action, format!("{KEY_ID} is chosen when the table is made"))
-            }
+            Some(base) if base.properties.get(KEY_ID) != key => refused(
+                action,
+                format!("{KEY_ID} can only be set when the table is created"),
+            ),
             _ => Ok(()),
         }
     }

@@ -97,7 +97,8 @@ fn check_partitions(base: &TableMetadata, current: &Schema) -> Result<(), Error>
         Some(field) => {
             let (name, transform) = (&field.name, &field.transform);
             let reason = format!(
-                "partition field {name:?} is made from a date by {transform}, which makes something else of a time"
+                "partition field {name:?} applies {transform} to a date, which would give different values for a \
+                 timestamp"
             );
             refused("set-current-schema", reason)
         }

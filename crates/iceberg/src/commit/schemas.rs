@@ -187,7 +187,7 @@ fn check_field_ids(
         let is_taken = namesakes.clone().next().is_some();
         if is_taken && !is_void && !namesakes.any(|f| f.makes_same(field)) {
             let reason = format!(
-                "partition field id {} means something else already",
+                "partition field id {} is already used for a different field",
                 field.id
             );
             return refused("add-spec", reason);
@@ -204,7 +204,10 @@ fn take(next: &mut i32) -> i32 {
 
 fn resolve(id: i32, last_added: Option<i32>, action: &'static str) -> Result<i32, Error> {
     match (id, last_added) {
-        (-1, None) => refused(action, "-1 stands for the last one added, and none was"),
+        (-1, None) => refused(
+            action,
+            "-1 refers to the last one added in this commit, but none was added",
+        ),
         (-1, Some(last)) => Ok(last),
         (id, _) => Ok(id),
     }

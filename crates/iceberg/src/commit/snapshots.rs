@@ -13,10 +13,10 @@ impl Draft<'_> {
     pub(super) fn add_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         if snapshot.id < 0 {
             // -1 stands for no snapshot in many a table.
-            return refused(ADD, "snapshot ids are not negative");
+            return refused(ADD, "a snapshot id must not be negative");
         }
         if self.snapshot_places.contains_key(&snapshot.id) {
-            return refused(ADD, format!("snapshot {} exists already", snapshot.id));
+            return refused(ADD, format!("snapshot {} already exists", snapshot.id));
         }
         if self.snapshot_places.len() >= SNAPSHOTS_MAX {
             return refused(
@@ -51,9 +51,10 @@ impl Draft<'_> {
     /// look again.
     fn check_parent(&self, snapshot: &Snapshot) -> Result<(), Error> {
         match snapshot.parent_id {
-            Some(parent) if !self.snapshot_places.contains_key(&parent) => {
-                stale(ADD, format!("its parent, snapshot {parent}, is not there"))
-            }
+            Some(parent) if !self.snapshot_places.contains_key(&parent) => stale(
+                ADD,
+                format!("its parent, snapshot {parent}, does not exist"),
+            ),
             _ => Ok(()),
         }
     }
@@ -77,7 +78,9 @@ impl Draft<'_> {
         if number <= last && snapshot.parent_id.is_some() {
             return stale(
                 ADD,
-                format!("sequence number {number} is not above the last, {last}"),
+                format!(
+                    "sequence number {number} is not greater than the last sequence number, {last}"
+                ),
             );
         }
         self.table.last_sequence_number = last.max(number);
@@ -93,12 +96,12 @@ impl Draft<'_> {
         if first < next {
             return stale(
                 ADD,
-                format!("first-row-id {first} is taken: the next free is {next}"),
+                format!("first-row-id {first} is already assigned: next-row-id is {next}"),
             );
         }
         match first.checked_add(added) {
             Some(next) => self.table.next_row_id = next,
-            None => return refused(ADD, "there are no row ids left for it"),
+            None => return refused(ADD, "its row ids would overflow"),
         }
         Ok(())
     }
@@ -112,12 +115,15 @@ impl Draft<'_> {
             );
         };
         if name.is_empty() || (name == MAIN && target.is_tag) {
-            return refused(ACTION, "main must be a branch, and all have a name");
+            return refused(
+                ACTION,
+                "main must be a branch, and a branch or tag must have a name",
+            );
         }
         if self.table.refs.len() >= REFS_MAX && !self.table.refs.contains_key(name) {
             return refused(
                 ACTION,
-                format!("the table has {REFS_MAX} branches and tags"),
+                format!("the table has reached the limit of {REFS_MAX} branches and tags"),
             );
         }
         if name == MAIN && self.table.current_snapshot_id() != Some(target.snapshot_id) {

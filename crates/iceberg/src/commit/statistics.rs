@@ -49,7 +49,7 @@ impl Draft<'_> {
         let keys = &mut self.table.encryption_keys;
         match keys.iter().find(|k| k.id == key.id) {
             Some(same) if same == key => {}
-            Some(_) => return refused(ACTION, format!("key {:?} exists already", key.id)),
+            Some(_) => return refused(ACTION, format!("key {:?} already exists", key.id)),
             None => {
                 check_room(ACTION, keys)?;
                 self.removed_keys.remove(&key.id);

@@ -159,7 +159,7 @@ impl<'a> FromJson<'a> for &'a [Json] {
 }
 
 impl<'a, T: FromJson<'a>> FromJson<'a> for Vec<T> {
-    const KIND: &'static str = "an array of like values";
+    const KIND: &'static str = "an array of values of one type";
     fn from_json(json: &'a Json) -> Option<Self> {
         <&[Json]>::from_json(json)?
             .iter()

@@ -26,7 +26,7 @@ impl Json {
         let value = reader.value()?;
         match reader.peek() {
             None => Ok(value),
-            Some(_) => reader.fault("text after the end"),
+            Some(_) => reader.fault("trailing characters"),
         }
     }
 
@@ -136,7 +136,7 @@ impl Reader<'_> {
             }
         }
         if has_name_twice(&fields) {
-            return self.fault("an object has a name twice");
+            return self.fault("duplicate key in an object");
         }
         fields.shrink_to_fit();
         Ok(Object(fields))
@@ -149,7 +149,7 @@ impl Reader<'_> {
         let mut at = start + 1;
         loop {
             match bytes.get(at) {
-                None => return self.fault("a string without its end"),
+                None => return self.fault("unterminated string"),
                 Some(b'"') => break,
                 Some(b'\\') => {
                     is_plain = false;
@@ -170,7 +170,7 @@ impl Reader<'_> {
             Ok(text) => Ok(text.into()),
             Err(_) => Err(Error::Json {
                 at: start,
-                reason: "a wrong escape in a string",
+                reason: "invalid escape in a string",
             }),
         }
     }

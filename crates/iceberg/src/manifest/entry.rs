@@ -164,9 +164,10 @@ impl<'a> Entry<'a> {
             Some(0) => EntryStatus::Existing,
             Some(1) => EntryStatus::Added,
             Some(2) => EntryStatus::Deleted,
-            _ => return Err(FileError::invalid("an entry has no known status")),
+            _ => return Err(FileError::invalid("a manifest entry has an unknown status")),
         };
-        let mut file = file.ok_or_else(|| FileError::invalid("an entry names no file"))?;
+        let mut file =
+            file.ok_or_else(|| FileError::invalid("a manifest entry has no data_file"))?;
         if status != EntryStatus::Deleted {
             inherited.give_row_id(&mut file)?;
         }
@@ -194,7 +195,8 @@ impl<'a> DataFile<'a> {
     fn read(cursor: &mut Cursor<'a>, schema: &'a Schema, node: NodeId) -> Result<Self, FileError> {
         // A record is never one of several types where a file is required.
         let fields = schema.fields(node);
-        let fields = fields.ok_or_else(|| FileError::invalid("an entry names no file"))?;
+        let fields =
+            fields.ok_or_else(|| FileError::invalid("a manifest entry has no data_file"))?;
         let mut file = Self::empty(schema);
         let (mut offset, mut len) = (None, None);
         for field in fields {
@@ -310,7 +312,7 @@ fn content(number: Option<i64>) -> Result<FileContent, FileError> {
         1 => Ok(FileContent::PositionDeletes),
         2 => Ok(FileContent::EqualityDeletes),
         other => {
-            let what = format!("a file of content {other}");
+            let what = format!("file content type {other}");
             Err(FileError::Unsupported { what })
         }
     }
@@ -318,7 +320,9 @@ fn content(number: Option<i64>) -> Result<FileContent, FileError> {
 
 fn positive(number: Option<i64>) -> Result<u64, FileError> {
     let number = number.and_then(|n| u64::try_from(n).ok());
-    number.ok_or_else(|| FileError::invalid("a number of a file is missing or negative"))
+    number.ok_or_else(|| {
+        FileError::invalid("a file's record count, size or offset is missing or negative")
+    })
 }
 
 fn numbers(
@@ -359,11 +363,11 @@ fn by_column<'a>(
     cursor.items(node, |cursor, item| {
         let Some([key, value]) = schema.fields(item) else {
             return Err(FileError::invalid(
-                "a map has other parts than keys and values",
+                "a map entry has fields other than key and value",
             ));
         };
         let column = cursor.int(key.node)?;
-        let column = column.ok_or_else(|| FileError::invalid("a map has a key of null"))?;
+        let column = column.ok_or_else(|| FileError::invalid("a map has a null key"))?;
         read(cursor, column, value.node)
     })
 }

@@ -112,11 +112,11 @@ pub fn read_listed_manifests(
     let mut manifests = Vec::new();
     while let Some(block) = file.next_block()? {
         let fields = file.schema.fields(file.schema.root());
-        let fields = fields.ok_or_else(|| FileError::invalid("it does not hold records"))?;
+        let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
         let mut cursor = Cursor::new(&file.schema, &block.bytes);
         for _ in 0..block.n_values {
             if manifests.len() == manifests_max {
-                let what = format!("it names more than {manifests_max} manifests");
+                let what = format!("it lists more than {manifests_max} manifests");
                 return Err(FileError::invalid(what));
             }
             manifests.push(read_manifest(&mut cursor, &file.schema, fields)?);
@@ -155,7 +155,7 @@ fn read_manifest(
                     0 => false,
                     1 => true,
                     other => {
-                        let what = format!("a manifest of content {other}");
+                        let what = format!("manifest content type {other}");
                         return Err(FileError::Unsupported { what });
                     }
                 }
@@ -166,7 +166,7 @@ fn read_manifest(
         }
     }
     if manifest.path.is_empty() {
-        return Err(FileError::invalid("it names a manifest without a path"));
+        return Err(FileError::invalid("it lists a manifest without a path"));
     }
     if let [Some(added), Some(existing), _] = files {
         let n_live: Option<i64> = added.checked_add(existing);
@@ -221,14 +221,17 @@ impl ListedManifest {
             let end = next
                 .checked_add(added)
                 .and_then(|end| end.checked_add(existing));
-            next = end.ok_or_else(|| FileError::invalid("row ids run out"))?;
+            next = end.ok_or_else(|| FileError::invalid("row ids overflow"))?;
         }
         Ok(next)
     }
 }
 
 fn uncounted(manifest: &ManifestFile) -> FileError {
-    FileError::invalid(format!("nobody has counted the files of {}", manifest.path))
+    FileError::invalid(format!(
+        "the manifest list has no file counts for {}",
+        manifest.path
+    ))
 }
 
 impl ManifestList {

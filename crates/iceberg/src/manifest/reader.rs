@@ -44,7 +44,9 @@ impl<R: Read> ManifestReader<R> {
                 Some(text) => std::str::from_utf8(text)
                     .ok()
                     .and_then(|text| text.parse().ok())
-                    .ok_or_else(|| FileError::invalid("its partition spec has no known id"))?,
+                    .ok_or_else(|| {
+                        FileError::invalid("its partition spec id is missing or invalid")
+                    })?,
             },
         };
         Ok(Self {
@@ -73,7 +75,7 @@ impl<R: Read> ManifestReader<R> {
     /// # Errors
     /// It has none of its own.
     pub fn partition_type(&self) -> Result<String, FileError> {
-        let unknown = || FileError::invalid("its partitions have no type");
+        let unknown = || FileError::invalid("its partition type is missing");
         let schema = self.file.metadata.get("avro.schema").ok_or_else(unknown)?;
         let schema = Json::parse(schema).map_err(|_| unknown())?;
         let file = type_of_field(&schema, 2).ok_or_else(unknown)?;
@@ -95,7 +97,7 @@ impl<R: Read> ManifestReader<R> {
         self.block = block;
         let schema = &self.file.schema;
         let fields = schema.fields(schema.root());
-        let fields = fields.ok_or_else(|| FileError::invalid("it does not hold records"))?;
+        let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
         Ok(Some(Entries {
             cursor: Cursor::new(schema, &self.block.bytes),
             schema,
@@ -143,7 +145,9 @@ impl Inherited {
             None if status == EntryStatus::Added || self.sequence_number == 0 => {
                 Ok(self.sequence_number)
             }
-            None => Err(FileError::invalid("an old file has no sequence number")),
+            None => Err(FileError::invalid(
+                "an existing file has no sequence number",
+            )),
         }
     }
 
@@ -158,7 +162,7 @@ impl Inherited {
         file.first_row_id = Some(next);
         let n_records = i64::try_from(file.n_records).ok();
         let next = n_records.and_then(|n| next.checked_add(n));
-        self.next_row_id = Some(next.ok_or_else(|| FileError::invalid("row ids run out"))?);
+        self.next_row_id = Some(next.ok_or_else(|| FileError::invalid("row ids overflow"))?);
         Ok(())
     }
 }

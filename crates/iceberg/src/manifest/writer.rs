@@ -54,7 +54,7 @@ impl ManifestWriter {
     /// The type of partitions can't be understood.
     pub fn new(head: &ManifestHead<'_>, sync: [u8; 16]) -> Result<Self, FileError> {
         let partitions = Schema::parse(head.partition_type.as_bytes())
-            .map_err(|error| FileError::invalid(format!("partitions are of no type: {error}")))?;
+            .map_err(|error| FileError::invalid(format!("invalid partition type: {error}")))?;
         let [schema_id, spec_id] = [head.schema_id, head.spec_id].map(|id| id.to_string());
         let format_version = head.format_version.to_string();
         let content = if head.has_deletes { "deletes" } else { "data" };

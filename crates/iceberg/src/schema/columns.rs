@@ -51,7 +51,7 @@ pub(super) fn of(struct_type: &Object) -> Result<Vec<Column<'_>>, Error> {
     match struct_type.find("type")? {
         None | Some("struct") => add_fields(struct_type, None, &mut columns)?,
         Some(other) => {
-            let reason = format!("a schema is a struct, not {other:?}");
+            let reason = format!("a schema must be a struct, not {other:?}");
             return Err(Error::invalid("type", reason));
         }
     }

@@ -51,7 +51,7 @@ impl Schema {
         for column in &columns {
             let reason = match column.id {
                 id if !(0..=COLUMN_ID_MAX).contains(&id) => "is out of range",
-                id if !seen.insert(id) => "is there twice",
+                id if !seen.insert(id) => "is a duplicate",
                 _ => continue,
             };
             let reason = format!("column id {} {reason}", column.id);

@@ -40,7 +40,7 @@ pub(crate) fn check_readable(
                 missing(format_version)
             }
             ColumnType::List | ColumnType::Map if before.is_none() => {
-                "a list or map keeps the ids of what it holds"
+                "the field ids of a list's element or a map's key and value can't change"
             }
             _ => continue,
         };
@@ -60,7 +60,9 @@ fn check_types(written: &Schema, read: &Schema, format_version: u8) -> Result<()
         let reason = if !can_become(before.kind, column.kind, format_version) {
             let (from, to) = (name_of(before.kind), name_of(column.kind));
             let more = if format_version < 3 { "" } else { PROMOTIONS_3 };
-            format!("its type {from} can't become {to}: types may only go from {PROMOTIONS}{more}")
+            format!(
+                "its type can't change from {from} to {to}: the allowed promotions are {PROMOTIONS}{more}"
+            )
         } else if holder_before != column.parent.map(|holder| columns[holder].id) {
             "it can't move into or out of a struct".to_owned()
         } else {
@@ -102,7 +104,7 @@ fn name_of(kind: ColumnType<'_>) -> &str {
         ColumnType::Struct => "struct",
         ColumnType::List => "list",
         ColumnType::Map => "map",
-        ColumnType::Unknown => "a type that is not known here",
+        ColumnType::Unknown => "an unsupported type",
     }
 }
 

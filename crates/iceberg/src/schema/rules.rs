@@ -18,7 +18,7 @@ pub(crate) fn check_new(schema: &Schema, format_version: u8) -> Result<(), Error
             return Err(of_column(&name, &reason));
         }
         if let Some(twice) = names.replace(name) {
-            return Err(of_column(&twice, "the name is there twice"));
+            return Err(of_column(&twice, "the name is a duplicate"));
         }
     }
     check_identifiers(schema)
@@ -43,10 +43,10 @@ fn check_column(column: &Column<'_>, format_version: u8) -> Result<(), String> {
     }
     let mut defaults = column.initial_default.iter().chain(&column.write_default);
     if let Some(wrong) = defaults.find(|d| !types::has_value(name, d)) {
-        return Err(format!("{wrong} is no default of type {name:?}"));
+        return Err(format!("{wrong} is not a valid default for type {name:?}"));
     }
     if name.eq_ignore_ascii_case("unknown") && column.required {
-        return Err("a column of type unknown is optional".to_owned());
+        return Err("a column of type unknown must be optional".to_owned());
     }
     Ok(())
 }
@@ -63,10 +63,10 @@ fn check_identifiers(schema: &Schema) -> Result<(), Error> {
             None => "is not in the schema",
             Some(c) if !c.kind.is_primitive() => "is not of a primitive type",
             Some(c) if matches!(c.kind, ColumnType::Simple("float" | "double")) => {
-                "is a floating number"
+                "is of a floating-point type"
             }
             Some(c) if !c.required || !index.holders(c).all(|h| h.required) => "can be null",
-            Some(c) if !index.is_in_structs_only(c) => "is inside of a list or map",
+            Some(c) if !index.is_in_structs_only(c) => "is inside a list or map",
             Some(_) => continue,
         };
         let reason = format!("column {id} {reason}");

@@ -37,7 +37,7 @@ impl TableMetadata {
             None => Ok(()),
             Some(snapshot) => {
                 let reason = format!(
-                    "snapshot {} has sequence number {}, above the last, {last}",
+                    "snapshot {} has sequence number {}, greater than the last sequence number, {last}",
                     snapshot.id, snapshot.sequence_number
                 );
                 Err(Error::invalid("snapshots", reason))
@@ -53,7 +53,7 @@ fn unique<T: Eq + Hash + std::fmt::Display + Copy>(
     let mut seen = HashSet::with_capacity(ids.size_hint().0);
     for id in ids {
         if !seen.insert(id) {
-            return Err(Error::invalid(path, format!("id {id} is there twice")));
+            return Err(Error::invalid(path, format!("duplicate id {id}")));
         }
     }
     Ok(seen)

@@ -41,7 +41,7 @@ impl TableMetadata {
         match taken.max() {
             Some(next) if self.format_version >= 3 && next > self.next_row_id => {
                 let reason = format!(
-                    "{} is below {next}: ids are taken up to there",
+                    "{} is less than {next}, up to which row ids are already assigned",
                     self.next_row_id
                 );
                 Err(Error::invalid("next-row-id", reason))
@@ -61,7 +61,7 @@ impl TableMetadata {
             if times.windows(2).any(goes_back) {
                 return Err(Error::invalid(
                     name,
-                    "its times go back by more than a minute",
+                    "its timestamps are out of order by more than a minute",
                 ));
             }
         }
@@ -73,7 +73,7 @@ impl TableMetadata {
 fn check_last(name: &str, last: Option<i32>, highest: Option<i32>) -> Result<(), Error> {
     match (last, highest) {
         (Some(last), Some(highest)) if last < highest => {
-            let reason = format!("{last} is below {highest}, which is in use");
+            let reason = format!("{last} is less than {highest}, which is in use");
             Err(Error::invalid(name, reason))
         }
         _ => Ok(()),

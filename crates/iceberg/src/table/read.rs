@@ -111,7 +111,7 @@ pub(crate) fn check_format_version(version: i32) -> Result<u8, Error> {
     match u8::try_from(version) {
         Ok(version @ 1..=FORMAT_VERSION_MAX) => Ok(version),
         _ => {
-            let reason = format!("{version} is not one of 1 to {FORMAT_VERSION_MAX}");
+            let reason = format!("{version} is not supported: expected 1 to {FORMAT_VERSION_MAX}");
             Err(Error::invalid("format-version", reason))
         }
     }

@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
     fn assign_uuid(&self, uuid: Uuid) -> Result<(), Error> {
         match uuid == self.view.uuid {
             true => Ok(()),
-            false => refused("assign-uuid", "a view keeps its uuid for life"),
+            false => refused("assign-uuid", "the UUID of a view can't be changed"),
         }
     }
 
@@ -165,7 +165,9 @@ impl<'a> Draft<'a> {
         }
         let shown = |dialects: BTreeSet<String>| Vec::from_iter(dialects).join(", ");
         let (old, new) = (shown(old), shown(new));
-        let reason = format!("the dialects {old} would become {new}; {ALLOWED} is not set");
+        let reason = format!(
+            "the dialects would change from {old} to {new}: set {ALLOWED} to true to allow dropping one"
+        );
         refused("set-current-view-version", reason)
     }
 
@@ -194,7 +196,10 @@ impl<'a> Draft<'a> {
 fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
     match list.len() {
         0..VERSIONS_MAX => Ok(()),
-        _ => refused(action, format!("there are {VERSIONS_MAX} already")),
+        _ => refused(
+            action,
+            format!("the view has reached the limit of {VERSIONS_MAX}"),
+        ),
     }
 }
 

@@ -54,13 +54,13 @@ impl ViewMetadata {
     pub(super) fn check(&self) -> Result<(), Error> {
         let mut schemas = HashSet::new();
         if let Some(twice) = self.schemas.iter().find(|s| !schemas.insert(s.id())) {
-            let reason = format!("id {} is there twice", twice.id());
+            let reason = format!("duplicate id {}", twice.id());
             return Err(Error::invalid("schemas", reason));
         }
         let mut versions = HashSet::new();
         for version in &self.versions {
             let reason = if !versions.insert(version.id) {
-                format!("id {} is there twice", version.id)
+                format!("duplicate id {}", version.id)
             } else if !schemas.contains(&version.schema_id) {
                 format!(
                     "version {}: schema {} does not exist",
@@ -162,7 +162,8 @@ pub(super) fn check_format_version(version: i32) -> Result<(), Error> {
     if version == FORMAT_VERSION {
         return Ok(());
     }
-    let reason = format!("{version} is not known: views have version {FORMAT_VERSION}");
+    let reason =
+        format!("{version} is not supported: the view format version must be {FORMAT_VERSION}");
     Err(Error::invalid("format-version", reason))
 }
 

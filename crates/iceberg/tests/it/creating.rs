@@ -108,7 +108,7 @@ fn what_does_not_fit_is_refused() {
     check(
         "/schema/fields/2/name",
         json!("names"),
-        "column \"names\": the name is there twice",
+        "column \"names\": the name is a duplicate",
     );
     check(
         "/schema/fields/2/required",
@@ -118,12 +118,12 @@ fn what_does_not_fit_is_refused() {
     check(
         "/schema/fields/2/type",
         json!("double"),
-        "column 3 is a floating number",
+        "column 3 is of a floating-point type",
     );
     check(
         "/schema/fields/2/id",
         json!(93),
-        "column id 93 is there twice",
+        "column id 93 is a duplicate",
     );
     check(
         "/schema/identifier-field-ids/0",
@@ -143,7 +143,7 @@ fn what_does_not_fit_is_refused() {
     check(
         "/partition-spec/fields/0/source-id",
         json!(81),
-        "column 7 is inside of a list or map",
+        "column 7 is inside a list or map",
     );
     check(
         "/partition-spec/fields/0/transform",

@@ -79,7 +79,7 @@ fn types_go_where_readers_can_follow() {
     check_refused(
         &table,
         &updates,
-        "set-current-schema: column \"c\": its type long can't become int: types may only go from int to long",
+        "set-current-schema: column \"c\": its type can't change from long to int: the allowed promotions are int to long",
     );
 }
 
@@ -188,7 +188,7 @@ fn the_way_back() {
     let mended = [&narrow[..], &[field(5, "new", json!("int"))]].concat();
     changed(&mistaken, &evolve(&mended));
     let since = with_snapshots(mistaken, &[2]);
-    check_refused(&since, &back, "its type long can't become int");
+    check_refused(&since, &back, "its type can't change from long to int");
 }
 
 /// A table may get schemas while it is being replaced, which takes an hour if it is large. The client has given its own
@@ -232,7 +232,7 @@ fn a_damaged_table_can_be_used_and_mended() {
     check_refused(
         &mended,
         &evolve(&[field(3, "n", json!("string"))]),
-        "its type long",
+        "its type can't change from long",
     );
 }
 
@@ -251,9 +251,5 @@ fn partitions_of_dates() {
     ];
     changed(&later, &evolve(&more));
     let by_value = changed(&table, &partition("identity"));
-    check_refused(
-        &by_value,
-        &times,
-        "partition field \"p\" is made from a date",
-    );
+    check_refused(&by_value, &times, "partition field \"p\" applies");
 }

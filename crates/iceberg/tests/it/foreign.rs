@@ -44,7 +44,7 @@ fn contradictions() {
     check(
         2,
         &[("/last-column-id", json!(0))],
-        "last-column-id: 0 is below 2",
+        "last-column-id: 0 is less than 2",
     );
     let spec = json!([{"spec-id": 0, "fields": [
         {"source-id": 2, "field-id": 1000, "name": "d", "transform": "day"}]}]);
@@ -52,11 +52,11 @@ fn contradictions() {
         ("/partition-specs", spec.clone()),
         ("/last-partition-id", json!(999)),
     ];
-    check(2, &changes, "last-partition-id: 999 is below 1000");
+    check(2, &changes, "last-partition-id: 999 is less than 1000");
     check(
         3,
         &[("/next-row-id", json!(5))],
-        "next-row-id: 5 is below 20",
+        "next-row-id: 5 is less than 20",
     );
     check(
         2,
@@ -78,12 +78,12 @@ fn contradictions() {
     check(
         2,
         &[("/snapshot-log/1/timestamp-ms", json!(1))],
-        "snapshot-log: its times go back",
+        "snapshot-log: its timestamps are out of order",
     );
     check(
         2,
         &[("/last-updated-ms", json!(1))],
-        "snapshot-log: its times go back",
+        "snapshot-log: its timestamps are out of order",
     );
 }
 

@@ -212,10 +212,13 @@ fn transactions_name_each_table_once() {
         .to_string();
     assert_eq!(
         error,
-        "table-changes[1].identifier: this table is there twice"
+        "table-changes[1].identifier: this table is listed twice"
     );
     let error = parse(json!([{"updates": []}])).unwrap_err().to_string();
-    assert!(error.contains("a transaction names its tables"), "{error}");
+    assert!(
+        error.contains("every table change needs an identifier"),
+        "{error}"
+    );
     assert!(TableCommit::parse_transaction(b"{}").is_err());
 }
 

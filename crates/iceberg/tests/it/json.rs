@@ -38,7 +38,7 @@ proptest! {
         let theirs = serde_json::from_str::<Value>(&text);
         // serde_json stops at a number that no float can hold, and says nothing about the rest of the text.
         prop_assume!(!theirs.as_ref().is_err_and(|e| e.to_string().contains("out of range")));
-        let has_name_twice = ours.as_ref().is_err_and(|e| e.to_string().contains("twice"));
+        let has_name_twice = ours.as_ref().is_err_and(|e| e.to_string().contains("duplicate key"));
         prop_assert_eq!(ours.is_ok() || has_name_twice, theirs.is_ok(), "{}", text);
     }
 }
@@ -69,14 +69,14 @@ fn refusals() {
     for (text, reason) in [
         (deep(JSON_DEPTH_MAX + 1), "nested too deeply"),
         ("[".repeat(1_000_000), "nested too deeply"),
-        (r#"{"a":1,"b":2,"a":3}"#.to_owned(), "twice"),
-        (many, "twice"),
+        (r#"{"a":1,"b":2,"a":3}"#.to_owned(), "duplicate key"),
+        (many, "duplicate key"),
         ("[1,]".to_owned(), "not a value"),
         ("01".to_owned(), "not a number"),
-        ("\"a".to_owned(), "without its end"),
-        ("\"\\".to_owned(), "without its end"),
+        ("\"a".to_owned(), "unterminated string"),
+        ("\"\\".to_owned(), "unterminated string"),
         (r#""\ud800""#.to_owned(), "escape"),
-        ("1 2".to_owned(), "after the end"),
+        ("1 2".to_owned(), "trailing characters"),
         (String::new(), "unexpected end"),
     ] {
         let error = Json::parse(text.as_bytes()).unwrap_err().to_string();

@@ -166,7 +166,11 @@ fn check(at: &str, to: Value, complaint: &str) {
 #[test]
 fn what_has_another_shape_is_refused() {
     for (at, to, complaint) in [
-        ("/format-version", json!(4), "4 is not one of 1 to 3"),
+        (
+            "/format-version",
+            json!(4),
+            "4 is not supported: expected 1 to 3",
+        ),
         ("/table-uuid", json!("none"), "table-uuid: expected a UUID"),
         ("/table-uuid", json!(null), "table-uuid: missing"),
         ("/location", json!(3), "location: expected a string"),
@@ -191,7 +195,11 @@ fn what_has_another_shape_is_refused() {
             json!([]),
             "schemas[0].fields[9].type.key-id",
         ),
-        ("/schemas/0/type", json!("list"), "a schema is a struct"),
+        (
+            "/schemas/0/type",
+            json!("list"),
+            "a schema must be a struct",
+        ),
         ("/schemas", json!({}), "schemas: expected an array"),
         (
             "/sort-orders/0/fields/0/direction",
@@ -255,12 +263,12 @@ fn what_contradicts_itself_is_refused() {
         (
             "/snapshots/1/snapshot-id",
             json!(5000),
-            "snapshots: id 5000 is there twice",
+            "snapshots: duplicate id 5000",
         ),
         (
             "/schemas/0/fields/1/id",
             json!(1),
-            "schemas[0].fields: column id 1 is there twice",
+            "schemas[0].fields: column id 1 is a duplicate",
         ),
         (
             "/schemas/0/fields/0/id",
@@ -270,13 +278,9 @@ fn what_contradicts_itself_is_refused() {
         (
             "/partition-specs/0/fields/1/field-id",
             json!(1000),
-            "1000 is there twice",
+            "duplicate partition field id 1000",
         ),
-        (
-            "/encryption-keys/1/key-id",
-            json!("k1"),
-            "k1 is there twice",
-        ),
+        ("/encryption-keys/1/key-id", json!("k1"), "duplicate id k1"),
     ] {
         check(at, to, complaint);
     }

@@ -53,7 +53,7 @@ fn identity_place_and_version() {
     let uuid = table.uuid().unwrap().to_string();
     check_unchanged(&table, json!([{"action": "assign-uuid", "uuid": uuid}]));
     let other = json!([{"action": "assign-uuid", "uuid": "00000000-0000-0000-0000-000000000001"}]);
-    check_refused(&table, other, "keeps its uuid");
+    check_refused(&table, other, "UUID of a table can't be changed");
     check_unchanged(
         &table,
         json!([{"action": "set-location", "location": "s3://lake/t/"}]),
@@ -77,8 +77,12 @@ fn identity_place_and_version() {
         upgrade(3),
         json!({"format-version": 3, "next-row-id": 0, "current-snapshot-id": null}),
     );
-    check_refused(&table, upgrade(4), "4 is not one of 1 to 3");
-    check_refused(&small_table(3), upgrade(2), "version 3 can't go back to 2");
+    check_refused(&table, upgrade(4), "4 is not supported: expected 1 to 3");
+    check_refused(
+        &small_table(3),
+        upgrade(2),
+        "version 3 can't be downgraded to 2",
+    );
 }
 
 #[test]
@@ -118,7 +122,7 @@ fn schemas() {
     check_refused(
         &table,
         json!([add(columns(&[(3, "day", "int")]))]),
-        "the name is there twice",
+        "the name is a duplicate",
     );
     check_refused(
         &table,
@@ -190,7 +194,7 @@ fn partition_specs() {
     check_refused(
         &months,
         json!([add(json!([taken]))]),
-        "1000 means something else",
+        "1000 is already used",
     );
     check_refused(
         &table,
@@ -205,7 +209,7 @@ fn partition_specs() {
     check_refused(
         &table,
         json!([add(json!([field(2, "day", "d"), field(2, "year", "d")]))]),
-        "there twice",
+        "duplicate",
     );
     check_refused(&table, json!([set(5)]), "5 does not exist");
     let remove = |ids: Value| json!([{"action": "remove-partition-specs", "spec-ids": ids}]);
@@ -308,7 +312,7 @@ fn snapshots_in_order() {
     check_stale(
         &table,
         with("sequence-number", json!(2)),
-        "2 is not above the last, 2",
+        "2 is not greater than the last sequence number, 2",
     );
     check_stale(
         &table,
@@ -333,9 +337,13 @@ fn snapshots_in_order() {
     check_refused(
         &table,
         with("snapshot-id", json!(1)),
-        "snapshot 1 exists already",
+        "snapshot 1 already exists",
     );
-    check_refused(&table, with("snapshot-id", json!(-1)), "not negative");
+    check_refused(
+        &table,
+        with("snapshot-id", json!(-1)),
+        "must not be negative",
+    );
     check_refused(
         &table,
         with("sequence-number", json!(null)),
@@ -384,11 +392,15 @@ fn row_ids_of_version_3() {
     check_stale(
         &table,
         with(json!(19), json!(5)),
-        "first-row-id 19 is taken: the next free is 20",
+        "first-row-id 19 is already assigned: next-row-id is 20",
     );
     check_refused(&table, with(json!(null), json!(5)), "needs first-row-id");
     check_refused(&table, with(json!(20), json!(-5)), "needs first-row-id");
-    check_refused(&table, with(json!(20), json!(i64::MAX)), "no row ids left");
+    check_refused(
+        &table,
+        with(json!(20), json!(i64::MAX)),
+        "row ids would overflow",
+    );
     // Neither rollback nor expiry gives row ids back, and an upgrade leaves old snapshots alone.
     let back = changed(
         &table,
@@ -438,9 +450,9 @@ fn branches_and_tags() {
     check_refused(
         &table,
         with("min-snapshots-to-keep", json!(1)),
-        "tags don't have this",
+        "not allowed for a tag",
     );
-    check_refused(&table, with("max-ref-age-ms", json!(0)), "more than 0");
+    check_refused(&table, with("max-ref-age-ms", json!(0)), "greater than 0");
     let remove = |name: &str| json!([{"action": "remove-snapshot-ref", "ref-name": name}]);
     check(&tagged, remove("v1"), json!({"refs": {"main": {}}}));
     check_unchanged(&table, remove("v1"));
@@ -475,7 +487,7 @@ fn expired_snapshots_take_along_what_hangs_on_them() {
     check_stale(
         &table,
         json!([remove(json!([102]))]),
-        "the snapshot that main has now",
+        "the current snapshot of main",
     );
     let back = json!([remove(json!([102])), set_ref("main", 101)]);
     check(
@@ -517,7 +529,7 @@ fn properties() {
     check_refused(
         &table,
         set("updates", json!({"encryption.key-id": "k"})),
-        "when the table is made",
+        "when the table is created",
     );
 }
 
@@ -556,7 +568,7 @@ fn encryption_keys() {
     let with_key = changed(&table, &add("k2", "AA=="));
     assert_eq!(with_key.encryption_keys().len(), 3);
     check_unchanged(&with_key, add("k2", "AA=="));
-    check_refused(&with_key, add("k2", "AB=="), "\"k2\" exists already");
+    check_refused(&with_key, add("k2", "AB=="), "\"k2\" already exists");
     assert_eq!(
         changed(&with_key, &remove("k2")).encryption_keys(),
         table.encryption_keys()

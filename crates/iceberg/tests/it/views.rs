@@ -122,11 +122,11 @@ fn other_updates() {
 fn refusals() {
     check_refused(
         json!([{"action": "assign-uuid", "uuid": UUID.to_string()}]),
-        "keeps its uuid",
+        "UUID of a view can't be changed",
     );
     check_refused(
         json!([{"action": "upgrade-format-version", "format-version": 2}]),
-        "2 is not known",
+        "2 is not supported",
     );
     check_refused(
         json!([{"action": "set-current-view-version", "view-version-id": -1}]),
