@@ -5,22 +5,27 @@
 //! record that does not fit (the only mode that never leaves a hole and never refuses a torn
 //! tail); every record carries a mark of what was known to be flushed before it, and an open that
 //! recovers less than the highest mark found is refused. A store whose write or background work
-//! failed refuses every later write until it is opened anew. The bytes are in
-//! `docs/formats/metadata-store.md`.
+//! failed refuses every later write until it is reopened, unless it only ran out of space. The bytes
+//! are in `docs/formats/metadata-store.md`.
 
 mod columns;
 mod errors;
 mod file_swap;
+mod file_system;
 mod home;
 mod manifest_seal;
 mod mirror;
 mod open_databases;
 mod options;
 mod pointer;
+mod reclaim;
+mod reserve;
 mod rocks_kv;
 mod rows;
 mod space;
 mod store;
+mod suspension;
+mod ticker;
 mod wal_mark;
 
 #[cfg(test)]

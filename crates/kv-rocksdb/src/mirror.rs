@@ -1,5 +1,6 @@
 //! A mirrored store whose copies are RocksDB databases in directories.
 
+use crate::space::{check_room_for_store, fits_twice};
 use crate::{Home, Occupancy, read_small_file, swap_file};
 use crate::{RocksKv, RocksOptions};
 use lakeport_kv::{CopyPlace, Look, MIRROR, MirrorOptions, MirrorReport, MirroredKv, WitnessPlace};
@@ -110,7 +111,10 @@ impl RocksPlace {
         Self {
             witness: WitnessDir::new(dir),
             families,
-            options,
+            options: RocksOptions {
+                reclaims_space: true,
+                ..options
+            },
             state: Mutex::new(State::default()),
         }
     }
@@ -198,6 +202,13 @@ impl CopyPlace for RocksPlace {
     fn build(&self) -> Result<Arc<dyn Kv>, Error> {
         let mut state = self.state.lock();
         state.built = None;
+        let dir = &self.witness.dir;
+        if !fits_twice(dir, &self.options) {
+            // The stale copy, or a failed attempt, must not take the space that the new one needs.
+            *state = State::default();
+            Home::clear(dir)?;
+            check_room_for_store(dir, &self.options)?;
+        }
         let home = match self.home(&mut state) {
             Err(Error::Corrupt { .. }) => {
                 Home::clear(&self.witness.dir)?;

@@ -1,21 +1,41 @@
-//! Counts the databases that are open in this process, so that its end can wait for them.
+//! Counts the databases that are open in this process, so that its end can wait for them, and so
+//! that each has background threads to itself.
 //!
 //! RocksDB keeps a few things in variables of the process (a timer and its lock, among others), which
 //! the C library takes down when `main` has returned. A database that closes on another thread after
 //! that locks what is gone, and RocksDB aborts the process.
 
 use parking_lot::{Condvar, Mutex};
+use rocksdb::Env;
 use std::time::{Duration, Instant};
 
 static OPEN: Mutex<usize> = Mutex::new(0);
 static CLOSED: Condvar = Condvar::new();
+/// The most databases that were open at once.
+static MOST_OPEN: Mutex<usize> = Mutex::new(0);
+
+/// RocksDB has one pool for flushes and one for compactions per process, by default of one thread
+/// each, which a hung drive would occupy for all. A database runs at most one flush, one automatic
+/// compaction and one manual compaction, so with that many threads for each none waits for another.
+fn grow_thread_pools(n_open: usize) {
+    let mut most = MOST_OPEN.lock();
+    if n_open > *most
+        && let (Ok(mut env), Ok(n)) = (Env::new(), i32::try_from(n_open))
+    {
+        env.set_high_priority_background_threads(n);
+        env.set_low_priority_background_threads(2 * n);
+        *most = n_open;
+    }
+}
 
 /// Stands for one open database. Dropped behind it.
 pub(crate) struct OpenDatabase(());
 
 impl OpenDatabase {
     pub(crate) fn count_in() -> Self {
-        *OPEN.lock() += 1;
+        let mut open = OPEN.lock();
+        *open += 1;
+        grow_thread_pools(*open);
         Self(())
     }
 }

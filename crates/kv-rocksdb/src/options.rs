@@ -1,42 +1,48 @@
+use crate::file_system::Usage;
 use lakeport_env::{Randomness, SystemRandom};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel,
-    Options, WriteBufferManager,
+    Options,
 };
+use std::path::Path;
 use std::sync::Arc;
 
 const MIB: usize = 1024 * 1024;
 
-/// One family's memtable. Small, because a node has tens of families and most are quiet.
-const MEMTABLE_BYTES: usize = 16 * MIB;
 /// Logs that are kept for recycling: enough for a flush of every busy family at once.
 const RECYCLED_LOGS: usize = 4;
-/// Bounds the replay at start to a few seconds.
-const MAX_WAL_BYTES: u64 = 256 * MIB as u64;
 /// Rows are small; a block of this size holds some tens of them.
 const BLOCK_BYTES: usize = 8 * 1024;
 /// About 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// A MANIFEST over this is begun anew; it is hashed as a whole after each flush and compaction.
-const MAX_MANIFEST_BYTES: usize = 4 * MIB;
-/// RocksDB's own text log.
-const INFO_LOG_BYTES: usize = 4 * MIB;
+/// RocksDB's own text logs.
 const INFO_LOGS: usize = 3;
 
-/// Memory that several stores of a process share: one block cache and one bound on memtables.
+/// The memory of stores: a block cache that they share, and a bound on the memtables of each.
+///
+/// That bound is not shared: RocksDB enforces a shared one by flushing whichever store is being
+/// written, so the memtables of a hung or idle store would make the others flush at every write.
 #[derive(Clone)]
 pub struct RocksMemory {
-    pub(crate) cache: Cache,
-    pub(crate) memtables: WriteBufferManager,
+    cache: Cache,
+    write_buffer_bytes: usize,
 }
 
 impl RocksMemory {
-    /// Returns memory of two bounds. Memtables of all stores together flush when they pass theirs;
-    /// writers are never stalled for it.
-    pub fn new(cache_bytes: usize, memtable_bytes: usize) -> Self {
+    /// Returns a new cache. A store flushes when its memtables reach `write_buffer_bytes`.
+    pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
         Self {
             cache: Cache::new_lru_cache(cache_bytes),
-            memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, false),
+            write_buffer_bytes,
+        }
+    }
+
+    /// Returns the same cache with another bound on memtables.
+    #[must_use]
+    pub fn with_write_buffer(&self, write_buffer_bytes: usize) -> Self {
+        Self {
+            cache: self.cache.clone(),
+            write_buffer_bytes,
         }
     }
 }
@@ -55,11 +61,14 @@ pub struct RocksOptions {
     /// Whether a directory without a store gets an empty one. A store that is there but damaged is
     /// never replaced.
     pub create_if_missing: bool,
-    /// Table files held open. A node with 24 drives and as many stores stays under 20,000 files.
+    /// Files held open, at least 20.
     pub max_open_files: u16,
-    /// Writes are refused while the file system has less than this free. `None` takes a sixteenth
-    /// of the file system, at most 512 MiB: room for the memtables and one compaction.
+    /// The free space that [`lakeport_kv::Headroom`] is measured by. `None` takes a sixteenth of the
+    /// file system, at most 512 MiB: room for the memtables and one compaction.
     pub free_floor_bytes: Option<u64>,
+    /// Whether the store keeps a reserve file for a full drive, and compacts after deletes. The
+    /// copies of a mirror always do.
+    pub reclaims_space: bool,
     /// Where keys of new stores come from.
     pub random: Arc<dyn Randomness>,
 }
@@ -71,17 +80,48 @@ impl Default for RocksOptions {
             create_if_missing: true,
             max_open_files: 256,
             free_floor_bytes: None,
+            reclaims_space: false,
             random: Arc::new(SystemRandom),
         }
     }
 }
 
+/// Sizes in bytes. They shrink with the file system, so that a flush and a step of a compaction fit
+/// into its floor.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sizes {
+    /// One family's memtable. Small, because a node has tens of families and most are quiet.
+    memtable: usize,
+    table_file: usize,
+    /// The first level, and all logs: this bounds the replay at start to a few seconds.
+    level: usize,
+    /// The inputs of one compaction.
+    pub(crate) compaction: usize,
+    /// A text log, and a MANIFEST, which is hashed as a whole after each flush and compaction.
+    small_file: usize,
+}
+
 impl RocksOptions {
+    /// The sizes of a store in `dir`. Blocks.
+    pub(crate) fn sizes(&self, dir: &Path) -> Sizes {
+        let total = usize::try_from(Usage::of(dir).total).unwrap_or(usize::MAX);
+        let memtable = (total / 512).min(self.memory.write_buffer_bytes / 2);
+        let memtable = memtable.clamp(MIB / 2, 16 * MIB);
+        Sizes {
+            memtable,
+            table_file: (total / 256).clamp(MIB / 2, 64 * MIB),
+            level: (total / 64).clamp(2 * MIB, 256 * MIB),
+            compaction: (total / 32).clamp(4 * MIB, 1600 * MIB),
+            small_file: memtable.min(4 * MIB),
+        }
+    }
+
     /// Options of the database as a whole.
-    pub(crate) fn database(&self, create: bool) -> Result<Options, rocksdb::Error> {
+    pub(crate) fn database(&self, create: bool, sizes: Sizes) -> Result<Options, rocksdb::Error> {
         let mut base = Options::default();
-        // These two have no setter. Auto-resume would clear an error and go on writing, and the
-        // predecessor check refuses a log that follows a missing or shortened one.
+        // These two have no setter. Auto-resume would clear an I/O error and go on writing (it stays
+        // on for a lack of space), and the predecessor check refuses a log that follows a missing or
+        // shortened one.
         let mut options =
             base.get_options_from_string("max_bgerror_resume_count=0;track_and_verify_wals=true")?;
         options.create_if_missing(create);
@@ -94,21 +134,29 @@ impl RocksOptions {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_recycle_log_file_num(RECYCLED_LOGS);
-        options.set_max_total_wal_size(MAX_WAL_BYTES);
-        options.set_max_manifest_file_size(MAX_MANIFEST_BYTES);
-        options.set_write_buffer_manager(&self.memory.memtables);
+        // Every flush frees the whole log, which quiet families would otherwise keep. And a crash
+        // while RocksDB resumes after a full disk leaves no family ahead of the torn log, which an
+        // open would refuse.
+        options.set_atomic_flush(true);
+        options.set_max_total_wal_size(sizes.level as u64);
+        options.set_max_manifest_file_size(sizes.small_file);
+        options.set_manifest_preallocation_size(sizes.small_file);
+        options.set_db_write_buffer_size(self.memory.write_buffer_bytes);
         options.set_max_open_files(i32::from(self.max_open_files));
+        // Each shard of the table cache keeps a file open, whatever the limit.
+        options.set_table_cache_num_shard_bits(if self.max_open_files < 128 { 0 } else { 4 });
+        // One flush and one compaction: `open_databases` counts on it.
         options.set_max_background_jobs(2);
         options.set_bytes_per_sync(MIB as u64);
         options.set_log_level(LogLevel::Warn);
-        options.set_max_log_file_size(INFO_LOG_BYTES);
+        options.set_max_log_file_size(sizes.small_file);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_stats_dump_period_sec(0);
         Ok(options)
     }
 
     /// Options of one family.
-    pub(crate) fn family(&self) -> Options {
+    pub(crate) fn family(&self, sizes: Sizes) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&self.memory.cache);
         tables.set_block_size(BLOCK_BYTES);
@@ -122,7 +170,11 @@ impl RocksOptions {
         tables.set_partition_filters(true);
         let mut options = Options::default();
         options.set_block_based_table_factory(&tables);
-        options.set_write_buffer_size(MEMTABLE_BYTES);
+        options.set_write_buffer_size(sizes.memtable);
+        options.set_arena_block_size(sizes.memtable / 16);
+        options.set_target_file_size_base(sizes.table_file as u64);
+        options.set_max_bytes_for_level_base(sizes.level as u64);
+        options.set_max_compaction_bytes(sizes.compaction as u64);
         options.set_compression_type(DBCompressionType::Lz4);
         options
     }

@@ -1,9 +1,12 @@
+use crate::columns::column;
 use crate::home::{Home, Occupancy};
 use crate::options::RocksOptions;
+use crate::reclaim::table_bytes;
 use crate::rows::{LiveRows, SnapshotRows};
 use crate::store::{Store, family_names};
-use lakeport_kv::{Durability, Error, Family, Kv, Rows, WriteBatch};
+use lakeport_kv::{Durability, Error, Family, Headroom, Kv, Rows, WriteBatch};
 use metrics::histogram;
+use rocksdb::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -61,6 +64,11 @@ impl RocksKv {
     /// Whether [`RocksKv::open`] made this store new.
     pub fn was_created(&self) -> bool {
         self.created
+    }
+
+    #[cfg(test)]
+    pub(crate) fn store_property(&self, name: &str) -> u64 {
+        self.store.db.property_int_value(name).unwrap().unwrap()
     }
 
     /// Records as evidence for the next open what is durable now, after the store was put in use.
@@ -141,7 +149,7 @@ impl Kv for RocksKv {
             };
         }
         if self.refuses {
-            self.store.check_space()?;
+            self.check_space()?;
         }
         self.store.write(&batch, synced)?;
         histogram!("lakeport_kv_write_duration_seconds", "durability" => label)
@@ -154,11 +162,29 @@ impl Kv for RocksKv {
     }
 
     fn check_space(&self) -> Result<(), Error> {
-        self.store.check_space()
+        self.store.check_headroom(Headroom::Reserve)
     }
 
     fn check_room_to_grow(&self) -> Result<(), Error> {
-        self.store.check_room_to_grow()
+        self.store.check_headroom(Headroom::Enough)
+    }
+
+    fn headroom(&self) -> Headroom {
+        self.store.headroom()
+    }
+
+    fn spare_bytes(&self) -> Option<u64> {
+        Some(self.store.spare_bytes())
+    }
+
+    fn stored_bytes(&self, family: Family, range: Option<(&[u8], &[u8])>) -> Option<u64> {
+        let db = &self.store.db;
+        let Some((from, to)) = range else {
+            return table_bytes(db, family);
+        };
+        let cf = column(db, family).ok()?;
+        db.get_approximate_sizes_cf(&cf, &[Range::new(from, to)])
+            .pop()
     }
 }
 

@@ -32,8 +32,9 @@ pub(crate) struct LiveRows {
 
 /// A family as it was.
 pub(crate) struct SnapshotRows {
-    pinned: Pinned,
+    pinned: Arc<Pinned>,
     family: Family,
+    tier: ReadTier,
 }
 
 impl LiveRows {
@@ -60,7 +61,11 @@ impl SnapshotRows {
         store.check()?;
         column(&store.db, family)?;
         let pinned = Pinned::new(store, |store| store.db.snapshot());
-        Ok(Self { pinned, family })
+        Ok(Self {
+            pinned: Arc::new(pinned),
+            family,
+            tier: ReadTier::All,
+        })
     }
 }
 
@@ -92,7 +97,12 @@ impl Rows for SnapshotRows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let store = self.pinned.borrow_owner();
         let cf = column(&store.db, self.family)?;
-        let found = self.pinned.borrow_dependent().get_pinned_cf(&cf, key);
+        let mut options = ReadOptions::default();
+        options.set_read_tier(self.tier);
+        let found = self
+            .pinned
+            .borrow_dependent()
+            .get_pinned_cf_opt(&cf, key, options);
         let found = found.map_err(|error| read_error(&store.name, &error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -100,9 +110,24 @@ impl Rows for SnapshotRows {
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
         let store = self.pinned.borrow_owner();
         let snapshot = self.pinned.borrow_dependent();
-        scan(store, self.family, (from, to), dir, |cf, options, mode| {
-            snapshot.iterator_cf_opt(cf, options, mode)
-        })
+        scan(
+            store,
+            self.family,
+            (from, to),
+            dir,
+            |cf, mut options, mode| {
+                options.set_read_tier(self.tier);
+                snapshot.iterator_cf_opt(cf, options, mode)
+            },
+        )
+    }
+
+    fn cached(&self) -> Option<Arc<dyn Rows>> {
+        Some(Arc::new(Self {
+            pinned: self.pinned.clone(),
+            family: self.family,
+            tier: ReadTier::BlockCache,
+        }))
     }
 }
 

@@ -4,9 +4,12 @@ use crate::home::{Evidence, Home, Site};
 use crate::manifest_seal::{ManifestSeal, manifest_len};
 use crate::open_databases::OpenDatabase;
 use crate::options::RocksOptions;
-use crate::space::SpaceWatch;
+use crate::reclaim::Reclaimer;
+use crate::space::{RESERVE_BYTES_MAX, SpaceWatch};
+use crate::suspension::{Suspension, is_resumable};
+use crate::ticker::Ticker;
 use crate::wal_mark::{MarkKey, highest_mark};
-use lakeport_kv::{Error, Family, Op, WriteBatch};
+use lakeport_kv::{Error, Family, Headroom, Op, WriteBatch};
 use metrics::counter;
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, WriteOptions};
@@ -16,24 +19,58 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// How often a write also looks at what background work did.
+/// How often a write also looks at what background work did, and the store at its free space.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// An open database and what is known about it. Views hold it alive.
 pub(crate) struct Store {
-    pub(crate) db: DB,
+    pub(crate) db: Arc<DB>,
     pub(crate) name: String,
     home: Arc<Home>,
     number: u64,
     database: PathBuf,
     mark_key: MarkKey,
-    space: SpaceWatch,
+    condition: Arc<Condition>,
+    reclaimer: Option<Arc<Reclaimer>>,
+    tickers: Vec<Ticker>,
     /// Every sequence number up to this one is known to be flushed.
     flushed_through: AtomicU64,
-    failed: OnceLock<String>,
     background: Mutex<Background>,
     /// Behind `db`: fields are dropped in their order.
     _open: OpenDatabase,
+}
+
+/// Whether a store can be written.
+struct Condition {
+    name: String,
+    space: SpaceWatch,
+    suspension: Suspension,
+    background_errors: AtomicU64,
+    failed: OnceLock<String>,
+}
+
+impl Condition {
+    fn refresh(&self, db: &DB) {
+        self.space.refresh();
+        // A writer that waits for a flush which met a full drive gets no error, and waits for room.
+        if let Ok(Some(n)) = db.property_int_value("rocksdb.background-errors")
+            && self.background_errors.swap(n, Ordering::Relaxed) < n
+        {
+            self.space.make_room(RESERVE_BYTES_MAX);
+        }
+        if self.failed.get().is_none()
+            && let Err(reason) = self.suspension.probe(db, &self.space, &self.name)
+        {
+            self.mark_failed(reason);
+        }
+    }
+
+    fn mark_failed(&self, reason: String) {
+        if self.failed.set(reason.clone()).is_ok() {
+            counter!("lakeport_kv_store_failures_total").increment(1);
+            tracing::error!(store = %self.name, %reason, "metadata store failed");
+        }
+    }
 }
 
 /// What was last seen of flushes and compactions.
@@ -56,6 +93,8 @@ impl Store {
         create: bool,
     ) -> Result<Self, Error> {
         let name = home.name();
+        // First, because everything below needs space.
+        let space = SpaceWatch::new(site.database.parent().unwrap_or(&site.database), options);
         let reach = if create { 0 } else { find_reach(&home, &site)? };
         let open = OpenDatabase::count_in();
         let db = open_database(&name, &site, families, options, create)?;
@@ -68,17 +107,26 @@ impl Store {
                 ),
             });
         }
-        let store = Self {
-            db,
+        let step_bytes = options.sizes(&site.database).compaction as u64;
+        let reclaimer = || Arc::new(Reclaimer::new(&db, families, step_bytes));
+        let mut store = Self {
+            reclaimer: options.reclaims_space.then(reclaimer),
+            db: Arc::new(db),
+            condition: Arc::new(Condition {
+                name: name.clone(),
+                space,
+                suspension: Suspension::default(),
+                background_errors: AtomicU64::new(0),
+                failed: OnceLock::new(),
+            }),
+            tickers: Vec::new(),
             name,
             home,
             number: site.number,
-            space: SpaceWatch::new(&site.database, options.free_floor_bytes),
             database: site.database,
             mark_key: site.mark_key,
             // Recovery has written all it found into flushed tables.
             flushed_through: AtomicU64::new(recovered),
-            failed: OnceLock::new(),
             background: Mutex::new(Background {
                 looked: Instant::now(),
                 sealed: (0, 0),
@@ -86,7 +134,29 @@ impl Store {
             _open: open,
         };
         store.seal(&mut store.background.lock())?;
+        store
+            .start_tickers()
+            .map_err(|e| io_error(&store.home, &e))?;
         Ok(store)
+    }
+
+    /// A compaction may take long, so it does not share a thread with the watch of free space.
+    fn start_tickers(&mut self) -> io::Result<()> {
+        let (db, condition) = (self.db.clone(), self.condition.clone());
+        let refresh = move || condition.refresh(&db);
+        self.tickers
+            .push(Ticker::start("kv-space", LOOK_EVERY, refresh)?);
+        if let Some(reclaimer) = self.reclaimer.clone() {
+            let (db, condition) = (self.db.clone(), self.condition.clone());
+            let reclaim = move || {
+                if condition.failed.get().is_none() && !condition.suspension.is_on() {
+                    reclaimer.run(&db, &condition.space);
+                }
+            };
+            self.tickers
+                .push(Ticker::start("kv-reclaim", LOOK_EVERY, reclaim)?);
+        }
+        Ok(())
     }
 
     /// Records as evidence what is durable now. To be called when the store was put in use.
@@ -96,10 +166,10 @@ impl Store {
 
     /// Applies a batch; flushed when `synced`. Whether there is space for it is the caller's to ask.
     pub(crate) fn write(&self, batch: &WriteBatch, synced: bool) -> Result<(), Error> {
-        self.look_at_background();
-        self.check()?;
+        self.check_writable()?;
         let mut raw = self.raw_batch(batch)?;
-        self.space.count(raw.size_in_bytes());
+        self.condition.space.before_write(raw.size_in_bytes());
+        self.look_at_background();
         raw.put_log_data(
             self.mark_key
                 .mark(self.flushed_through.load(Ordering::Acquire)),
@@ -111,7 +181,10 @@ impl Store {
         let through = self.db.latest_sequence_number() + batch.len() as u64;
         self.db
             .write_opt(raw, &options)
-            .map_err(|error| self.fail(&error))?;
+            .map_err(|error| self.suspend_or_fail(&error))?;
+        if let Some(reclaimer) = &self.reclaimer {
+            reclaimer.note(batch);
+        }
         if synced {
             self.flushed_through.fetch_max(through, Ordering::AcqRel);
         }
@@ -120,8 +193,8 @@ impl Store {
 
     /// Flushes the log.
     pub(crate) fn flush(&self) -> Result<(), Error> {
+        self.check_writable()?;
         self.look_at_background();
-        self.check()?;
         let through = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(|error| self.fail(&error))?;
         self.flushed_through.fetch_max(through, Ordering::AcqRel);
@@ -131,7 +204,7 @@ impl Store {
     /// Returns an error when the store is known to have failed. Never waits for the drive: readers
     /// ask too, on threads that may not.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        match self.failed.get() {
+        match self.condition.failed.get() {
             None => Ok(()),
             Some(reason) => Err(Error::Failed {
                 store: self.name.clone(),
@@ -140,12 +213,32 @@ impl Store {
         }
     }
 
-    pub(crate) fn check_space(&self) -> Result<(), Error> {
-        self.space.check()
+    fn check_writable(&self) -> Result<(), Error> {
+        self.check()?;
+        match self.condition.suspension.is_on() {
+            true => Err(self.condition.space.shortage(Headroom::Reserve)),
+            false => Ok(()),
+        }
     }
 
-    pub(crate) fn check_room_to_grow(&self) -> Result<(), Error> {
-        self.space.check_room_to_grow()
+    /// Never waits for the drive.
+    pub(crate) fn headroom(&self) -> Headroom {
+        let headroom = self.condition.space.headroom();
+        match self.condition.suspension.is_on() {
+            true => headroom.min(Headroom::Reserve),
+            false => headroom,
+        }
+    }
+
+    pub(crate) fn check_headroom(&self, needed: Headroom) -> Result<(), Error> {
+        match self.headroom() >= needed {
+            true => Ok(()),
+            false => Err(self.condition.space.shortage(needed)),
+        }
+    }
+
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.condition.space.spare_bytes()
     }
 
     fn raw_batch(&self, batch: &WriteBatch) -> Result<rocksdb::WriteBatch, Error> {
@@ -167,9 +260,9 @@ impl Store {
         Ok(raw)
     }
 
-    /// A flush or compaction that failed may have lost what a later success would pretend to
-    /// hold, and RocksDB itself goes on after some of them. One that succeeded has changed the
-    /// MANIFEST, which then needs a new seal. Waits for the drive, so only writers look.
+    /// A flush or compaction changes the MANIFEST, which then needs a new seal. One that failed
+    /// needs no look: with paranoid checks RocksDB fails the next write, unless only space was
+    /// lacking. Waits for the drive, so only writers look.
     fn look_at_background(&self) {
         let Some(mut background) = self.background.try_lock() else {
             return;
@@ -178,12 +271,6 @@ impl Store {
             return;
         }
         background.looked = Instant::now();
-        let errors = self.db.property_int_value("rocksdb.background-errors");
-        if let Ok(Some(n)) = errors
-            && n > 0
-        {
-            return self.mark_failed(format!("{n} flushes or compactions failed"));
-        }
         let grown = !manifest_len(&self.database).is_ok_and(|found| found == background.sealed);
         if grown && let Err(error) = self.seal(&mut background) {
             // The seal before stays true; the drive will tell by itself if it has died.
@@ -202,19 +289,24 @@ impl Store {
         Ok(())
     }
 
-    /// Every write error is final: RocksDB's memory and log may differ from now on.
+    fn suspend_or_fail(&self, error: &rocksdb::Error) -> Error {
+        if !is_resumable(error.as_ref()) {
+            return self.fail(error);
+        }
+        if self.condition.suspension.begin() {
+            counter!("lakeport_kv_write_suspensions_total").increment(1);
+            tracing::warn!(store = %self.name, %error, "drive is full; writes resume when there is space");
+        }
+        self.condition.space.make_room(RESERVE_BYTES_MAX);
+        self.condition.space.shortage(Headroom::Reserve)
+    }
+
+    /// Every other write error is final: RocksDB's memory and log may differ from now on.
     fn fail(&self, error: &rocksdb::Error) -> Error {
-        self.mark_failed(error.to_string());
+        self.condition.mark_failed(error.to_string());
         Error::WriteUnknown {
             store: self.name.clone(),
             reason: error.to_string(),
-        }
-    }
-
-    fn mark_failed(&self, reason: String) {
-        if self.failed.set(reason.clone()).is_ok() {
-            counter!("lakeport_kv_store_failures_total").increment(1);
-            tracing::error!(store = %self.name, %reason, "metadata store failed");
         }
     }
 }
@@ -223,7 +315,10 @@ impl Drop for Store {
     /// A clean close is proof for the next open: whatever happens to the files until then, less
     /// than this is not this store.
     fn drop(&mut self) {
-        if self.failed.get().is_some() || self.flush().is_err() {
+        // Ends a compaction that a ticker waits for.
+        self.db.cancel_all_background_work(false);
+        self.tickers.drain(..).for_each(Ticker::stop);
+        if self.flush().is_err() {
             return;
         }
         if let Err(error) = self.seal_now() {
@@ -265,7 +360,9 @@ pub(crate) fn family_names(
     options: &RocksOptions,
 ) -> Result<Vec<String>, Error> {
     let refused = |error: rocksdb::Error| open_error(name, &error);
-    let database = options.database(false).map_err(refused)?;
+    let database = options
+        .database(false, options.sizes(&site.database))
+        .map_err(refused)?;
     DB::list_cf(&database, &site.database).map_err(refused)
 }
 
@@ -277,7 +374,8 @@ fn open_database(
     create: bool,
 ) -> Result<DB, Error> {
     let refused = |error: rocksdb::Error| open_error(name, &error);
-    let database = options.database(create).map_err(refused)?;
+    let sizes = options.sizes(&site.database);
+    let database = options.database(create, sizes).map_err(refused)?;
     if !create {
         let found = family_names(name, site, options)?;
         let unknown = found.iter().find(|name| {
@@ -294,8 +392,8 @@ fn open_database(
     }
     let columns = families
         .iter()
-        .map(|family| ColumnFamilyDescriptor::new(family.0, options.family()));
-    let default = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.family());
+        .map(|family| ColumnFamilyDescriptor::new(family.0, options.family(sizes)));
+    let default = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.family(sizes));
     DB::open_cf_descriptors(&database, &site.database, columns.chain([default])).map_err(refused)
 }
 

@@ -1,4 +1,4 @@
-use crate::{Error, WriteBatch};
+use crate::{Error, Headroom, WriteBatch};
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -41,6 +41,11 @@ pub trait Rows: Send + Sync {
     /// Returns the rows between two bounds as they were at the moment of the call, in the order
     /// asked for. A range whose start lies behind its end is empty. Errors come as an item.
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_>;
+
+    /// Of a snapshot: the same rows, as far as they are in memory. See [`Kv::rows_in_memory`].
+    fn cached(&self) -> Option<Arc<dyn Rows>> {
+        None
+    }
 }
 
 /// An ordered, transactional key-value store. Calls block: from async code they belong on a thread
@@ -99,5 +104,25 @@ pub trait Kv: Send + Sync + 'static {
     /// [`Error::OutOfSpace`].
     fn check_room_to_grow(&self) -> Result<(), Error> {
         self.check_space()
+    }
+
+    /// Returns how much free space the store has. Reads and writes no file.
+    fn headroom(&self) -> Headroom {
+        match (self.check_space(), self.check_room_to_grow()) {
+            (Err(_), _) => Headroom::Exhausted,
+            (_, Err(_)) => Headroom::Low,
+            _ => Headroom::Ample,
+        }
+    }
+
+    /// Returns by how much the store may grow, if it knows. Reads and writes no file.
+    fn spare_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Estimates the disk space of a family, or of the keys `from..to` in it, if the store can.
+    /// Recent writes may be missing, and deleted rows count until they are compacted.
+    fn stored_bytes(&self, _family: Family, _range: Option<(&[u8], &[u8])>) -> Option<u64> {
+        None
     }
 }

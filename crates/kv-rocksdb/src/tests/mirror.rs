@@ -470,12 +470,10 @@ fn opens_where_space_is_short() {
     let (kv, report) = open_mirror(drives.dirs.clone(), &[F, G], short).unwrap();
     assert_eq!((report.generation, report.n_live()), (2, 1));
     kv.flush().unwrap();
-    let mut batch = WriteBatch::new();
-    batch.put(F, "k", "v");
-    let refused = kv.write(batch, Durability::Synced);
+    let refused = kv.check_room_to_grow();
     assert!(matches!(refused, Err(Error::OutOfSpace { .. })));
+    write(&kv, 1);
     drop(kv);
     let (kv, _) = open(&drives.dirs).unwrap();
-    write(&kv, 1);
     check(&kv, 2);
 }

@@ -4,4 +4,5 @@ mod golden;
 mod lifecycle;
 mod mirror;
 mod on_disk;
+mod space;
 mod store_image;

@@ -12,6 +12,13 @@ use super::witness::Witness;
 use crate::{Durability, Error, WriteBatch};
 use metrics::{counter, histogram};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often, and at which interval, a new generation is retried on copies that all ran out of
+/// space. They release their reserve then, and resume within seconds.
+const SPACE_RETRIES: u32 = 150;
+const SPACE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// What one commit leaves for the next.
 pub(super) struct Commit {
@@ -46,10 +53,8 @@ impl Shared {
             };
         }
         // Asked of all before any is written. What the mirror itself has to write, when a copy is
-        // lost or brought forward, is small and never refused: without it the store would be lost.
-        for member in &commit.live {
-            member.kv.check_space()?;
-        }
+        // lost or brought forward, is small and not checked: without it the store would be lost.
+        self.drop_full(&mut commit)?;
         let mut batch = std::mem::take(&mut group.batch);
         let sequence = commit.sequence + 1;
         let trimmed = self.places.len() > 1 && commit.add_touched(&mut batch, sequence);
@@ -75,9 +80,9 @@ impl Shared {
         commit.live = good;
         let suspects: Vec<Member> = suspects;
         let with_reason = |member: Member| {
-            let reason = match self.places[member.place].place.is_in_place() {
-                true => "a read failed",
-                false => "its directory was removed, unmounted or replaced",
+            let reason = match self.places[member.place].moved.load(Ordering::Acquire) {
+                false => "a read failed",
+                true => "its directory was removed, unmounted or replaced",
             };
             (member, reason.to_owned())
         };
@@ -87,28 +92,23 @@ impl Shared {
     /// Does something on all live copies, and goes on without those that fail.
     fn do_on_all(&self, commit: &mut Commit, work: Work) -> Result<(), Error> {
         let results = on_all(&commit.live, &work, self.options.stall_limit);
-        let unchanged = results.iter().find_map(|result| match result {
-            Err(error) if changed_nothing(error) => Some(error.clone()),
-            _ => None,
-        });
-        if let Some(error) = unchanged
-            && results
-                .iter()
-                .all(|r| r.as_ref().is_err_and(changed_nothing))
-        {
-            return Err(error);
-        }
-        let mut lost = Vec::new();
+        // If no copy took it, those that refused it without a change are still good.
+        let is_taken = results.iter().any(Result::is_ok);
+        let (mut lost, mut outcome) = (Vec::new(), Ok(()));
         for (member, result) in std::mem::take(&mut commit.live).into_iter().zip(results) {
             match result {
                 Ok(()) => commit.live.push(member),
+                Err(error) if !is_taken && changed_nothing(&error) => {
+                    commit.live.push(member);
+                    outcome = Err(error);
+                }
                 Err(error) => lost.push((member, error.to_string())),
             }
         }
-        if lost.is_empty() {
-            return Ok(());
+        if !lost.is_empty() {
+            self.go_on_without(commit, lost)?;
         }
-        self.go_on_without(commit, lost)
+        outcome
     }
 
     /// Raises the generation on the copies that are left, until all of them have it, and then
@@ -187,7 +187,16 @@ impl Shared {
         let mut batch = WriteBatch::new();
         put_members(&mut batch, &commit.members);
         let work = Work::Write(batch, Durability::Synced);
-        let results = on_all(&commit.live, &work, self.options.stall_limit);
+        let mut results = on_all(&commit.live, &work, self.options.stall_limit);
+        for _ in 0..SPACE_RETRIES {
+            let is_full =
+                |result: &Result<(), Error>| matches!(result, Err(Error::OutOfSpace { .. }));
+            let are_full = !results.is_empty() && results.iter().all(is_full);
+            if !are_full || !self.bell.pause(SPACE_RETRY_PAUSE) {
+                break;
+            }
+            results = on_all(&commit.live, &work, self.options.stall_limit);
+        }
         let mut failed = Vec::new();
         for (member, result) in std::mem::take(&mut commit.live).into_iter().zip(results) {
             match result {

@@ -4,8 +4,12 @@ use crate::{Error, Family, Kv, Rows};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+/// A lagging copy is waited for in this many steps. They are counted, not timed, so that a process
+/// that was paused does not take its copies for hung.
+const LAG_STEPS: u32 = 20;
 
 /// A live copy, as writers see it.
 pub(super) struct Member {
@@ -22,6 +26,7 @@ pub(super) struct Member {
 pub(super) struct Reader {
     pub(super) kv: Arc<dyn Kv>,
     rows: BTreeMap<Family, Arc<dyn Rows>>,
+    in_memory: BTreeMap<Family, Arc<dyn Rows>>,
     suspect: Arc<AtomicBool>,
 }
 
@@ -32,9 +37,11 @@ impl Member {
 
     pub(super) fn reader(&self, families: &[Family]) -> Reader {
         let rows = families.iter().map(|f| (*f, self.kv.rows(*f))).collect();
+        let in_memory = |f: &Family| Some((*f, self.kv.rows_in_memory(*f)?));
         Reader {
             kv: self.kv.clone(),
             rows,
+            in_memory: families.iter().filter_map(in_memory).collect(),
             suspect: self.suspect.clone(),
         }
     }
@@ -51,6 +58,10 @@ impl Reader {
         self.suspect.load(Ordering::Acquire)
     }
 
+    pub(super) fn in_memory(&self, family: Family) -> Option<&dyn Rows> {
+        self.in_memory.get(&family).map(|rows| &**rows)
+    }
+
     /// Returns whether it was none before.
     pub(super) fn suspect(&self) -> bool {
         !self.suspect.swap(true, Ordering::AcqRel)
@@ -61,8 +72,9 @@ impl Reader {
     }
 }
 
-/// Does the same on all members at the same time; results in their order. A member that hasn't
-/// answered after `limit` has failed.
+/// Does the same on all members at the same time; results in their order. A member that lags
+/// half of `limit` behind the first that succeeded has failed. While none has, all are waited for:
+/// there is no better copy to continue with.
 pub(super) fn on_all(members: &[Member], work: &Work, limit: Duration) -> Vec<Result<(), Error>> {
     let [first, others @ ..] = members else {
         return Vec::new();
@@ -80,16 +92,16 @@ pub(super) fn on_all(members: &[Member], work: &Work, limit: Duration) -> Vec<Re
     }
     drop(reply);
     let mut results = vec![None; members.len()];
-    let until = Instant::now() + limit;
-    while results.contains(&None) {
-        let left = until.saturating_duration_since(Instant::now());
-        let Ok((index, result)) = replies.recv_timeout(left) else {
-            break;
-        };
-        results[index] = Some(result);
+    let (lag_limit, mut steps) = (limit / 2, 0);
+    while results.contains(&None) && steps < LAG_STEPS {
+        match replies.recv_timeout(lag_limit / LAG_STEPS) {
+            Ok((index, result)) => results[index] = Some(result),
+            Err(RecvTimeoutError::Timeout) => steps += u32::from(results.contains(&Some(Ok(())))),
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
     }
     let answers = results.into_iter();
     answers
-        .map(|result| result.unwrap_or_else(|| Err(no_answer(limit))))
+        .map(|result| result.unwrap_or_else(|| Err(no_answer(lag_limit))))
         .collect()
 }

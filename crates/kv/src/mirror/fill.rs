@@ -64,6 +64,7 @@ impl Shared {
         source: Source,
     ) -> Result<(), FillError> {
         let name = self.places[index].place.name();
+        self.check_fits(&name, &*source.kv, &**target)?;
         let mut step = Step::new(self, &name, target)?;
         for (family, rows) in &source.families {
             let family = *family;

@@ -58,6 +58,13 @@ impl Bell {
         self.state.lock().closed
     }
 
+    /// Waits for the time to pass, unless the store is closed; returns whether it is still open.
+    pub(super) fn pause(&self, time: Duration) -> bool {
+        let mut state = self.state.lock();
+        self.rung.wait_while_for(&mut state, |s| !s.closed, time);
+        !state.closed
+    }
+
     /// Counts a thread that is about to start.
     pub(super) fn enter(&self) {
         self.state.lock().running += 1;

@@ -4,7 +4,7 @@ use super::place::{CopyPlace, WitnessPlace};
 use super::report::MirrorReport;
 use super::rows::{MirrorRows, MirrorSnapshot};
 use super::shared::Shared;
-use crate::{Durability, Error, Family, Kv, Rows, WriteBatch};
+use crate::{Durability, Error, Family, Headroom, Kv, Rows, WriteBatch};
 use metrics::histogram;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(5);
 /// # Durability
 /// A `Synced` write returns `Ok` when it is flushed on every live copy, and the copies that were
 /// lost on the way are known by the others, durably, to be old. While one live copy opens, every
-/// such write is found. While the drive of any live copy is too full, every write is refused.
+/// such write is found. A copy on a full drive is dropped if another has room.
 pub struct MirroredKv {
     shared: Arc<Shared>,
 }
@@ -140,16 +140,20 @@ impl Kv for MirroredKv {
     }
 
     fn check_space(&self) -> Result<(), Error> {
-        let readers = self.shared.readers.read().clone();
-        readers
-            .iter()
-            .try_for_each(|reader| reader.kv.check_space())
+        self.shared
+            .check_headroom(Headroom::Reserve, |kv| kv.check_space())
     }
 
     fn check_room_to_grow(&self) -> Result<(), Error> {
-        let readers = self.shared.readers.read().clone();
-        readers
-            .iter()
-            .try_for_each(|reader| reader.kv.check_room_to_grow())
+        self.shared
+            .check_headroom(Headroom::Enough, |kv| kv.check_room_to_grow())
+    }
+
+    fn headroom(&self) -> Headroom {
+        self.shared.headroom()
+    }
+
+    fn stored_bytes(&self, family: Family, range: Option<(&[u8], &[u8])>) -> Option<u64> {
+        self.shared.stored_bytes(family, range)
     }
 }

@@ -20,6 +20,7 @@
 mod choose;
 mod commit;
 mod copies;
+mod disk_reads;
 mod errors;
 mod fill;
 mod group;
@@ -34,6 +35,7 @@ mod records;
 mod report;
 mod rows;
 mod shared;
+mod space;
 mod touched;
 mod witness;
 

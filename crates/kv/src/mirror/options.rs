@@ -22,8 +22,8 @@ pub struct MirrorOptions {
     pub missing: Missing,
     /// Where ids and marks come from.
     pub random: Arc<dyn Randomness>,
-    /// A copy that hasn't answered a write for this long is lost: longer than any flush of a drive
-    /// that works, shorter than the patience of clients.
+    /// A copy that is being filled is given up when a write takes this long. A live copy, which
+    /// clients wait for, is dropped when it lags half as long behind another.
     pub stall_limit: Duration,
     /// How often places without a live copy are looked at again.
     pub look_every: Duration,

@@ -1,15 +1,15 @@
 //! Reading from one copy, and from another when that fails.
 
 use super::copies::Reader;
+use super::disk_reads::{CopyRef, OwnedScan};
 use super::errors::is_copys_fault;
 use super::shared::Shared;
 use crate::{Direction, Error, Family, RowIter, Rows};
 use bytes::Bytes;
 use metrics::counter;
-use self_cell::self_cell;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 /// The latest state of a family.
 pub(super) struct MirrorRows {
@@ -21,19 +21,21 @@ pub(super) struct MirrorRows {
 /// is taken from another copy.
 pub(super) struct MirrorSnapshot {
     rows: Arc<dyn Rows>,
-    blame: Blame,
-}
-
-/// Where to put the blame for an error.
-#[derive(Clone)]
-struct Blame {
-    shared: Arc<Shared>,
-    suspect: Arc<AtomicBool>,
+    /// `None` when it is read directly.
+    cached: Option<Arc<dyn Rows>>,
+    copy: CopyRef,
 }
 
 impl MirrorRows {
     pub(super) fn new(shared: Arc<Shared>, family: Family) -> Self {
         Self { shared, family }
+    }
+
+    /// What a copy has in memory, unless it is read directly.
+    fn in_memory<'a>(&self, reader: &'a Reader) -> Option<&'a dyn Rows> {
+        reader
+            .in_memory(self.family)
+            .filter(|_| self.shared.has_spare())
     }
 }
 
@@ -42,13 +44,36 @@ impl MirrorSnapshot {
         shared.read_any(|reader| {
             reader.rows(family)?;
             let rows = reader.kv.snapshot(family)?;
-            let blame = Blame::of(shared, reader);
-            Ok(Self { rows, blame })
+            let cached = shared.has_spare().then(|| rows.cached()).flatten();
+            let copy = CopyRef::of(shared, reader);
+            Ok(Self { rows, cached, copy })
         })
     }
 }
 
 impl Shared {
+    /// Whether another copy could take over from one that hangs.
+    fn has_spare(&self) -> bool {
+        self.readers.read().len() > 1
+    }
+
+    /// Asks a copy for [`crate::Kv::stored_bytes`].
+    pub(super) fn stored_bytes(
+        self: &Arc<Self>,
+        family: Family,
+        range: Option<(&[u8], &[u8])>,
+    ) -> Option<u64> {
+        let readers = self.readers.read().clone();
+        let reader = readers.first()?;
+        let (kv, range) = (
+            reader.kv.clone(),
+            range.map(|(a, b)| (a.to_vec(), b.to_vec())),
+        );
+        let ask =
+            move || Ok(kv.stored_bytes(family, range.as_ref().map(|(a, b)| (&a[..], &b[..]))));
+        CopyRef::of(self, reader).on_disk(ask).ok()?
+    }
+
     /// Reads from one copy, and when it is that copy's fault that it fails, from the next.
     fn read_any<T>(&self, read: impl Fn(&Reader) -> Result<T, Error>) -> Result<T, Error> {
         let readers = self.readers.read().clone();
@@ -80,7 +105,7 @@ impl Shared {
     }
 }
 
-impl Blame {
+impl CopyRef {
     fn of(shared: &Arc<Shared>, reader: &Reader) -> Self {
         Self {
             shared: shared.clone(),
@@ -112,25 +137,31 @@ impl Blame {
 
 impl Rows for MirrorRows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.shared
-            .read_any(|reader| reader.rows(self.family)?.get(key))
+        self.shared.read_any(|reader| {
+            let rows = reader.rows(self.family)?;
+            match self.in_memory(reader) {
+                Some(cached) => CopyRef::of(&self.shared, reader).get((rows, cached), key),
+                None => rows.get(key),
+            }
+        })
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
         // A scan that fails at its first row starts again on another copy.
         let begun = self.shared.read_any(|reader| {
             let rows = reader.rows(self.family)?.clone();
-            let mut scan = OwnedScan::new(rows, |rows| rows.scan(from, to, dir));
-            let first = scan.with_dependent_mut(|_, scan| scan.next()).transpose()?;
-            Ok((first, scan, Blame::of(&self.shared, reader)))
+            let copy = CopyRef::of(&self.shared, reader);
+            let mut scan: RowIter<'static> = match self.in_memory(reader) {
+                Some(_) => copy.scan(reader.kv.snapshot(self.family)?, (from, to), dir),
+                None => Box::new(OwnedScan::new(rows, |rows| rows.scan(from, to, dir))),
+            };
+            let first = scan.next().transpose()?;
+            Ok((first, scan, copy))
         });
         match begun {
             Err(error) => Box::new(std::iter::once(Err(error))),
-            Ok((first, mut scan, blame)) => {
-                let rest = std::iter::from_fn(move || {
-                    let row = scan.with_dependent_mut(|_, scan| scan.next())?;
-                    Some(row.map_err(|error| blame.judge(error)))
-                });
+            Ok((first, scan, copy)) => {
+                let rest = scan.map(move |row| row.map_err(|error| copy.judge(error)));
                 Box::new(first.map(Ok).into_iter().chain(rest))
             }
         }
@@ -139,20 +170,18 @@ impl Rows for MirrorRows {
 
 impl Rows for MirrorSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.rows.get(key).map_err(|error| self.blame.judge(error))
+        let found = match &self.cached {
+            Some(cached) => self.copy.get((&self.rows, &**cached), key),
+            None => self.rows.get(key),
+        };
+        found.map_err(|error| self.copy.judge(error))
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
-        let rows = self.rows.scan(from, to, dir);
-        Box::new(rows.map(|row| row.map_err(|error| self.blame.judge(error))))
+        let rows = match &self.cached {
+            Some(_) => self.copy.scan(self.rows.clone(), (from, to), dir),
+            None => self.rows.scan(from, to, dir),
+        };
+        Box::new(rows.map(|row| row.map_err(|error| self.copy.judge(error))))
     }
 }
-
-self_cell!(
-    /// A scan that keeps the rows it reads.
-    struct OwnedScan {
-        owner: Arc<dyn Rows>,
-        #[not_covariant]
-        dependent: RowIter,
-    }
-);

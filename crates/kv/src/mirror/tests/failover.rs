@@ -231,6 +231,29 @@ fn full_drives_cost_no_copy() {
     node.check_state("there is space again");
 }
 
+/// One full drive used to block every write, deletes included.
+#[test]
+fn a_full_copy_is_dropped_and_returns_only_with_room() {
+    let mut node = node(3);
+    node.live_through(&[Event::Write]);
+    node.world.disks[0].set_full(true);
+    assert_eq!(node.kv.as_ref().unwrap().check_room_to_grow(), Ok(()));
+    node.live_through(&[Event::Write]);
+    assert_eq!(node.live, [1, 2]);
+    let kv = node.kv.as_ref().unwrap();
+    let generation = kv.report().generation;
+    kv.maintain().unwrap();
+    assert_eq!(
+        (kv.report().generation, kv.report().n_live()),
+        (generation, 2)
+    );
+    node.world.disks[0].set_full(false);
+    kv.maintain().unwrap();
+    node.live_through(&[Event::Write]);
+    assert_eq!(node.live, [0, 1, 2]);
+    node.check_state("the drive has room again");
+}
+
 /// Threads write while a copy dies and is filled again, over and over; all copies are equal at the
 /// end, and hold every row that was acknowledged.
 #[test]
