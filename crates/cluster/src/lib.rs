@@ -35,6 +35,7 @@ mod tests;
 pub use error::Error;
 pub use fatal::{FatalReport, OnFatal};
 pub use format::FormatError;
+pub use group::Capacity;
 pub use keys::FAMILIES;
 pub use network::{
     Calls, NoPeers, Peer, PeerError, PeerService, PeerTransport, Question, Reply, RpcTransport,

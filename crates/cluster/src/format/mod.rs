@@ -28,4 +28,6 @@ pub(crate) use messages::{
     encode_installed, encode_snapshot_head, encode_transfer, encode_transferred,
     encode_vote_request, encode_vote_response,
 };
-pub(crate) use snapshot::{FRAME_BYTES_MAX, SnapshotDecoder, SnapshotEncoder, SnapshotHeader};
+pub(crate) use snapshot::{
+    FRAME_BYTES_MAX, SnapshotDecoder, SnapshotEncoder, SnapshotHeader, is_end_frame,
+};

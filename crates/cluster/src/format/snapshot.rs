@@ -132,6 +132,11 @@ fn length(bytes: &[u8]) -> [u8; 4] {
         .to_be_bytes()
 }
 
+/// Whether a frame claims to end its snapshot.
+pub(crate) fn is_end_frame(frame: &[u8]) -> bool {
+    frame.starts_with(&END)
+}
+
 /// A row and its value.
 pub(crate) type Row = (Bytes, Bytes);
 
@@ -173,7 +178,7 @@ impl SnapshotDecoder {
             self.header = Some(self.read_header(frame)?);
             return Ok(Vec::new());
         }
-        if frame.starts_with(&END) {
+        if is_end_frame(frame) {
             self.read_end(frame)?;
             self.ended = true;
             return Ok(Vec::new());

@@ -1,5 +1,6 @@
 //! One Raft group as it runs on this node.
 
+mod capacity;
 mod clocks;
 mod leadership;
 mod members;
@@ -7,6 +8,8 @@ mod raft_group;
 mod read_index;
 mod retention;
 
+pub use capacity::Capacity;
+pub(crate) use capacity::OtherVoters;
 pub(crate) use leadership::Leadership;
 pub(crate) use members::MemberAck;
 pub(crate) use raft_group::{GroupDeps, RaftGroup};

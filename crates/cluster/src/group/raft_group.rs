@@ -1,3 +1,4 @@
+use super::capacity::Admission;
 use super::clocks;
 use super::leadership::{Leadership, Steward};
 use super::retention::Retention;
@@ -5,7 +6,7 @@ use super::{RaftHandle, ReadIndex, ReadIndexError, metrics_of};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
-use crate::log::{GroupLog, GroupLogStorage, LogWriter};
+use crate::log::{GroupLog, GroupLogStorage, LogHolds, LogPace, LogWriter};
 use crate::network::{GroupNetwork, PeerTransport};
 use crate::propose::{Batcher, Proposals};
 use crate::settings::Settings;
@@ -60,6 +61,8 @@ pub(crate) struct RaftGroup {
     tasks: Vec<JoinHandle<()>>,
     clock: Arc<dyn Clock>,
     propose_seconds: metrics::Histogram,
+    pub(super) pace: Arc<LogPace>,
+    pub(super) admission: Admission,
 }
 
 impl RaftGroup {
@@ -76,8 +79,11 @@ impl RaftGroup {
             let plane = state.plane();
             let failed = |reason: String| Error::Raft { plane, reason };
             let config = config(plane, &deps.settings).map_err(|e| failed(e.to_string()))?;
+            let holds = Arc::new(LogHolds::default());
             let network = GroupNetwork {
                 plane,
+                state: state.clone(),
+                holds: holds.clone(),
                 transport: deps.transport.clone(),
             };
             let storage = GroupLogStorage::new(log.clone(), deps.writer.clone());
@@ -107,6 +113,7 @@ impl RaftGroup {
                 log,
                 state: state.clone(),
                 kept: deps.settings.kept_log,
+                holds,
             };
             let tasks: [BoxFuture<'static, ()>; 3] = [
                 Box::pin(steward.run()),
@@ -125,6 +132,8 @@ impl RaftGroup {
                 stopping,
                 tasks: tasks.into_iter().map(tokio::spawn).collect(),
                 clock: deps.clock.clone(),
+                pace: deps.writer.pace(),
+                admission: Admission::default(),
                 propose_seconds: metrics::histogram!(
                     "lakeport_raft_propose_duration_seconds",
                     "group" => plane.to_string()
@@ -413,8 +422,6 @@ fn config(plane: Plane, settings: &Settings) -> Result<Config, openraft::ConfigE
         // Both are driven by `Retention`, which counts bytes too.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // The time for a whole snapshot; the transport watches its progress.
-        install_snapshot_timeout: 3_600_000,
         ..Config::default()
     };
     config.validate()

@@ -13,11 +13,13 @@ use std::time::{Duration, Instant};
 
 /// A guard that hasn't flushed a record for this long has failed: its drive hangs, and every commit
 /// waits for it. As long as copies of the metadata store get.
-const STALL_LIMIT: Duration = Duration::from_secs(10);
+const STALL_LIMIT: Duration = Duration::from_secs(5);
+/// What a guard gets at least when its time has passed while something else was waited for.
+const LAST_CHANCE: Duration = Duration::from_millis(500);
 
 /// A record on its way; compare [`VoteGuard::wait`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket(u64);
+pub(crate) struct Ticket(u64, Instant);
 
 /// The guards of a node: one file in each directory given, each with a thread of its own, so that
 /// several are written at the same time. Without directories every call succeeds at once.
@@ -120,20 +122,20 @@ impl VoteGuard {
         if let Some(drives) = &self.simulated {
             drives.submit_guard_record(&record.encode());
         }
-        Ticket(record.sequence)
+        Ticket(record.sequence, Instant::now())
     }
 
     /// Waits until a record, or a newer one, is flushed in every guard that still works. One that
-    /// hangs is waited for once, for ten seconds.
+    /// hangs is waited for once, for five seconds from when it was submitted.
     ///
     /// # Durability
     /// As long as one guard works, the record is flushed in it. When the last one has failed, the
     /// node goes on without: an old record is never ahead of the log, it only proves less.
     pub(crate) fn wait(&self, ticket: Ticket) {
         // All of them are written at the same time.
-        let began = Instant::now();
+        let last_chance = Instant::now() + LAST_CHANCE;
         for dir in &self.dirs {
-            dir.wait(ticket, began + dir.limit);
+            dir.wait(ticket, last_chance.max(ticket.1 + dir.limit));
         }
         if let Some(drives) = &self.simulated {
             drives.flush_guard();

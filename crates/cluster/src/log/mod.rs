@@ -10,6 +10,7 @@
 //! one that the store had no space for has not failed, and is done when there is some ([`Patience`]).
 
 mod group_log;
+mod holds;
 mod open;
 mod pace;
 mod patience;
@@ -18,7 +19,9 @@ mod tail;
 mod writer;
 
 pub(crate) use group_log::GroupLog;
+pub(crate) use holds::LogHolds;
 pub(crate) use open::check_against_guard;
+pub(crate) use pace::LogPace;
 pub(crate) use patience::Patience;
 pub(crate) use storage::GroupLogStorage;
 pub(crate) use writer::LogWriter;

@@ -1,5 +1,6 @@
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A flush that takes longer is slow: many times what a drive needs, and more than a busy one does.
 const SLOW_FLUSH: Duration = Duration::from_millis(100);
@@ -7,17 +8,33 @@ const SLOW_FLUSH: Duration = Duration::from_millis(100);
 /// So many of them in a row are no accident.
 const SLOW_IN_ROW: u32 = 3;
 
+/// A round that takes this long hangs. Leadership moves before the store gives up on the drive.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
 /// How fast the log of this node is written.
 #[derive(Default)]
-pub(super) struct LogPace {
+pub(crate) struct LogPace {
+    round_began: Mutex<Option<Instant>>,
     slow_in_row: AtomicU32,
     /// The least that one of these took, in milliseconds.
     least_ms: AtomicU64,
 }
 
 impl LogPace {
+    pub(super) fn begin_round(&self) {
+        *self.round_began.lock() = Some(Instant::now());
+    }
+
+    /// Whether the round in progress hangs.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.round_began
+            .lock()
+            .is_some_and(|at| at.elapsed() >= STALLED_AFTER)
+    }
+
     /// Learns what a round took, from its first request to the flush. Only the thread that writes does this.
     pub(super) fn record(&self, took: Duration) {
+        *self.round_began.lock() = None;
         if took < SLOW_FLUSH {
             self.slow_in_row.store(0, Ordering::Relaxed);
             return;

@@ -204,6 +204,10 @@ impl LogWriter {
         self.pace.slow_flush()
     }
 
+    pub(crate) fn pace(&self) -> Arc<LogPace> {
+        self.pace.clone()
+    }
+
     /// Writes no longer wait while the store has no space, but fail, and the log with them. For the
     /// end of the node, once its groups know that they are stopping: to others that is a failure.
     pub(crate) fn stop_waiting(&self) {
@@ -326,6 +330,7 @@ impl Worker {
     fn run(mut self, requests: &Receiver<Op>) {
         while let Ok(first) = requests.recv() {
             let started = Instant::now();
+            self.pace.begin_round();
             self.round(first, requests);
             self.pace.record(started.elapsed());
         }

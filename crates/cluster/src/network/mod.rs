@@ -10,6 +10,7 @@ mod raft_client;
 mod replies;
 mod rpc_transport;
 mod service;
+mod snapshot_parts;
 mod transport;
 
 pub use calls::Calls;

@@ -1,6 +1,8 @@
 use super::transport::{Peer, PeerError, PeerTransport};
-use crate::state::SnapshotData;
+use crate::log::LogHolds;
+use crate::state::{GroupState, RESUME_WITHIN, SnapshotData};
 use crate::types::{PeerNode, TypeConfig, Vote};
+use lakeport_kv::Headroom;
 use lakeport_metadata::Plane;
 use lakeport_types::NodeId;
 use openraft::OptionalSend;
@@ -18,15 +20,25 @@ use std::time::Duration;
 /// How long an append with entries may take: the 6 MiB of the largest one take 5 s at 10 Mbit/s.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long an interrupted snapshot is kept by a leader that is short of space: it pins deleted rows.
+const RESUME_WITHIN_WHEN_SHORT: Duration = Duration::from_secs(60);
+
+/// The log after a snapshot is kept until the follower is known to have the snapshot.
+const HOLD_AFTER_INSTALL: Duration = Duration::from_secs(10);
+
 /// Makes the clients of one group.
 pub(crate) struct GroupNetwork {
     pub(crate) plane: Plane,
+    pub(crate) state: Arc<GroupState>,
+    pub(crate) holds: Arc<LogHolds>,
     pub(crate) transport: Arc<dyn PeerTransport>,
 }
 
 /// Reaches one member of one group.
 pub(crate) struct PeerClient {
     peer: Peer,
+    state: Arc<GroupState>,
+    holds: Arc<LogHolds>,
     transport: Arc<dyn PeerTransport>,
 }
 
@@ -40,6 +52,8 @@ impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
                 node: NodeId(target),
                 address: node.address.clone(),
             },
+            state: self.state.clone(),
+            holds: self.holds.clone(),
             transport: self.transport.clone(),
         }
     }
@@ -90,15 +104,27 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let hold = self
+            .holds
+            .hold(snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let patience = match self.state.kv().headroom() {
+            Headroom::Ample => RESUME_WITHIN,
+            _ => RESUME_WITHIN_WHEN_SHORT,
+        };
         let sent = self
             .transport
-            .snapshot(&self.peer, vote, snapshot, option.soft_ttl());
-        tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = sent => answer.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e))),
-        }
+            .snapshot(&self.peer, vote, snapshot, patience);
+        let installed = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            answer = sent => answer.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e)))?,
+        };
+        tokio::spawn(async move {
+            tokio::time::sleep(HOLD_AFTER_INSTALL).await;
+            drop(hold);
+        });
+        Ok(installed)
     }
 
     async fn transfer_leader(

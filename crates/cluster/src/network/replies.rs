@@ -2,6 +2,7 @@
 
 use super::transport::{Question, Reply};
 use crate::format::{Decoder, Encoder, FormatError};
+use crate::group::Capacity;
 use bytes::Bytes;
 use lakeport_metadata::{MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
@@ -9,6 +10,14 @@ use lakeport_types::{NodeId, TimestampMs};
 const VERSION: u8 = 1;
 const QUESTION: [u8; 4] = *b"LKMQ";
 const REPLY: [u8; 4] = *b"LKMR";
+
+/// In the order of their numbers on the wire.
+const CAPACITIES: [Capacity; 4] = [
+    Capacity::Stalled,
+    Capacity::Exhausted,
+    Capacity::Full,
+    Capacity::Ready,
+];
 
 /// Head and body of a question.
 pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Bytes) {
@@ -19,6 +28,7 @@ pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Byt
         Question::Query(query) => (1, query),
         Question::ReadIndex => (2, Bytes::new()),
         Question::Wall => (3, Bytes::new()),
+        Question::Capacity => (4, Bytes::new()),
     };
     out.u8(kind);
     (out.seal(), body)
@@ -32,6 +42,7 @@ pub(super) fn decode_question(head: &[u8], body: Bytes) -> Result<(Plane, Questi
         1 => Question::Query(body),
         2 => Question::ReadIndex,
         3 => Question::Wall,
+        4 => Question::Capacity,
         _ => return Err(from.malformed("kind")),
     };
     from.finish()?;
@@ -82,6 +93,9 @@ pub(super) fn encode_reply(reply: Reply) -> (Vec<u8>, Bytes) {
         }
         Reply::Wall(time) => {
             out.u8(4).u64(time.0);
+        }
+        Reply::Capacity(capacity) => {
+            out.u8(5).u8(capacity as u8);
         }
         Reply::Elsewhere(leader) => {
             out.u8(2).u64(leader.map_or(0, |node| node.0));
@@ -137,6 +151,10 @@ pub(super) fn decode_reply(plane: Plane, head: &[u8], body: Bytes) -> Result<Rep
         }),
         3 => Reply::Failed(take_error(plane, &mut from, &body)?),
         4 => Reply::Wall(TimestampMs(from.u64("time")?)),
+        5 => match CAPACITIES.get(usize::from(from.u8("capacity")?)) {
+            Some(capacity) => Reply::Capacity(*capacity),
+            None => return Err(from.malformed("capacity")),
+        },
         _ => return Err(from.malformed("kind")),
     };
     from.finish()?;
@@ -186,6 +204,7 @@ mod tests {
             Question::Query(bytes.clone()),
             Question::ReadIndex,
             Question::Wall,
+            Question::Capacity,
         ] {
             let (head, body) = encode_question(plane, question.clone());
             assert_eq!(decode_question(&head, body).unwrap(), (plane, question));
@@ -213,6 +232,10 @@ mod tests {
         ];
         let replies = [
             Reply::Done(bytes),
+            Reply::Capacity(Capacity::Stalled),
+            Reply::Capacity(Capacity::Exhausted),
+            Reply::Capacity(Capacity::Full),
+            Reply::Capacity(Capacity::Ready),
             Reply::ReadIndex(7),
             Reply::Wall(TimestampMs(8)),
             Reply::Elsewhere(None),

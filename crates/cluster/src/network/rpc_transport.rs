@@ -1,6 +1,7 @@
 use super::calls::Calls;
 use super::replies::{decode_reply, encode_question};
 use super::service::{ASK, SERVICE};
+use super::snapshot_parts;
 use super::transport::{Peer, PeerError, PeerTransport, Question, Reply};
 use crate::blocking::has_threads;
 use crate::format::{
@@ -27,7 +28,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Frames of a snapshot that are read ahead of the network.
-const FRAMES_AHEAD: usize = 4;
+const FRAMES_AHEAD: usize = 8;
+
+/// How long a peer may take to tell whether it takes a snapshot in parts.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a snapshot in one request, to a node of an earlier release: the most that it allows.
+const WHOLE_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// Reaches peers over the cluster's calls.
 pub struct RpcTransport<C = Peers> {
@@ -57,7 +63,7 @@ impl<C: Calls> RpcTransport<C> {
 
 /// The frames of a snapshot, read a little ahead of the network. When one can't be read the stream ends
 /// without its last frame, and the peer refuses what it has.
-fn snapshot_frames(head: Vec<u8>, snapshot: SnapshotData) -> BoxStream<'static, Frame> {
+fn snapshot_frames(snapshot: SnapshotData) -> BoxStream<'static, Frame> {
     let body = |read: io::Result<Bytes>| match read {
         Ok(body) => Some(Frame {
             head: Bytes::new(),
@@ -68,7 +74,7 @@ fn snapshot_frames(head: Vec<u8>, snapshot: SnapshotData) -> BoxStream<'static, 
             None
         }
     };
-    let all = std::iter::once(Frame::of(head)).chain(snapshot.into_frames().map_while(body));
+    let all = snapshot.into_frames().map_while(body);
     if !has_threads() {
         return stream::iter(all).boxed();
     }
@@ -151,11 +157,36 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
     ) -> Result<SnapshotResponse<TypeConfig>, PeerError> {
         self.peers.learn(to.node, &to.address);
         let head = encode_snapshot_head(to.plane, &vote, &snapshot.meta);
-        let frames = snapshot_frames(head, snapshot.snapshot);
+        let method = (SERVICE, snapshot_parts::METHOD);
+        let probe = Frame::of(Vec::new());
+        match self
+            .peers
+            .call(to.node, Lane::Calls, method, probe, PROBE_TIMEOUT)
+            .await
+        {
+            Ok(_) => {
+                let frames = snapshot_frames(snapshot.snapshot);
+                let sent =
+                    snapshot_parts::send(&*self.peers, to.node, head.into(), frames, allowed);
+                return sent
+                    .await
+                    .map(SnapshotResponse::new)
+                    .map_err(|reason| PeerError {
+                        node: to.node,
+                        reason,
+                        undone: false,
+                    });
+            }
+            // A node of an earlier release.
+            Err(lakeport_rpc::Error::Refused { .. }) => {}
+            Err(error) => return Err(failed(to, &error)),
+        }
+        let frames = stream::iter([Frame::of(head)]).chain(snapshot_frames(snapshot.snapshot));
         // Beside the shards, so that heartbeats don't wait behind it.
+        let method = (SERVICE, "snapshot");
         let answer = self
             .peers
-            .send(to.node, Lane::Bulk, (SERVICE, "snapshot"), frames, allowed);
+            .send(to.node, Lane::Bulk, method, frames, WHOLE_SNAPSHOT_TIMEOUT);
         let answer = answer.await.map_err(|e| failed(to, &e))?;
         let vote = decode_installed(&answer.head).map_err(|e| garbled(to, &e))?;
         Ok(SnapshotResponse::new(vote))

@@ -1,4 +1,5 @@
 use super::replies::{decode_question, encode_reply};
+use super::snapshot_parts;
 use super::transport::{Question, Reply};
 use crate::blocking::has_threads;
 use crate::format::{
@@ -6,7 +7,6 @@ use crate::format::{
     encode_appended, encode_installed, encode_transferred, encode_vote_response,
 };
 use crate::group::{RaftGroup, RaftHandle, metrics_of};
-use crate::propose::{check_space, command_grows};
 use crate::state::SnapshotData;
 use crate::types::{SnapshotMeta, TypeConfig};
 use async_trait::async_trait;
@@ -95,13 +95,11 @@ async fn answer(group: &RaftGroup, question: Question, allowed: Duration) -> Rep
         Question::Propose(_) | Question::ReadIndex if !group.leads() => {
             return Reply::Elsewhere(group.leader());
         }
-        Question::Propose(command) => {
-            // The node that sends it on may have no store of this group to look at.
-            match check_space(group.state(), command_grows(group.plane(), command.clone())) {
-                Ok(()) => group.propose(command).await.map(|o| Reply::Done(o.into())),
-                Err(error) => Err(error),
-            }
-        }
+        Question::Propose(command) => match group.admit(&command) {
+            Ok(()) => group.propose(command).await.map(|o| Reply::Done(o.into())),
+            Err(error) => Err(error),
+        },
+        Question::Capacity => Ok(Reply::Capacity(group.capacity())),
         Question::ReadIndex => group.read_index(allowed).await.map(Reply::ReadIndex),
         Question::Query(query) => group.query(&query, allowed).await.map(Reply::Done),
     };
@@ -142,6 +140,12 @@ impl Service for PeerService {
             "append" => {
                 let (plane, request) =
                     decode_append(&request.head, &request.body).map_err(unread)?;
+                if self
+                    .group(plane)
+                    .is_some_and(|group| !group.accepts(&request))
+                {
+                    return Err(Refusal::NotNow("the metadata drives are full".into()));
+                }
                 let answer = self.raft(plane)?.append_entries(request).await;
                 encode_appended(&answer.map_err(|e| stopped(&e))?)
             }
@@ -160,13 +164,14 @@ impl Service for PeerService {
                 let answer = self.raft(plane)?.handle_transfer_leader(request).await;
                 encode_transferred(&answer.map_err(|e| stopped(&e))?)
             }
+            snapshot_parts::METHOD => Vec::new(),
             ASK => return self.ask(request, allowed).await,
             _ => return Err(Refusal::NotUnderstood(format!("unknown method {method}"))),
         };
         Ok(Frame::of(answer))
     }
 
-    /// Takes a snapshot.
+    /// Takes a part of a snapshot, or a whole one from a node of an earlier release.
     async fn take(
         &self,
         caller: Caller,
@@ -174,7 +179,8 @@ impl Service for PeerService {
         mut frames: Frames,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        if caller == Caller::Joining || method != "snapshot" {
+        let is_part = method == snapshot_parts::METHOD;
+        if caller == Caller::Joining || !(is_part || method == "snapshot") {
             return Err(Refusal::NotAllowed(
                 "only cluster members may send snapshots",
             ));
@@ -185,6 +191,9 @@ impl Service for PeerService {
         let group = self.group(plane);
         let group =
             group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))?;
+        if is_part {
+            return snapshot_parts::receive(&group, (vote, meta), &first.body, frames).await;
+        }
         // Whole and checked before openraft hears of it: to it a snapshot that breaks off is a store that
         // fails, and the end of the node.
         let snapshot = stage(group.clone(), meta.clone(), frames).await;

@@ -1,3 +1,4 @@
+use crate::group::Capacity;
 use crate::state::SnapshotData;
 use crate::types::{TypeConfig, Vote};
 use async_trait::async_trait;
@@ -47,6 +48,8 @@ pub enum Question {
     ReadIndex,
     /// The time, by the wall clock.
     Wall,
+    /// What the node's metadata store can take.
+    Capacity,
 }
 
 /// What came of it.
@@ -58,6 +61,8 @@ pub enum Reply {
     ReadIndex(u64),
     /// The time there.
     Wall(TimestampMs),
+    /// What its metadata store can take.
+    Capacity(Capacity),
     /// Another node has to be asked: this one, if it is known. Nothing was done.
     Elsewhere(Option<NodeId>),
     /// The group's own word.
@@ -92,7 +97,8 @@ pub trait PeerTransport: Send + Sync + 'static {
         allowed: Duration,
     ) -> Result<VoteResponse<TypeConfig>, PeerError>;
 
-    /// Sends a whole snapshot and waits until it is installed.
+    /// Sends a whole snapshot and waits until it is installed. `allowed` is the time for which it may
+    /// make no progress.
     async fn snapshot(
         &self,
         to: &Peer,

@@ -1,6 +1,5 @@
 use super::groups::Groups;
 use crate::blocking::blocking;
-use crate::propose::{check_space, control_command_grows, index_command_grows};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -25,9 +24,6 @@ impl MetadataClient for Groups {
         command: index::command::Kind,
     ) -> Result<index::outcome::Kind, MetadataError> {
         let plane = Plane::Index(group);
-        if let Some(group) = self.local(plane) {
-            check_space(group.state(), index_command_grows(&command))?;
-        }
         let command = Bytes::from(IndexMachine::encode_command(command));
         let outcome = self.propose(plane, command).await?;
         IndexMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))
@@ -52,9 +48,6 @@ impl MetadataClient for Groups {
         let plane = Plane::Control;
         if let Some(refused) = self.check_level(&command).await? {
             return Ok(refused);
-        }
-        if let Some(group) = self.local(plane) {
-            check_space(group.state(), control_command_grows(&command))?;
         }
         let command = Bytes::from(ControlMachine::encode(command));
         let outcome = self.propose(plane, command).await?;

@@ -1,5 +1,6 @@
 use super::beginning::{RETRY, begin_log, end_beginning};
 use super::boot;
+use super::capacities::{self, Capacities};
 use super::clock_watch::{self, ClockError};
 use super::export::GroupExport;
 use super::founding::{addresses, first_members, identity_of, joined, rehearse};
@@ -205,6 +206,7 @@ impl ClusterNode {
                 transport: deps.transport.clone(),
                 hints: Hints::default(),
                 clock_error: ClockError::default(),
+                capacities: Capacities::default(),
                 first_contacts,
                 deps: group_deps,
                 kv: deps.kv.clone(),
@@ -376,13 +378,14 @@ fn duties(
     groups: &Arc<Groups>,
     write_ids: &Arc<WriteIds>,
     renew_interval: Duration,
-) -> [BoxFuture<'static, ()>; 7] {
+) -> [BoxFuture<'static, ()>; 8] {
     [
         Box::pin(keeper::run(groups.clone())),
         Box::pin(lives::run(groups.clone())),
         Box::pin(copies::run(groups.clone())),
         Box::pin(clock_watch::run(groups.clone())),
         Box::pin(slow_log::run(groups.clone())),
+        Box::pin(capacities::run(groups.clone())),
         Box::pin(keep_write_ids(
             groups.clone(),
             write_ids.clone(),

@@ -1,5 +1,6 @@
 //! The groups that run on a node.
 
+use super::capacities::Capacities;
 use super::clock_watch::ClockError;
 use super::freshness::ControlFreshness;
 use super::readiness::{GroupReadiness, Readiness};
@@ -26,6 +27,7 @@ pub(crate) struct Groups {
     pub(crate) transport: Arc<dyn PeerTransport>,
     pub(crate) hints: Hints,
     pub(crate) clock_error: ClockError,
+    pub(super) capacities: Capacities,
     /// Nodes known from before control state was.
     pub(crate) first_contacts: Vec<NodeId>,
     /// What a group needs that starts later.
@@ -87,7 +89,10 @@ impl Groups {
         let fresh = control_age.is_some_and(|age| age < Readiness::AGE_MAX);
         let mut groups = self.all();
         groups.sort_by_key(|group| crate::keys::prefix(group.plane()));
+        let (takes_writes, write_problems) = self.write_status();
         Readiness {
+            takes_writes,
+            write_problems,
             ready: fresh && fatal.is_none() && clock_error.is_none(),
             control_age,
             clock_error,

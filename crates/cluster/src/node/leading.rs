@@ -91,6 +91,7 @@ impl Leading {
             .is_some_and(|node| node.state == NodeState::NodeUp && node.leaving_since.is_none());
         let tried = self.handed_over.get(&row.id);
         let tried = tried.is_some_and(|at| at.elapsed() < PREFER_EVERY);
+        let is_up = is_up && groups.capacities.may_lead(preferred);
         if since.elapsed() < STAYS || tried || !is_up || !group.is_caught_up(preferred) {
             return;
         }

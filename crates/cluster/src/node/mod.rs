@@ -3,6 +3,7 @@
 mod adding;
 mod beginning;
 mod boot;
+mod capacities;
 mod client;
 mod clock_watch;
 mod cluster_node;

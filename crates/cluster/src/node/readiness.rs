@@ -11,6 +11,10 @@ pub struct Readiness {
     pub control_age: Option<Duration>,
     /// By how much the clock of this node differs from those of most nodes that vote, if that is too much.
     pub clock_error: Option<Duration>,
+    /// False when too few nodes of some group, here or elsewhere, can store new metadata.
+    pub takes_writes: bool,
+    /// Nodes whose metadata drives are full or hung, for operators.
+    pub write_problems: Vec<String>,
     /// Each group placed here.
     pub groups: Vec<GroupReadiness>,
     /// Why the node has to end, if it has.

@@ -51,7 +51,11 @@ impl Groups {
             let here = self.local(plane);
             if let Some(group) = here.as_ref().filter(|g| g.leads() || g.is_alone()) {
                 // Leadership may be lost on the way; what was not proposed then is tried elsewhere.
-                match group.propose(command.clone()).await {
+                let outcome = match group.admit(&command) {
+                    Ok(()) => group.propose(command.clone()).await,
+                    Err(refused) => Err(refused),
+                };
+                match outcome {
                     Err(MetadataError::Unavailable {
                         reason: "no_leader",
                         ..

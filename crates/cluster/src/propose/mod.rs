@@ -11,9 +11,9 @@ mod batcher;
 mod proposals;
 mod stamp;
 
-pub(crate) use admission::{
-    check_space, command_grows, control_command_grows, index_command_grows,
-};
+#[cfg(test)]
+pub(crate) use admission::index_command_grows;
+pub(crate) use admission::{check_space, command_grows};
 pub(crate) use batcher::Batcher;
 pub(crate) use proposals::Proposals;
 pub(crate) use stamp::Stamper;

@@ -1,16 +1,16 @@
+use super::intake::Transfer;
 use super::rows::GroupRows;
-use super::snapshot::{Frames, SnapshotData, Source, Staged, StagingTurn};
+use super::snapshot::{SnapshotData, Source, Staged};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
-use crate::format::{Applied, FormatError, SnapshotDecoder};
+use crate::format::{Applied, FormatError};
 use crate::keys;
 use crate::log::Patience;
 use crate::types::{
     BatchOutcome, COMMAND_POSITION_BITS, CommandBatch, Entry, LogId, Payload, SnapshotMeta,
     StoredMembership,
 };
-use bytes::Bytes;
 use lakeport_kv::{Direction, Durability, Kv, Rows, WriteBatch};
 use lakeport_metadata::{ApplyContext, ApplyError, Overlay, Plane, StateMachine};
 use lakeport_types::TimestampMs;
@@ -20,9 +20,6 @@ use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-
-/// Bytes of rows written at a time while a snapshot is received.
-const INSTALL_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Bytes of changes after which they are written, in the middle of an entry if need be: one entry of
 /// a megabyte can change a hundred times as much, and the store takes no batch above 64 MiB. What
@@ -46,13 +43,14 @@ pub(crate) struct GroupState {
     kv: Arc<dyn Kv>,
     machine: Arc<dyn StateMachine>,
     /// The mark as it was last written.
-    applied: Mutex<Applied>,
+    pub(super) applied: Mutex<Applied>,
     /// Generation of the rows in use. Held for reading while a view is made, for writing while a
     /// snapshot takes the place of the rows: a view never looks at the wrong ones.
     generation: RwLock<u32>,
-    patience: Patience,
+    pub(super) patience: Patience,
     /// Whether a snapshot is being taken in.
-    staging: Arc<AtomicBool>,
+    pub(super) staging: Arc<AtomicBool>,
+    pub(super) transfer: Mutex<Option<Transfer>>,
     fatal: Arc<FatalHook>,
 }
 
@@ -81,6 +79,7 @@ impl GroupState {
             applied: Mutex::new(applied),
             patience: Patience::default(),
             staging: Arc::default(),
+            transfer: Mutex::default(),
             fatal,
         };
         state.clean_up()?;
@@ -89,7 +88,7 @@ impl GroupState {
 
     /// Removes rows of other generations. Where there are none nothing is written, so that a start
     /// needs no space for it.
-    fn clean_up(&self) -> Result<(), lakeport_kv::Error> {
+    pub(super) fn clean_up(&self) -> Result<(), lakeport_kv::Error> {
         let live = *self.generation.read();
         let rows = self.kv.rows(keys::ROWS);
         let mut batch = WriteBatch::new();
@@ -117,6 +116,13 @@ impl GroupState {
     /// The store that the rows are in.
     pub(crate) fn kv(&self) -> &dyn Kv {
         &*self.kv
+    }
+
+    /// About the disk space of the group's rows, if the store knows. Blocks.
+    pub(crate) fn stored_bytes(&self) -> Option<u64> {
+        let from = keys::prefix(self.plane);
+        let to = keys::after(&from)?;
+        self.kv.stored_bytes(keys::ROWS, Some((&from[..], &to[..])))
     }
 
     /// Applying no longer waits while the store has no space, but fails. For the end of the node.
@@ -335,57 +341,11 @@ impl GroupState {
 
     /// A store that fails a write has failed for good. A lack of space is waited out, except by a node that is ending
     /// anyway.
-    fn fail(&self, error: lakeport_kv::Error) -> io::Error {
+    pub(super) fn fail(&self, error: lakeport_kv::Error) -> io::Error {
         if !matches!(error, lakeport_kv::Error::OutOfSpace { .. }) {
             self.fatal.report(Some(self.plane), error.to_string());
         }
         io::Error::other(error)
-    }
-
-    /// Takes the frames of a snapshot in and checks them, beside the rows in use. What comes of it can be
-    /// installed; otherwise it is overwritten by the next one, or removed by the next start. Blocks.
-    ///
-    /// # Errors
-    /// When a frame is missing or damaged, or another snapshot is on its way: nothing has changed then.
-    pub(crate) fn stage(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<SnapshotData> {
-        let staged = self.receive(meta, frames)?;
-        Ok(SnapshotData(Source::Staged(staged)))
-    }
-
-    /// Writes the rows of a snapshot beside those in use.
-    fn receive(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<Staged> {
-        let turn = StagingTurn::take(&self.staging);
-        let turn = turn.ok_or_else(|| io::Error::other("another snapshot is being received"))?;
-        let generation = self.applied.lock().generation.wrapping_add(1);
-        let prefix = keys::rows(self.plane, generation);
-        let end = keys::after(&prefix).expect("a plane is no 255");
-        let mut batch = WriteBatch::new();
-        batch.delete_range(keys::ROWS, prefix, end);
-        let mut decoder = SnapshotDecoder::new(self.plane);
-        for frame in frames {
-            for (key, value) in decoder.frame(&frame?).map_err(io::Error::other)? {
-                put_row(&mut batch, &prefix, &key, &value);
-            }
-            if batch.approximate_bytes() >= INSTALL_BATCH_BYTES {
-                self.write_received(std::mem::take(&mut batch))?;
-            }
-        }
-        let header = decoder.finish().map_err(io::Error::other)?;
-        if header.applied.log_id != meta.last_log_id {
-            return Err(io::Error::other("the snapshot does not match its header"));
-        }
-        self.write_received(batch)?;
-        Ok(Staged {
-            generation,
-            applied: header.applied,
-            turn,
-        })
-    }
-
-    fn write_received(&self, batch: WriteBatch) -> io::Result<()> {
-        let write = || self.kv.write(batch.clone(), Durability::Buffered);
-        // Told here: to the sender it is a snapshot that did not arrive, and it would send the next one for ever.
-        self.patience.insist(write).map_err(|e| self.fail(e))
     }
 
     /// Where rows of all generations but one lie: from, and up to.
@@ -396,10 +356,6 @@ impl GroupState {
         let first = keys::rows(self.plane, 0);
         [(first.to_vec(), live_rows.to_vec()), (behind, end)]
     }
-}
-
-fn put_row(batch: &mut WriteBatch, prefix: &[u8], key: &Bytes, value: &Bytes) {
-    batch.put(keys::ROWS, [prefix, key].concat(), value);
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {

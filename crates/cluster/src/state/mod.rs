@@ -9,11 +9,13 @@
 //! One that is received is written beside the rows in use and takes their place in one batch.
 
 mod group_state;
+mod intake;
 mod raft_machine;
 mod rows;
 mod snapshot;
 
 pub(crate) use group_state::GroupState;
+pub(crate) use intake::{RESUME_WITHIN, Received};
 pub(crate) use raft_machine::RaftMachine;
 pub(crate) use rows::GroupRows;
 pub use snapshot::{Frames, SnapshotData};

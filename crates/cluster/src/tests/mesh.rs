@@ -1,10 +1,11 @@
 //! A group of three voters in one process, over a network that a test cuts.
 
+use super::catching_up::{Script, Wire};
 use super::support::{CLUSTER, Journal, PLANE, hook};
 use crate::group::{GroupDeps, RaftGroup, RaftHandle, ReadIndex};
 use crate::guard::{GuardRecord, VoteGuard};
 use crate::log::{GroupLog, LogWriter};
-use crate::network::{Peer, PeerError, PeerTransport, Question, Reply};
+use crate::network::{Peer, PeerError, PeerTransport, Question, Reply, RpcTransport};
 use crate::settings::{Settings, Timing};
 use crate::state::{GroupState, SnapshotData};
 use crate::types::{PeerNode, TypeConfig, Vote};
@@ -21,14 +22,16 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
 #[derive(Default)]
 pub(super) struct Net {
     nodes: Mutex<HashMap<NodeId, RaftHandle>>,
+    pub(super) groups: Mutex<HashMap<NodeId, Weak<RaftGroup>>>,
+    pub(super) script: Mutex<Script>,
     cut: Mutex<BTreeSet<NodeId>>,
     clocks: Mutex<HashMap<NodeId, Arc<ManualClock>>>,
     /// Who takes whose process for ended.
@@ -103,15 +106,12 @@ impl PeerTransport for Mesh {
         to: &Peer,
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
-        _: Duration,
+        allowed: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, PeerError> {
-        let raft = self.reach(to)?;
-        let frames: Vec<_> = snapshot.snapshot.into_frames().collect();
-        let received = SnapshotOf::<TypeConfig, SnapshotData> {
-            meta: snapshot.meta,
-            snapshot: SnapshotData::from_frames(Box::new(frames.into_iter())),
-        };
-        Self::answer(to, raft.install_full_snapshot(vote, received).await)
+        self.reach(to)?;
+        let net = self.net.clone();
+        let transport = RpcTransport::new(Arc::new(Wire { net }));
+        transport.snapshot(to, vote, snapshot, allowed).await
     }
 
     async fn transfer_leader(
@@ -145,7 +145,7 @@ impl PeerTransport for Mesh {
 }
 
 pub(super) struct Member {
-    pub(super) group: RaftGroup,
+    pub(super) group: Arc<RaftGroup>,
     pub(super) log: Arc<GroupLog>,
     pub(super) reports: Arc<Mutex<Vec<String>>>,
     pub(super) clock: Arc<ManualClock>,
@@ -203,6 +203,8 @@ async fn member_with(id: u64, net: &Arc<Net>, kv: Arc<dyn Kv>, timing: Timing) -
         settings: settings(timing),
     };
     let group = RaftGroup::start(log.clone(), state, &deps).await.unwrap();
+    let group = Arc::new(group);
+    net.groups.lock().insert(node, Arc::downgrade(&group));
     net.nodes.lock().insert(node, group.raft().clone());
     Member {
         group,
@@ -228,7 +230,11 @@ pub(super) async fn cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
 
 /// A cluster that the first member leads for as long as nobody takes it for gone.
 pub(super) async fn patient_cluster() -> Cluster {
-    let cluster = cluster_with(stores(), PATIENT).await;
+    patient_cluster_over(stores()).await
+}
+
+pub(super) async fn patient_cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
+    let cluster = cluster_with(stores, PATIENT).await;
     let first = cluster.members[0].group.raft();
     first.trigger().elect(false).await.unwrap();
     cluster

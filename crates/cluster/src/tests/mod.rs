@@ -1,5 +1,6 @@
 //! Tests of the parts that openraft sees, below the public interface.
 
+mod catching_up;
 mod founding;
 mod log_store;
 mod mesh;

@@ -1,0 +1,240 @@
+//! Keeps track of which nodes can write metadata, and hands over leadership when this one can't.
+
+use super::groups::Groups;
+use crate::group::{Capacity, OtherVoters, RaftGroup};
+use crate::network::{Peer, Question, Reply};
+use futures::future::join_all;
+use lakeport_metadata::control::ClusterMap;
+use lakeport_metadata::{Freshness, MetadataClient, Plane};
+use lakeport_proto::control::NodeState;
+use lakeport_types::NodeId;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const EVERY: Duration = Duration::from_secs(1);
+const ASK_LIMIT: Duration = Duration::from_millis(500);
+/// The voters of this node's groups are asked each time. Only health needs the other nodes, so
+/// they take turns.
+const OTHERS_PER_ROUND: usize = 8;
+/// A report is forgotten when so many requests in a row failed.
+const MISSES_MAX: u8 = 3;
+
+/// What this node knows of the others. Nodes of earlier releases report nothing.
+#[derive(Default)]
+pub(super) struct Capacities(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    /// With the number of requests that failed since.
+    reports: BTreeMap<NodeId, (Capacity, u8)>,
+    map: Option<Arc<ClusterMap>>,
+}
+
+impl Known {
+    fn of(&self, node: NodeId) -> Option<Capacity> {
+        self.reports.get(&node).map(|(capacity, _)| *capacity)
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        let row = self.map.as_ref().and_then(|map| map.nodes.get(&node));
+        row.is_none_or(|row| row.state == NodeState::NodeUp)
+    }
+
+    fn learn(&mut self, node: NodeId, report: Option<Capacity>) {
+        match (report, self.reports.get_mut(&node)) {
+            (Some(capacity), _) => drop(self.reports.insert(node, (capacity, 0))),
+            (None, Some((_, misses))) if *misses + 1 < MISSES_MAX => *misses += 1,
+            (None, _) => drop(self.reports.remove(&node)),
+        }
+    }
+
+    fn other_voters(&self, me: NodeId, voters: &[NodeId]) -> OtherVoters {
+        let majority = voters.len() / 2 + 1;
+        let others = voters
+            .iter()
+            .filter(|node| **node != me && self.is_up(**node));
+        let others: Vec<Option<Capacity>> = others.map(|node| self.of(*node)).collect();
+        let at_least = |least| others.iter().filter(|c| **c >= Some(least)).count();
+        let is_full =
+            |c: &&Option<Capacity>| matches!(c, Some(Capacity::Full | Capacity::Exhausted));
+        let n_full = others.iter().filter(is_full).count();
+        OtherVoters {
+            lack_room: n_full > 0 && 1 + others.len() - n_full < majority,
+            can_grow: at_least(Capacity::Ready) >= majority,
+            can_delete: at_least(Capacity::Full) >= majority,
+        }
+    }
+
+    /// Whether it is for lack of capacity that a group takes no new objects.
+    fn blocks(&self, voters: &[NodeId]) -> bool {
+        let up = voters.iter().filter(|node| self.is_up(**node));
+        let is_able = |node: &&NodeId| self.of(**node).is_none_or(|c| c == Capacity::Ready);
+        let (n_up, n_able) = (up.clone().count(), up.filter(is_able).count());
+        n_able < n_up && n_able <= voters.len() / 2
+    }
+}
+
+impl Capacities {
+    /// Whether a node is not known to be unable to lead.
+    pub(super) fn may_lead(&self, node: NodeId) -> bool {
+        self.0.lock().of(node).is_none_or(|c| c == Capacity::Ready)
+    }
+}
+
+impl Groups {
+    /// Whether every group takes new objects, and what is wrong with any node's store.
+    pub(super) fn write_status(&self) -> (bool, Vec<String>) {
+        let Some(control) = self.local(Plane::Control) else {
+            return (true, Vec::new());
+        };
+        let (own, control_voters) = (control.capacity(), control.voters());
+        let mut known = self.capacities.0.lock();
+        known.learn(self.node, Some(own));
+        let nodes = known.reports.iter();
+        let problems = nodes.filter_map(|(node, (capacity, _))| {
+            let problem = match capacity {
+                Capacity::Ready => return None,
+                Capacity::Full => "its metadata drives are full",
+                Capacity::Exhausted => "its metadata drives are full, and their reserve is spent",
+                Capacity::Stalled => "its metadata drives do not respond",
+            };
+            Some(format!("node {node}: {problem}"))
+        });
+        let mut problems: Vec<String> = problems.collect();
+        let index = known.map.iter().flat_map(|map| map.index_groups.values());
+        let all = index
+            .map(|group| &group.voters[..])
+            .chain([&control_voters[..]]);
+        let n_blocked = all.filter(|voters| known.blocks(voters)).count();
+        if n_blocked > 0 {
+            problems.push(format!(
+                "writes fail in {n_blocked} Raft groups: too few of their nodes can store metadata"
+            ));
+        }
+        (n_blocked == 0, problems)
+    }
+
+    async fn ask_capacity(&self, node: NodeId) -> (NodeId, Option<Capacity>) {
+        let peer = Peer {
+            plane: Plane::Control,
+            node,
+            address: String::new(),
+        };
+        match self
+            .transport
+            .ask(&peer, Question::Capacity, ASK_LIMIT)
+            .await
+        {
+            Ok(Reply::Capacity(capacity)) => (node, Some(capacity)),
+            _ => (node, None),
+        }
+    }
+
+    /// Tells a group how its other voters are, and hands it over if they can do what this node can't.
+    async fn steer(&self, group: &RaftGroup) {
+        let (own, voters) = (group.capacity(), group.voters());
+        let next = {
+            let known = self.capacities.0.lock();
+            let others = known.other_voters(self.node, &voters);
+            group.set_other_voters(others);
+            let must_go = match own {
+                Capacity::Ready => false,
+                Capacity::Full => others.can_grow,
+                Capacity::Exhausted | Capacity::Stalled => others.can_delete,
+            };
+            if !must_go || !group.leads() {
+                return;
+            }
+            let fresh = voters
+                .iter()
+                .filter_map(|node| match known.reports.get(node) {
+                    Some((capacity, 0)) if *capacity > own => Some((*capacity, *node)),
+                    _ => None,
+                });
+            fresh
+                .filter(|(_, node)| *node != self.node && group.is_caught_up(*node))
+                .max()
+        };
+        if let Some((_, to)) = next {
+            let plane = group.plane();
+            tracing::warn!(%plane, %to, state = ?own, "this node can't store metadata; transferring leadership");
+            group.hand_over_to(to).await;
+        }
+    }
+}
+
+/// Runs on every node.
+pub(super) async fn run(groups: Arc<Groups>) {
+    for round in 0_usize.. {
+        // Without a new map the last one serves: this must go on when the node can't write.
+        if let Ok(Ok(view)) = timeout(ASK_LIMIT, groups.control(Freshness::Confirmed)).await
+            && let Ok(Some(map)) = view.map()
+        {
+            groups.capacities.0.lock().map = Some(map);
+        }
+        let mut local = groups.all();
+        local.sort_by_key(|group| crate::keys::prefix(group.plane()));
+        let mut asked: BTreeSet<NodeId> = local.iter().flat_map(|group| group.voters()).collect();
+        {
+            let known = groups.capacities.0.lock();
+            let nodes = known.map.iter().flat_map(|map| map.nodes.keys().copied());
+            // Also those that are down with a report, until that is forgotten.
+            let rest =
+                nodes.filter(|n| !asked.contains(n) && (known.is_up(*n) || known.of(*n).is_some()));
+            let rest: Vec<NodeId> = rest.collect();
+            let n_turns = rest.len().div_ceil(OTHERS_PER_ROUND).max(1);
+            asked.extend(rest.into_iter().skip(round % n_turns).step_by(n_turns));
+        }
+        asked.remove(&groups.node);
+        let reports = join_all(asked.into_iter().map(|node| groups.ask_capacity(node))).await;
+        for (node, report) in reports {
+            groups.capacities.0.lock().learn(node, report);
+        }
+        join_all(local.iter().map(|group| groups.steer(group))).await;
+        drop(local);
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Capacity::{Full, Ready, Stalled};
+
+    const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    fn known(reports: [Option<Capacity>; 3]) -> Known {
+        let mut known = Known::default();
+        for (node, report) in VOTERS.into_iter().zip(reports) {
+            known.learn(node, report);
+        }
+        known
+    }
+
+    #[test]
+    fn a_group_grows_while_a_majority_has_room() {
+        let one = known([Some(Full), Some(Ready), Some(Ready)]);
+        assert!(!one.blocks(&VOTERS) && one.other_voters(NodeId(1), &VOTERS).can_grow);
+        assert!(!one.other_voters(NodeId(2), &VOTERS).lack_room);
+        let two = known([Some(Full), Some(Full), Some(Ready)]);
+        assert!(two.blocks(&VOTERS) && two.other_voters(NodeId(3), &VOTERS).lack_room);
+        let others = two.other_voters(NodeId(1), &VOTERS);
+        assert!(others.can_delete && !others.can_grow);
+        // A hung drive is not reported to clients as a full one.
+        let hung = known([Some(Stalled), Some(Stalled), Some(Ready)]);
+        assert!(hung.blocks(&VOTERS) && !hung.other_voters(NodeId(3), &VOTERS).lack_room);
+    }
+
+    #[test]
+    fn nodes_of_earlier_releases_block_nothing_and_get_no_leadership() {
+        let mixed = known([Some(Ready), None, None]);
+        assert!(!mixed.blocks(&VOTERS));
+        assert_eq!(
+            mixed.other_voters(NodeId(1), &VOTERS),
+            OtherVoters::default()
+        );
+    }
+}
