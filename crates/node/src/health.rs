@@ -10,6 +10,7 @@ use lakeport_cluster::{ClusterNode, Readiness};
 use lakeport_drive::DriveState;
 use lakeport_gateway::{Health, HealthReport};
 use lakeport_metadata::control::ClusterMap;
+use lakeport_object::Engine;
 use lakeport_proto::control;
 use lakeport_rpc::Peers;
 use lakeport_shard::{DriveStatus, ShardStore};
@@ -255,6 +256,12 @@ impl Health for NodeHealth {
         let known: BTreeSet<DriveId> = drives.iter().map(|drive| drive.drive).collect();
         reasons.extend(map.iter().flat_map(|map| lost_drives(map, &known)));
         reasons.extend(outlook.complaints);
+        reasons.extend(readiness.write_problems);
+        let has_drives = |map: &ClusterMap| Engine::has_drives_for_writes(map, &*self.shards);
+        let has_drives = map.as_deref().is_some_and(has_drives);
+        if outlook.is_whole && !has_drives {
+            reasons.push("writes fail: too many drives are full or do not respond".to_owned());
+        }
         for (kind, n) in [
             ("drive", left.map(|t| t.drives)),
             ("node", left.map(|t| t.nodes)),
@@ -265,7 +272,7 @@ impl Health for NodeHealth {
         HealthReport {
             // What no node can read is no reason to ask none of them for the rest.
             ready: readiness.ready && !draining && !is_emptied && is_known && !outlook.is_cut_off,
-            cluster_ok: readiness.ready && outlook.is_whole,
+            cluster_ok: readiness.ready && outlook.is_whole && readiness.takes_writes && has_drives,
             reasons,
             can_lose_drives: left.map(|t| u32::from(t.drives)),
             can_lose_nodes: left.map(|t| u32::from(t.nodes)),

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_of_a_v2_group_and_its_ancestors_counts() {
-        let memory = |limits: &[(&str, &str)]| memory_with(V2, "0::/system.slice/lakeport.service", limits);
+        let memory =
+            |limits: &[(&str, &str)]| memory_with(V2, "0::/system.slice/lakeport.service", limits);
         let own = "system.slice/lakeport.service/memory.max";
         assert_eq!(memory(&[(own, "max")]), 1_024_000);
         let limits = [(own, "9000"), ("other.slice/memory.max", "1")];

@@ -1,6 +1,7 @@
 //! Which placement group a write goes to, and which of its drives it does not wait for.
 
 use crate::cluster_map::Group;
+use crate::engine::Engine;
 use crate::error::Error;
 use crate::get::SlowDrives;
 use lakeport_env::Randomness;
@@ -125,6 +126,20 @@ pub(super) fn choose<'a>(
     let (a, b) = (&best[draw(n)], &best[draw(n)]);
     let chosen = if a.free >= b.free { a } else { b };
     Ok(take(known, chosen, &slow))
+}
+
+impl Engine {
+    /// Whether a write of the standard storage class would find enough drives that respond and have room.
+    pub fn has_drives_for_writes(map: &ClusterMap, drives: &dyn ShardStore) -> bool {
+        let slow = &SlowDrives::new("write");
+        let known = Known { map, drives, slow };
+        let groups = map
+            .placement_groups
+            .values()
+            .filter(|group| serves(group, STANDARD));
+        let mut candidates = groups.map(|group| judge(known, group, &HashMap::new()));
+        candidates.any(|candidate| candidate.usable() >= candidate.quorum)
+    }
 }
 
 /// Goes through them until so many are found that have no impaired position.
