@@ -133,20 +133,20 @@ def test_a_failed_multipart_upload_is_aborted(cli, s3, bucket, large, proxy):
     assert keys(s3, bucket) == set() and s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []) == []
 
 
-@pytest.mark.parametrize(("action", "is_committed"), [("lose", True), ("drop", False)])
-def test_a_commit_without_a_response_is_sent_once(cli, s3, bucket, small, proxy, action, is_committed):
+@pytest.mark.parametrize("action", ["drop", "lose"])
+def test_a_commit_without_a_response_is_sent_again_and_applied_once(cli, s3, bucket, small, proxy, action):
     commits = []
 
     def rule(method, path):
         if method == "PUT" and path.endswith(".json"):
             commits.append(path)
-            return action
+            return action if len(commits) == 1 else None
         return None
 
     proxy.rule = rule
-    done = cli.run("table", "import", small, f"{proxy.alias}/{bucket}/t", "--format", "delta")
-    assert len(commits) == 1 and (f"t/_delta_log/{0:020}.json" in keys(s3, bucket)) == is_committed
-    assert (done.returncode, "(OutcomeUnknown)" in done.stderr) == ((0, False) if is_committed else (1, True)), done
+    cli("table", "import", small, f"{proxy.alias}/{bucket}/t", "--format", "delta")
+    assert len(commits) == 2
+    assert [key for key in keys(s3, bucket) if key.endswith(".json")] == [f"t/_delta_log/{0:020}.json"]
 
 
 def test_a_download_that_breaks_off_is_resumed(cli, s3, bucket, small, proxy):

@@ -61,7 +61,7 @@ impl S3 {
         opened.map_err(|e| self.explain(&e))
     }
 
-    /// Writes an object in one request. [`PutMode::Create`] is never sent again once the store may have applied it.
+    /// Writes an object in one request.
     pub(crate) async fn put(
         &self,
         bucket: &str,

@@ -1,8 +1,8 @@
 //! Sends S3 requests to the store of an alias, and decides which of them are sent again.
 //!
 //! Every body is signed with its SHA-256, so what arrives is what was sent. A request that gets no response, or finds the
-//! store busy, is sent again: nodes may stop during a long import. A conditional write commits a table, so it is sent
-//! again only if it certainly had no effect; otherwise its outcome stays unknown.
+//! store busy, is sent again: nodes may stop during a long import. That is safe for the conditional write of a
+//! commit too: the store applies all tries with one invocation id only once.
 
 use crate::ClientError;
 use crate::store::{Ask, Service, Store, chain, encode_path, harmless};
@@ -17,7 +17,7 @@ use object_store::client::{
 };
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use reqwest::header::{HeaderMap, IF_NONE_MATCH};
+use reqwest::header::HeaderMap;
 use reqwest::{Method, Response};
 use serde::Deserialize;
 use std::error::Error;
@@ -68,7 +68,6 @@ impl Transport {
 
     /// Sends a request until it succeeds or fails for good. Each try is signed again, and has the same invocation id.
     pub(super) async fn send(&self, request: &Request) -> Result<Response, ClientError> {
-        let is_conditional = request.headers.contains_key(IF_NONE_MATCH);
         let id = Uuid::from_bytes(SystemRandom.uuid_bytes()).to_string();
         let (path, headers) = (encode_path(&request.path), [("amz-sdk-invocation-id", id)]);
         let mut n_sent = 0;
@@ -79,7 +78,7 @@ impl Transport {
                 service: Service::S3,
                 query: &request.query,
                 headers: &headers,
-                is_repeatable: !is_conditional,
+                is_repeatable: true,
                 body: request.body.clone(),
             };
             n_sent += 1;
@@ -92,7 +91,7 @@ impl Transport {
                 }
                 Err(error) => error,
             };
-            if !may_resend(&error, is_conditional) || n_sent == SENT_MAX {
+            if error.exit_code() != 3 || n_sent == SENT_MAX {
                 return Err(error);
             }
             tokio::time::sleep(PAUSE).await;
@@ -114,16 +113,6 @@ impl Transport {
         let response = http::Response::<reqwest::Body>::from(response);
         Ok(response.map(|body| HttpResponseBody::new(body.map_err(broken))))
     }
-}
-
-fn may_resend(error: &ClientError, is_conditional: bool) -> bool {
-    let had_no_effect = match error {
-        // For a conditional write, this means that no connection was made.
-        ClientError::Network { .. } => true,
-        ClientError::Refused { status, code, .. } => *status < 500 || code == "SlowDown",
-        _ => false,
-    };
-    error.exit_code() == 3 && (had_no_effect || !is_conditional)
 }
 
 impl S3Error {
@@ -205,22 +194,5 @@ mod tests {
         for other in ["<CompleteMultipartUploadResult/>", "", "Bad Gateway"] {
             assert!(error_in(200, other.as_bytes()).is_none(), "{other}");
         }
-    }
-
-    #[test]
-    fn a_commit_is_sent_again_only_if_it_had_no_effect() {
-        let check = |status, code: &str, expected: [bool; 2]| {
-            let body = format!("<Error><Code>{code}</Code></Error>");
-            let error = error_in(status, body.as_bytes()).unwrap();
-            assert_eq!(
-                [false, true].map(|c| may_resend(&error, c)),
-                expected,
-                "{code}"
-            );
-        };
-        check(503, "SlowDown", [true, true]);
-        check(503, "ServiceUnavailable", [true, false]);
-        check(500, "InternalError", [false, false]);
-        check(412, "PreconditionFailed", [false, false]);
     }
 }
