@@ -109,8 +109,8 @@ fn check_name(name: &str) -> Result<(), ClientError> {
         return Ok(());
     }
     Err(ClientError::usage(
-        format!("'{name}' can't be the name of an alias"),
-        "letters, digits, '-', '_' and '.', at most 64, the first a letter or digit",
+        format!("invalid alias name '{name}'"),
+        "use up to 64 letters, digits, '-', '_' and '.', starting with a letter or digit",
     ))
 }
 
@@ -129,8 +129,8 @@ fn given_or_read(
         given
     };
     if text.is_empty() {
-        let remedy = "give it as an argument, or as a line on standard input: KEY, then SECRET";
-        return Err(ClientError::usage(format!("no {what} is given"), remedy));
+        let remedy = "pass it as an argument, or on standard input: KEY on one line, SECRET on the next";
+        return Err(ClientError::usage(format!("the {what} is missing"), remedy));
     }
     Ok(text)
 }
@@ -141,7 +141,7 @@ async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
     match api.get(&lakeport_admin_api::GET_INFO, []).await {
         Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => Ok(()),
         Err(ClientError::Network { url, cause }) => {
-            let cause = format!("{cause} (--no-check sets the alias all the same)");
+            let cause = format!("{cause} (use --no-check to save the alias anyway)");
             Err(ClientError::Network { url, cause })
         }
         other => other.map(drop),
