@@ -55,10 +55,10 @@ impl Shared {
     }
 
     /// The newest map, and how long garbage waits while there is space. `None` when one of them
-    /// can't be had: an operator may have set more than the default.
+    /// can't be had, since an operator may have set more than the default, and while a restore is unconfirmed.
     async fn map_and_grace(&self) -> Option<(Arc<ClusterMap>, Duration)> {
         let view = self.metadata.control(Freshness::Confirmed).await.ok()?;
-        let map = view.map().ok()??;
+        let map = view.map().ok()?.filter(|_| !view.is_restore_pending())?;
         Some((map, GARBAGE_GRACE.try_get(&view).ok()?))
     }
 
@@ -135,7 +135,7 @@ impl Shared {
             let Ok(view) = self.metadata.control(Freshness::Confirmed).await else {
                 continue;
             };
-            if last.elapsed() < ORPHANS_EVERY.get(&view) {
+            if last.elapsed() < ORPHANS_EVERY.get(&view) || view.is_restore_pending() {
                 continue;
             }
             let Ok(Some(map)) = view.map() else { continue };

@@ -73,6 +73,16 @@ impl Maintenance {
     /// Looks at every table once, finishes what is left of purges, and deletes what was shown of Delta tables.
     pub fn round(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            // A restored table lacks its later commits, and the operator may still choose another backup.
+            if self
+                .door
+                .view()
+                .await
+                .ok()
+                .is_none_or(|view| view.is_restore_pending())
+            {
+                return;
+            }
             let mut next = HashMap::new();
             let mut after: Option<String> = None;
             loop {

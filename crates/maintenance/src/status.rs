@@ -60,6 +60,10 @@ pub(crate) async fn run(board: Arc<Board>, asked: Asked) -> Result<Response, Err
     let view = door.view().await?;
     let (warehouse, row, table) = table(&asked, &view).await?;
     let mode = mode_of(&asked, job)?;
+    if job != Job::Compaction && view.is_restore_pending() {
+        let message = "a restore is waiting for confirmation: run `lakeport admin backup confirm ALIAS` first";
+        return Err(Error::invalid(message));
+    }
     if let Some(why) = exemption_from(mode, &table.metadata) {
         return Err(Error::invalid(why));
     }

@@ -2,6 +2,7 @@
 
 use crate::duties::Duties;
 use crate::upkeep::Shared;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_object::upkeep::Leftovers;
 use lakeport_object::{Engine, Error};
@@ -37,7 +38,10 @@ impl Shared {
                 clean.clear();
                 since = Instant::now();
             }
-            let Some(map) = self.map().await else {
+            let view = self.metadata.control(Freshness::Confirmed).await.ok();
+            // What a restored map takes for leftovers may be needed by another backup.
+            let view = view.filter(|view| !view.is_restore_pending());
+            let Some(map) = view.and_then(|view| view.map().ok().flatten()) else {
                 continue;
             };
             // A drive that is given up or leaves keeps what it has: nobody needs the space.

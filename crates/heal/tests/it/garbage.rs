@@ -114,3 +114,35 @@ async fn what_is_the_duty_of_others_is_left_to_them() {
     world.run(7 * HOUR).await;
     assert_eq!(world.watched.deletes(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_collected_before_a_restore_is_confirmed() {
+    use lakeport_metadata::control::RESTORE_SETTING;
+    use lakeport_proto::control::{SetSetting, command};
+
+    let world = World::new(Settings::default()).await;
+    world.set(RESTORE_SETTING, "{}").await;
+    delete_some(&world, 2, 2 * HOUR).await;
+    world.run(7 * HOUR).await;
+    assert_eq!(world.shards.all_shards().len(), 2 * N_DRIVES);
+    let jobs = world.upkeep.jobs();
+    assert!(
+        jobs.iter()
+            .all(|job| job.kind != lakeport_heal::JobKind::Orphans)
+    );
+
+    let confirm = SetSetting {
+        key: RESTORE_SETTING.to_owned(),
+        unset: true,
+        source: "admin".to_owned(),
+        ..SetSetting::default()
+    };
+    world.propose(command::Kind::SetSetting(confirm)).await;
+    world.run(5 * MINUTE).await;
+    assert_eq!(world.shards.all_shards(), Vec::new());
+    let jobs = world.upkeep.jobs();
+    assert!(
+        jobs.iter()
+            .any(|job| job.kind == lakeport_heal::JobKind::Orphans)
+    );
+}
