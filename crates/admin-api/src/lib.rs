@@ -13,6 +13,7 @@ mod open_enum;
 mod route;
 
 mod access_keys;
+mod backups;
 mod cluster;
 mod drain;
 mod drives;
@@ -32,6 +33,7 @@ mod tokens;
 mod users;
 
 pub use access_keys::*;
+pub use backups::*;
 pub use cluster::*;
 pub use drain::*;
 pub use drives::*;

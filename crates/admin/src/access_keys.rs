@@ -6,7 +6,6 @@ use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
-use bytes::Bytes;
 use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{
@@ -14,9 +13,7 @@ use lakeport_gateway::{
 };
 use lakeport_iam::Action;
 use lakeport_metadata::control::{basis_absent, check_access_key_id};
-use lakeport_proto::control::{
-    AccessKeyRow, DeleteAccessKey, PutAccessKey, Sealed, SetKeyStatus, command,
-};
+use lakeport_proto::control::{AccessKeyRow, DeleteAccessKey, PutAccessKey, SetKeyStatus, command};
 use lakeport_types::parse_duration;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -26,8 +23,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::DELETE_ACCESS_KEY, remove)
 }
 
-/// Names the one sealing key of a store; rotation brings others.
-pub(crate) const SEALING_KEY_ID: &str = "1";
 /// Shortest secret a caller may choose, in characters (S3 clients ask for 8).
 const SECRET_MIN: usize = 8;
 
@@ -70,18 +65,15 @@ async fn create(
             Some(admin.gateway.clock().wall().plus(life))
         }
     };
-    let ciphertext = admin
+    let sealed = admin
         .gateway
         .sealer()
-        .seal(&access_key_purpose(&id), secret.as_bytes());
+        .sealed(&access_key_purpose(&id), secret.as_bytes());
     let command = command::Kind::PutAccessKey(PutAccessKey {
         key: Some(AccessKeyRow {
             access_key_id: id.clone(),
             user: user.clone(),
-            secret: Some(Sealed {
-                key_id: SEALING_KEY_ID.to_owned(),
-                ciphertext: Bytes::from(ciphertext),
-            }),
+            secret: Some(sealed),
             enabled: true,
             description: spec.description,
             expires_ms: expires.map_or(0, |at| at.0),

@@ -10,6 +10,7 @@
 
 mod access_keys;
 mod authority;
+mod backups;
 mod cluster;
 mod condition;
 mod drives;
@@ -32,6 +33,7 @@ mod upkeep;
 mod users;
 
 pub use authority::AuthorityRotation;
+pub use backups::{BackupService, SealingKeyRotation};
 pub use cluster::{
     Behind, Debts, DriveSpace, GroupBoard, GroupStanding, Outlook, Standings, Strength,
     against_stopping,

@@ -1,6 +1,7 @@
 //! The router, and the state that handlers share.
 
 use crate::authority::{self, AuthorityRotation};
+use crate::backups::{self, BackupService, SealingKeyRotation};
 use crate::cluster::{self, DriveSpace, GroupBoard};
 use crate::error::AdminError;
 use crate::jobs::JobBoard;
@@ -72,6 +73,10 @@ pub struct AdminSettings {
     pub is_suspect: Suspicion,
     /// Exchanges the authority that certifies nodes; none where there is one node.
     pub authority: Option<Arc<dyn AuthorityRotation>>,
+    /// Makes backups.
+    pub backups: Arc<dyn BackupService>,
+    /// Rotates the sealing key.
+    pub sealing_key: Arc<dyn SealingKeyRotation>,
 }
 
 /// State of the handlers.
@@ -88,6 +93,8 @@ pub struct Admin {
     pub(crate) groups: Arc<dyn GroupBoard>,
     pub(crate) is_suspect: Suspicion,
     pub(crate) authority: Option<Arc<dyn AuthorityRotation>>,
+    pub(crate) backups: Arc<dyn BackupService>,
+    pub(crate) sealing_key: Arc<dyn SealingKeyRotation>,
 }
 
 impl Admin {
@@ -110,6 +117,7 @@ pub fn router(settings: AdminSettings) -> Router {
     let routes = Routes::new(Arc::clone(&settings.gateway))
         .with(access_keys::routes)
         .with(authority::routes)
+        .with(backups::routes)
         .with(cluster::routes)
         .with(drives::routes)
         .with(identity_providers::routes)
@@ -135,6 +143,8 @@ pub fn router(settings: AdminSettings) -> Router {
         groups: settings.groups,
         is_suspect: settings.is_suspect,
         authority: settings.authority,
+        backups: settings.backups,
+        sealing_key: settings.sealing_key,
     };
     routes.finish(admin)
 }

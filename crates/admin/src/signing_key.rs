@@ -1,19 +1,17 @@
 //! The key that signs URLs of shared files, and its exchange for a new one.
 
-use crate::access_keys::SEALING_KEY_ID;
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::State;
-use bytes::Bytes;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, signing_key_has_ended, signing_key_purpose};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::SigningKey;
 use lakeport_proto::control::{
-    AddSigningKey, RemoveSigningKey, Sealed, SetSigningKeyState, SigningKeyState, command,
+    AddSigningKey, RemoveSigningKey, SetSigningKeyState, SigningKeyState, command,
 };
 use std::time::Duration;
 
@@ -79,13 +77,10 @@ async fn add(admin: &Admin, number: u64) -> Result<u64, AdminError> {
     let mut secret = [0; 32];
     admin.gateway.random().fill(&mut secret);
     let sealer = admin.gateway.sealer();
-    let ciphertext = sealer.seal(&signing_key_purpose(number), &secret);
+    let sealed = sealer.sealed(&signing_key_purpose(number), &secret);
     let command = command::Kind::AddSigningKey(AddSigningKey {
         number,
-        secret: Some(Sealed {
-            key_id: SEALING_KEY_ID.to_owned(),
-            ciphertext: Bytes::from(ciphertext),
-        }),
+        secret: Some(sealed),
     });
     admin.propose(command, &number.to_string()).await?;
     Ok(number)

@@ -14,7 +14,8 @@ use crate::rights::{Name, On};
 use lakeport_gateway::Sealer;
 use lakeport_iam::Action as A;
 use lakeport_object::{ListObjects, ListVersions};
-use lakeport_types::{Secret, TimestampMs};
+use lakeport_types::TimestampMs;
+use std::sync::Arc;
 use std::time::Duration;
 use uuid::{Builder, Uuid};
 
@@ -29,13 +30,13 @@ const MINUTE_MS: u64 = 60_000;
 /// Makes and knows the UUIDs of staged tables: three bytes for the minute, three by chance, and a keyed hash
 /// of these, the principal and the place. 74 bits of it are left beside what makes a UUID one of version 4.
 pub(crate) struct Claims {
-    key: Secret<[u8; 32]>,
+    sealer: Arc<Sealer>,
 }
 
 impl Claims {
-    pub(crate) fn new(sealer: &Sealer) -> Self {
+    pub(crate) fn new(sealer: &Arc<Sealer>) -> Self {
         Self {
-            key: sealer.derive("places of staged tables"),
+            sealer: Arc::clone(sealer),
         }
     }
 
@@ -67,7 +68,8 @@ impl Claims {
     }
 
     fn uuid(&self, start: [u8; 6], principal: &str, place: &Place) -> Uuid {
-        let mut hasher = blake3::Hasher::new_keyed(self.key.expose());
+        let key = self.sealer.derive("places of staged tables");
+        let mut hasher = blake3::Hasher::new_keyed(key.expose());
         hasher.update(&start);
         hasher.update(&(principal.len() as u64).to_le_bytes());
         hasher.update(principal.as_bytes());
@@ -192,12 +194,14 @@ impl Asked {
 mod tests {
     use super::*;
     use lakeport_env::SeededRandom;
-    use std::sync::Arc;
 
     #[test]
     fn a_claim_is_for_one_principal_one_place_and_a_day() {
         let random = Arc::new(SeededRandom::new(1));
-        let claims = Claims::new(&Sealer::new(&Secret::new([7; 32]), random));
+        let claims = Claims::new(&Arc::new(Sealer::new(
+            &lakeport_types::Secret::new([7; 32]),
+            random,
+        )));
         let place = |url| Place::parse(url).unwrap();
         // The last minute before the three bytes begin anew.
         let then = TimestampMs(0x0200_0000 * MINUTE_MS - 1);

@@ -129,7 +129,8 @@ fn given_or_read(
         given
     };
     if text.is_empty() {
-        let remedy = "pass it as an argument, or on standard input: KEY on one line, SECRET on the next";
+        let remedy =
+            "pass it as an argument, or on standard input: KEY on one line, SECRET on the next";
         return Err(ClientError::usage(format!("the {what} is missing"), remedy));
     }
     Ok(text)

@@ -41,6 +41,35 @@ impl Drive {
         })
     }
 
+    /// Forgets the epochs of groups that a restore has removed from the map, so that their IDs can be used again.
+    ///
+    /// # Durability
+    /// As [`Drive::set_epochs`].
+    pub fn forget_epochs<'a>(
+        &'a self,
+        groups: &'a [PlacementGroupId],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut superblock = self.superblock.lock().await;
+            let mut next = superblock.current().epochs.clone();
+            next.retain(|group, _| !groups.contains(group));
+            if next != superblock.current().epochs {
+                self.health.check_writable()?;
+                let table = next.clone();
+                superblock
+                    .update(&self.device, |s| s.epochs = table)
+                    .await?;
+                *self.epochs.write() = next;
+            }
+            Ok(())
+        })
+    }
+
+    /// Every group that the drive was told an epoch of, with the latest one.
+    pub fn epochs(&self) -> Vec<(PlacementGroupId, u64)> {
+        self.epochs.read().clone().into_iter().collect()
+    }
+
     /// As [`Drive::set_epochs`], for one group.
     pub fn set_epoch(
         &self,

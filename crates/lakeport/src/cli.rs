@@ -102,7 +102,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, Box::pin(client::alias::run(args, &context))),
         Command::Table(args) => client::run(out, Box::pin(client::table::run(args, &context))),
-        Command::Admin(args) => client::run(out, Box::pin(client::admin::run(args, &context))),
+        Command::Admin(args) => client::run(
+            out,
+            Box::pin(client::admin::run(args, &context, &server::LocalRestorer)),
+        ),
     };
     ExitCode::from(code)
 }

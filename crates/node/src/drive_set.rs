@@ -84,6 +84,14 @@ impl DriveSet {
         &self.shards
     }
 
+    /// The open drives and their paths.
+    pub(crate) fn open_drives(&self) -> Vec<(DriveId, Layout)> {
+        let state = self.state.lock();
+        let open = state.open.iter();
+        open.map(|(id, place)| (*id, place.layout.clone()))
+            .collect()
+    }
+
     /// From now on there is a drive at this path too.
     pub(crate) fn watch(&self, layout: &Layout) {
         let mut layouts = self.layouts.lock();

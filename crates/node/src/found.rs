@@ -2,17 +2,18 @@
 
 use crate::cluster::{AUTHORITY, Package, PackageDrive, authority_name};
 use crate::layout::{Layout, make_dir};
-use crate::secrets::{made_root, new_sealing_key};
+use crate::sealing::SealingKeys;
+use crate::secrets::made_root;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use lakeport_cluster::n_voters;
 use lakeport_env::Randomness;
-use lakeport_gateway::{Sealer, access_key_purpose, signing_key_purpose};
+use lakeport_gateway::{access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_placement::{DrivePlace, build_groups, default_geometry, group_count, promised};
 use lakeport_proto::control::{
     DriveRow, Found, IndexGroupRow, IndexGroupState, NodeRow, PlacementGroupRow,
-    PlacementGroupState, PoolRow, Position, RootKey, Sealed, SealedSecretRow,
+    PlacementGroupState, PoolRow, Position, RootKey, SealedSecretRow,
 };
 use lakeport_rpc::Authority;
 use lakeport_types::{ClusterId, DriveId, NodeId, Secret};
@@ -23,8 +24,6 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const POOL: u32 = 1;
-/// The one sealing key of a store; rotation brings others.
-const SEALING_KEY_ID: &str = "1";
 
 /// A drive that a node offers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +44,7 @@ pub(crate) struct NewNode {
 /// A store about to be: what is decided before anything is written.
 pub(crate) struct NewStore {
     pub(crate) cluster: ClusterId,
-    sealing_key: Secret<[u8; 32]>,
+    sealing_key: SealingKeys,
     command: Found,
     /// Credentials made here, to be shown once.
     made_root: Option<(String, Secret<String>)>,
@@ -77,18 +76,14 @@ pub(crate) fn plan(
     cluster: ClusterId,
     random: &Arc<dyn Randomness>,
 ) -> Result<NewStore> {
-    let sealing_key = new_sealing_key(random.as_ref());
-    let sealer = Sealer::new(&sealing_key, Arc::clone(random));
+    let sealing_key = SealingKeys::generate(random.as_ref());
+    let sealer = Arc::clone(sealing_key.sealer());
     let mut signing_secret = [0; 32];
     random.fill(&mut signing_secret);
     let made = make_root.then(|| made_root(random.as_ref()));
     let root_key = made.as_ref().map(|(user, password)| RootKey {
         access_key_id: user.clone(),
-        secret: Some(seal(
-            &sealer,
-            &access_key_purpose(user),
-            password.expose().as_bytes(),
-        )),
+        secret: Some(sealer.sealed(&access_key_purpose(user), password.expose().as_bytes())),
     });
     let authority = Authority::new(&authority_name(cluster))?;
     let new_drive = |offer: &DriveOffer| PackageDrive {
@@ -114,10 +109,10 @@ pub(crate) fn plan(
         index_groups: index_groups(n_index_groups, nodes.len()),
         sealed_secrets: vec![SealedSecretRow {
             name: AUTHORITY.to_owned(),
-            secret: Some(seal(&sealer, AUTHORITY, authority.key().expose())),
+            secret: Some(sealer.sealed(AUTHORITY, authority.key().expose())),
             ..SealedSecretRow::default()
         }],
-        signing_key: Some(seal(&sealer, &signing_key_purpose(1), &signing_secret)),
+        signing_key: Some(sealer.sealed(&signing_key_purpose(1), &signing_secret)),
         root_key,
         ..Found::default()
     };
@@ -238,13 +233,6 @@ pub(crate) fn capacity(layout: &Layout) -> Result<u64> {
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
 }
 
-fn seal(sealer: &Sealer, purpose: &str, secret: &[u8]) -> Sealed {
-    Sealed {
-        key_id: SEALING_KEY_ID.to_owned(),
-        ciphertext: Bytes::from(sealer.seal(purpose, secret)),
-    }
-}
-
 fn bytes_of(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
@@ -255,7 +243,7 @@ impl NewStore {
         Package {
             cluster: self.cluster,
             node: node_at(place),
-            sealing_key: hex::encode(self.sealing_key.expose()),
+            sealing_key: self.sealing_key.encode(),
             command: hex::encode(self.command.encode_to_vec()),
             drives: self.drives[place].clone(),
             joins: false,

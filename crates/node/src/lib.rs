@@ -4,6 +4,7 @@
 
 mod address;
 mod args;
+mod backup;
 mod banner;
 mod budgets;
 mod cluster;
@@ -25,6 +26,8 @@ mod machine;
 mod notify;
 mod recover;
 mod replace;
+mod restore;
+mod sealing;
 mod secrets;
 mod service;
 mod setup;
@@ -36,6 +39,7 @@ mod watchdog;
 pub use args::ServerArgs;
 pub use leave::{code_of, leave};
 pub use recover::{RecoverArgs, recover};
+pub use restore::LocalRestorer;
 pub use start::run;
 
 /// The state of a drive as operators read it.

@@ -5,7 +5,7 @@ use crate::drive_set::DriveSet;
 use crate::found::{capacity, drive_row};
 use crate::founded::Founded;
 use crate::layout::{Layout, Occupancy, make_dir};
-use crate::secrets::write_sealing_key;
+use crate::sealing::{SealingKeys, write_sealing_key};
 use crate::setup::remember;
 use crate::store::Opener;
 use anyhow::Context;
@@ -19,7 +19,7 @@ use lakeport_metadata::control::{ControlView, Drive, basis_revision};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{self, AddDrive, ReplaceDrive, command, outcome};
 use lakeport_rpc::Peers;
-use lakeport_types::{ClusterId, DriveId, ErrorClass, HasClass, NodeId, Secret};
+use lakeport_types::{ClusterId, DriveId, ErrorClass, HasClass, NodeId};
 use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -36,7 +36,7 @@ pub(crate) struct Replacer {
     pub(crate) drives: Arc<DriveSet>,
     pub(crate) upkeep: Upkeep,
     pub(crate) random: Arc<dyn Randomness>,
-    pub(crate) sealing_key: Secret<[u8; 32]>,
+    pub(crate) sealing_key: SealingKeys,
     pub(crate) kv: Arc<MirroredKv>,
     /// Plain folders are drives here.
     pub(crate) allow_folders: bool,

@@ -1,6 +1,7 @@
 //! Everything that runs behind the door of a node, wired together.
 
 use crate::address;
+use crate::backup::Backups;
 use crate::banner::Banner;
 use crate::cluster::{ClusterDuties, ClusterJobs, Links, Member, NodeService, Others, Rotation};
 use crate::debt_watch::watch_debts;
@@ -9,13 +10,14 @@ use crate::drive_watch::{Watch, places};
 use crate::health::NodeHealth;
 use crate::notify::{self, notify};
 use crate::replace::Replacer;
+use crate::restore::sweep_after_restore;
+use crate::sealing::KeyRotation;
 use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
 use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
 use lakeport_cluster::NodeIdentity;
 use lakeport_gateway::{
-    BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, Sealer,
-    TlsReloader,
+    BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, TlsReloader,
 };
 use lakeport_heal::{Duties, Everything, Upkeep};
 use lakeport_maintenance::Maintenance;
@@ -41,6 +43,8 @@ pub(crate) struct Service {
     health: Arc<NodeHealth>,
     upkeep: Upkeep,
     maintenance: Maintenance,
+    backups: Backups,
+    key_rotation: Arc<KeyRotation>,
     doors: Doors,
     /// In a cluster: the other nodes, and the drives of all.
     links: Option<Arc<Links>>,
@@ -102,7 +106,11 @@ impl Service {
             let (cluster, node) = (store.cluster, store.node.node());
             setup.member(NodeIdentity { cluster, node }, &store.sealing_key)
         });
+        let backups = Backups::new(setup, &store, &engine);
+        let key_rotation = KeyRotation::new(setup, &store);
         let admin = lakeport_admin::router(AdminSettings {
+            backups: Arc::new(backups.clone()),
+            sealing_key: key_rotation.clone(),
             gateway: Arc::clone(&gateway),
             tables,
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
@@ -146,6 +154,8 @@ impl Service {
             health,
             upkeep,
             maintenance,
+            backups,
+            key_rotation,
             doors,
             links,
             listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
@@ -183,7 +193,13 @@ impl Service {
         background.spawn(Arc::clone(&self.health).watch_votes());
         let upkeep = self.upkeep.clone();
         background.spawn(async move { upkeep.run().await });
+        self.key_rotation
+            .follow(&first_view(&self.store).await?)
+            .await?;
         background.spawn(self.maintenance.run());
+        background.spawn(self.key_rotation.run());
+        background.spawn(self.backups.run());
+        background.spawn(sweep_after_restore(&self.store));
         if let Some(tls) = tls {
             background.spawn(tls.watch());
         }
@@ -312,12 +328,11 @@ fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Ar
         sharing_endpoint: sharing_endpoint()?,
         ca_file: setup.args.ca_file.clone(),
     };
-    let sealer = Sealer::new(&store.sealing_key, Arc::clone(setup.random));
     let deps = lakeport_gateway::Deps {
         metadata: store.node.client(),
         clock: Arc::clone(setup.clock),
         random: Arc::clone(setup.random),
-        sealer: Arc::new(sealer),
+        sealer: Arc::clone(store.sealing_key.sealer()),
         root,
     };
     Ok(Gateway::new(settings, deps))

@@ -10,7 +10,7 @@ use crate::found::{self, NewNode};
 use crate::founded::Founded;
 use crate::founding::Founding;
 use crate::layout::{Layout, make_dir};
-use crate::secrets::{read_sealing_key, write_sealing_key};
+use crate::sealing::{SealingKeys, read_sealing_key, write_sealing_key};
 use crate::start::Choices;
 use crate::store::Opener;
 use anyhow::{Context, Result, bail};
@@ -19,7 +19,7 @@ use lakeport_cluster::{
     ClusterNode, NoPeers, NodeIdentity, PeerService, PeerTransport, RpcTransport, Stored,
 };
 use lakeport_env::{Clock, Randomness};
-use lakeport_gateway::{RootCredentials, Sealer, access_key_purpose};
+use lakeport_gateway::{RootCredentials, access_key_purpose};
 use lakeport_kv::MirroredKv;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::FEATURE_LEVEL;
@@ -46,7 +46,7 @@ pub(crate) struct Store {
     pub(crate) node: Arc<ClusterNode>,
     pub(crate) kv: Arc<MirroredKv>,
     pub(crate) drives: Arc<DriveSet>,
-    pub(crate) sealing_key: Secret<[u8; 32]>,
+    pub(crate) sealing_key: SealingKeys,
     pub(crate) cluster: ClusterId,
 }
 
@@ -165,9 +165,7 @@ impl Setup<'_> {
         let mut begun = Founding::new(package.cluster, &mounts, &self.args.meta_dir)?;
         begun.joins = package.joins;
         begun.begin(layouts, &self.args.meta_dir)?;
-        let mut sealing_key = [0; 32];
-        hex::decode_to_slice(&package.sealing_key, &mut sealing_key).context("sealing key")?;
-        let sealing_key = Secret::new(sealing_key);
+        let sealing_key = SealingKeys::decode(&package.sealing_key)?;
         if package.drives.len() != layouts.len() {
             bail!("the bootstrap plan does not match this node's drives");
         }
@@ -226,12 +224,12 @@ impl Setup<'_> {
     }
 
     /// Who this node is to the others.
-    pub(crate) fn member(&self, identity: NodeIdentity, key: &Secret<[u8; 32]>) -> Member {
+    pub(crate) fn member(&self, identity: NodeIdentity, key: &SealingKeys) -> Member {
         let NodeIdentity { cluster, node } = identity;
         Member {
             cluster,
             node,
-            sealer: Arc::new(Sealer::new(key, Arc::clone(self.random))),
+            sealer: Arc::clone(key.sealer()),
             clock: Arc::clone(self.clock),
         }
     }
@@ -324,7 +322,7 @@ impl Setup<'_> {
              defaults, and stores none\n  \
              fix: set LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD",
         )?;
-        let sealer = Sealer::new(&store.sealing_key, Arc::clone(self.random));
+        let sealer = store.sealing_key.sealer();
         let secret = sealer.open(&access_key_purpose(&key.id), &key.sealed_secret)?;
         let secret = String::from_utf8(secret.expose().clone())?;
         Ok(RootCredentials {

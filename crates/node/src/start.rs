@@ -111,7 +111,7 @@ fn log_filter(asked: Option<String>) -> String {
 }
 
 /// Segments, tables of RocksDB and connections are files: as many as the system gives.
-fn raise_file_limit() {
+pub(crate) fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {

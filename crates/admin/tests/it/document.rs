@@ -257,7 +257,10 @@ async fn bodies_are_as_the_document_says() {
     let requests = requests(&issuer).into_iter();
     let requests =
         requests.map(|(method, route, path, body)| (method, route, path.to_owned(), body));
-    for (method, route, path, body) in requests.chain(membership()) {
+    for (method, route, path, body) in requests
+        .chain(membership())
+        .chain(crate::backups::requests())
+    {
         let at = format!("{method} {route}");
         let operation = &document["paths"][route][method.to_lowercase()];
         let answer = world.done("root", method, &path, &body).await;

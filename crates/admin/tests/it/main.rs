@@ -1,6 +1,7 @@
 //! The API over a store in memory.
 #![allow(clippy::unwrap_used, reason = "helpers of a test binary")]
 
+mod backups;
 mod cluster;
 mod document;
 mod expansion;

@@ -178,6 +178,8 @@ impl World {
             is_suspect: Arc::new(|node| node == NodeId(9)),
             control_voters: Arc::new(move || (1..=n_nodes.min(3)).map(NodeId).collect()),
             authority: Some(Arc::new(Rotated)),
+            backups: Arc::new(crate::backups::Empty),
+            sealing_key: Arc::new(crate::backups::Empty),
         });
         Self {
             router,

@@ -73,6 +73,16 @@ enum Verb {
         #[arg(long)]
         end_urls: bool,
     },
+    #[command(
+        before_help = "Examples:\n  lakeport admin cluster rotate-sealing-key here",
+        after_help = "All nodes must be up. Temporary credentials and catalog bearer tokens end; access keys, share \
+                      tokens and file URLs keep working."
+    )]
+    /// Rotate the key that encrypts the store's secrets
+    RotateSealingKey {
+        /// Alias of the store
+        alias: String,
+    },
     #[command(flatten)]
     Groups(groups::GroupVerb),
 }
@@ -97,6 +107,7 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
             );
             context.out.done("AuthorityRotated", &rotated, &done)
         }
+        Verb::RotateSealingKey { alias } => rotate_sealing_key(&alias, context).await,
         Verb::RotateSigningKey { alias, end_urls } => {
             let api = context.api(&parse_alias(&alias)?)?;
             let request = api::SigningKeyRotation { end_urls };
@@ -127,6 +138,22 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
                 .result("Expansion", &plan, || expansion_text(&plan, apply))
         }
     }
+}
+
+async fn rotate_sealing_key(alias: &str, context: &Context) -> Result<(), ClientError> {
+    let api = context.api(&parse_alias(alias)?)?;
+    let rotated = api.call(&api::ROTATE_SEALING_KEY, [], &()).await?;
+    if !rotated.nodes_behind.is_empty() {
+        let nodes = super::list_text(&rotated.nodes_behind);
+        let text = format!(
+            "these nodes have not yet deleted the old key from all drives, and keep trying: {nodes}"
+        );
+        context.out.warning(&text);
+    }
+    let key = &rotated.key_id;
+    let done =
+        format!("Key '{key}' now seals all secrets. Earlier temporary credentials have ended.");
+    context.out.done("SealingKeyRotated", &rotated, &done)
 }
 
 /// Cluster status with the running jobs.

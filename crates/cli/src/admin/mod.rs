@@ -1,5 +1,6 @@
 //! `lakeport admin`: the operators' nouns, over the routes of the admin API.
 
+mod backup;
 mod cluster;
 mod config;
 mod drive;
@@ -17,6 +18,7 @@ mod user;
 
 use super::{ClientError, Context};
 use clap::{Args, Subcommand};
+use lakeport_backup::restore::Restorer;
 use serde_json::Value;
 use std::io::Read;
 
@@ -68,12 +70,18 @@ enum Noun {
     Drive(upkeep::DriveArgs),
     /// Manage heal, scrub and rebalance jobs
     Job(job::JobArgs),
+    /// Back up and restore the metadata
+    Backup(backup::BackupArgs),
     /// Print a load balancer configuration for the current nodes
     LbConfig(lb_config::LbConfigArgs),
 }
 
 /// Runs a `lakeport admin` command.
-pub async fn run(args: AdminArgs, context: &Context) -> Result<(), ClientError> {
+pub async fn run(
+    args: AdminArgs,
+    context: &Context,
+    restorer: &dyn Restorer,
+) -> Result<(), ClientError> {
     match args.noun {
         Noun::Info { alias } => info::run(&alias, context).await,
         Noun::User(args) => user::run(args, context).await,
@@ -87,6 +95,7 @@ pub async fn run(args: AdminArgs, context: &Context) -> Result<(), ClientError> 
         Noun::Node(args) => node::run(args, context).await,
         Noun::Drive(args) => upkeep::drive(args, context).await,
         Noun::Job(args) => job::run(args, context).await,
+        Noun::Backup(args) => Box::pin(backup::run(args, context, restorer)).await,
         Noun::LbConfig(args) => lb_config::run(args, context).await,
     }
 }

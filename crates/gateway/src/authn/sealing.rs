@@ -5,9 +5,12 @@
 //! `01 | nonce (12 bytes) | ciphertext and tag`. The associated data names what is sealed, so that a
 //! sealed value can't be moved to another place.
 
+use arc_swap::ArcSwap;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use lakeport_env::Randomness;
+use lakeport_metadata::control::FIRST_SEALING_KEY;
+use lakeport_proto::control::Sealed;
 use lakeport_types::Secret;
 use std::sync::Arc;
 
@@ -20,31 +23,61 @@ const DERIVED: &[u8] = b"lakeport keys from the sealing key 1";
 #[error("a stored secret can't be decrypted with this store's sealing key")]
 pub struct SealError;
 
-/// Seals and opens secrets with one key.
+/// Seals secrets with the current key, and opens them with any key of a rotation in progress.
 pub struct Sealer {
-    key: LessSafeKey,
-    derived: Prk,
+    /// Never empty. The first one is current.
+    keys: ArcSwap<Vec<Key>>,
     random: Arc<dyn Randomness>,
 }
 
-impl Sealer {
-    /// A sealer with a 256-bit key.
-    pub fn new(key: &Secret<[u8; 32]>, random: Arc<dyn Randomness>) -> Self {
-        let derived = Salt::new(HKDF_SHA256, DERIVED).extract(key.expose());
-        let key = UnboundKey::new(&AES_256_GCM, key.expose()).expect("the key has 32 bytes");
+struct Key {
+    id: String,
+    cipher: LessSafeKey,
+    derived: Prk,
+}
+
+impl Key {
+    fn new(id: &str, key: &Secret<[u8; 32]>) -> Self {
+        let cipher = UnboundKey::new(&AES_256_GCM, key.expose()).expect("the key has 32 bytes");
         Self {
-            key: LessSafeKey::new(key),
-            derived,
+            id: id.to_owned(),
+            cipher: LessSafeKey::new(cipher),
+            derived: Salt::new(HKDF_SHA256, DERIVED).extract(key.expose()),
+        }
+    }
+}
+
+impl Sealer {
+    /// A sealer with a store's first key, of 256 bits.
+    pub fn new(key: &Secret<[u8; 32]>, random: Arc<dyn Randomness>) -> Self {
+        Self {
+            keys: ArcSwap::from_pointee(vec![Key::new(FIRST_SEALING_KEY, key)]),
             random,
         }
     }
 
+    /// Replaces the keys, given with their IDs. The first one becomes current.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn set_keys(&self, keys: &[(String, Secret<[u8; 32]>)]) {
+        assert!(!keys.is_empty(), "a sealer has a current key");
+        let keys = keys.iter().map(|(id, key)| Key::new(id, key));
+        self.keys.store(Arc::new(keys.collect()));
+    }
+
+    /// The ID of the current key.
+    pub fn key_id(&self) -> String {
+        self.keys.load()[0].id.clone()
+    }
+
     /// A key of its own for `purpose`: the same on every node of the store, and nothing of the sealing
-    /// key follows from it.
+    /// key follows from it. It changes when the sealing key is rotated, so derive it for each use.
     pub fn derive(&self, purpose: &str) -> Secret<[u8; 32]> {
         let mut key = [0; 32];
         let info = [purpose.as_bytes()];
-        let made = self.derived.expand(&info, HKDF_SHA256);
+        let keys = self.keys.load();
+        let made = keys[0].derived.expand(&info, HKDF_SHA256);
         made.and_then(|okm| okm.fill(&mut key))
             .expect("one block of SHA-256 can be had");
         Secret::new(key)
@@ -52,10 +85,23 @@ impl Sealer {
 
     /// Seals `secret` for the place named `purpose`, such as `access-key/AKIA…`.
     pub fn seal(&self, purpose: &str, secret: &[u8]) -> Vec<u8> {
+        self.seal_with(&self.keys.load()[0], purpose, secret)
+    }
+
+    /// As [`Self::seal`], in the form that control state stores.
+    pub fn sealed(&self, purpose: &str, secret: &[u8]) -> Sealed {
+        let keys = self.keys.load();
+        Sealed {
+            key_id: keys[0].id.clone(),
+            ciphertext: self.seal_with(&keys[0], purpose, secret).into(),
+        }
+    }
+
+    fn seal_with(&self, key: &Key, purpose: &str, secret: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         self.random.fill(&mut nonce);
         let mut sealed = secret.to_vec();
-        self.key
+        key.cipher
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(purpose.as_bytes()),
@@ -76,13 +122,13 @@ impl Sealer {
             return Err(SealError);
         }
         let (nonce, body) = rest.split_at(NONCE_LEN);
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError)?;
-        let mut body = body.to_vec();
-        let plain = self
-            .key
-            .open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut body)
-            .map_err(|_| SealError)?;
-        Ok(Secret::new(plain.to_vec()))
+        let open = |key: &Key| {
+            let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+            let (mut body, purpose) = (body.to_vec(), Aad::from(purpose.as_bytes()));
+            let plain = key.cipher.open_in_place(nonce, purpose, &mut body).ok()?;
+            Some(Secret::new(plain.to_vec()))
+        };
+        self.keys.load().iter().find_map(open).ok_or(SealError)
     }
 }
 

@@ -19,7 +19,9 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key, sign};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use lakeport_metadata::control::FIRST_SEALING_KEY;
 use lakeport_types::MAX_KEY_BYTES;
+use std::sync::Arc;
 
 /// The folder, in that of a Delta table, of all that clients of Iceberg are shown of it. Tools that clean up after Delta
 /// tables leave hidden folders alone.
@@ -32,11 +34,16 @@ const ENDING: &str = ".parquet";
 const CHECK_LEN: usize = 16;
 
 /// Makes names of files, and reads them.
-pub struct FileNames(Key);
+pub struct FileNames(Arc<Sealer>);
 
 impl FileNames {
-    pub(crate) fn new(sealer: &Sealer) -> Self {
-        Self(Key::new(HMAC_SHA256, sealer.derive(PURPOSE).expose()))
+    pub(crate) fn new(sealer: &Arc<Sealer>) -> Self {
+        Self(Arc::clone(sealer))
+    }
+
+    /// The ID of the sealing key that names depend on, if it was ever rotated. Names made with another key are void.
+    pub fn rotated_key(&self) -> Option<String> {
+        Some(self.0.key_id()).filter(|id| id != FIRST_SEALING_KEY)
     }
 
     /// The name of a file, by its key. `None` if it does not lie in the folder of the table, or the name would be too long
@@ -67,7 +74,8 @@ impl FileNames {
 
     fn check(&self, bucket: &str, folder: &str, path: &str) -> [u8; CHECK_LEN] {
         let text = [bucket, folder, path].join("\0");
-        let tag = sign(&self.0, text.as_bytes());
+        let key = Key::new(HMAC_SHA256, self.0.derive(PURPOSE).expose());
+        let tag = sign(&key, text.as_bytes());
         let mut check = [0; CHECK_LEN];
         check.copy_from_slice(&tag.as_ref()[..CHECK_LEN]);
         check
@@ -94,11 +102,10 @@ mod tests {
     use lakeport_env::SeededRandom;
     use lakeport_types::Secret;
     use proptest::prelude::*;
-    use std::sync::Arc;
 
     fn names(key: u8) -> FileNames {
         let random = Arc::new(SeededRandom::new(1));
-        FileNames::new(&Sealer::new(&Secret::new([key; 32]), random))
+        FileNames::new(&Arc::new(Sealer::new(&Secret::new([key; 32]), random)))
     }
 
     #[test]

@@ -172,6 +172,8 @@ actions! {
     ServiceRestart = "admin:ServiceRestart",
     /// Rotating URL signing keys and other keys of the cluster.
     KeyRotate = "admin:KeyRotate",
+    /// Configuring, creating and reading backups. A backup contains every secret of the store.
+    Backup = "admin:Backup",
 
     // Identity.
     /// Making users and changing them.

@@ -4,6 +4,7 @@ use super::super::found::drive_row;
 use super::Formed;
 use super::join::{Host, Package, Welcome, Wish};
 use super::keyring::AUTHORITIES;
+use crate::sealing::SealingKeys;
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_metadata::control::ClusterMap;
@@ -11,7 +12,7 @@ use lakeport_metadata::{Freshness, MetadataClient, MetadataError};
 use lakeport_proto::control::{
     AddNode, Found, NodeRow, NodeState, Reason, Sealed, SealedSecretRow, command, outcome,
 };
-use lakeport_types::{ClusterId, NodeId, Secret};
+use lakeport_types::{ClusterId, NodeId};
 use prost::Message;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use std::sync::Arc;
 pub(crate) struct Admission {
     pub(crate) cluster: ClusterId,
     pub(crate) metadata: Arc<dyn MetadataClient>,
-    pub(crate) sealing_key: Secret<[u8; 32]>,
+    pub(crate) sealing_key: SealingKeys,
 }
 
 impl Admission {
@@ -119,7 +120,7 @@ impl Host for Admission {
         Ok(Welcome::Taken(Box::new(Package {
             cluster: self.cluster,
             node,
-            sealing_key: hex::encode(self.sealing_key.expose()),
+            sealing_key: self.sealing_key.encode(),
             command: hex::encode(introduction.encode_to_vec()),
             drives: wish.drives,
             joins: true,

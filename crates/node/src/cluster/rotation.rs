@@ -90,9 +90,10 @@ impl Rotation {
     fn new_key(&self, like: &Row) -> Result<Row, AdminError> {
         let made = Authority::new(&authority_name(self.member.cluster));
         let made = made.map_err(|e| refuse("NoAuthority", &e.to_string()))?;
-        let key = self.member.sealer.seal(AUTHORITY, made.key().expose());
+        let key = self.member.sealer.sealed(AUTHORITY, made.key().expose());
         Ok(Row {
-            key: key.into(),
+            key: key.ciphertext,
+            sealed_by: key.key_id,
             ..like.clone()
         })
     }

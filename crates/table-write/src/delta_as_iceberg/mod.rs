@@ -140,6 +140,14 @@ fn number(digest: &str) -> u64 {
 }
 
 impl ShownTable {
+    /// The same for a store whose sealing key was rotated. File names depend on that key, so nothing that was written
+    /// with another one is found or taken over.
+    #[must_use]
+    pub fn for_key(self, key_id: &str) -> Self {
+        let layout = digest(&[&self.layout, key_id]);
+        Self { layout, ..self }
+    }
+
     /// Names what is written down of it, and the folder for that: the same on every node, and never the same for anything
     /// else. Names of later versions come behind those of earlier ones.
     pub fn name(&self) -> String {

@@ -54,6 +54,10 @@ impl State {
             )));
         }
         let shown = ShownTable::of(&snapshot).map_err(|error| unreadable(&error))?;
+        let shown = match door.gateway.file_names().rotated_key() {
+            Some(key_id) => shown.for_key(&key_id),
+            None => shown,
+        };
         let file = place.join(&format!("{}.json", shown.name()));
         Ok(Self {
             table: table.clone(),

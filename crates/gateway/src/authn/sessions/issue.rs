@@ -158,7 +158,7 @@ impl Gateway {
             None => return Err(SessionError::NotAllowed),
         };
         let holder = self.lasting_credential(&claims.parent).await?;
-        claims.parent_check = self.sessions.keys.check_of(&holder.secret);
+        claims.parent_check = self.sessions.keys().check_of(&holder.secret);
         self.sealed(&claims)
     }
 
@@ -200,7 +200,7 @@ impl Gateway {
     }
 
     fn sealed(&self, claims: &Claims) -> Result<TemporaryCredentials, SessionError> {
-        let keys = &self.sessions.keys;
+        let keys = self.sessions.keys();
         let session_token = keys.seal(claims).ok_or(SessionError::NameTooLong)?;
         Ok(TemporaryCredentials {
             access_key: claims.id.access_key_id(),

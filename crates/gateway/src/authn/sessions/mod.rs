@@ -40,8 +40,8 @@ const OPENED: usize = 1_024;
 
 /// What the gateway knows of sessions: how to make and read them.
 pub(crate) struct Sessions {
-    keys: SessionKeys,
-    /// By the hash of the token.
+    sealer: Arc<Sealer>,
+    /// By the hash of the token and the key that opened it.
     opened: Cache<[u8; 32], Arc<Opened>>,
 }
 
@@ -52,21 +52,27 @@ struct Opened {
 }
 
 impl Sessions {
-    pub(crate) fn new(sealer: &Sealer) -> Self {
+    pub(crate) fn new(sealer: &Arc<Sealer>) -> Self {
         Self {
-            keys: SessionKeys::new(&sealer.derive(PURPOSE)),
+            sealer: Arc::clone(sealer),
             opened: Cache::new(OPENED),
         }
     }
 
+    /// They follow the sealing key, so its rotation ends all sessions.
+    fn keys(&self) -> SessionKeys {
+        SessionKeys::new(&self.sealer.derive(PURPOSE))
+    }
+
     /// Reads a token; `None` unless this store has made it.
     fn open(&self, token: &str) -> Option<Arc<Opened>> {
-        let hash = digest(&SHA256, token.as_bytes());
+        let key = self.sealer.derive(PURPOSE);
+        let hash = digest(&SHA256, &[&key.expose()[..], token.as_bytes()].concat());
         let hash: [u8; 32] = hash.as_ref().try_into().ok()?;
         if let Some(opened) = self.opened.get(&hash) {
             return Some(opened);
         }
-        let claims = self.keys.open(token)?;
+        let claims = SessionKeys::new(&key).open(token)?;
         let policy = match claims.policy.as_str() {
             "" => None,
             // It was read when the session was made: here only a node of an older version may fail.
@@ -79,6 +85,6 @@ impl Sessions {
 
     /// The secret key of a session's access key id; `None` for an id of any other kind.
     fn secret(&self, access_key_id: &str) -> Option<Secret<String>> {
-        SessionId::of_key(access_key_id).map(|id| self.keys.secret_of(id))
+        SessionId::of_key(access_key_id).map(|id| self.keys().secret_of(id))
     }
 }

@@ -1,0 +1,109 @@
+//! What can go wrong with a backup.
+
+use lakeport_types::{ErrorClass, HasClass};
+
+/// A failed operation on backups. No message contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// An argument is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The folder or bucket can't be read or written.
+    #[error("backup location {location}: {cause}")]
+    Location {
+        /// Which one.
+        location: String,
+        /// Why.
+        cause: String,
+    },
+    /// There is no such backup.
+    #[error("{0}")]
+    NotFound(String),
+    /// The backup was encrypted for another key.
+    #[error("backup {backup} needs the key with ID {needed}, but this key has ID {given}")]
+    WrongKey {
+        /// The backup.
+        backup: String,
+        /// ID of its key.
+        needed: String,
+        /// ID of the key that was tried.
+        given: String,
+    },
+    /// A file is missing, truncated, modified or out of place.
+    #[error("backup {backup} is damaged: {what}")]
+    Damaged {
+        /// The backup.
+        backup: String,
+        /// What is wrong.
+        what: String,
+    },
+    /// A precondition does not hold. Nothing was changed.
+    #[error("{message}")]
+    Refused {
+        /// What is wrong.
+        message: String,
+        /// What to do.
+        remedy: String,
+    },
+    /// Any other failure.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    /// A precondition that does not hold.
+    pub fn refused(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self::Refused {
+            message: message.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    /// Any other failure.
+    pub fn failed(cause: impl std::fmt::Display) -> Self {
+        Self::Failed(format!("{cause:#}"))
+    }
+
+    /// A stable code for programs.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Invalid(_) => "InvalidArgument",
+            Self::Location { .. } => "BackupLocationFailed",
+            Self::NotFound(_) => "NoSuchBackup",
+            Self::WrongKey { .. } => "WrongBackupKey",
+            Self::Damaged { .. } => "BackupDamaged",
+            Self::Refused { .. } => "BackupRefused",
+            Self::Failed(_) => "BackupFailed",
+        }
+    }
+
+    /// What the operator can do; may be empty.
+    pub fn remedy(&self) -> &str {
+        match self {
+            Self::Location { .. } => {
+                "check the path and its permissions, or the endpoint, bucket and credentials"
+            }
+            Self::NotFound(_) => "`lakeport admin backup list` shows the backups",
+            Self::WrongKey { .. } => {
+                "pass the key file that was configured when the backup was made"
+            }
+            Self::Damaged { .. } => "choose another backup with --id",
+            Self::Refused { remedy, .. } => remedy,
+            Self::Invalid(_) | Self::Failed(_) => "",
+        }
+    }
+}
+
+impl HasClass for Error {
+    fn class(&self) -> ErrorClass {
+        match self {
+            Self::Invalid(_) => ErrorClass::InvalidInput,
+            Self::NotFound(_) => ErrorClass::NotFound,
+            Self::Location { .. } | Self::WrongKey { .. } | Self::Refused { .. } => {
+                ErrorClass::PreconditionFailed
+            }
+            Self::Damaged { .. } => ErrorClass::Corruption,
+            Self::Failed(_) => ErrorClass::Internal,
+        }
+    }
+}

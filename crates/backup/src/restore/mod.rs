@@ -1,0 +1,71 @@
+//! Fits a backup to the drives that survive.
+//!
+//! Each node describes its drives in a [`Survey`]. From the backup and all surveys every node computes the same
+//! [`Plan`]: the cluster map as the drives are now, and the voters of each group.
+
+mod plan;
+mod positions;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use plan::{Findings, PendingRestore, Plan, latest_restore};
+pub use survey::{GroupOnDrive, Survey, SurveyedDrive};
+
+use crate::error::Error;
+use crate::key::BackupKey;
+use crate::manifest::{BackupId, Summary};
+use crate::repository::Repository;
+use futures::future::LocalBoxFuture;
+use std::path::PathBuf;
+
+/// The drives of a stopped node, as on the server's command line.
+#[derive(Clone, Debug)]
+pub struct StoppedNode {
+    /// Drive directories; `{1...4}` is a range.
+    pub drives: Vec<String>,
+    /// Directories of the metadata, if it is not on the drives.
+    pub meta_dirs: Vec<PathBuf>,
+}
+
+/// A restore of one node.
+pub struct Request {
+    /// The node.
+    pub node: StoppedNode,
+    /// Where the backup is.
+    pub repository: Repository,
+    /// The backup; by default the newest one of the drives' store.
+    pub id: Option<BackupId>,
+    /// Its key.
+    pub key: BackupKey,
+    /// The surveys of all surviving nodes. A single node needs none.
+    pub surveys: Vec<Survey>,
+    /// Whether metadata that is still there may be replaced.
+    pub overwrite_metadata: bool,
+    /// Whether nodes of the backup may be without a survey.
+    pub allow_missing_nodes: bool,
+    /// Whether to change anything.
+    pub apply: bool,
+}
+
+/// What a restore did, or would do.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The backup.
+    pub backup: Summary,
+    /// Identifies the plan. It must be the same on all nodes.
+    pub plan: String,
+    /// This node.
+    pub node: u64,
+    /// What the backup has, and how the drives differ from it.
+    pub findings: Findings,
+}
+
+/// Works on the drives of a stopped node. The binary gives this to the CLI, which knows nothing of drives.
+pub trait Restorer {
+    /// Describes the drives.
+    fn survey<'a>(&'a self, node: &'a StoppedNode) -> LocalBoxFuture<'a, Result<Survey, Error>>;
+
+    /// Verifies the whole backup, plans the restore, and applies it if the request says so.
+    fn restore(&self, request: Request) -> LocalBoxFuture<'_, Result<Report, Error>>;
+}

@@ -1,0 +1,157 @@
+//! `lakeport admin backup`: backups of the metadata, and their restore.
+
+mod archive;
+mod online;
+mod restore;
+
+use super::read_input;
+use crate::target::parse_alias;
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use lakeport_backup::restore::Restorer;
+use lakeport_backup::{BackupKey, Error, S3Options};
+use lakeport_types::{ErrorClass, HasClass};
+
+#[derive(Args)]
+#[command(
+    before_help = "Examples:
+  lakeport admin backup configure here /mnt/backup --key-file backup.key
+  lakeport admin backup create here
+  lakeport admin backup verify here --key-file backup.key
+  lakeport admin backup restore /mnt/backup /mnt/d{1...4} --key-file backup.key",
+    after_help = "A backup has all metadata, including objects of up to 16 KiB. Larger objects stay on the drives. \
+                  See docs/operations/backup.md."
+)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Set the location, key, schedule and retention of backups
+    Configure(online::ConfigureArgs),
+    /// Stop making backups; existing ones stay
+    #[command(before_help = "Examples:\n  lakeport admin backup disable here")]
+    Disable(Alias),
+    /// Show the configuration and the latest results
+    #[command(before_help = "Examples:\n  lakeport admin backup status here")]
+    Status(Alias),
+    /// Make a backup now, and wait for it
+    #[command(before_help = "Examples:\n  lakeport admin backup create here")]
+    Create(Alias),
+    /// List backups
+    #[command(
+        visible_alias = "ls",
+        before_help = "Examples:\n  lakeport admin backup list here\n  lakeport admin backup list /mnt/backup"
+    )]
+    List(archive::Source),
+    /// Read and authenticate a whole backup with its key
+    Verify(archive::VerifyArgs),
+    /// Describe the drives of a stopped node, for the restore of a cluster
+    #[command(
+        before_help = "Examples:\n  lakeport admin backup survey /mnt/d{1...4} > $(hostname).json"
+    )]
+    Survey(restore::NodeArgs),
+    /// Show the plan for restoring a stopped node; with --yes, apply it
+    Restore(restore::RestoreArgs),
+    /// List the objects whose shards are gone
+    #[command(before_help = "Examples:\n  lakeport admin backup check here")]
+    Check(Alias),
+    /// Accept a restore, so that the data written after its backup is deleted
+    #[command(before_help = "Examples:\n  lakeport admin backup confirm here --yes")]
+    Confirm {
+        #[command(flatten)]
+        alias: Alias,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args)]
+struct Alias {
+    /// Alias of the store
+    alias: String,
+}
+
+#[derive(Args)]
+struct KeyArgs {
+    /// File with the backup key, or - for standard input; create one with `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE")]
+    key_file: String,
+}
+
+#[derive(Args)]
+struct S3Args {
+    /// Endpoint of an s3:// location, such as https://backup.example.net
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Region of an s3:// location (default: us-east-1)
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
+    /// Access key ID for an s3:// location
+    #[arg(long, value_name = "ID")]
+    access_key: Option<String>,
+    /// File with its secret key, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<String>,
+}
+
+pub(super) async fn run(
+    args: BackupArgs,
+    context: &Context,
+    restorer: &dyn Restorer,
+) -> Result<(), ClientError> {
+    let open = |alias: Alias| context.api(&parse_alias(&alias.alias)?);
+    match args.verb {
+        Verb::Configure(args) => online::configure(args, context).await,
+        Verb::Disable(alias) => online::disable(&open(alias)?, context).await,
+        Verb::Status(alias) => online::status(&open(alias)?, context).await,
+        Verb::Create(alias) => online::create(&open(alias)?, context).await,
+        Verb::List(source) => archive::list(source, context).await,
+        Verb::Verify(args) => archive::verify(args, context).await,
+        Verb::Survey(node) => restore::survey(node, context, restorer).await,
+        Verb::Restore(args) => restore::restore(args, context, restorer).await,
+        Verb::Check(alias) => online::check(&open(alias)?, context).await,
+        Verb::Confirm { alias, yes } => online::confirm_restore(&open(alias)?, yes, context).await,
+    }
+}
+
+impl KeyArgs {
+    fn read(&self) -> Result<BackupKey, ClientError> {
+        BackupKey::parse(&read_input(&self.key_file)?).map_err(|error| ClientError::Malformed {
+            path: self.key_file.clone(),
+            message: error.to_string(),
+        })
+    }
+}
+
+impl S3Args {
+    fn read(self) -> Result<S3Options, ClientError> {
+        let secret = self.secret_file.as_deref().map(read_input).transpose()?;
+        Ok(S3Options {
+            endpoint: self.endpoint,
+            region: self.region,
+            access_key: self.access_key,
+            secret_key: secret.map(|text| text.trim_end_matches(['\n', '\r']).to_owned()),
+        })
+    }
+}
+
+/// The same exit codes as for a refusal by the server.
+impl From<Error> for ClientError {
+    fn from(error: Error) -> Self {
+        Self::Refused {
+            status: match error.class() {
+                ErrorClass::InvalidInput => 400,
+                ErrorClass::NotFound => 404,
+                ErrorClass::PreconditionFailed => 412,
+                _ => 500,
+            },
+            code: error.code().to_owned(),
+            message: error.to_string(),
+            remedy: error.remedy().to_owned(),
+        }
+    }
+}

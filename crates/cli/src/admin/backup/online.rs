@@ -1,0 +1,211 @@
+//! The backup commands that a running store carries out.
+
+use super::{KeyArgs, S3Args};
+use crate::api::Api;
+use crate::confirm::confirm;
+use crate::local_time::local;
+use crate::target::parse_alias;
+use crate::{ClientError, Context};
+use clap::Args;
+use lakeport_admin_api as api;
+use serde_json::json;
+use std::time::Duration;
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Args)]
+#[command(
+    before_help = "Examples:
+  lakeport admin backup configure here /mnt/backup --key-file backup.key --every 30m --keep 48
+  lakeport admin backup configure here s3://backups/lake --key-file backup.key --endpoint https://backup.example.net --access-key AKEXAMPLE --secret-file secret.txt",
+    after_help = "Keep the key file outside the store: without it no backup can be restored. The store gets only the \
+                  half of the key that encrypts."
+)]
+pub(super) struct ConfigureArgs {
+    /// Alias of the store
+    alias: String,
+    /// Absolute path of a folder that all nodes share, or s3://BUCKET/PREFIX
+    location: String,
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Interval of scheduled backups, or off (default: 1h)
+    #[arg(long, value_name = "DURATION")]
+    every: Option<String>,
+    /// Number of backups to keep (default: 24)
+    #[arg(long, value_name = "N")]
+    keep: Option<u32>,
+    #[command(flatten)]
+    s3: S3Args,
+}
+
+pub(super) async fn configure(args: ConfigureArgs, context: &Context) -> Result<(), ClientError> {
+    let api = context.api(&parse_alias(&args.alias)?)?;
+    let (key, s3) = (args.key.read()?, args.s3.read()?);
+    let spec = api::BackupSpec {
+        location: args.location,
+        recipient: key.recipient().encode().expose().clone(),
+        every: args.every,
+        keep: args.keep,
+        endpoint: s3.endpoint,
+        region: s3.region,
+        access_key: s3.access_key,
+        secret_key: s3.secret_key,
+    };
+    let status = api.call(&api::CONFIGURE_BACKUP, [], &spec).await?;
+    context
+        .out
+        .done("BackupStatus", &status, &status_text(&status))
+}
+
+pub(super) async fn disable(api: &Api, context: &Context) -> Result<(), ClientError> {
+    api.get(&api::DISABLE_BACKUP, []).await?;
+    context
+        .out
+        .done("BackupDisabled", &json!({}), "Backups are disabled.")
+}
+
+pub(super) async fn status(api: &Api, context: &Context) -> Result<(), ClientError> {
+    let status = api.get(&api::GET_BACKUP_STATUS, []).await?;
+    context
+        .out
+        .result("BackupStatus", &status, || status_text(&status))
+}
+
+fn status_text(status: &api::BackupStatus) -> String {
+    let mut lines = Vec::new();
+    match &status.config {
+        None => lines.push("Backups are not configured.".to_owned()),
+        Some(config) => {
+            let at = config
+                .endpoint
+                .as_ref()
+                .map(|endpoint| format!(" at {endpoint}"));
+            let every = config
+                .every
+                .as_ref()
+                .map_or("off".to_owned(), |every| format!("every {every}"));
+            lines.push(format!(
+                "Location: {}{}",
+                config.location,
+                at.unwrap_or_default()
+            ));
+            lines.push(format!("Key ID: {}", config.key_id));
+            lines.push(format!("Schedule: {every}, keeping {}", config.keep));
+        }
+    }
+    lines.extend(
+        status
+            .next_at
+            .as_deref()
+            .map(|at| format!("Next: {}", local(at))),
+    );
+    for (label, run) in [
+        ("Running", &status.running),
+        ("Last success", &status.last_success),
+        ("Last failure", &status.last_failure),
+    ] {
+        let Some(run) = run else { continue };
+        let error = run.error.as_ref().map(|error| format!(": {error}"));
+        let (id, node, error) = (&run.id, run.node, error.unwrap_or_default());
+        lines.push(format!("{label}: {id} on node {node}{error}"));
+    }
+    lines.extend(status.pending_restore.iter().map(|restore| {
+        let (backup, at) = (&restore.backup, local(&restore.restored_at));
+        format!("! Restored from {backup} at {at}. No space is reclaimed and no backup is scheduled until `backup confirm`.")
+    }));
+    lines.join("\n")
+}
+
+pub(super) async fn create(api: &Api, context: &Context) -> Result<(), ClientError> {
+    let mut has_waited = false;
+    let id = loop {
+        match api.get(&api::CREATE_BACKUP, []).await {
+            Err(error) if error.code() == "BackupRunning" => {}
+            started => break started?.id,
+        }
+        if !std::mem::replace(&mut has_waited, true) {
+            context.out.note("waiting for the backup that is running");
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    };
+    let status = loop {
+        let status = api.get(&api::GET_BACKUP_STATUS, []).await?;
+        if status.running.as_ref().is_none_or(|run| run.id != id) {
+            break status;
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    };
+    let failed = |message: String| ClientError::JobFailed {
+        job: format!("backup {id}"),
+        message,
+    };
+    if let Some(run) = status.last_failure.filter(|run| run.id == id) {
+        return Err(failed(run.error.unwrap_or_default()));
+    }
+    // A later one has all that this one has.
+    let run = status.last_success.filter(|run| run.id >= id);
+    let run = run.ok_or_else(|| failed("see `lakeport admin backup status`".to_owned()))?;
+    if let Some(warning) = &run.error {
+        context.out.warning(warning);
+    }
+    context
+        .out
+        .done("Backup", &run, &format!("Backup {} created.", run.id))
+}
+
+pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientError> {
+    let (mut checked, mut degraded, mut lost, mut unavailable) = (0, 0, 0u64, 0u64);
+    let mut request = api::ObjectCheck::default();
+    loop {
+        let page = api.call(&api::CHECK_OBJECTS, [], &request).await?;
+        checked += page.checked;
+        degraded += page.degraded;
+        for object in &page.unreadable {
+            let (count, word) = match object.lost {
+                true => (&mut lost, "lost"),
+                false => (&mut unavailable, "unavailable"),
+            };
+            *count += 1;
+            let (bucket, version) = (&object.bucket, &object.version_id);
+            let text = || {
+                format!(
+                    "{word}: {bucket}/{} (version {version})",
+                    object.key.escape_debug()
+                )
+            };
+            context.out.result("UnreadableObject", object, text)?;
+        }
+        request.cursor = page.cursor;
+        if request.cursor.is_none() {
+            break;
+        }
+    }
+    let totals = json!({ "checked": checked, "lost": lost, "unavailable": unavailable, "degraded": degraded });
+    context.out.result("ObjectCheck", &totals, || {
+        format!("{checked} object versions: {lost} lost, {unavailable} on drives that are down, {degraded} with reduced redundancy.")
+    })?;
+    match lost + unavailable {
+        0 => Ok(()),
+        count => Err(ClientError::JobFailed {
+            job: "the check".to_owned(),
+            message: format!(
+                "{count} object versions can't be read: bring missing drives back, and upload or delete what is lost"
+            ),
+        }),
+    }
+}
+
+pub(super) async fn confirm_restore(
+    api: &Api,
+    yes: bool,
+    context: &Context,
+) -> Result<(), ClientError> {
+    if !yes {
+        let question = "Data written between the backup and the restore is deleted for good. Confirm the restore?";
+        confirm(question, "--yes").await?;
+    }
+    api.get(&api::CONFIRM_RESTORE, []).await?;
+    let text =
+        "Restore confirmed. Garbage collection, table maintenance and scheduled backups run again.";
+    context.out.done("RestoreConfirmed", &json!({}), text)
+}

@@ -1,0 +1,304 @@
+"""Backups of the metadata, restore drills on one node and on a cluster, and the rotation of the sealing key."""
+
+import json
+import re
+import secrets
+import shutil
+import subprocess
+import urllib.request
+
+import boto3
+import pyarrow as pa
+import pytest
+from botocore.exceptions import ClientError
+from conftest import LONG
+from content import BUCKET, VERSIONED, Content
+from pyiceberg.catalog.rest import RestCatalog
+from store import wait_for, wipe
+
+
+def backup(store, *words, check=True):
+    return store.cli("admin", "backup", *map(str, words), check=check)
+
+
+def backup_json(store, *words, check=True):
+    return store.cli_json("admin", "backup", *map(str, words), check=check)
+
+
+def refused(store, code, *words):
+    done = backup(store, *words, check=False)
+    assert done.returncode != 0 and f"({code})" in done.stderr, done.stderr
+    return done.stderr
+
+
+def key_file(path):
+    path.write_text(secrets.token_hex(32) + "\n")
+    return ["--key-file", path]
+
+
+def lose_metadata(node):
+    """All but the shards: the metadata, the drives' maps and the sealing key."""
+    node.close()
+    for drive in node.drives:
+        for folder in ("meta", "map", "node"):
+            shutil.rmtree(drive / "lakeport" / folder, ignore_errors=True)
+
+
+def metric(store, name):
+    return float(re.search(rf"^{name} (\S+)$", store.get("/_lakeport/metrics")[1], re.M)[1])
+
+
+def catalog(store):
+    return RestCatalog("lake", uri=f"{store.endpoint}/_iceberg", warehouse="lake", credential=f"{store.user}:{store.password}",
+                       **{"oauth2-server-uri": f"{store.endpoint}/_iceberg/v1/oauth/tokens", "s3.endpoint": store.endpoint,
+                          "s3.region": "us-east-1", "s3.access-key-id": store.user, "s3.secret-access-key": store.password})
+
+
+def make_table(store, **properties):
+    store.cli("table", "warehouse", "create", "it", "lake")
+    lake = catalog(store)
+    lake.create_namespace("n")
+    table = lake.create_table("n.t", pa.schema([("id", pa.int64())]), properties=properties)
+    table.append(pa.table({"id": range(20_000)}))
+    return table
+
+
+def make_user(store):
+    store.cli("admin", "user", "create", "it", "alice", "--policy", "readwrite")
+    return store.cli_json("admin", "key", "create", "it", "alice")[0]
+
+
+def can_read(store, access_key, secret_key, token=None):
+    s3 = boto3.client("s3", endpoint_url=store.endpoint, region_name="us-east-1", aws_access_key_id=access_key,
+                      aws_secret_access_key=secret_key, aws_session_token=token)
+    try:
+        return s3.get_object(Bucket=BUCKET, Key="size/1")["ContentLength"] == 1
+    except ClientError as e:
+        assert e.response["ResponseMetadata"]["HTTPStatusCode"] in (400, 403), e
+        return False
+
+
+def test_one_node_is_restored(make_store, tmp_path):
+    store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
+    content, table, alice = Content(store, n_small=10).fill(), make_table(store), make_user(store)
+    refused(store, "BackupNotConfigured", "create", "it")
+    refused(store, "BackupRefused", "configure", "it", store.drives[0] / "backups", *key)
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+    first = backup_json(store, "create", "it")[0]["id"]
+    assert backup_json(store, "verify", "it", *key)[0]["id"] == first
+    refused(store, "WrongBackupKey", "verify", "it", *key_file(tmp_path / "other"))
+    assert not any(b"small/0001" in file.read_bytes() for file in folder.rglob("*") if file.is_file())
+
+    # All of this is undone by a restore of the first backup.
+    s3 = store.s3()
+    s3.put_object(Bucket=BUCKET, Key="later", Body=b"later" * 100_000)
+    later_version = s3.put_object(Bucket=VERSIONED, Key="later", Body=b"x")["VersionId"]
+    s3.delete_object(Bucket=BUCKET, Key="size/100000")
+    table.append(pa.table({"id": [-1]}))
+    store.cli("table", "share", "remove", "it/faults")
+    store.cli("admin", "key", "delete", "it", alice["accessKey"])
+    store.cli("admin", "cluster", "rotate-sealing-key", "it")
+    second = backup_json(store, "create", "it")[0]["id"]
+
+    restore = ["restore", folder, *store.drives, *key]
+    assert "stop the server" in refused(store, "BackupRefused", *restore, "--yes", "--overwrite-metadata")
+    store.kill()
+    assert "--overwrite-metadata" in refused(store, "BackupRefused", *restore, "--yes")
+    lose_metadata(store)
+    wipe(store.drives[1], "content")
+    assert [row["id"] for row in backup_json(store, "list", folder)] == [first, second]
+    plan = backup(store, *restore, "--id", first)
+    assert "Nothing was changed" in plan.stdout and "1 share tokens and 1 access keys work again" in plan.stderr
+    assert not any((drive / "lakeport/meta").exists() for drive in store.drives)
+    backup(store, *restore, "--id", first, "--yes")
+
+    store.start()
+    content.check()
+    assert catalog(store).load_table("n.t").scan().to_arrow().num_rows == 20_000
+    assert can_read(store, alice["accessKey"], alice["secretKey"])
+    assert backup_json(store, "status", "it")[0]["pendingRestore"]["backup"] == first
+    totals = backup_json(store, "check", "it")[-1]
+    assert totals["lost"] == totals["unavailable"] == 0 < totals["degraded"] < totals["checked"]
+    # Version IDs start with the commit order, and no earlier one is used again.
+    assert s3.put_object(Bucket=VERSIONED, Key="later", Body=b"x")["VersionId"][:16] > later_version[:16]
+    content.put("after", 500_000)
+
+    # Nothing was deleted or overwritten meanwhile, so the operator can still choose the newer backup.
+    store.kill()
+    backup(store, *restore, "--yes", "--overwrite-metadata")
+    store.start()
+    assert s3.get_object(Bucket=BUCKET, Key="later")["Body"].read() == b"later" * 100_000
+    assert catalog(store).load_table("n.t").scan().to_arrow().num_rows == 20_001
+    assert not content.can_share(store) and not can_read(store, alice["accessKey"], alice["secretKey"])
+    backup(store, "confirm", "it", "--yes")
+    assert "pendingRestore" not in backup_json(store, "status", "it")[0]
+    refused(store, "NoPendingRestore", "confirm", "it", "--yes")
+
+
+def test_objects_without_shards_are_reported(make_store, tmp_path):
+    store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    data, earlier = store.drives[0] / "lakeport/data", tmp_path / "earlier"
+    s3 = store.s3()
+    s3.create_bucket(Bucket=BUCKET)
+    s3.put_object(Bucket=BUCKET, Key="kept", Body=bytes(100_000))
+    store.terminate()
+    subprocess.run(["cp", "-a", "--sparse=always", data, earlier], check=True)
+    store.start()
+    s3.put_object(Bucket=BUCKET, Key="gone", Body=bytes(100_000))
+    s3.put_object(Bucket=BUCKET, Key="inline", Body=b"in the backup")
+    backup(store, "configure", "it", folder, *key)
+    made = backup_json(store, "create", "it")[0]["id"]
+    lose_metadata(store)
+    shutil.rmtree(data)
+    earlier.rename(data)
+
+    part = folder / made / "00000000"
+    whole = part.read_bytes()
+    part.write_bytes(whole[:-1])
+    refused(store, "BackupDamaged", "restore", folder, *store.drives, *key, "--yes")
+    part.write_bytes(whole)
+    backup(store, "restore", folder, *store.drives, *key, "--yes")
+    store.start()
+    gone, totals, error = backup_json(store, "check", "it", check=False)
+    assert (gone["bucket"], gone["key"], gone["lost"]) == (BUCKET, "gone", True)
+    assert (totals["checked"], totals["lost"], error["status"]) == (3, 1, "error")
+    assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
+
+
+def test_the_schedule_keeps_the_newest_backups(make_store, tmp_path):
+    store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    backup(store, "configure", "it", folder, *key, "--every", "1s", "--keep", "2")
+    seen = set()
+
+    def has_made_three():
+        seen.update(file.stem for file in folder.glob("*.json"))
+        return len(seen) >= 3
+
+    wait_for(has_made_three, "three backups")
+    backup(store, "configure", "it", folder, *key, "--every", "off", "--keep", "2")
+    last = backup_json(store, "create", "it")[0]["id"]
+    kept = [row["id"] for row in backup_json(store, "list", "it")]
+    assert len(kept) == 2 and kept[1] == last and len(list(folder.iterdir())) == 4
+
+    shutil.rmtree(folder)
+    assert str(folder) in backup(store, "create", "it", check=False).stderr
+    status = backup_json(store, "status", "it")[0]
+    assert status["lastSuccess"]["id"] == last and str(folder) in status["lastFailure"]["error"]
+    wait_for(lambda: metric(store, "lakeport_backup_age_seconds") >= 1, "the age grows")
+
+
+def restore_cluster(nodes, tmp_path, *words):
+    """Returns the files of the surveys, and what the plan found."""
+    files = [tmp_path / f"{node.port}.json" for node in nodes]
+    for node, file in zip(nodes, files, strict=True):
+        file.write_text(backup(node, "survey", *node.drives).stdout)
+    plans = [backup_json(node, "restore", words[0], *node.drives, *words[1:], "--survey", *files, "--yes")[0] for node in nodes]
+    assert len({plan["plan"] for plan in plans}) == 1
+    return files, plans[0]["findings"]
+
+
+def test_a_cluster_is_restored_from_s3(make_cluster, make_store, tmp_path):
+    cluster, vault = make_cluster().start(), make_store(n_drives=1).start()
+    nodes, first = cluster.nodes, cluster.nodes[0]
+    for node in nodes:
+        node.cli("admin", "info", "it")
+    vault.s3().create_bucket(Bucket="vault")
+    writer = make_user(vault)
+    (tmp_path / "secret").write_text(writer["secretKey"])
+    location = ["s3://vault/lake", *key_file(tmp_path / "key"), "--endpoint", vault.endpoint,
+                "--access-key", writer["accessKey"], "--secret-file", tmp_path / "secret"]
+    content = Content(first, n_small=10).fill()
+    make_table(first)
+    backup(first, "configure", "it", *location)
+    nodes[1].cli("admin", "cluster", "rotate-sealing-key", "it")
+    backup(nodes[3], "create", "it")
+    backup(nodes[2], "verify", "it", *location[1:3])
+    assert not any(writer["secretKey"] in text for text in [backup(first, "status", "it").stdout, *(n.log() for n in nodes)])
+
+    # A drive is replaced after the backup.
+    wipe(nodes[2].drives[0], "content")
+    first.wait_drive(nodes[2].drives[0], "down")
+    first.replace(nodes[2].drives[0])
+    first.heal()
+    for node in nodes:
+        lose_metadata(node)
+    assert "--survey" in refused(first, "BackupRefused", "restore", location[0], *first.drives, *location[1:], "--yes")
+    files, findings = restore_cluster(nodes, tmp_path, *location)
+    assert len(findings["addedDrives"]) == 1 and findings["movedPositions"] > 0
+    assert (findings["addedNodes"], findings["missingNodes"], findings["missingDrives"]) == ([], [], [])
+    again = ["restore", location[0], *first.drives, *location[1:], "--survey", *files, "--yes", "--overwrite-metadata"]
+    assert "already restored" in refused(first, "BackupRefused", *again)
+
+    cluster.start()
+    content.store = nodes[3]
+    content.put("after", 500_000)
+    content.check()
+    assert catalog(nodes[2]).load_table("n.t").scan().to_arrow().num_rows == 20_000
+    assert backup_json(first, "check", "it")[-1]["lost"] == 0
+    backup(first, "confirm", "it", "--yes")
+    # Every group has its voters back.
+    first.kill()
+    backup(nodes[1], "create", "it")
+    content.check()
+
+
+@pytest.mark.skipif(not LONG, reason="waits for shards to move: `make faults`")
+def test_a_restore_follows_shards_that_moved(make_store, tmp_path):
+    store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
+    content = Content(store).fill()
+    backup(store, "configure", "it", folder, *key)
+    backup(store, "create", "it")
+    # More drives than the parity covers are emptied and unplugged.
+    old, new = store.drives[:3], [store.home / f"new{n}" for n in range(3)]
+    for drive in new:
+        drive.mkdir()
+        store.cli("admin", "drive", "add", "it", "1", str(drive))
+    for drive in old:
+        store.cli("admin", "drive", "drain", "it", store.drive_rows()[str(drive)]["id"], "--yes", "--force")
+    wait_for(lambda: all(store.drive_rows().get(str(d), {"state": "removed"})["state"] == "removed" for d in old), "drained", 900)
+    store.drives = [store.drives[3], *new]
+    lose_metadata(store)
+    for drive in old:
+        shutil.rmtree(drive)
+
+    findings = backup_json(store, "restore", folder, *store.drives, *key, "--yes")[0]["findings"]
+    assert len(findings["addedDrives"]) == len(findings["missingDrives"]) == 3
+    store.start()
+    content.check()
+
+
+def test_the_old_sealing_key_opens_nothing_after_a_rotation(make_store):
+    store = make_store().start()
+    content, alice = Content(store, n_small=0).fill(), make_user(store)
+    sts = boto3.client("sts", endpoint_url=store.endpoint, region_name="us-east-1", aws_access_key_id=alice["accessKey"],
+                       aws_secret_access_key=alice["secretKey"])
+
+    def session():
+        made = sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="test")["Credentials"]
+        return made["AccessKeyId"], made["SecretAccessKey"], made["SessionToken"]
+
+    before = session()
+    assert can_read(store, *before)
+    lines = urllib.request.urlopen(content.sharing("/shares/faults/schemas/s/tables/t/query", data=b"{}"), timeout=60)
+    url = json.loads(lines.read().splitlines()[-1])["file"]["url"]
+    files = [drive / "lakeport/node/seal.key" for drive in store.drives]
+    old = files[0].read_text()
+
+    key_id = store.cli_json("admin", "cluster", "rotate-sealing-key", "it")[0]["keyId"]
+    assert all([key["id"] for key in json.loads(file.read_text())["keys"]] == [key_id] for file in files)
+    assert not can_read(store, *before) and can_read(store, *session())
+    assert urllib.request.urlopen(url, timeout=60).status == 200
+
+    # A drive that missed the rotation is brought up to date.
+    store.kill()
+    files[0].write_text(old)
+    store.start()
+    assert can_read(store, alice["accessKey"], alice["secretKey"]) and not can_read(store, *before)
+    content.check_share()
+    wait_for(lambda: files[0].read_text() == files[1].read_text(), "the stale key file is replaced")
+
+    store.kill()
+    for file in files:
+        file.write_text(old)
+    store.spawn()
+    assert store.exit_code() == 1 and key_id in store.log()

@@ -1,0 +1,219 @@
+//! What the admin API asks about backups.
+
+use super::Backups;
+use super::runs::due;
+use super::state::{Config, Run};
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use lakeport_admin::{AdminError, BackupService};
+use lakeport_admin_api as api;
+use lakeport_backup::restore::latest_restore;
+use lakeport_backup::{BackupId, Error, Files, Location, Recipient, S3Options, print_time};
+use lakeport_metadata::control::{ClusterMap, RESTORE_SETTING};
+use lakeport_proto::control::{SetSetting, command, outcome};
+use lakeport_types::{ErrorClass, HasClass, TimestampMs, parse_duration};
+use std::time::Duration;
+
+const DEFAULT_EVERY: &str = "1h";
+const DEFAULT_KEEP: u32 = 24;
+/// A listing reads every manifest.
+const KEEP_MAX: u32 = 10_000;
+const EVERY_MIN: Duration = Duration::from_secs(1);
+const EVERY_MAX: Duration = Duration::from_hours(366 * 24);
+
+#[async_trait]
+impl BackupService for Backups {
+    async fn status(&self) -> Result<api::BackupStatus, AdminError> {
+        let view = self.view().await?;
+        let (config, status) = (
+            self.read::<Option<Config>>(&view)?,
+            self.latest_runs(&view)?,
+        );
+        let pending = latest_restore(&view).filter(|_| view.is_restore_pending());
+        let next = config.as_ref().and_then(|config| due(config, &status));
+        Ok(api::BackupStatus {
+            next_at: next.filter(|_| pending.is_none()).map(print_time),
+            config: config.map(describe_config),
+            running: status.running.map(describe_run),
+            last_success: status.last_success.map(describe_run),
+            last_failure: status.last_failure.map(describe_run),
+            pending_restore: pending.map(|pending| api::PendingRestore {
+                backup: pending.backup.to_string(),
+                restored_at: print_time(TimestampMs(pending.restored_ms)),
+            }),
+        })
+    }
+
+    async fn configure(&self, spec: Option<api::BackupSpec>) -> Result<(), AdminError> {
+        let config = spec.map(|spec| validate(spec, self.clock.wall()));
+        let config = config.transpose().map_err(refusal)?;
+        if let Some(config) = &config {
+            let map = self.view().await?.map()?;
+            self.probe(&config.location, map.as_deref())
+                .await
+                .map_err(refusal)?;
+        }
+        self.update(|_| Ok(config.clone())).await
+    }
+
+    async fn create(&self) -> Result<api::BackupStarted, AdminError> {
+        let id = self.start().await?.to_string();
+        Ok(api::BackupStarted { id })
+    }
+
+    async fn list(&self) -> Result<api::BackupList, AdminError> {
+        let repository = self
+            .open(&self.config().await?.location)
+            .await
+            .map_err(refusal)?;
+        let listed = repository.list().await.map_err(refusal)?;
+        let own = listed
+            .iter()
+            .filter(|backup| backup.id.is_of(self.node.cluster()));
+        Ok(api::BackupList {
+            backups: own.map(api::Backup::from).collect(),
+        })
+    }
+
+    async fn file(&self, id: &str, part: Option<u64>) -> Result<api::BackupFile, AdminError> {
+        let id = BackupId::parse(id).map_err(refusal)?;
+        let repository = self
+            .open(&self.config().await?.location)
+            .await
+            .map_err(refusal)?;
+        let bytes = repository.read(&id, part).await.map_err(refusal)?;
+        Ok(api::BackupFile {
+            content: bytes.map(|bytes| STANDARD.encode(bytes)),
+        })
+    }
+
+    async fn check(&self, cursor: Option<&str>) -> Result<api::ObjectCheckPage, AdminError> {
+        self.check_objects(cursor).await
+    }
+
+    async fn confirm_restore(&self, principal: String) -> Result<(), AdminError> {
+        let refuse =
+            |code, message: String| AdminError::new(ErrorClass::PreconditionFailed, code, message);
+        if self.view().await?.setting_value(RESTORE_SETTING)?.is_none() {
+            return Err(refuse(
+                "NoPendingRestore",
+                "no restore is waiting for confirmation".into(),
+            ));
+        }
+        let unset = command::Kind::SetSetting(SetSetting {
+            key: RESTORE_SETTING.to_owned(),
+            unset: true,
+            source: "admin".to_owned(),
+            changed_by: principal,
+            ..SetSetting::default()
+        });
+        match self.node.client().propose_control(unset).await? {
+            outcome::Kind::Refused(refused) => Err(refuse("Conflict", refused.detail)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Backups {
+    pub(super) async fn config(&self) -> Result<Config, AdminError> {
+        let config: Option<Config> = self.read(&self.view().await?)?;
+        config.ok_or_else(|| {
+            let message = "backups are not configured";
+            AdminError::new(
+                ErrorClass::PreconditionFailed,
+                "BackupNotConfigured",
+                message,
+            )
+            .with_remedy("run `lakeport admin backup configure ALIAS LOCATION --key-file FILE`")
+        })
+    }
+
+    /// Checks that a location is outside the store, and that this node can use it.
+    async fn probe(&self, location: &Location, map: Option<&ClusterMap>) -> Result<(), Error> {
+        let is_inside = map.is_some_and(|map| match location {
+            Location::Folder { path } => {
+                let mut drives = map.drives.values().filter(|drive| !drive.is_gone());
+                drives.any(|drive| path.starts_with(&drive.label))
+            }
+            Location::S3 { endpoint, .. } => map
+                .nodes
+                .values()
+                .any(|node| node.door_address == *endpoint),
+        });
+        if is_inside {
+            let message = format!("{location} is part of this store, and would be lost with it");
+            return Err(Error::refused(
+                message,
+                "choose a folder on another drive, or another S3 endpoint",
+            ));
+        }
+        if let Location::Folder { path } = location {
+            let made = tokio::fs::create_dir_all(path).await;
+            made.map_err(|error| Error::Location {
+                location: location.to_string(),
+                cause: error.to_string(),
+            })?;
+        }
+        let id = BackupId::new(self.node.cluster(), self.clock.wall(), self.random.as_ref());
+        self.open(location).await?.probe(&id).await
+    }
+}
+
+fn validate(spec: api::BackupSpec, now: TimestampMs) -> Result<Config, Error> {
+    let s3 = S3Options {
+        endpoint: spec.endpoint,
+        region: spec.region,
+        access_key: spec.access_key,
+        secret_key: spec.secret_key,
+    };
+    let every =
+        Some(spec.every.unwrap_or_else(|| DEFAULT_EVERY.to_owned())).filter(|every| every != "off");
+    let is_valid = |every: &str| {
+        parse_duration(every).is_ok_and(|every| (EVERY_MIN..=EVERY_MAX).contains(&every))
+    };
+    if !every.as_deref().is_none_or(is_valid) {
+        return Err(Error::Invalid(
+            "the interval must be off, or from 1s to 366d".into(),
+        ));
+    }
+    let keep = spec.keep.unwrap_or(DEFAULT_KEEP);
+    if !(1..=KEEP_MAX).contains(&keep) {
+        return Err(Error::Invalid(format!(
+            "the number of backups to keep must be from 1 to {KEEP_MAX}"
+        )));
+    }
+    Ok(Config {
+        location: Location::parse(&spec.location, s3)?,
+        recipient: Recipient::parse(&spec.recipient)?.encode().expose().clone(),
+        every,
+        keep,
+        configured_ms: now.0,
+    })
+}
+
+fn describe_config(config: Config) -> api::BackupConfig {
+    let recipient = Recipient::parse(&config.recipient);
+    api::BackupConfig {
+        location: config.location.to_string(),
+        endpoint: config.location.endpoint().map(str::to_owned),
+        key_id: recipient
+            .map(|recipient| recipient.key_id())
+            .unwrap_or_default(),
+        every: config.every,
+        keep: config.keep,
+    }
+}
+
+fn describe_run(run: Run) -> api::BackupRun {
+    api::BackupRun {
+        id: run.id.to_string(),
+        started_at: print_time(TimestampMs(run.started_ms)),
+        node: run.node.0,
+        error: run.error,
+    }
+}
+
+fn refusal(error: Error) -> AdminError {
+    AdminError::new(error.class(), error.code(), error.to_string()).with_remedy(error.remedy())
+}

@@ -1,0 +1,172 @@
+//! Finds the objects whose shards are gone, a page at a time. It asks the drives' maps and reads no data.
+
+use super::Backups;
+use super::state::internal;
+use futures::{StreamExt, TryStreamExt};
+use lakeport_admin::AdminError;
+use lakeport_admin_api::{ObjectCheckPage, UnreadableObject};
+use lakeport_metadata::control::{Bucket, ControlView};
+use lakeport_object::upkeep::{Depth, ShardFinding};
+use lakeport_proto::index::{BodyPage, ListBodies, StoredBody, answer, query};
+use lakeport_types::{ErrorClass, PlacementGroupId, WriteId};
+
+/// A page ends after this many object versions or index queries.
+const OBJECTS_PER_PAGE: u64 = 2_000;
+const QUERIES_PER_PAGE: usize = 100;
+const BODIES_PER_QUERY: u32 = 500;
+const CHECKS_AT_ONCE: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    Whole,
+    /// Readable, with shards missing or unreachable.
+    Degraded,
+    /// Unreadable until drives come back.
+    Unavailable,
+    Lost,
+}
+
+impl Backups {
+    /// A cursor is `BUCKET/ROW_KEY_IN_HEX`, and names the last row that was checked.
+    pub(super) async fn check_objects(
+        &self,
+        cursor: Option<&str>,
+    ) -> Result<ObjectCheckPage, AdminError> {
+        let view = self.view().await?;
+        let (mut bucket, mut after) = resume(&view, cursor)?;
+        let map = view.map()?;
+        let groups = map.iter().flat_map(|map| map.placement_groups.keys());
+        let placement_groups: Vec<u32> = groups.map(|group| group.0).collect();
+        let mut page = ObjectCheckPage::default();
+        for _ in 0..QUERIES_PER_PAGE {
+            let Some(current) = bucket.as_ref().filter(|_| page.checked < OBJECTS_PER_PAGE) else {
+                break;
+            };
+            let ask = query::Kind::ListBodies(ListBodies {
+                bucket_id: current.id.0,
+                placement_groups: placement_groups.clone(),
+                after: after.into(),
+                max: BODIES_PER_QUERY,
+            });
+            after = match self
+                .node
+                .client()
+                .query_index(current.index_group, ask)
+                .await?
+            {
+                answer::Kind::Bodies(bodies) => {
+                    self.check_bodies(current, &bodies, &mut page).await?;
+                    bodies.next.to_vec()
+                }
+                // It is being created or deleted.
+                _ => Vec::new(),
+            };
+            if after.is_empty() {
+                bucket = view.buckets("", Some(&current.name), 1)?.pop();
+            }
+        }
+        page.cursor = bucket.map(|bucket| format!("{}/{}", bucket.name, hex::encode(after)));
+        Ok(page)
+    }
+
+    async fn check_bodies(
+        &self,
+        bucket: &Bucket,
+        found: &BodyPage,
+        page: &mut ObjectCheckPage,
+    ) -> Result<(), AdminError> {
+        page.checked += found.n_objects;
+        let checks: Vec<_> = found
+            .bodies
+            .iter()
+            .map(|body| self.condition(body))
+            .collect();
+        let checks = futures::stream::iter(checks).buffered(CHECKS_AT_ONCE);
+        let conditions: Vec<Condition> = checks.try_collect().await?;
+        let mut conditions = conditions.into_iter();
+        // The parts of a version follow one another.
+        for parts in found
+            .bodies
+            .chunk_by(|a, b| a.commit_order == b.commit_order)
+        {
+            match conditions.by_ref().take(parts.len()).max() {
+                None | Some(Condition::Whole) => {}
+                Some(Condition::Degraded) => page.degraded += 1,
+                Some(worst) => page.unreadable.push(UnreadableObject {
+                    bucket: bucket.name.clone(),
+                    key: parts[0].key.clone(),
+                    version_id: parts[0].version_id.clone(),
+                    lost: worst == Condition::Lost,
+                }),
+            }
+        }
+        Ok(())
+    }
+
+    async fn condition(&self, body: &StoredBody) -> Result<Condition, AdminError> {
+        let failed = |error: lakeport_object::Error| {
+            AdminError::new(ErrorClass::Unavailable, "Unavailable", error.to_string())
+        };
+        let write = body.write.clone().unwrap_or_default();
+        let id = WriteId::from_bytes(&write.write_id);
+        let id = id.ok_or_else(|| internal(format!("{} has an invalid write ID", body.key)))?;
+        let write = self
+            .engine
+            .reference(id, PlacementGroupId(write.placement_group));
+        // Deleted since it was listed.
+        let Some(write) = write.await.map_err(failed)? else {
+            return Ok(Condition::Whole);
+        };
+        let shards = self
+            .engine
+            .census(&write, Depth::Stat)
+            .await
+            .map_err(failed)?;
+        let count = |findings: &[ShardFinding]| {
+            shards
+                .iter()
+                .filter(|s| findings.contains(&s.finding))
+                .count()
+        };
+        let good = count(&[
+            ShardFinding::Good,
+            ShardFinding::Empty,
+            ShardFinding::OnPrevious,
+        ]);
+        let needed = usize::from(write.geometry().data);
+        Ok(match good {
+            _ if good == shards.len() => Condition::Whole,
+            _ if good >= needed => Condition::Degraded,
+            _ if good + count(&[ShardFinding::Unknown]) >= needed => Condition::Unavailable,
+            _ => Condition::Lost,
+        })
+    }
+}
+
+/// The bucket to go on with, and the last row of it that was checked.
+fn resume(
+    view: &ControlView,
+    cursor: Option<&str>,
+) -> Result<(Option<Bucket>, Vec<u8>), AdminError> {
+    let Some(cursor) = cursor else {
+        return Ok((view.buckets("", None, 1)?.pop(), Vec::new()));
+    };
+    let parsed = cursor.split_once('/');
+    let parsed = parsed.and_then(|(name, after)| Some((name, hex::decode(after).ok()?)));
+    let invalid = || {
+        AdminError::new(
+            ErrorClass::InvalidInput,
+            "InvalidArgument",
+            "invalid cursor",
+        )
+    };
+    let (name, after) = parsed.ok_or_else(invalid)?;
+    Ok(match view.bucket(name)? {
+        // A row key has the ID of its bucket, which may have been deleted and created again.
+        Some(bucket) if after.get(1..9) == Some(&bucket.id.0.to_be_bytes()[..]) => {
+            (Some(bucket), after)
+        }
+        Some(bucket) => (Some(bucket), Vec::new()),
+        None => (view.buckets("", Some(name), 1)?.pop(), Vec::new()),
+    })
+}

@@ -1,0 +1,73 @@
+//! Backups of the metadata while the store runs. See `docs/operations/backup.md`.
+
+mod api;
+mod check;
+mod exports;
+mod freeze;
+mod runs;
+mod state;
+
+use crate::sealing::SealingKeys;
+use crate::setup::{Setup, Store};
+use exports::Exports;
+use lakeport_backup::{Error, Location, Repository};
+use lakeport_cluster::ClusterNode;
+use lakeport_env::{Clock, Randomness};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use lakeport_object::Engine;
+use lakeport_rpc::Peers;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A node's part in backups. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Backups {
+    node: Arc<ClusterNode>,
+    peers: Option<Arc<Peers>>,
+    exports: Arc<Exports>,
+    engine: Engine,
+    keys: SealingKeys,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Randomness>,
+    ca_file: Option<PathBuf>,
+    /// Held while this node runs a backup.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Backups {
+    /// Also lets other nodes read this one's groups.
+    pub(crate) fn new(setup: &Setup<'_>, store: &Store, engine: &Engine) -> Self {
+        let exports = Arc::new(Exports::new(Arc::clone(&store.node)));
+        if let Some((_, links)) = setup.cluster {
+            links.services.add(Exports::SERVICE, exports.clone());
+        }
+        Self {
+            node: Arc::clone(&store.node),
+            peers: setup.cluster.map(|(_, links)| Arc::clone(&links.peers)),
+            exports,
+            engine: engine.clone(),
+            keys: store.sealing_key.clone(),
+            clock: Arc::clone(setup.clock),
+            random: Arc::clone(setup.random),
+            ca_file: setup.args.ca_file.clone(),
+            turn: Arc::default(),
+        }
+    }
+
+    async fn view(&self) -> Result<ControlView, lakeport_metadata::MetadataError> {
+        self.node.client().control(Freshness::Linearizable).await
+    }
+
+    /// On a thread that may block: the folder may be on a network file system.
+    async fn open(&self, location: &Location) -> Result<Repository, Error> {
+        let (location, ca_file) = (location.clone(), self.ca_file.clone());
+        let opening = tokio::task::spawn_blocking(move || {
+            let authorities = ca_file.map(std::fs::read).transpose();
+            let authorities =
+                authorities.map_err(|error| Error::failed(format!("--ca-file: {error}")))?;
+            Repository::open(&location, authorities.as_deref())
+        });
+        opening.await.map_err(Error::failed)?
+    }
+}

@@ -1,0 +1,181 @@
+//! Starts backups, on request and on schedule, and records their results.
+
+use super::Backups;
+use super::freeze::Job;
+use super::state::{Config, Run, Status};
+use anyhow::Result;
+use lakeport_admin::AdminError;
+use lakeport_backup::{BackupId, Recipient};
+use lakeport_metadata::{Freshness, Plane};
+use lakeport_types::{ErrorClass, TimestampMs, parse_duration};
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A scheduled backup that failed is tried again after this, or after its interval if that is shorter.
+const RETRY_AFTER: Duration = Duration::from_mins(5);
+/// Results are stored in control state.
+const ERROR_CHARS_MAX: usize = 1_000;
+
+impl Backups {
+    /// Keeps the schedule and the metrics, until the future is dropped.
+    pub(crate) async fn run(self) {
+        // Without a quorum the age still has to grow.
+        let mut last_good = None;
+        loop {
+            self.exports.release_expired();
+            if let Err(error) = self.round(&mut last_good).await {
+                tracing::debug!(error = error.body().message, "backup schedule not checked");
+            }
+            let age = last_good.map_or(0, |at: u64| self.clock.wall().0.saturating_sub(at));
+            metrics::gauge!("lakeport_backup_age_seconds").set((age / 1_000) as f64);
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn round(&self, last_good: &mut Option<u64>) -> Result<(), AdminError> {
+        let view = self.node.client().control(Freshness::Confirmed).await?;
+        let (config, status) = (
+            self.read::<Option<Config>>(&view)?,
+            self.latest_runs(&view)?,
+        );
+        let is_paused = view.is_restore_pending();
+        metrics::gauge!("lakeport_restore_pending").set(f64::from(u8::from(is_paused)));
+        let success = status.last_success.as_ref().map(|run| run.started_ms);
+        *last_good = success.or(view.cluster()?.map(|cluster| cluster.founded.0));
+        drop(view);
+        match (&status.running, config) {
+            (Some(run), _) if run.node == self.node.node() => {
+                if let Ok(_turn) = self.turn.try_lock() {
+                    self.record_loss(&run.id).await?;
+                }
+            }
+            (None, Some(config)) if !is_paused && self.node.leads(Plane::Control) => {
+                if due(&config, &status).is_some_and(|due| due <= self.clock.wall()) {
+                    self.start().await?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Starts a backup on this node, unless one is running anywhere.
+    pub(super) async fn start(&self) -> Result<BackupId, AdminError> {
+        let busy = || {
+            let error = AdminError::new(
+                ErrorClass::AlreadyExists,
+                "BackupRunning",
+                "another backup is running",
+            );
+            error.with_remedy("wait for it: `lakeport admin backup status ALIAS`")
+        };
+        let turn = self.turn.clone().try_lock_owned().map_err(|_| busy())?;
+        let config = self.config().await?;
+        let now = self.clock.wall();
+        let run = Run {
+            id: BackupId::new(self.node.cluster(), now, self.random.as_ref()),
+            started_ms: now.0,
+            node: self.node.node(),
+            incarnation: self.node.incarnation(),
+            error: None,
+        };
+        self.update(|view| {
+            let mut status = self.latest_runs(view)?;
+            match status.running.replace(run.clone()) {
+                Some(_) => Err(busy()),
+                None => Ok(status),
+            }
+        })
+        .await?;
+        let (backups, id) = (self.clone(), run.id.clone());
+        tokio::spawn(async move {
+            backups.complete(run, &config).await;
+            drop(turn);
+        });
+        Ok(id)
+    }
+
+    async fn complete(&self, run: Run, config: &Config) {
+        let (error, is_good) = match self.make(&run, config).await {
+            Ok(warning) => (warning, true),
+            Err(error) => (Some(format!("{error:#}")), false),
+        };
+        let (backup, result) = (run.id.to_string(), if is_good { "ok" } else { "failed" });
+        metrics::counter!("lakeport_backups_total", "result" => result).increment(1);
+        match (&error, is_good) {
+            (None, _) => tracing::info!(backup, "backup complete"),
+            (Some(error), true) => tracing::warn!(backup, error, "backup complete"),
+            (Some(error), false) => tracing::error!(backup, error, "backup failed"),
+        }
+        let error = error.map(|error| error.chars().take(ERROR_CHARS_MAX).collect());
+        let run = Run { error, ..run };
+        let recorded = self.update(|view| {
+            let mut status: Status = self.read(view)?;
+            for slot in [&mut status.running, &mut status.last_failure] {
+                slot.take_if(|other| other.id == run.id);
+            }
+            match is_good {
+                true => status.last_success = Some(run.clone()),
+                false => status.last_failure = Some(run.clone()),
+            }
+            Ok(status)
+        });
+        if let Err(error) = recorded.await {
+            tracing::warn!(
+                backup,
+                error = error.body().message,
+                "the result of the backup was not recorded"
+            );
+        }
+    }
+
+    /// Returns a warning if the backup is good, but old ones were not deleted.
+    async fn make(&self, run: &Run, config: &Config) -> Result<Option<String>> {
+        let repository = self.open(&config.location).await?;
+        let recipient = Recipient::parse(&config.recipient)?;
+        let summary = match Job::new(self, run).write(&repository, &recipient).await {
+            Ok(summary) => summary,
+            Err(error) => {
+                // Retention deletes what this leaves.
+                let _ = repository.remove(&run.id).await;
+                return Err(error);
+            }
+        };
+        // The operator may still want to restore another one.
+        if self
+            .view()
+            .await
+            .ok()
+            .is_none_or(|view| view.is_restore_pending())
+        {
+            return Ok(None);
+        }
+        let retained = repository.retain(&summary, config.keep as usize).await;
+        Ok(retained
+            .err()
+            .map(|error| format!("old backups were not deleted: {error}")))
+    }
+
+    /// Ends a run of this node whose result did not reach control state, or whose start was not confirmed.
+    async fn record_loss(&self, id: &BackupId) -> Result<(), AdminError> {
+        self.update(|view| {
+            let mut status: Status = self.read(view)?;
+            if let Some(run) = status.running.take_if(|run| run.id == *id) {
+                let error =
+                    Some("its result could not be recorded: see the log of its node".to_owned());
+                status.last_failure = Some(Run { error, ..run });
+            }
+            Ok(status)
+        })
+        .await
+    }
+}
+
+/// When the next scheduled backup starts.
+pub(super) fn due(config: &Config, status: &Status) -> Option<TimestampMs> {
+    let every = parse_duration(config.every.as_deref()?).ok()?;
+    let started = |run: &Option<Run>| run.as_ref().map(|run| TimestampMs(run.started_ms));
+    let last = started(&status.last_success).unwrap_or(TimestampMs(config.configured_ms));
+    let retry = started(&status.last_failure).map(|at| at.plus(every.min(RETRY_AFTER)));
+    Some(last.plus(every)).max(retry)
+}

@@ -1,0 +1,131 @@
+//! `lakeport admin backup survey` and `restore`: they work on the drives of a stopped node.
+
+mod drives;
+mod import;
+mod marker;
+mod sweep;
+
+pub(crate) use sweep::sweep_after_restore;
+
+use crate::sealing::SealingKeys;
+use drives::OpenNode;
+use futures::future::LocalBoxFuture;
+use lakeport_backup::restore::{Plan, Report, Request, Restorer, StoppedNode, Survey};
+use lakeport_backup::{Error, Reader};
+use marker::Marker;
+
+/// Restores onto the drives of this machine.
+pub struct LocalRestorer;
+
+impl Restorer for LocalRestorer {
+    fn survey<'a>(&'a self, node: &'a StoppedNode) -> LocalBoxFuture<'a, Result<Survey, Error>> {
+        Box::pin(async move {
+            let node = OpenNode::open(node).await?;
+            let survey = node.survey().await;
+            node.close().await;
+            survey
+        })
+    }
+
+    fn restore(&self, request: Request) -> LocalBoxFuture<'_, Result<Report, Error>> {
+        Box::pin(async move {
+            let node = OpenNode::open(&request.node).await?;
+            let report = restore(&node, &request).await;
+            node.close().await;
+            report
+        })
+    }
+}
+
+async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
+    let own = node.survey().await?;
+    let id = match &request.id {
+        Some(id) => id.clone(),
+        None => request.repository.latest(Some(own.cluster)).await?,
+    };
+    let mut reader = Reader::open(&request.repository, &id, &request.key).await?;
+    let backup = reader.summary().clone();
+    // All of it is validated before anything is changed.
+    let rows = import::validate(&mut reader).await?;
+    let keys = SealingKeys::decode(reader.sealing_keys().expose()).map_err(Error::failed)?;
+    let surveys = match request.surveys.is_empty() {
+        true => vec![own.clone()],
+        false => request.surveys.clone(),
+    };
+    let mut plan = Plan::new(&backup, rows, surveys)?;
+    let me = find_own(&plan, &own)?;
+    check(&plan, request, &own)?;
+    let mut markers = node.layouts().filter_map(Marker::read);
+    if markers.any(|marker| marker.plan == plan.id()) {
+        let remedy = "start the node; to restore again, stop all nodes and survey them again";
+        return Err(Error::refused(
+            "this node was already restored with these surveys",
+            remedy,
+        ));
+    }
+    if request.apply {
+        import::replace_authority(&mut plan, &keys).map_err(Error::failed)?;
+        let reader = Reader::open(&request.repository, &id, &request.key).await?;
+        import::apply(node, reader, (&plan, me), &keys).await.map_err(|error| {
+            Error::Failed(format!("{error:#}; the node is not restored: run the command again with --overwrite-metadata"))
+        })?;
+    }
+    Ok(Report {
+        backup,
+        plan: plan.id(),
+        node: me,
+        findings: plan.findings,
+    })
+}
+
+/// The ID of this node. Its drives must be as its survey says.
+fn find_own(plan: &Plan, own: &Survey) -> Result<u64, Error> {
+    let has_drive = |survey: &Survey| {
+        survey
+            .drives
+            .iter()
+            .any(|d| own.drives.iter().any(|o| o.id == d.id))
+    };
+    match plan.nodes.iter().find(|(_, survey)| has_drive(survey)) {
+        Some((id, survey)) if survey.drives == own.drives => Ok(*id),
+        Some(_) => Err(Error::refused(
+            "the drives of this node differ from its survey",
+            "pass the same drives as to `survey`; if the node has run since, stop all nodes and survey them again",
+        )),
+        None => Err(Error::refused(
+            "the survey of this node is not among the files",
+            "pass the surveys of all nodes, including this one",
+        )),
+    }
+}
+
+fn check(plan: &Plan, request: &Request, own: &Survey) -> Result<(), Error> {
+    let list = |nodes: &[u64]| {
+        nodes
+            .iter()
+            .map(u64::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let findings = &plan.findings;
+    if !findings.missing_nodes.is_empty() && !request.allow_missing_nodes {
+        return Err(Error::refused(
+            format!(
+                "the backup has nodes without a survey: {}",
+                list(&findings.missing_nodes)
+            ),
+            "run `lakeport admin backup survey` on every node and pass all files with --survey; add \
+             --allow-missing-nodes if these nodes are gone for good",
+        ));
+    }
+    let holder = match (own.has_metadata, &findings.nodes_with_metadata[..]) {
+        _ if request.overwrite_metadata => return Ok(()),
+        (false, []) => return Ok(()),
+        (true, _) => "this node still has metadata".to_owned(),
+        (false, nodes) => format!("these nodes still have metadata: {}", list(nodes)),
+    };
+    Err(Error::refused(
+        format!("{holder}, which may be newer than the backup"),
+        "try to start the store, or `lakeport recover`, first; to discard that metadata, add --overwrite-metadata",
+    ))
+}
