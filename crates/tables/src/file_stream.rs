@@ -1,14 +1,14 @@
 use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut};
 use crate::iceberg::scan;
-use crate::kernel::{FileBatch, scan_files};
+use crate::kernel::{FileBatch, guarded, scan_files};
 use crate::limits::CACHED_FILES_BYTES_MAX;
 use crate::reader::TableReader;
 use crate::snapshot::{Log, Source, TableSnapshot};
 use crate::totals::Totals;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
+use uuid::Uuid;
 
 /// Limits of [`FileStream::read_ahead`], which delays the first line of a response.
 const READ_AHEAD_FILES: usize = 1_000;
@@ -25,7 +25,7 @@ enum Reading {
     Scan {
         /// Read ahead, and not taken yet.
         ahead: VecDeque<FileBatch>,
-        files: HandedOut<FileBatch>,
+        files: Box<HandedOut<FileBatch>>,
     },
 }
 
@@ -68,30 +68,26 @@ impl FileStream {
     }
 }
 
-/// The files of a snapshot. `turn` is held as long as a thread is.
+/// The files of a snapshot. A scan counts against the share of `client`.
 pub(crate) async fn files_of(
     reader: &Arc<TableReader>,
     snapshot: &Arc<TableSnapshot>,
-    turn: Option<OwnedSemaphorePermit>,
+    client: Option<Uuid>,
 ) -> Result<FileStream, Error> {
     if let Some(files) = &snapshot.files {
         let files = Arc::clone(files);
         return Ok(FileStream(Reading::Remembered { files, next: 0 }));
     }
-    let name = snapshot.name();
-    let forgetting = Arc::clone(reader);
-    let failed = move |error: &Error| {
-        // The next query begins anew: what was remembered may rest on files that are gone.
-        if matches!(
-            error,
-            Error::InvalidLog { .. } | Error::InvalidMetadata { .. }
-        ) {
-            forgetting.cache.remove(&name);
-        }
-    };
     let (scanning, scanned) = (Arc::clone(reader), Arc::clone(snapshot));
-    let work = move |giver: &mut Giver<FileBatch>| scan_all(&scanning, &scanned, giver);
-    let files = reader.hand_out(turn, work, failed).await?;
+    let work = move |giver: &mut Giver<FileBatch>| {
+        let outcome = guarded(|| scan_all(&scanning, &scanned, giver));
+        // The next query starts from scratch: the cached snapshot may refer to files that are gone.
+        if let Err(Error::InvalidLog { .. } | Error::InvalidMetadata { .. }) = outcome {
+            scanning.cache.remove(&scanned.name());
+        }
+        outcome
+    };
+    let files = Box::new(reader.hand_out(client, work).await?);
     let ahead = VecDeque::new();
     Ok(FileStream(Reading::Scan { ahead, files }))
 }

@@ -1,123 +1,323 @@
-//! Results that a thread hands out one by one, at the pace of whoever wants them.
+//! Results that a thread hands out one by one, at the pace of a client.
+//!
+//! The kernel's scans block and can't be paused. So when a client stops reading, its scan is *suspended*: it ends, and
+//! frees its thread and memory. When the client reads on, the scan runs again from the start and skips what was
+//! delivered. That is correct because a scan of a fixed version always yields the same results in the same order; a
+//! digest of the skipped results verifies it.
 
 use crate::error::Error;
-use crate::kernel::{Cancel, CancelOnDrop};
+use crate::kernel::{Cancel, CancelOnDrop, FileBatch, guarded};
 use crate::limits::{BATCHES_IN_FLIGHT, SCAN_DEADLINE};
 use crate::reader::TableReader;
-use std::sync::{Arc, OnceLock};
+use crate::turns::{Slot, Slots};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+use uuid::Uuid;
 
-/// How the work ended, known before its last sender is gone: the thread need not wait for a client to
-/// tell it, and work that dies silently is not taken for a whole one.
-type Ending = Arc<OnceLock<Result<(), Error>>>;
+/// While other queries wait for its thread, a scan waits this long for its client at a time,
+const CONTENDED_WAIT: Duration = Duration::from_millis(100);
+/// and this long in total.
+const CONTENDED_WAITS: Duration = Duration::from_secs(2);
+/// How often a waiting scan checks these limits.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Waits are extended by the time that resuming took, up to this.
+const REPLAY_CREDIT_MAX: Duration = Duration::from_secs(10);
+
+/// A result of a scan.
+pub(crate) trait Item: Send + 'static {
+    /// Adds what tells it from other results of the same scan.
+    fn identify(&self, digest: &mut DefaultHasher);
+
+    /// Bytes of memory, about.
+    fn bytes(&self) -> usize;
+}
+
+impl Item for FileBatch {
+    fn identify(&self, digest: &mut DefaultHasher) {
+        self.rows().for_each(|row| row.path().hash(digest));
+    }
+
+    fn bytes(&self) -> usize {
+        self.memory()
+    }
+}
+
+/// How far a scan has come.
+#[derive(Clone, Default)]
+struct Position {
+    count: u64,
+    digest: DefaultHasher,
+}
+
+impl Position {
+    fn advance(&mut self, item: &impl Item) {
+        self.count += 1;
+        item.identify(&mut self.digest);
+    }
+}
+
+type Work<T> = dyn Fn(&mut Giver<T>) -> Result<(), Error> + Send + Sync;
+
+/// A scan that can be run any number of times.
+struct Scan<T> {
+    reader: Arc<TableReader>,
+    client: Option<Uuid>,
+    work: Arc<Work<T>>,
+    ends: Instant,
+}
 
 /// The results. Dropping it stops the work.
 pub(crate) struct HandedOut<T> {
-    receiver: mpsc::Receiver<T>,
-    ending: Ending,
-    is_over: bool,
-    _cancel: CancelOnDrop,
+    scan: Scan<T>,
+    taken: Position,
+    state: State<T>,
 }
 
-impl<T> HandedOut<T> {
+enum State<T> {
+    Running {
+        results: Arc<Mutex<mpsc::Receiver<T>>>,
+        next_state: oneshot::Receiver<Result<State<T>, Error>>,
+        _cancel: CancelOnDrop,
+    },
+    Suspended {
+        /// Results that were ready, if there is memory to keep them.
+        ready: VecDeque<T>,
+        _memory: Option<OwnedSemaphorePermit>,
+    },
+    Over,
+}
+
+impl<T: Item> HandedOut<T> {
     /// The next one; `None` behind the last. After an error nothing more comes, and what came before is not all.
     pub(crate) async fn next(&mut self) -> Option<Result<T, Error>> {
-        if self.is_over {
-            return None;
-        }
-        if let Some(result) = self.receiver.recv().await {
-            return Some(Ok(result));
-        }
-        self.is_over = true;
-        match self.ending.get() {
-            Some(ending) => ending.clone().err().map(Err),
-            None => {
-                let what = "reading the table ended without a word".to_owned();
-                Some(Err(Error::Internal { what }))
+        let item = loop {
+            let next_state = match &mut self.state {
+                State::Running {
+                    results,
+                    next_state,
+                    ..
+                } => {
+                    if let Some(item) = poll_fn(|cx| results.lock().poll_recv(cx)).await {
+                        break item;
+                    }
+                    let lost = |_| {
+                        Err(internal(
+                            "the thread that read the table ended unexpectedly",
+                        ))
+                    };
+                    next_state.await.unwrap_or_else(lost)
+                }
+                State::Suspended { ready, .. } => match ready.pop_front() {
+                    Some(item) => break item,
+                    None => self.scan.resume(&self.taken).await,
+                },
+                State::Over => return None,
+            };
+            match next_state {
+                Ok(state) => self.state = state,
+                Err(error) => {
+                    self.state = State::Over;
+                    return Some(Err(error));
+                }
             }
-        }
+        };
+        self.taken.advance(&item);
+        Some(Ok(item))
     }
 }
 
-/// What the thread has of them.
+impl<T: Item> Scan<T> {
+    /// Resumed scans share half of the threads, so that new queries never queue behind all of them.
+    async fn resume(&self, from: &Position) -> Result<State<T>, Error> {
+        let reader = &self.reader;
+        let waiting = async {
+            let mut slots = Vec::new();
+            if let Some(client) = self.client {
+                slots.push(reader.turns.of(client).take().await?);
+            }
+            slots.push(reader.resumed.take().await?);
+            Ok::<_, Error>((slots, reader.pool.permit_to_resume().await?))
+        };
+        let admitted = timeout_at(self.ends, waiting).await;
+        let (slots, thread) = admitted.map_err(|_| Error::Deadline)??;
+        self.start(slots, thread, from.clone())
+    }
+
+    fn start(&self, slots: Vec<Slot>, thread: Slot, from: Position) -> Result<State<T>, Error> {
+        let (sender, results) = mpsc::channel(BATCHES_IN_FLIGHT);
+        let results = Arc::new(Mutex::new(results));
+        let (ended, next_state) = oneshot::channel();
+        let cancel = Cancel::default();
+        let mut giver = Giver {
+            cancel: cancel.clone(),
+            reader: Arc::clone(&self.reader),
+            held: slots.iter().chain([&thread]).map(Slot::slots).collect(),
+            sender,
+            delivered: from,
+            skipped: Position::default(),
+            started: Instant::now(),
+            replay: Duration::ZERO,
+            waited: Duration::ZERO,
+            ends: self.ends,
+            error: None,
+            is_suspended: false,
+        };
+        let (work, queue) = (Arc::clone(&self.work), Arc::downgrade(&results));
+        self.reader.pool.start_query(thread, move || {
+            let outcome = guarded(|| work(&mut giver)).and_then(|()| giver.finish());
+            drop(slots);
+            let _ = ended.send(match giver.is_suspended {
+                true => Ok(suspended(&giver.reader, &queue)),
+                false => outcome.map(|()| State::Over),
+            });
+        })?;
+        Ok(State::Running {
+            results,
+            next_state,
+            _cancel: CancelOnDrop(cancel),
+        })
+    }
+}
+
+/// Takes the results that the client has not taken, and keeps them if they fit in the memory for that.
+fn suspended<T: Item>(reader: &TableReader, queue: &Weak<Mutex<mpsc::Receiver<T>>>) -> State<T> {
+    metrics::counter!("lakeport_sharing_scans_suspended_total").increment(1);
+    let mut ready = VecDeque::new();
+    if let Some(queue) = queue.upgrade() {
+        let mut queue = queue.lock();
+        ready.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+    }
+    let kib = ready.iter().map(Item::bytes).sum::<usize>().div_ceil(1024);
+    let kib = u32::try_from(kib).unwrap_or(u32::MAX);
+    let memory = Arc::clone(&reader.suspended_kib).try_acquire_many_owned(kib);
+    if memory.is_err() {
+        ready.clear();
+    }
+    State::Suspended {
+        ready,
+        _memory: memory.ok(),
+    }
+}
+
+/// The thread's side of one run of a scan.
 pub(crate) struct Giver<T> {
     /// Set when nobody waits any more.
     pub(crate) cancel: Cancel,
+    reader: Arc<TableReader>,
+    /// The limits that this run counts against.
+    held: Vec<Arc<Slots>>,
     sender: mpsc::Sender<T>,
-    handle: Handle,
-    stall: Duration,
+    /// What earlier runs delivered, and how much of it this one has passed.
+    delivered: Position,
+    skipped: Position,
+    started: Instant,
+    /// How long passing it took.
+    replay: Duration,
+    /// How long this run has waited for the client.
+    waited: Duration,
     ends: Instant,
     error: Option<Error>,
+    is_suspended: bool,
 }
 
-impl<T> Giver<T> {
-    /// Waits for the client, but not for one that has stopped reading: others need the thread. After a no
-    /// the work must end.
-    pub(crate) fn give(&mut self, result: T) -> bool {
-        if Instant::now() > self.ends {
-            self.error = Some(Error::Deadline);
-            return false;
-        }
-        // The timer is made inside: a thread of the pool is no part of the runtime.
-        let sending = async { timeout(self.stall, self.sender.send(result)).await };
-        self.error = match self.handle.block_on(sending) {
-            Ok(Ok(())) => return true,
-            Ok(Err(_)) => Some(Error::Cancelled),
-            Err(_) => Some(Error::Deadline),
+impl<T: Item> Giver<T> {
+    /// Hands a result to the client. After `false` the work must end.
+    pub(crate) fn give(&mut self, item: T) -> bool {
+        let given = if Instant::now() > self.ends {
+            Err(Error::Deadline)
+        } else if self.skipped.count < self.delivered.count {
+            self.skip(&item)
+        } else {
+            self.reader.handle.clone().block_on(self.send(item))
         };
-        false
+        self.error = given.err();
+        self.error.is_none()
     }
 
-    /// Whether everything was taken.
-    pub(crate) fn finish(&mut self) -> Result<(), Error> {
-        self.error.take().map_or(Ok(()), Err)
+    fn skip(&mut self, item: &T) -> Result<(), Error> {
+        self.skipped.advance(item);
+        self.replay = self.started.elapsed().min(REPLAY_CREDIT_MAX);
+        let is_last = self.skipped.count == self.delivered.count;
+        match is_last && self.skipped.digest.finish() != self.delivered.digest.finish() {
+            true => Err(changed()),
+            false => Ok(()),
+        }
+    }
+
+    async fn send(&mut self, item: T) -> Result<(), Error> {
+        let began = Instant::now();
+        let look_again = LOOK_EVERY.min(self.reader.stall);
+        loop {
+            if let Ok(place) = timeout(look_again, self.sender.reserve()).await {
+                place.map_err(|_| Error::Cancelled)?.send(item);
+                self.waited += began.elapsed();
+                return Ok(());
+            }
+            if self.should_suspend(began.elapsed()) {
+                self.is_suspended = true;
+                return Err(Error::Cancelled);
+            }
+        }
+    }
+
+    /// The more it cost to get here, the longer the client is waited for: that bounds the repeated work.
+    fn should_suspend(&self, waiting: Duration) -> bool {
+        let is_contended = self.held.iter().any(|slots| slots.waiters() > 0);
+        let is_slow = waiting >= CONTENDED_WAIT + self.replay
+            || self.waited + waiting >= CONTENDED_WAITS + 4 * self.replay;
+        waiting >= self.reader.stall + self.replay || (is_contended && is_slow)
+    }
+
+    /// Whether everything was given.
+    pub(crate) fn finish(&self) -> Result<(), Error> {
+        match &self.error {
+            Some(error) => Err(error.clone()),
+            None if self.skipped.count < self.delivered.count => Err(changed()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn changed() -> Error {
+    internal("the table's files changed while the response was paused; repeat the query")
+}
+
+fn internal(what: &str) -> Error {
+    Error::Internal {
+        what: what.to_owned(),
     }
 }
 
 impl TableReader {
-    /// Starts work on a thread of the pool; `turn` is held as long as the thread is. `failed` hears of it when
-    /// the work ends badly.
-    pub(crate) async fn hand_out<T: Send + 'static>(
-        &self,
-        turn: Option<OwnedSemaphorePermit>,
-        work: impl FnOnce(&mut Giver<T>) -> Result<(), Error> + Send + 'static,
-        failed: impl FnOnce(&Error) + Send + 'static,
+    /// Starts `work` on a thread of the pool, within the share of `client`. It may be run again, and must give the same
+    /// results each time.
+    pub(crate) async fn hand_out<T: Item>(
+        self: &Arc<Self>,
+        client: Option<Uuid>,
+        work: impl Fn(&mut Giver<T>) -> Result<(), Error> + Send + Sync + 'static,
     ) -> Result<HandedOut<T>, Error> {
-        let (sender, receiver) = mpsc::channel(BATCHES_IN_FLIGHT);
-        let cancel = Cancel::default();
-        let guard = CancelOnDrop(cancel.clone());
-        let ending = Ending::default();
-        let (whole, broken) = (Arc::clone(&ending), Arc::clone(&ending));
-        let last_sender = sender.clone();
-        let mut giver = Giver {
-            handle: self.handle.clone(),
-            stall: self.stall,
+        let mut slots = Vec::new();
+        if let Some(client) = client {
+            slots.push(self.turns.take(client).await?);
+        }
+        let thread = self.pool.permit().await?;
+        let scan = Scan {
+            reader: Arc::clone(self),
+            client,
+            work: Arc::new(work),
             ends: Instant::now() + SCAN_DEADLINE,
-            error: None,
-            sender,
-            cancel,
         };
-        let work = move || -> Result<(), Error> {
-            let _turn = turn;
-            work(&mut giver)?;
-            giver.finish()?;
-            let _ = whole.set(Ok(()));
-            Ok(())
-        };
-        let failed = move |error: Error| {
-            failed(&error);
-            let _ = broken.set(Err(error));
-            drop(last_sender);
-        };
-        self.pool.start_query(work, failed).await?;
+        let state = scan.start(slots, thread, Position::default())?;
         Ok(HandedOut {
-            receiver,
-            ending,
-            is_over: false,
-            _cancel: guard,
+            scan,
+            taken: Position::default(),
+            state,
         })
     }
 }

@@ -9,12 +9,12 @@ pub(crate) const KERNEL_WAITERS_MAX: usize = 512;
 /// Longest wait for a thread. Clients retry a refusal; they don't retry silence.
 pub(crate) const KERNEL_WAIT: Duration = Duration::from_secs(20);
 /// Clients that can scan at once whatever the others do: each gets this part of the threads. With all
-/// of them, the slow reading of one would keep everybody else waiting.
+/// of them, the queries of one would keep everybody else waiting.
 pub(crate) const SCANNING_CLIENTS: usize = 4;
 /// Longest time to find the state of a table. The largest real logs need seconds.
 pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
-/// Longest pause of a client between two batches. It holds a thread meanwhile.
-pub(crate) const STALL_DEADLINE: Duration = Duration::from_secs(120);
+/// Longest pause of a client between two batches for which its scan keeps its thread.
+pub(crate) const SUSPEND_AFTER: Duration = Duration::from_secs(2);
 /// Longest scan of a table's files as a whole.
 pub(crate) const SCAN_DEADLINE: Duration = Duration::from_secs(3600);
 /// Commits that one query of changes goes through. All are looked at before the first line is sent, at about a
@@ -46,8 +46,8 @@ pub(crate) const HINT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub(crate) const COMMIT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Bytes of one read out of a checkpoint: a column of a row group, or its footer.
 pub(crate) const READ_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Bytes that the snapshots and file lists of all tables may take.
-pub(crate) const CACHE_BYTES: u64 = 256 * 1024 * 1024;
+/// Default size of all caches of tables.
+pub(crate) const CACHE_BYTES: u64 = 512 * 1024 * 1024;
 /// Bytes of one remembered file list. Larger tables are scanned anew.
 pub(crate) const CACHED_FILES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Tables remembered, for sizing the cache's index.
@@ -73,10 +73,6 @@ pub(crate) const VECTOR_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Bytes of a deletion vector that stands in the line of its file: longer than the line would be without
 /// it, but shorter than the answer to another request.
 pub(crate) const INLINE_VECTOR_BYTES_MAX: usize = 2 * 1024;
-/// Bytes of delete files that are remembered: positions, and values as much again.
-pub(crate) const DELETES_CACHE_BYTES: u64 = 64 * 1024 * 1024;
-/// Bytes of gathered deletion vectors that are remembered.
-pub(crate) const VECTORS_CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes of a Parquet file that are read at once: as much as a drive keeps in one piece.
 pub(crate) const FILE_WINDOW_BYTES: u64 = 1024 * 1024;
 /// Such pieces that are kept of a file: a reader goes through its columns side by side.

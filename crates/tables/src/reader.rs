@@ -5,13 +5,13 @@ use crate::kernel::{
     Executor, KernelEngine, KernelPool, build_engine, load, load_newer, version_as_of, version_from,
 };
 use crate::limits::{
-    CACHE_BYTES, CACHED_TABLES, KERNEL_THREADS, SCANNING_CLIENTS, SNAPSHOT_DEADLINE, STALL_DEADLINE,
+    CACHE_BYTES, CACHED_TABLES, KERNEL_THREADS, SCANNING_CLIENTS, SNAPSHOT_DEADLINE, SUSPEND_AFTER,
 };
 use crate::log_files::LogFolder;
 use crate::snapshot::{Log, Name, TableSnapshot};
 use crate::store::{StoreError, TableStore};
 use crate::table_ref::TableRef;
-use crate::turns::Turns;
+use crate::turns::{Slots, Turns};
 use futures::future::BoxFuture;
 use lakeport_env::Mutant;
 use quick_cache::Weighter;
@@ -19,6 +19,7 @@ use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 /// Which state of a table is wanted.
@@ -37,9 +38,10 @@ pub enum At {
 pub struct Settings {
     /// Queries that read logs at once.
     pub threads: usize,
-    /// Bytes of remembered snapshots and file lists.
+    /// Bytes of all caches: half for snapshots and file lists, an eighth for the results of suspended scans, and the
+    /// rest for the manifests and deletes of Iceberg tables.
     pub cache_bytes: u64,
-    /// Longest pause of a client between two batches of files, for which a thread waits.
+    /// Longest pause of a client between two batches of files, after which its scan is suspended.
     pub stall: Duration,
 }
 
@@ -48,7 +50,7 @@ impl Default for Settings {
         Self {
             threads: KERNEL_THREADS,
             cache_bytes: CACHE_BYTES,
-            stall: STALL_DEADLINE,
+            stall: SUSPEND_AFTER,
         }
     }
 }
@@ -58,6 +60,10 @@ pub struct TableReader {
     pub(crate) store: Arc<dyn TableStore>,
     pub(crate) pool: KernelPool,
     pub(crate) turns: Turns,
+    /// Scans that run again after a suspension.
+    pub(crate) resumed: Arc<Slots>,
+    /// Memory for the results that suspended scans keep, in KiB.
+    pub(crate) suspended_kib: Arc<Semaphore>,
     pub(crate) stall: Duration,
     executor: Arc<Executor>,
     pub(crate) handle: Handle,
@@ -86,13 +92,17 @@ impl TableReader {
         handle: Handle,
     ) -> std::io::Result<Arc<Self>> {
         let threads = settings.threads.max(1);
+        let eighth = settings.cache_bytes / 8;
+        let suspended_kib = u32::try_from(eighth / 1024).unwrap_or(u32::MAX);
         Ok(Arc::new(Self {
             pool: KernelPool::start(threads)?,
             turns: Turns::new(threads.div_ceil(SCANNING_CLIENTS)),
+            resumed: Slots::new(threads.div_ceil(2)),
+            suspended_kib: Arc::new(Semaphore::new(suspended_kib as usize)),
             stall: settings.stall,
             executor: Arc::new(Executor::new(handle.clone())),
-            cache: Cache::with_weighter(CACHED_TABLES, settings.cache_bytes, ByMemory),
-            deletes: Arc::default(),
+            cache: Cache::with_weighter(CACHED_TABLES, settings.cache_bytes / 2, ByMemory),
+            deletes: Arc::new(DeleteCaches::new(eighth)),
             handle,
             store,
         }))
@@ -167,7 +177,7 @@ impl TableReader {
         })
     }
 
-    /// The live files of a snapshot, for who takes them without a pause: a thread waits meanwhile.
+    /// The live files of a snapshot. The scan is suspended while the caller pauses, and holds no thread then.
     ///
     /// # Errors
     /// [`Error::Busy`]; later ones come out of the stream.
@@ -178,8 +188,7 @@ impl TableReader {
         Box::pin(async move { files_of(self, snapshot, None).await })
     }
 
-    /// The same at the pace of a client, who gets no more than its part of the threads and waits for
-    /// its own earlier queries. The stream ends with [`Error::Deadline`] when it pauses for too long.
+    /// The same for a client, who gets no more than its part of the threads.
     ///
     /// # Errors
     /// As [`TableReader::files`].
@@ -188,14 +197,7 @@ impl TableReader {
         snapshot: &'a Arc<TableSnapshot>,
         client: Uuid,
     ) -> BoxFuture<'a, Result<FileStream, Error>> {
-        Box::pin(async move {
-            // What is remembered needs no thread.
-            let turn = match snapshot.files {
-                Some(_) => None,
-                None => Some(self.turns.take(client).await?),
-            };
-            files_of(self, snapshot, turn).await
-        })
+        Box::pin(async move { files_of(self, snapshot, Some(client)).await })
     }
 
     async fn latest(&self, table: &TableRef) -> Result<Arc<TableSnapshot>, Error> {

@@ -1,10 +1,12 @@
 use super::commits::{Commit, Commits};
 use crate::error::Error;
-use crate::handed_out::{Giver, HandedOut};
+use crate::handed_out::{Giver, HandedOut, Item};
 use crate::kernel::{FileAction, FileBatch, Loaded, load_later, read_commit_files};
 use crate::reader::TableReader;
 use crate::snapshot::{Log, TableMetadata, TableProtocol};
 use futures::future::BoxFuture;
+use std::hash::{DefaultHasher, Hash};
+use std::mem::discriminant;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -30,6 +32,24 @@ pub enum Changed {
     Files(FileAction, Box<FileBatch>),
 }
 
+impl Item for Change {
+    fn identify(&self, digest: &mut DefaultHasher) {
+        (self.version, discriminant(&self.what)).hash(digest);
+        if let Changed::Files(action, files) = &self.what {
+            discriminant(action).hash(digest);
+            files.identify(digest);
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match &self.what {
+            Changed::Protocol(_) => size_of::<Self>(),
+            Changed::Metadata(metadata) => metadata.schema_string.len(),
+            Changed::Files(_, files) => files.bytes(),
+        }
+    }
+}
+
 /// What commits did, while their files are read. Dropping it stops the reading.
 pub struct ChangeStream(HandedOut<Change>);
 
@@ -48,15 +68,14 @@ impl TableReader {
     /// # Errors
     /// [`Error::Busy`]; later ones come out of the stream.
     pub fn changes_for<'a>(
-        &'a self,
+        self: &'a Arc<Self>,
         commits: &'a Arc<Commits>,
         client: Uuid,
     ) -> BoxFuture<'a, Result<ChangeStream, Error>> {
         Box::pin(async move {
-            let turn = self.turns.take(client).await?;
             let commits = Arc::clone(commits);
             let work = move |giver: &mut Giver<Change>| give_all(&commits, giver);
-            let changes = self.hand_out(Some(turn), work, |_: &Error| ()).await?;
+            let changes = self.hand_out(Some(client), work).await?;
             Ok(ChangeStream(changes))
         })
     }

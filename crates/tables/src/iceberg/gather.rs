@@ -8,8 +8,7 @@ use super::inventory::InventoryCaches;
 use super::positions::Positions;
 use crate::error::Error;
 use crate::limits::{
-    DELETE_FILE_BYTES_MAX, DELETED_KEYS_BYTES_MAX, DELETES_CACHE_BYTES, INLINE_VECTOR_BYTES_MAX,
-    VECTOR_BYTES_MAX, VECTORS_CACHE_BYTES,
+    DELETE_FILE_BYTES_MAX, DELETED_KEYS_BYTES_MAX, INLINE_VECTOR_BYTES_MAX, VECTOR_BYTES_MAX,
 };
 use bytes::Bytes;
 use lakeport_iceberg::{DataFile, DeletedRows};
@@ -67,11 +66,12 @@ impl Weighter<[u8; 32], Gathered> for ByMemory {
     }
 }
 
-impl Default for DeleteCaches {
-    fn default() -> Self {
+impl DeleteCaches {
+    /// Positions, vectors and manifests get `bytes` each.
+    pub(crate) fn new(bytes: u64) -> Self {
         Self {
-            positions: cache(DELETES_CACHE_BYTES),
-            vectors: cache(VECTORS_CACHE_BYTES),
+            positions: cache(bytes),
+            vectors: cache(bytes),
             keys: Arc::default(),
             inventories: InventoryCaches::default(),
         }

@@ -1,18 +1,18 @@
 use super::cancel::{Cancel, CancelOnDrop};
 use crate::error::Error;
-use crate::limits::{KERNEL_WAIT, KERNEL_WAITERS_MAX};
+use crate::limits::KERNEL_WAITERS_MAX;
+use crate::turns::{Slot, Slots};
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 /// A query, with the permit that promises it a thread.
 struct Job {
     work: Box<dyn FnOnce() + Send>,
-    permit: OwnedSemaphorePermit,
+    permit: Slot,
 }
 
 /// Plain threads for the kernel, which blocks its caller. One permit for each query; who waits too
@@ -21,18 +21,9 @@ struct Job {
 /// The thread that became idle last is taken first: each thread's part of the allocator keeps the
 /// memory of its largest scan, so the fewer threads ever scan, the less is kept.
 pub(crate) struct KernelPool {
-    permits: Arc<Semaphore>,
-    waiters: AtomicUsize,
+    permits: Arc<Slots>,
     threads: Vec<mpsc::Sender<Job>>,
     idle: Arc<Mutex<Vec<usize>>>,
-}
-
-struct Waiting<'a>(&'a AtomicUsize);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 impl KernelPool {
@@ -54,27 +45,23 @@ impl KernelPool {
             senders.push(sender);
         }
         Ok(Self {
-            permits: Arc::new(Semaphore::new(threads)),
-            waiters: AtomicUsize::new(0),
+            permits: Slots::new(threads),
             threads: senders,
             idle,
         })
     }
 
-    async fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
-            return Ok(permit);
-        }
-        if self.waiters.fetch_add(1, Ordering::Relaxed) >= KERNEL_WAITERS_MAX {
-            self.waiters.fetch_sub(1, Ordering::Relaxed);
+    /// The permit for a new query.
+    pub(crate) async fn permit(&self) -> Result<Slot, Error> {
+        if self.permits.waiters() >= KERNEL_WAITERS_MAX {
             return Err(Error::Busy);
         }
-        let _waiting = Waiting(&self.waiters);
-        let acquire = Arc::clone(&self.permits).acquire_owned();
-        match tokio::time::timeout(KERNEL_WAIT, acquire).await {
-            Ok(Ok(permit)) => Ok(permit),
-            Ok(Err(_)) | Err(_) => Err(Error::Busy),
-        }
+        self.permits.take_soon().await
+    }
+
+    /// The permit for a query whose response has begun, and that can't be refused any more.
+    pub(crate) async fn permit_to_resume(&self) -> Result<Slot, Error> {
+        self.permits.take().await
     }
 
     /// Runs a query on a thread of its own and waits for its result. The query is told to stop when
@@ -106,18 +93,12 @@ impl KernelPool {
         }
     }
 
-    /// Starts a query that hands its results out by itself. `failed` is called when it ends badly.
-    pub(crate) async fn start_query(
+    /// Starts a query that hands its results out by itself. It must not panic: see [`guarded`].
+    pub(crate) fn start_query(
         &self,
-        work: impl FnOnce() -> Result<(), Error> + Send + 'static,
-        failed: impl FnOnce(Error) + Send + 'static,
+        permit: Slot,
+        work: impl FnOnce() + Send + 'static,
     ) -> Result<(), Error> {
-        let permit = self.permit().await?;
-        let work = move || {
-            if let Err(error) = guarded(work) {
-                failed(error);
-            }
-        };
         self.submit(Job {
             work: Box::new(work),
             permit,
@@ -171,8 +152,8 @@ mod tests {
         for _ in 0..20 {
             names.push(pool.run(SOON, |_: &_| Ok(name())).await.unwrap());
             // The thread is idle once its permit is back, a moment behind the result.
-            let all = Arc::clone(&pool.permits).acquire_many_owned(8).await;
-            drop(all.unwrap());
+            let all = futures::future::try_join_all((0..8).map(|_| pool.permit())).await;
+            assert!(all.is_ok());
         }
         names.dedup();
         assert_eq!(names.len(), 1, "{names:?}");
