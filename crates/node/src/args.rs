@@ -1,5 +1,6 @@
 //! `lakeport server`: what can be said on its command line and in its environment.
 
+use crate::budgets::BudgetArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -82,6 +83,10 @@ pub struct ServerArgs {
         value_delimiter = ','
     )]
     pub(crate) trusted_proxies: Vec<String>,
+    /// Raft log entries kept per group; a node that falls further behind is sent a snapshot
+    #[arg(long, env = "LAKEPORT_RAFT_LOG_ENTRIES", value_name = "N", default_value_t = 50_000,
+        value_parser = clap::value_parser!(u64).range(20..=10_000_000))]
+    pub(crate) raft_log_entries: u64,
     /// Drive I/O backend
     #[arg(long, env = "LAKEPORT_IO", value_enum, default_value = "auto")]
     pub(crate) io: IoChoice,
@@ -100,6 +105,8 @@ pub struct ServerArgs {
     /// Further authorities that identity providers are trusted by: a global option.
     #[arg(skip)]
     pub(crate) ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) resources: Box<BudgetArgs>,
 }
 
 impl ServerArgs {

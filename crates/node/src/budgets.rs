@@ -81,7 +81,7 @@ pub(crate) struct Budgets {
 impl ServerArgs {
     /// Sizes of buffers, caches and pools on this machine.
     pub(crate) fn budgets(&self) -> Budgets {
-        BudgetArgs::default().on(Machine::detect())
+        self.resources.on(Machine::detect())
     }
 }
 

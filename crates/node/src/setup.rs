@@ -74,6 +74,8 @@ impl Setup<'_> {
                 false => super::leave::BROKEN,
             });
         });
+        settings.kept_log.entries = self.args.raft_log_entries;
+        settings.kept_log.entries_min = self.args.raft_log_entries / 10;
         settings.accept_log_loss = self.args.accept_log_loss;
         settings.door_address = endpoint.to_owned();
         settings.feature_level = FEATURE_LEVEL;
