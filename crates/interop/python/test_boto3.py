@@ -492,7 +492,8 @@ NOT_OFFERED = {
     "website": lambda s3, b: s3.put_bucket_website(Bucket=b, WebsiteConfiguration={"IndexDocument": {"Suffix": "i"}}),
     "policy": lambda s3, b: s3.put_bucket_policy(Bucket=b, Policy="{}"),
     "cors": lambda s3, b: s3.put_bucket_cors(Bucket=b, CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}),
-    "lifecycle": lambda s3, b: s3.get_bucket_lifecycle_configuration(Bucket=b),
+    "lifecycle": lambda s3, b: s3.put_bucket_lifecycle_configuration(
+        Bucket=b, LifecycleConfiguration={"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}),
     "encryption": lambda s3, b: s3.get_bucket_encryption(Bucket=b),
     "replication": lambda s3, b: s3.get_bucket_replication(Bucket=b),
     "notification": lambda s3, b: s3.get_bucket_notification_configuration(Bucket=b),

@@ -14,6 +14,7 @@ use crate::restore::sweep_after_restore;
 use crate::sealing::KeyRotation;
 use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
+use futures::future::BoxFuture;
 use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
 use lakeport_cluster::NodeIdentity;
 use lakeport_gateway::{
@@ -45,6 +46,7 @@ pub(crate) struct Service {
     maintenance: Maintenance,
     backups: Backups,
     key_rotation: Arc<KeyRotation>,
+    upload_expiry: BoxFuture<'static, ()>,
     doors: Doors,
     /// In a cluster: the other nodes, and the drives of all.
     links: Option<Arc<Links>>,
@@ -88,6 +90,7 @@ impl Service {
         let health = NodeHealth::new(Arc::clone(&store.node), peers, Arc::clone(&shards));
         let duties = duties(setup, &store);
         let upkeep = upkeep(setup, &store, &engine, Arc::clone(&duties));
+        let upload_expiry = upload_expiry(&engine, &duties);
         let replacer = replacer(setup, &store, &upkeep);
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &upkeep);
@@ -156,6 +159,7 @@ impl Service {
             maintenance,
             backups,
             key_rotation,
+            upload_expiry,
             doors,
             links,
             listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
@@ -200,6 +204,7 @@ impl Service {
         background.spawn(self.key_rotation.run());
         background.spawn(self.backups.run());
         background.spawn(sweep_after_restore(&self.store));
+        background.spawn(self.upload_expiry);
         if let Some(tls) = tls {
             background.spawn(tls.watch());
         }
@@ -358,6 +363,13 @@ fn upkeep(setup: &Setup<'_>, store: &Store, engine: &Engine, duties: Arc<dyn Dut
         duties,
     )
     .in_life(store.node.incarnation())
+}
+
+fn upload_expiry(engine: &Engine, duties: &Arc<dyn Duties>) -> BoxFuture<'static, ()> {
+    let duties = Arc::clone(duties);
+    Box::pin(lakeport_s3::expire_uploads(engine.clone(), move |group| {
+        duties.tends(group)
+    }))
 }
 
 /// The jobs of all nodes.

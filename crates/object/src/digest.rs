@@ -4,6 +4,9 @@ use bytes::Bytes;
 use lakeport_checksum::s3::{Algorithm, Hasher, Md5};
 use tokio::task::JoinHandle;
 
+/// Pieces of one batch. However short a piece is, it keeps a read buffer of its connection alive.
+const BATCH_PIECES: usize = 128;
+
 /// Digests of a whole body.
 pub(crate) struct Digests {
     pub(crate) md5: [u8; 16],
@@ -67,19 +70,30 @@ impl Digester {
     pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
         self.batch_bytes += bytes.len();
         self.batch.push(bytes);
-        if self.batch_bytes >= HASH_BATCH {
-            self.hash_batch().await?;
+        if self.batch_bytes >= HASH_BATCH || self.batch.len() >= BATCH_PIECES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Hashes what was pushed, so that its memory is freed without further input.
+    pub(crate) async fn flush(&mut self) -> Result<(), Error> {
+        if self.batch_bytes > HASH_IN_PLACE {
+            return self.hash_batch().await;
+        }
+        if !self.batch.is_empty() {
+            let mut state = self.idle_state().await?;
+            state.update(&std::mem::take(&mut self.batch));
+            self.batch_bytes = 0;
+            self.state = Some(state);
         }
         Ok(())
     }
 
     /// The digests of all bytes pushed.
     pub(crate) async fn finish(mut self) -> Result<Digests, Error> {
-        if self.batch_bytes > HASH_IN_PLACE {
-            self.hash_batch().await?;
-        }
-        let mut state = self.idle_state().await?;
-        state.update(&self.batch);
+        self.flush().await?;
+        let state = self.idle_state().await?;
         let values = state.others.into_iter().map(|(a, h)| (a, h.finish()));
         Ok(Digests {
             md5: state.md5.finish().0,

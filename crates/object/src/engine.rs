@@ -40,6 +40,7 @@ pub struct Engine {
 struct Inner {
     settings: Settings,
     deps: Deps,
+    receive_memory: Budget,
     upload_memory: Budget,
     read_memory: Budget,
     rebuild_memory: Budget,
@@ -61,7 +62,8 @@ impl Engine {
         let hedge = HedgeClock::new(settings.hedge_floor, settings.hedge_ceiling);
         Self {
             inner: Arc::new(Inner {
-                upload_memory: Budget::new("memory for uploads", settings.upload_memory_bytes),
+                receive_memory: Budget::new("memory for uploads", settings.upload_memory_bytes / 2),
+                upload_memory: Budget::new("memory for uploads", settings.upload_memory_bytes / 2),
                 read_memory: Budget::new("memory for reads", settings.read_memory_bytes),
                 rebuild_memory: Budget::new(
                     "memory for rebuilding cells",
@@ -73,8 +75,8 @@ impl Engine {
                     settings.prefetch_memory_bytes,
                 ),
                 buckets: BucketCache::default(),
-                places: PlaceCache::default(),
-                trailers: TrailerCache::default(),
+                places: PlaceCache::new(settings.cache_bytes / 2),
+                trailers: TrailerCache::new(settings.cache_bytes / 2),
                 heal_notes: HealNotes::default(),
                 codecs: Mutex::default(),
                 hedge,
@@ -122,6 +124,12 @@ impl Engine {
         codec.or_insert_with(|| Codec::new(geometry)).clone()
     }
 
+    /// For stripes that are being received. Its holders wait for clients.
+    pub(crate) fn receive_memory(&self) -> &Budget {
+        &self.inner.receive_memory
+    }
+
+    /// For complete stripes on their way to the drives. Its holders wait for drives only.
     pub(crate) fn upload_memory(&self) -> &Budget {
         &self.inner.upload_memory
     }

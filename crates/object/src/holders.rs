@@ -6,7 +6,7 @@
 use crate::bucket::BucketHandle;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::limits::{LOCATED_AT_ONCE, PLACE_CACHE, PLACE_CACHE_AGE};
+use crate::limits::{LOCATED_AT_ONCE, PLACE_BYTES, PLACE_CACHE_AGE};
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, Position};
@@ -40,13 +40,11 @@ impl Place {
 /// written anew, get a wrong one: it is a hint.
 pub(crate) struct PlaceCache(Cache<u64, (Duration, Place)>);
 
-impl Default for PlaceCache {
-    fn default() -> Self {
-        Self(Cache::new(PLACE_CACHE))
-    }
-}
-
 impl PlaceCache {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self(Cache::new(bytes / PLACE_BYTES))
+    }
+
     fn slot(bucket: BucketId, key: &str) -> u64 {
         BuildHasherDefault::<DefaultHasher>::default().hash_one((bucket, key))
     }

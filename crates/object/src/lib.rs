@@ -30,8 +30,11 @@ mod memory;
 mod multipart;
 mod object_info;
 mod object_meta;
+pub mod progress;
 mod put;
 mod settings;
+mod spool;
+mod stripe_buffer;
 mod stripes;
 mod tags;
 mod task;
@@ -40,7 +43,8 @@ pub mod upkeep;
 pub use attributes::{Attributes, AttributesRequest};
 pub use body::{BodyError, BodyStream, body_of};
 pub use bucket::{
-    BucketEntry, BucketHandle, BucketPage, BucketSettings, CreateBucket, SettingsChange, Versioning,
+    BucketEntry, BucketHandle, BucketPage, BucketSettings, CreateBucket, SettingsChange,
+    UploadExpiry, Versioning,
 };
 pub use checks::{BodyChecks, LateChecks, LateValues};
 pub use conditions::{EtagSet, ReadConditions};
@@ -60,4 +64,5 @@ pub use object_info::{ObjectChecksum, ObjectInfo};
 pub use object_meta::ObjectMeta;
 pub use put::{Committed, PutRequest, RetryToken};
 pub use settings::Settings;
+pub use spool::Spool;
 pub use tags::ObjectTags;

@@ -28,10 +28,10 @@ pub const MAX_DELETE_MANY: usize = 1_000;
 /// tags come on top). Keeps a record well below a Raft entry.
 pub const MAX_METADATA_BYTES: usize = 8 * 1024;
 
-/// Bytes a second that a client has to send of a body, on average over [`BODY_SPEED_WINDOW`]. A
+/// Bytes a second that a client has to send of a body, on average over ten minutes. A
 /// body that is being received keeps the garbage of its index group from being collected, so it has
 /// to come to an end. Far below any line that somebody would upload over.
-pub(crate) const MIN_BODY_BYTES_PER_S: u64 = 4 * 1024;
+pub const MIN_BODY_BYTES_PER_S: u64 = 4 * 1024;
 
 /// How long a client may be slower than that. Only the time counts in which it was waited for.
 pub(crate) const BODY_SPEED_WINDOW: Duration = Duration::from_secs(10 * 60);
@@ -56,10 +56,10 @@ pub(crate) const PARTS_PER_PAGE: u32 = 1_000;
 /// Keys that one question about holders names: what the index takes.
 pub(crate) const LOCATED_AT_ONCE: usize = lakeport_metadata::index::limits::MAX_LOCATED_KEYS;
 
-/// Objects of which it is remembered where they lie: the files of the largest tables, in about 50 MB.
-pub(crate) const PLACE_CACHE: usize = 1_000_000;
+/// Memory for remembering where one object is stored.
+pub(crate) const PLACE_BYTES: usize = 64;
 
-/// How long it is. Files of tables are never written anew; when other objects are, or move to another
+/// How long that is remembered. Files of tables are never written anew; when other objects are, or move to another
 /// placement group, a hint is wrong for so long.
 pub(crate) const PLACE_CACHE_AGE: Duration = Duration::from_secs(3_600);
 
@@ -75,9 +75,6 @@ pub(crate) const HEAL_MEMORY_WAIT: Duration = Duration::from_secs(600);
 /// Notes to heal that may wait. Nothing is lost when one is dropped: debts are in the index, and
 /// damage is found again by the next read that meets it, or by the next scrub, which reads every shard.
 pub(crate) const HEAL_NOTES: usize = 4_096;
-
-/// Bytes of verified trailers kept for degraded reads. A 1 GiB object has about 1 MiB of them.
-pub(crate) const TRAILER_CACHE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Buckets whose settings are remembered for a moment.
 pub(crate) const BUCKET_CACHE: usize = 10_000;

@@ -1,5 +1,7 @@
 use crate::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -8,10 +10,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) struct Budget {
     pages: Arc<Semaphore>,
     total_pages: u32,
+    /// Counts the waits in [`Self::take_in_turn`] that have succeeded.
+    served: Arc<AtomicU64>,
     name: &'static str,
 }
 
-const PAGE: usize = 64 * 1024;
+const PAGE: usize = 4 * 1024;
 
 /// Part of a budget, given back when dropped.
 pub(crate) struct Share {
@@ -19,6 +23,12 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    /// Splits off a share of `bytes`, or of all that is left.
+    pub(crate) fn split(&mut self, bytes: usize) -> Option<Self> {
+        let pages = self.permit.num_permits().min(pages_of(bytes) as usize);
+        self.permit.split(pages).map(|permit| Self { permit })
+    }
+
     /// Gives back what `bytes` don't need.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let spare = self
@@ -35,6 +45,7 @@ impl Budget {
         Self {
             pages: Arc::new(Semaphore::new(total_pages as usize)),
             total_pages,
+            served: Arc::default(),
             name,
         }
     }
@@ -50,13 +61,47 @@ impl Budget {
         }
     }
 
+    /// As [`Self::take`], but keeps waiting while the queue ahead moves at least once in `patience`.
+    pub(crate) async fn take_in_turn(
+        &self,
+        bytes: usize,
+        patience: Duration,
+    ) -> Result<Share, Error> {
+        let want = pages_of(bytes).min(self.total_pages);
+        let mut permit = pin!(Arc::clone(&self.pages).acquire_many_owned(want));
+        loop {
+            let served = self.served.load(Ordering::Relaxed);
+            match tokio::time::timeout(patience, &mut permit).await {
+                Ok(Ok(permit)) => {
+                    self.served.fetch_add(1, Ordering::Relaxed);
+                    return Ok(Share { permit });
+                }
+                Err(_) if self.served.load(Ordering::Relaxed) != served => {}
+                Ok(Err(_)) | Err(_) => return Err(Error::Busy { limit: self.name }),
+            }
+        }
+    }
+
+    /// Size of the whole budget.
+    pub(crate) fn total_bytes(&self) -> usize {
+        self.total_pages as usize * PAGE
+    }
+
+    /// Whether more than half of the budget is in use.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.pages.available_permits() < self.total_pages as usize / 2
+    }
+
     /// A part of the budget if that leaves half of it free: for those who can do with less.
     pub(crate) fn try_take_spare(&self, bytes: usize) -> Option<Share> {
-        let left = self
-            .pages
-            .available_permits()
-            .checked_sub(pages_of(bytes) as usize)?;
-        (left >= self.total_pages as usize / 2).then_some(())?;
+        self.try_take_leaving(bytes, self.total_bytes() / 2)
+    }
+
+    /// A part of the budget if that leaves `reserve` bytes free.
+    pub(crate) fn try_take_leaving(&self, bytes: usize, reserve: usize) -> Option<Share> {
+        let free = self.pages.available_permits();
+        let left = free.checked_sub(pages_of(bytes) as usize)?;
+        (left >= reserve / PAGE).then_some(())?;
         self.try_take(bytes)
     }
 
@@ -89,6 +134,19 @@ mod tests {
         assert!(budget.try_take(1).is_none());
         drop(all);
         assert!(budget.take(PAGE, Duration::ZERO).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_that_moves_is_waited_for_to_its_end() {
+        let (budget, second) = (Budget::new("test", PAGE), Duration::from_secs(1));
+        let turns = (0..20).map(|_| async {
+            let _share = budget.take_in_turn(PAGE, 2 * second).await?;
+            tokio::time::sleep(second).await;
+            Ok::<(), Error>(())
+        });
+        futures::future::try_join_all(turns).await.unwrap();
+        let _all = budget.try_take(PAGE).unwrap();
+        assert!(budget.take_in_turn(PAGE, second).await.is_err());
     }
 
     #[test]

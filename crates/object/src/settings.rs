@@ -1,13 +1,18 @@
+use crate::spool::Spool;
 use std::time::Duration;
 
 /// What an operator may tune.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Bytes that all uploads of this node may hold together: cells being filled, parity being
-    /// summed up, cells on their way to drives. An upload that finds no room waits.
+    /// Bytes that all uploads of this node may hold together: half for stripes that are being received, half for
+    /// stripes on their way to the drives.
     pub upload_memory_bytes: usize,
-    /// How long it waits before it is told to come back later.
+    /// How long the queue for that memory may stand still before uploads are told to come back later.
     pub upload_memory_wait: Duration,
+    /// Where incomplete stripes go when that memory is short.
+    pub spool: Spool,
+    /// Bytes of cached object locations and verified trailers.
+    pub cache_bytes: usize,
     /// Bytes that all reads of this node may hold together without fetching ahead: for each the piece
     /// that is sent and the one that is fetched. A read that finds no room waits.
     pub read_memory_bytes: usize,
@@ -44,6 +49,8 @@ impl Default for Settings {
         Self {
             upload_memory_bytes: 512 * 1024 * 1024,
             upload_memory_wait: Duration::from_secs(10),
+            spool: Spool::new(|| vec![std::env::temp_dir()]),
+            cache_bytes: 128 * 1024 * 1024,
             read_memory_bytes: 1024 * 1024 * 1024,
             read_memory_wait: Duration::from_secs(10),
             rebuild_memory_bytes: 256 * 1024 * 1024,

@@ -21,7 +21,9 @@ mod payload;
 mod query;
 mod sts;
 mod supported;
+mod upload_expiry;
 mod wire;
 mod xml;
 
 pub use door::{S3Door, S3Settings};
+pub use upload_expiry::expire_uploads;

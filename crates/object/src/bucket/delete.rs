@@ -12,7 +12,7 @@ use lakeport_proto::{control, index};
 use lakeport_types::{BucketId, BucketName, IndexGroupId, ObjectKey};
 
 /// Uploads given up at once: they share Raft entries, and don't fill the queue of the group.
-const GIVE_UP_AT_ONCE: usize = 32;
+pub(super) const GIVE_UP_AT_ONCE: usize = 32;
 
 impl Engine {
     /// Deletes an empty bucket, and with it the uploads that were not completed. Its id is never
@@ -180,12 +180,19 @@ impl Engine {
         Ok(())
     }
 
-    async fn give_up(&self, bucket: &BucketHandle, upload: UploadEntry) -> Result<(), Error> {
+    pub(super) async fn give_up(
+        &self,
+        bucket: &BucketHandle,
+        upload: UploadEntry,
+    ) -> Result<(), Error> {
         let key = ObjectKey::new(&upload.key).map_err(|_| Error::Corrupt {
             what: format!("the key of an upload in bucket '{}'", bucket.name),
         })?;
         match self.abort_upload(bucket, &key, upload.upload).await {
-            Ok(()) | Err(Error::NoSuchUpload) => Ok(()),
+            Ok(()) | Err(Error::NoSuchUpload) => {
+                crate::progress::advance();
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }

@@ -7,6 +7,7 @@
 
 mod create;
 mod delete;
+mod expire_uploads;
 mod handle;
 mod list;
 mod lookup;
@@ -14,6 +15,7 @@ mod recover;
 mod settings;
 
 pub use create::CreateBucket;
+pub use expire_uploads::UploadExpiry;
 pub(crate) use handle::BucketCache;
 pub use handle::{BucketHandle, Versioning};
 pub use list::{BucketEntry, BucketPage};

@@ -19,7 +19,8 @@ use std::task::{Context, Poll, ready};
 ///
 /// The piece that is sent and the one that is fetched have their place in a budget from the
 /// beginning, so that any number of slow clients takes a bounded amount of memory. A few cells more
-/// are fetched ahead out of another one: without room there, one cell at a time. Where cells are lost, those of a
+/// are fetched ahead out of another one: without room there, one cell at a time. When the first budget is short, a read
+/// goes by slices of a cell until there is room again. Where cells are lost, those of a
 /// stripe are fetched together, if there is room for them. After an error the stream ends;
 /// what was given out before it is right, but not all. When a whole object is read, its CRC64NVME
 /// is checked before the last piece is given out.
@@ -28,6 +29,8 @@ pub struct ObjectBody {
     pieces: VecDeque<Piece>,
     first: Option<Bytes>,
     own: Option<Share>,
+    /// Whether `own` is only enough for slices of [`NARROW_BYTES`].
+    is_narrow: bool,
     /// Behind a lock that is never taken, only so that a body may be shared between threads.
     fetching: Mutex<Fetching>,
     /// Stripes among what is fetched.
@@ -60,6 +63,11 @@ struct Next {
 /// Stripes that are fetched at once when their cells are read together: one while another one is given out.
 const STRIPES_AHEAD: usize = 2;
 
+/// Bytes that a read fetches at once while memory is short.
+const NARROW_BYTES: usize = 2 * BLOCK;
+/// Memory that is kept for such reads if the budget allows it: enough for more than a thousand.
+const NARROW_RESERVE_BYTES: usize = 1_100 * 2 * NARROW_BYTES;
+
 impl ObjectBody {
     pub(crate) fn new(engine: Engine, pieces: Vec<Piece>, len: u64, crc: Option<u64>) -> Self {
         Self {
@@ -67,6 +75,7 @@ impl ObjectBody {
             pieces: pieces.into(),
             first: None,
             own: None,
+            is_narrow: false,
             fetching: Mutex::default(),
             n_stripes: 0,
             ready: None,
@@ -110,17 +119,35 @@ impl ObjectBody {
     /// before an answer is begun.
     pub(crate) async fn fetch_first(&mut self) -> Result<(), Error> {
         if self.rest > 0 {
-            let memory = self.engine.read_memory();
-            let patience = self.engine.settings().read_memory_wait;
-            let bytes = own_bytes(&self.pieces);
-            self.own = Some(memory.take(bytes, patience).await?);
+            self.own = self.wide_share();
+            if self.own.is_none() {
+                let memory = self.engine.read_memory();
+                let patience = self.engine.settings().read_memory_wait;
+                let bytes = own_bytes(&self.pieces, NARROW_BYTES);
+                self.own = Some(memory.take(bytes, patience).await?);
+                self.is_narrow = true;
+            }
             self.first = self.next().await.transpose()?;
         }
         Ok(())
     }
 
+    /// Memory for whole cells, unless that would leave too little for other reads.
+    fn wide_share(&self) -> Option<Share> {
+        let memory = self.engine.read_memory();
+        let total = memory.total_bytes();
+        let reserve = NARROW_RESERVE_BYTES.clamp(total / 2, total / 8 * 7);
+        memory.try_take_leaving(own_bytes(&self.pieces, usize::MAX), reserve)
+    }
+
     /// Starts reads until the window is full.
     fn fill(&mut self) {
+        if self.is_narrow
+            && !self.engine.read_memory().is_tight()
+            && let Some(share) = self.wide_share()
+        {
+            (self.own, self.is_narrow) = (Some(share), false);
+        }
         let window = self.engine.settings().prefetch_cells.max(1);
         let window = window.max(self.pieces.front().map_or(0, Piece::n_small_cells));
         while self.fetching.get_mut().len() < window && self.n_stripes < STRIPES_AHEAD {
@@ -136,7 +163,9 @@ impl ObjectBody {
                 end: piece.range.end,
             };
             self.n_stripes += usize::from(!next.slices.is_empty());
-            let fetch = fetch(self.engine.clone(), piece.clone(), next).boxed();
+            let mut part = piece.clone();
+            part.range.end = rest.start;
+            let fetch = fetch(self.engine.clone(), part, next).boxed();
             self.fetching.get_mut().push_back(fetch);
             if rest.is_empty() {
                 self.pieces.pop_front();
@@ -154,7 +183,10 @@ impl ObjectBody {
         };
         let mut len = piece.range.len();
         if let PieceBytes::Striped(target) = &piece.bytes {
-            let slices = target.degraded_stripe(piece.range);
+            let slices = match self.is_narrow {
+                true => Vec::new(),
+                false => target.degraded_stripe(piece.range),
+            };
             if !slices.is_empty() {
                 let len: u64 = slices.iter().map(|slice| u64::from(slice.len)).sum();
                 match take(len) {
@@ -166,7 +198,13 @@ impl ObjectBody {
                 }
             }
             let slice = target.stripes.layout.slices(piece.range).next();
-            len = slice.map_or(len, |slice| u64::from(slice.len));
+            len = slice.map_or(len, |slice| {
+                let to_border = NARROW_BYTES as u64 - slice.shard_offset % BLOCK as u64;
+                match self.is_narrow {
+                    true => u64::from(slice.len).min(to_border),
+                    false => u64::from(slice.len),
+                }
+            });
         }
         let share = match is_first {
             true => None,
@@ -208,7 +246,7 @@ impl ObjectBody {
 
 /// Memory that a read takes without reading ahead: the slice that is sent, the one that is fetched,
 /// and the list of what is to be read.
-fn own_bytes(pieces: &VecDeque<Piece>) -> usize {
+fn own_bytes(pieces: &VecDeque<Piece>, slice_max: usize) -> usize {
     let slice = |piece: &Piece| match &piece.bytes {
         // Came with the record, and is sent as it is.
         PieceBytes::Inline(bytes) => bytes.len(),
@@ -216,7 +254,7 @@ fn own_bytes(pieces: &VecDeque<Piece>) -> usize {
             let cell = target.stripes.layout.cell_bytes as usize;
             let wanted = usize::try_from(piece.range.len()).unwrap_or(usize::MAX);
             // Whole blocks are read: a short range may lie across two.
-            wanted.saturating_add(2 * BLOCK).min(cell)
+            wanted.saturating_add(2 * BLOCK).min(cell).min(slice_max)
         }
     };
     let largest = pieces.iter().map(slice).max().unwrap_or(0);

@@ -1,7 +1,6 @@
 use super::row::{Miss, miss_of};
 use super::target::Target;
 use crate::engine::Engine;
-use crate::limits::TRAILER_CACHE_BYTES;
 use crate::stripes::Stripes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -75,12 +74,13 @@ impl Weighter<WriteId, Arc<CheckedTrailer>> for ByHashes {
     }
 }
 
-impl Default for TrailerCache {
-    fn default() -> Self {
+impl TrailerCache {
+    /// A 1 GiB object has about 1 MiB of trailers.
+    pub(crate) fn new(bytes: usize) -> Self {
         // An estimate of entries, for sizing only: those of 16 MiB objects.
         let estimate = 1_024;
         Self {
-            cache: Cache::with_weighter(estimate, TRAILER_CACHE_BYTES, ByHashes),
+            cache: Cache::with_weighter(estimate, bytes as u64, ByHashes),
         }
     }
 }

@@ -1,4 +1,5 @@
 use crate::limits::FEED_DEPTH;
+use crate::memory::Share;
 use crate::task::Task;
 use lakeport_checksum::Hash;
 use lakeport_env::AlignedBuf;
@@ -7,14 +8,14 @@ use lakeport_types::{DriveId, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// A cell that may be written.
 pub(super) struct Cell {
     pub(super) data: AlignedBuf,
-    /// Its place among the cells the upload may hold.
-    pub(super) room: OwnedSemaphorePermit,
+    /// Held until the drive has taken it.
+    pub(super) memory: Option<Share>,
 }
 
 /// What a feed is asked to do.
@@ -86,7 +87,7 @@ async fn run(
         match next {
             Work::Cell(cell, blocks) => {
                 busy.during(writer.append(cell.data, blocks)).await?;
-                drop(cell.room);
+                drop(cell.memory);
             }
             Work::Finish(trailer) => return writer.finish(trailer).await,
         }

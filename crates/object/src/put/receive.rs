@@ -2,28 +2,28 @@ use super::choose::{self, Chosen, Known};
 use super::flush::{self, Flushed};
 use super::hold::Hold;
 use super::source::Source;
-use super::stripe_writer::{Pace, StripeWriter};
+use super::stripe_writer::StripeWriter;
 use crate::body::BodyStream;
 use crate::checks::BodyChecks;
 use crate::cluster_map::Group;
 use crate::digest::{Digester, Digests};
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::limits::{HASH_BATCH, INLINE_MAX, MAX_PUT_BYTES};
-use crate::memory::Share;
+use crate::limits::INLINE_MAX;
 use crate::object_info::to_algorithm;
-use crate::stripes::{Stripes, all_bits, all_block_bytes};
+use crate::stripe_buffer::SLOW_AFTER;
+use crate::stripes::{Stripes, all_bits};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_env::Mutant;
-use lakeport_erasure::Layout;
 use lakeport_metadata::Freshness;
 use lakeport_proto::index;
-use lakeport_types::{Geometry, IndexGroupId};
+use lakeport_types::IndexGroupId;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// How long a write waits for drives of other nodes to be well, or known to be down: a node that is lost is
 /// recorded as down within 3 seconds, one that is only slow after 5.
@@ -159,30 +159,22 @@ impl Engine {
     ) -> Result<Received, Error> {
         let chosen = self.choose_group(spec.storage_class).await?;
         let group = Arc::clone(&chosen.group);
-        let (pace, _memory) = self.upload_share(group.geometry, spec.size).await?;
         let lease = self.write_ids().next(spec.home).await?;
         let write = lease.id();
-        let mut writer = StripeWriter::new(
-            self.shards(),
-            self.settings(),
-            self.codec(group.geometry),
-            pace,
-            &chosen,
-            write,
-            spec.size,
-        );
+        let mut writer = StripeWriter::new(self, &chosen, write, spec.size);
         let hold = Hold::new(self.shards(), lease, writer.targets());
 
         let mut next = Some(head);
         while let Some(bytes) = next {
             digester.push(bytes.clone()).await?;
             writer.push(&bytes).await?;
-            next = source.next().await?;
+            drop(bytes);
+            next = next_piece(&mut source, &mut writer, &mut digester).await?;
         }
         let digests = digester.finish().await?;
         verify(spec.checks, &digests)?;
         let began = Instant::now();
-        let written = writer.finish(self.upload_memory()).await?;
+        let written = writer.finish().await?;
         self.learn_of_drives(&group, &written.flushed, began);
         self.await_quorum(&group, &written.flushed).await?;
         let flushed = match Mutant::ClaimedShards.is_on() {
@@ -200,47 +192,24 @@ impl Engine {
         let bytes = StoredBytes::Striped(stripes, hold);
         received(source.received(), &digests, stored, bytes)
     }
-
-    /// Memory for an upload: for whole stripes when that is free, and else, as soon as there is
-    /// some, for as much as it can't do without.
-    async fn upload_share(
-        &self,
-        geometry: Geometry,
-        size: Option<u64>,
-    ) -> Result<(Pace, Share), Error> {
-        let budget = self.upload_memory();
-        let stripes = upload_bytes(geometry, size, Pace::Stripes);
-        if let Some(share) = budget.try_take_spare(stripes) {
-            return Ok((Pace::Stripes, share));
-        }
-        let cells = upload_bytes(geometry, size, Pace::Cells);
-        let patience = self.settings().upload_memory_wait;
-        Ok((Pace::Cells, budget.take(cells, patience).await?))
-    }
 }
 
-/// Memory that an upload may take: its cells, two batches being hashed, and its block hashes.
-fn upload_bytes(geometry: Geometry, size: Option<u64>, pace: Pace) -> usize {
-    let cell = Layout::cell_bytes_for(size, geometry.data) as usize;
-    let cells = match size {
-        // All of a small object, data and parity, may be less than the cells an upload may hold.
-        Some(size) => {
-            let data = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(cell);
-            data.saturating_add(geometry.m())
-                .min(pace.cells_held(geometry))
+/// Waits for the client's next bytes. Meanwhile the upload holds no memory that others need.
+async fn next_piece(
+    source: &mut Source,
+    writer: &mut StripeWriter,
+    digester: &mut Digester,
+) -> Result<Option<Bytes>, Error> {
+    let mut next = pin!(source.next());
+    loop {
+        // The digester's memory is accounted for with the stripe's.
+        if !writer.make_room().await? {
+            digester.flush().await?;
         }
-        None => pace.cells_held(geometry),
-    };
-    let hashed = size
-        .and_then(|s| usize::try_from(s).ok())
-        .map_or(2 * HASH_BATCH, |s| s.min(2 * HASH_BATCH));
-    // The hashes of all shards, once to add to, and once more in the trailer of each parity shard.
-    let hashes = all_block_bytes(geometry, size.unwrap_or(MAX_PUT_BYTES));
-    let hashes = hashes.saturating_mul(1 + geometry.m());
-    cells
-        .saturating_mul(cell)
-        .saturating_add(hashed)
-        .saturating_add(hashes)
+        if let Ok(next) = timeout(SLOW_AFTER, &mut next).await {
+            return next;
+        }
+    }
 }
 
 /// Reads until the body ends or is too large for its record. Says whether it ended.

@@ -1,6 +1,7 @@
 use crate::body::{BodyError, BodyStream};
 use crate::error::Error;
 use crate::limits::{BODY_SPEED_WINDOW, MIN_BODY_BYTES_PER_S};
+use crate::progress::receiving;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
@@ -48,7 +49,7 @@ impl Source {
         loop {
             let asked = Instant::now();
             let next = tokio::time::timeout(self.idle, self.stream.next());
-            let Some(item) = next.await.map_err(|_| BodyError::Idle)? else {
+            let Some(item) = receiving(next).await.map_err(|_| BodyError::Idle)? else {
                 return self.end();
             };
             let bytes = item?;

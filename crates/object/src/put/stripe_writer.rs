@@ -2,60 +2,41 @@ use super::choose::Chosen;
 use super::feed::{Cell, Feed, Work};
 use super::flush::{self, Flushed};
 use crate::cluster_map::Group;
+use crate::engine::Engine;
 use crate::error::Error;
 use crate::limits::CELLS_OF_STRAGGLER;
-use crate::memory::Budget;
-use crate::settings::Settings;
+use crate::memory::Share;
+use crate::stripe_buffer::StripeBuffer;
+use crate::stripes::all_block_bytes;
 use lakeport_checksum::{Hash, block_hashes, roots_hash, shard_root};
 use lakeport_env::AlignedBuf;
 use lakeport_erasure::{Codec, Layout};
 use lakeport_shard::{Error as ShardError, ShardPlace, ShardStore, Trailer};
-use lakeport_types::{DriveId, Geometry, ShardId, WriteId};
+use lakeport_types::{DriveId, ShardId, WriteId};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 /// How long an upload waits until a drive that is known to be slow takes a cell: longer than a busy machine needs to
 /// hand one on.
 const SLOW_DRIVE_PATIENCE: Duration = Duration::from_millis(50);
 
-/// How an upload makes parity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
-    /// Data cells wait until their stripe is full, and are encoded together: each byte is read once.
-    Stripes,
-    /// Each data cell is added to the parity and leaves at once: m parity cells are read and written
-    /// for each data cell, but only one data cell is held.
-    Cells,
-}
-
-impl Pace {
-    /// Cells that an upload may hold: those being made, and as many on their way.
-    pub(super) fn cells_held(self, geometry: Geometry) -> usize {
-        let gathered = match self {
-            Self::Stripes => geometry.k(),
-            Self::Cells => 1,
-        };
-        2 * (gathered + geometry.m())
-    }
-}
+/// Memory for block hashes is taken in steps of this size, enough for some 20 MiB of a body. The first step counts as
+/// part of the connection.
+const HASH_STEP_BYTES: usize = 16 * 1024;
 
 /// Cuts a body into cells, makes parity and sends both to the drives of a placement group.
 ///
-/// Data cells leave as the [`Pace`] says; the m parity cells of a stripe leave with its last data
-/// cell. A shard whose drive fails, or holds the upload up for too long, is left out as long as
+/// A stripe leaves when it is complete. A shard whose drive fails, or holds the upload up for too long, is left out as long as
 /// enough others remain; one whose drive is known to be no good is never begun.
 pub(super) struct StripeWriter {
+    engine: Engine,
     codec: Codec,
-    pace: Pace,
     cell_bytes: u32,
-    /// Size, when the client announced it.
-    announced: Option<u64>,
     write: WriteId,
     group: Arc<Group>,
     store: Arc<dyn ShardStore>,
-    room: Arc<Semaphore>,
     stall: Duration,
     straggler_wait: Duration,
     shards: Vec<Shard>,
@@ -68,13 +49,11 @@ pub(super) struct StripeWriter {
     /// Bit i: the drive of shard i is known to be slow: nobody waits for it unless it is needed.
     slow: u32,
     last_failure: Option<ShardError>,
-    /// The cell being filled, and the bytes in it.
-    filling: Option<(Cell, usize)>,
-    /// Number of the cell being filled within its stripe.
-    column: u8,
-    /// Cells of this stripe that are full, hashed, and not sent.
-    gathered: Vec<(Cell, Vec<Hash>)>,
-    parity: Vec<Cell>,
+    stripe: StripeBuffer,
+    /// Block hashes of the stripe's first cells, made while those were in the CPU's cache.
+    hashed: Vec<Vec<Hash>>,
+    /// For the block hashes of all shards.
+    hash_memory: Vec<Share>,
     size: u64,
     encoding: Duration,
 }
@@ -87,6 +66,16 @@ struct Shard {
     blocks: Vec<Hash>,
 }
 
+impl Shard {
+    /// Hashes the shard's next cell.
+    fn hash(&mut self, write: &WriteId, index: u8, cell: &[u8]) -> Vec<Hash> {
+        let blocks = block_hashes(write, index, self.blocks.len() as u64, cell);
+        self.blocks.extend_from_slice(&blocks);
+        self.len += cell.len() as u64;
+        blocks
+    }
+}
+
 /// What came of a striped write.
 pub(super) struct Written {
     pub(super) layout: Layout,
@@ -96,10 +85,7 @@ pub(super) struct Written {
 
 impl StripeWriter {
     pub(super) fn new(
-        store: Arc<dyn ShardStore>,
-        settings: &Settings,
-        codec: Codec,
-        pace: Pace,
+        engine: &Engine,
         chosen: &Chosen,
         write: WriteId,
         announced: Option<u64>,
@@ -107,26 +93,24 @@ impl StripeWriter {
         let group = Arc::clone(&chosen.group);
         let geometry = group.geometry;
         let shards = (0..geometry.width()).map(|_| Shard::default()).collect();
+        let cell_bytes = chosen.cell_bytes(announced);
         Self {
-            codec,
-            pace,
-            cell_bytes: chosen.cell_bytes(announced),
-            announced,
+            engine: engine.clone(),
+            codec: engine.codec(geometry),
+            cell_bytes,
             write,
-            store,
-            room: Arc::new(Semaphore::new(pace.cells_held(geometry))),
-            stall: settings.append_stall,
-            straggler_wait: settings.straggler_wait,
+            store: engine.shards(),
+            stall: engine.settings().append_stall,
+            straggler_wait: engine.settings().straggler_wait,
             shards,
             unfit: chosen.unfit,
             left_out: 0,
             late: 0,
             slow: chosen.slow,
             last_failure: None,
-            filling: None,
-            column: 0,
-            gathered: Vec::new(),
-            parity: Vec::new(),
+            stripe: StripeBuffer::new(engine.clone(), cell_bytes as usize, announced),
+            hashed: Vec::new(),
+            hash_memory: Vec::new(),
             size: 0,
             encoding: Duration::ZERO,
             group,
@@ -138,22 +122,32 @@ impl StripeWriter {
     /// # Errors
     /// When fewer shards than any write needs can still be written.
     pub(super) async fn push(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+        let stripe_bytes = self.cell_bytes as usize * self.group.geometry.k();
         while !bytes.is_empty() {
-            let (mut cell, filled) = match self.filling.take() {
-                Some(filling) => filling,
-                None => (self.new_cell(self.next_cell_len()).await?, 0),
-            };
-            let n = bytes.len().min(cell.data.len() - filled);
-            cell.data[filled..filled + n].copy_from_slice(&bytes[..n]);
-            bytes = &bytes[n..];
-            self.size += n as u64;
-            if filled + n == cell.data.len() {
-                self.complete(cell).await?;
-            } else {
-                self.filling = Some((cell, filled + n));
+            let (part, rest) = bytes.split_at(bytes.len().min(stripe_bytes - self.stripe.len()));
+            bytes = rest;
+            self.stripe.push(part).await?;
+            self.size += part.len() as u64;
+            while let Some(cell) = self.stripe.full_cell(self.hashed.len()) {
+                let column = u8::try_from(self.hashed.len()).map_err(|e| internal(&e))?;
+                let shard = &mut self.shards[usize::from(column)];
+                self.hashed.push(shard.hash(&self.write, column, cell));
+            }
+            if self.stripe.len() == stripe_bytes {
+                self.send_stripe().await?;
+                self.account_for_hashes().await?;
             }
         }
         Ok(())
+    }
+
+    /// Frees memory that others need while the client is waited for. Returns whether the stripe is still in memory.
+    pub(super) async fn make_room(&mut self) -> Result<bool, Error> {
+        if self.engine.upload_memory().is_tight() {
+            self.relieve()?;
+        }
+        self.stripe.make_room().await;
+        Ok(self.stripe.holds_memory())
     }
 
     /// Ends the body: the last cells leave, and every shard is asked to flush.
@@ -161,14 +155,15 @@ impl StripeWriter {
     /// # Durability
     /// When `Ok`, the shards named in the outcome are flushed: a write quorum of them, or fewer when drives
     /// have failed meanwhile.
-    ///
-    /// `budget` is asked for memory for shards that go on when nobody waits for them any more.
-    pub(super) async fn finish(mut self, budget: &Budget) -> Result<Written, Error> {
-        if let Some((mut cell, filled)) = self.filling.take() {
-            cell.data.set_len(filled);
-            self.complete(cell).await?;
-        }
-        self.complete_stripe().await?;
+    pub(super) async fn finish(mut self) -> Result<Written, Error> {
+        self.send_stripe().await?;
+        // The trailer of each parity shard has a copy of all block hashes.
+        let geometry = self.group.geometry;
+        let copies = all_block_bytes(geometry, self.size).saturating_mul(1 + geometry.m());
+        let _trailers = match copies > HASH_STEP_BYTES {
+            true => Some(self.take_memory(copies).await?),
+            false => None,
+        };
         let layout = Layout::new(self.group.geometry, self.cell_bytes, self.size)
             .map_err(|e| internal(&e))?;
         let roots = self.roots();
@@ -178,6 +173,7 @@ impl StripeWriter {
         let feeds = self.shards.iter_mut().map(|s| s.feed.take()).collect();
         let wanted = (self.group.write_floor, self.group.write_quorum);
         let cells = self.cell_bytes as usize * CELLS_OF_STRAGGLER;
+        let budget = self.engine.upload_memory();
         let room = |n: usize| budget.try_take_spare(n * cells);
         let skipped = (self.left_out, self.slow);
         let wait = self.straggler_wait;
@@ -206,94 +202,67 @@ impl StripeWriter {
         }
     }
 
-    /// Bytes of the next data cell: what is still to come, when that is known, so that a small
-    /// object takes small buffers.
-    fn next_cell_len(&self) -> usize {
-        let cell = self.cell_bytes as usize;
-        let rest = self.announced.map(|a| a.saturating_sub(self.size));
-        rest.and_then(|r| usize::try_from(r).ok())
-            .map_or(cell, |r| r.clamp(1, cell))
-    }
-
-    /// Takes a full (or last) data cell into its stripe.
-    async fn complete(&mut self, cell: Cell) -> Result<(), Error> {
-        // Now, while it is in the cache.
-        let blocks = self.hash(self.column, &cell);
-        self.gathered.push((cell, blocks));
-        self.column += 1;
-        if self.column == self.group.geometry.data {
-            self.complete_stripe().await
-        } else if self.pace == Pace::Cells {
-            self.release().await
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Sends what is left of a stripe, if anything was begun of it.
-    async fn complete_stripe(&mut self) -> Result<(), Error> {
-        self.release().await?;
-        let parity = std::mem::take(&mut self.parity);
-        for (cell, shard) in parity.into_iter().zip(self.group.geometry.data..) {
-            let blocks = self.hash(shard, &cell);
-            self.send(shard, Work::Cell(cell, blocks)).await?;
-        }
-        self.column = 0;
-        Ok(())
-    }
-
-    /// Takes the gathered cells into the parity and sends them off.
-    async fn release(&mut self) -> Result<(), Error> {
-        let Some((longest, _)) = self.gathered.first() else {
+    /// Encodes the stripe that was received, unless it is empty, and sends its cells.
+    async fn send_stripe(&mut self) -> Result<(), Error> {
+        let len = self.stripe.len();
+        if len == 0 {
             return Ok(());
-        };
-        if self.parity.is_empty() {
-            let len = longest.data.len();
-            for _ in 0..self.group.geometry.parity {
-                let parity = self.new_cell(len).await?;
-                self.parity.push(parity);
-            }
         }
-        let gathered = std::mem::take(&mut self.gathered);
-        let n = u8::try_from(gathered.len()).map_err(|e| internal(&e))?;
-        let first = self.column - n;
-        self.add_to_parity(first, &gathered);
-        for ((cell, blocks), shard) in gathered.into_iter().zip(first..) {
-            self.send(shard, Work::Cell(cell, blocks)).await?;
+        let geometry = self.group.geometry;
+        let parity_len = len.min(self.cell_bytes as usize);
+        // All at once, so that no upload waits for this memory while it keeps a part of it from the drives.
+        let mut memory = self.take_memory(len + geometry.m() * parity_len).await?;
+        let data = self.stripe.take().await?;
+        let parity = self.encode(&data, parity_len);
+        let mut hashed = std::mem::take(&mut self.hashed).into_iter();
+        let data = data.into_iter().zip(0u8..);
+        for (data, index) in data.chain(parity.into_iter().zip(geometry.data..)) {
+            let shard = &mut self.shards[usize::from(index)];
+            let blocks = hashed.next();
+            let blocks = blocks.unwrap_or_else(|| shard.hash(&self.write, index, &data));
+            let memory = memory.split(data.len());
+            self.send(index, Work::Cell(Cell { data, memory }, blocks))
+                .await?;
         }
         Ok(())
     }
 
-    fn add_to_parity(&mut self, first: u8, cells: &[(Cell, Vec<Hash>)]) {
-        let started = Instant::now();
-        let data = cells.iter().map(|(cell, _)| &*cell.data);
-        let mut parity: Vec<&mut [u8]> = self.parity.iter_mut().map(|c| &mut *c.data).collect();
-        match self.pace {
-            Pace::Stripes => {
-                let absent = std::iter::repeat(&[][..]);
-                let k = self.group.geometry.k();
-                let data: Vec<&[u8]> = data.chain(absent).take(k).collect();
-                self.codec.encode(&data, &mut parity);
-            }
-            Pace::Cells => {
-                for (column, data) in (usize::from(first)..).zip(data) {
-                    match column {
-                        0 => self.codec.accumulate_first(column, data, &mut parity),
-                        _ => self.codec.accumulate(column, data, &mut parity),
-                    }
-                }
-            }
-        }
+    fn encode(&mut self, cells: &[AlignedBuf], parity_len: usize) -> Vec<AlignedBuf> {
+        let (started, geometry) = (Instant::now(), self.group.geometry);
+        let data = cells.iter().map(|cell| &**cell);
+        let absent = std::iter::repeat(&[][..]);
+        let data: Vec<&[u8]> = data.chain(absent).take(geometry.k()).collect();
+        let parity = (0..geometry.parity).map(|_| AlignedBuf::unfilled(parity_len));
+        let mut parity: Vec<AlignedBuf> = parity.collect();
+        let mut outputs: Vec<&mut [u8]> = parity.iter_mut().map(|cell| &mut **cell).collect();
+        self.codec.encode(&data, &mut outputs);
         self.encoding += started.elapsed();
+        parity
     }
 
-    fn hash(&mut self, index: u8, cell: &Cell) -> Vec<Hash> {
-        let shard = &mut self.shards[usize::from(index)];
-        let first = shard.blocks.len() as u64;
-        let blocks = block_hashes(&self.write, index, first, &cell.data);
-        shard.blocks.extend_from_slice(&blocks);
-        shard.len += cell.data.len() as u64;
-        blocks
+    /// Waits for memory that other cells free when their drives take them. A slow drive may have some of this upload's.
+    async fn take_memory(&mut self, bytes: usize) -> Result<Share, Error> {
+        let budget = self.engine.upload_memory().clone();
+        let patience = self.engine.settings().upload_memory_wait;
+        let mut share = pin!(budget.take_in_turn(bytes, patience));
+        loop {
+            match timeout(self.stall, &mut share).await {
+                Ok(share) => return share,
+                Err(_) => self.relieve()?,
+            }
+        }
+    }
+
+    /// Block hashes stay in memory until the body ends. Called between stripes, when no cell is being received.
+    async fn account_for_hashes(&mut self) -> Result<(), Error> {
+        let steps = all_block_bytes(self.group.geometry, self.size) / HASH_STEP_BYTES;
+        while self.hash_memory.len() < steps {
+            let patience = self.engine.settings().upload_memory_wait;
+            let budget = self.engine.receive_memory();
+            let share = budget.take_in_turn(HASH_STEP_BYTES, patience).await?;
+            self.hash_memory.push(share);
+        }
+        Ok(())
     }
 
     fn roots(&self) -> Vec<Hash> {
@@ -373,27 +342,6 @@ impl StripeWriter {
         self.shards[usize::from(index)]
             .feed
             .get_or_insert_with(|| Feed::start(Arc::clone(store), drive, shard, place))
-    }
-
-    /// A buffer, as soon as the upload may hold one more.
-    async fn new_cell(&mut self, len: usize) -> Result<Cell, Error> {
-        let room = self.cell_room().await?;
-        Ok(Cell {
-            // The body fills it, or the codec.
-            data: AlignedBuf::unfilled(len),
-            room,
-        })
-    }
-
-    async fn cell_room(&mut self) -> Result<OwnedSemaphorePermit, Error> {
-        loop {
-            let room = Arc::clone(&self.room).acquire_owned();
-            match timeout(self.stall, room).await {
-                Ok(Ok(room)) => return Ok(room),
-                Ok(Err(e)) => return Err(internal(&e)),
-                Err(_) => self.relieve()?,
-            }
-        }
     }
 
     /// Something has held the upload up for `stall`: the drive that has been at it longest is left

@@ -468,3 +468,52 @@ async fn uploads_are_listed_by_key() {
     let page = world.engine.list_uploads(&request).await.unwrap();
     assert_eq!((page.uploads[0].key.as_str(), page.next), ("c", None));
 }
+
+#[tokio::test]
+async fn uploads_expire_by_a_rule_or_by_the_setting_and_not_by_default() {
+    use lakeport_metadata::MetadataClient;
+    use lakeport_object::{BucketSettings, UploadExpiry};
+    use lakeport_proto::control::{SetSetting, command};
+    use std::time::Duration;
+    const DAY: Duration = Duration::from_hours(24);
+    let world = Shape::new(2, 1).build().await;
+    let left = async |is_mine: bool, rules: fn(&BucketSettings) -> Vec<UploadExpiry>| {
+        let is_mine = move |_| is_mine;
+        world.engine.expire_uploads(&is_mine, rules).await.unwrap();
+        let request = ListUploads {
+            bucket: &world.bucket,
+            prefix: String::new(),
+            delimiter: String::new(),
+            key_marker: String::new(),
+            upload_marker: None,
+            max_uploads: 10,
+        };
+        let uploads = world.engine.list_uploads(&request).await.unwrap().uploads;
+        uploads
+            .into_iter()
+            .map(|upload| upload.key)
+            .collect::<Vec<_>>()
+    };
+    let none = |_: &BucketSettings| Vec::new();
+    let tmp = |_: &BucketSettings| {
+        let prefix = "tmp/".to_owned();
+        vec![UploadExpiry { prefix, age: DAY }]
+    };
+    begin(&world, "old", None).await;
+    begin(&world, "tmp/old", None).await;
+    world.clock.advance(400 * DAY);
+    begin(&world, "tmp/young", None).await;
+    world.clock.advance(DAY / 2);
+    assert_eq!(left(true, none).await.len(), 3);
+    assert_eq!(left(false, tmp).await.len(), 3);
+    assert_eq!(left(true, tmp).await, ["old", "tmp/young"]);
+    let set = command::Kind::SetSetting(SetSetting {
+        key: "multipart.expiry".to_owned(),
+        value: "7d".to_owned(),
+        source: "admin".to_owned(),
+        changed_by: "root".to_owned(),
+        ..SetSetting::default()
+    });
+    world.metadata.propose_control(set).await.unwrap();
+    assert_eq!(left(true, none).await, ["tmp/young"]);
+}

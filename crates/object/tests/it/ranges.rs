@@ -141,12 +141,16 @@ async fn reads_wait_for_memory_and_are_told_when_there_is_none() {
         }
     };
     assert!(matches!(refused, Error::Busy { .. }), "{refused:?}");
-    assert_eq!(open.len(), 3, "two cells each, and a little");
-    // What came with its record takes nothing; a short range takes little.
+    assert_eq!(open.len(), 31, "two slices of a cell each, and a little");
+    // What came with its record takes next to nothing.
     assert!(world.get("small").await.unwrap() == pattern(2, 1_000));
-    let range = RangeSpec::FromTo(5, 9);
-    assert!(world.get_range("o", range).await.unwrap() == bytes.slice(5..10));
     open.pop();
+    let range = RangeSpec::FromTo(70_001, 3_000_000);
+    assert!(world.get_range("o", range).await.unwrap() == bytes.slice(70_001..3_000_001));
+    assert!(world.get("o").await.unwrap() == bytes);
+    world
+        .shards
+        .read_fault(world.drives[0], Some(ReadFault::Absent));
     assert!(world.get("o").await.unwrap() == bytes);
 }
 

@@ -48,12 +48,12 @@ async fn sizes_around_every_border_come_back() {
     }
 }
 
-/// Without memory for whole stripes an upload makes its parity cell by cell; the shards are the same
-/// byte by byte, as each of them is rebuilt from the others.
+/// Without memory for whole stripes an upload spools them; the shards are the same byte by byte, as each of them is
+/// rebuilt from the others.
 #[tokio::test]
 async fn uploads_short_of_memory_store_the_same() {
     let settings = Settings {
-        upload_memory_bytes: 16 * MIB,
+        upload_memory_bytes: 8 * MIB,
         ..Settings::default()
     };
     for (k, m) in [(1, 1), (4, 2), (8, 4)] {

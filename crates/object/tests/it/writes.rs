@@ -3,11 +3,14 @@
 use crate::bytes::{in_pieces, pattern};
 use crate::world::{Shape, World, put_request};
 use lakeport_metadata::{Fault, MetadataClient};
-use lakeport_object::{Error, Settings, body_of};
+use lakeport_object::{Error, Settings, Spool, body_of};
 use lakeport_proto::control::{DriveState, SetDriveState, command};
 use lakeport_shard::testing::{ReadFault, WriteFault};
 use lakeport_types::{DriveId, ErrorClass, HasClass, IndexGroupId, PlacementGroupId};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const MIB: usize = 1024 * 1024;
@@ -356,45 +359,54 @@ async fn what_was_not_proposed_leaves_nothing() {
     world.assert_no_bytes();
 }
 
-#[tokio::test(start_paused = true)]
-async fn uploads_wait_for_memory_and_are_told_when_there_is_none() {
+/// Starts uploads that stop in their first stripe, with far more bytes than there is memory for.
+async fn with_stalled_uploads(spool: Spool) -> (World, JoinSet<Result<(), Error>>) {
     let settings = Settings {
         upload_memory_bytes: 16 * MIB,
-        upload_memory_wait: Duration::from_secs(2),
         body_idle: Duration::from_secs(3_600),
+        spool,
         ..Settings::default()
     };
     let world = Shape::new(2, 1).settings(settings).build().await;
-    let head = pattern(1, 100_000);
-    let mut stuck: Vec<_> = (0..16)
-        .map(|_| {
-            let (engine, bucket, head) = (world.engine.clone(), world.bucket.clone(), head.clone());
-            tokio::spawn(async move {
-                let body = crate::bytes::stuck_after(&head);
-                engine
-                    .put(put_request(&bucket, "stuck", None), body)
-                    .await
-                    .map(drop)
-            })
-        })
-        .collect();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let refused = world
-        .put_stream("o", in_pieces(&pattern(2, MIB), 100_000))
-        .await;
-    assert!(matches!(refused, Err(Error::Busy { .. })), "{refused:?}");
-    // Small ones need no such memory.
-    world.put("small", &pattern(2, 1_000)).await.unwrap();
-    for task in &stuck {
-        task.abort();
+    let (head, mut stalled) = (pattern(1, 100_000), JoinSet::new());
+    for _ in 0..50 {
+        let (engine, bucket) = (world.engine.clone(), world.bucket.clone());
+        let body = crate::bytes::stuck_after(&head);
+        stalled.spawn(async move {
+            let request = put_request(&bucket, "stalled", None);
+            engine.put(request, body).await.map(drop)
+        });
     }
-    for task in stuck.drain(..) {
-        let _ = task.await;
-    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    (world, stalled)
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_uploads_give_up_their_memory() {
+    let folders = Arc::new(Mutex::new(vec![std::env::temp_dir()]));
+    let current = Arc::clone(&folders);
+    let (world, mut stalled) =
+        with_stalled_uploads(Spool::new(move || current.lock().clone())).await;
+    // From here on an upload succeeds only if it gets memory.
+    folders.lock().clear();
+    let bytes = pattern(2, 5 * MIB);
     world
-        .put_stream("o", in_pieces(&pattern(2, MIB), 100_000))
+        .put_stream("o", in_pieces(&bytes, 100_000))
         .await
         .unwrap();
+    assert!(world.get("o").await.unwrap() == bytes);
+    assert!(stalled.try_join_next().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_memory_and_spool_uploads_are_told_to_slow_down() {
+    let (world, mut stalled) = with_stalled_uploads(Spool::new(Vec::new)).await;
+    let put = || world.put_stream("o", in_pieces(&pattern(2, MIB), 100_000));
+    assert!(matches!(put().await, Err(Error::Busy { .. })));
+    // Small ones need no such memory.
+    world.put("small", &pattern(2, 1_000)).await.unwrap();
+    stalled.shutdown().await;
+    put().await.unwrap();
 }
 
 #[tokio::test]

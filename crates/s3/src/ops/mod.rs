@@ -12,6 +12,7 @@ mod create_bucket;
 mod delete_object;
 mod delete_objects;
 mod get_object;
+mod lifecycle;
 mod list_object_versions;
 mod list_objects;
 mod listing;
@@ -21,6 +22,7 @@ mod put_object;
 mod tagging;
 mod upload_part_copy;
 
+pub(crate) use lifecycle::upload_expiries;
 pub(crate) use listing::wants_metadata;
 
 use crate::door::Operations;
@@ -53,6 +55,9 @@ operations! {
     get_bucket_tagging: GetBucketTaggingInput => GetBucketTaggingOutput = tagging::get_bucket;
     put_bucket_tagging: PutBucketTaggingInput => PutBucketTaggingOutput = tagging::put_bucket;
     delete_bucket_tagging: DeleteBucketTaggingInput => DeleteBucketTaggingOutput = tagging::delete_bucket;
+    get_bucket_lifecycle_configuration: GetBucketLifecycleConfigurationInput => GetBucketLifecycleConfigurationOutput = lifecycle::get;
+    put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput => PutBucketLifecycleConfigurationOutput = lifecycle::put;
+    delete_bucket_lifecycle: DeleteBucketLifecycleInput => DeleteBucketLifecycleOutput = lifecycle::delete;
     get_bucket_acl: GetBucketAclInput => GetBucketAclOutput = acl::get_bucket;
     put_bucket_acl: PutBucketAclInput => PutBucketAclOutput = acl::put_bucket;
     get_object_acl: GetObjectAclInput => GetObjectAclOutput = acl::get_object;
