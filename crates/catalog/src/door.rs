@@ -44,6 +44,8 @@ pub struct CatalogDoor {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) engine: Engine,
     pub(crate) files: MetadataFiles,
+    /// Memory for request bodies.
+    pub(crate) body_bytes: usize,
     /// Reads and writes the rows of tables, for their upkeep.
     pub(crate) reader: Arc<TableReader>,
     /// One commit to a table at a time.
@@ -77,6 +79,7 @@ impl CatalogDoor {
         removal: Arc<dyn RemovalCheck>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            body_bytes: usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
             removal,
             turns: Turns::new(neighbours),

@@ -27,11 +27,6 @@ pub const BASE: &str = "/_iceberg";
 /// minute after the request, and some clients take a connection that breaks for a failure.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(50);
 
-/// Memory for the bodies of all requests under way to one mount. Half of it is for those with a bearer token, which is
-/// looked at before the body is read. A signature can't be checked before: whoever knows what an access key is called can
-/// take the other half.
-const BODIES_BYTES_MAX: usize = 256 * 1024 * 1024;
-
 /// What a permit stands for. Most commits take one or two.
 const BODY_PAGE: usize = 16 * 1024;
 
@@ -158,7 +153,10 @@ impl Mounts {
         };
         let router = self.routes.with_state(served);
         let router = router.method_not_allowed_fallback(wrong_method);
-        let half = || Arc::new(Semaphore::new(BODIES_BYTES_MAX / BODY_PAGE / 2));
+        // Memory for the bodies of all requests to this mount. Half of it is for those with a bearer token, which is checked
+        // before the body is read. A signature can't be: whoever knows the id of an access key can take the other half.
+        let half_bytes = door.body_bytes.div_ceil(2).max(2 * body_max);
+        let half = || Arc::new(Semaphore::new(half_bytes / BODY_PAGE));
         let rooms = [half(), half()];
         let with_room =
             from_fn(move |request, next| with_room(rooms.clone(), body_max, request, next));

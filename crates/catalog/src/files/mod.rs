@@ -109,7 +109,7 @@ impl MetadataFiles {
     pub(crate) fn new(engine: Engine, cache_bytes: u64) -> Self {
         Self {
             engine,
-            workers: Workers::new(),
+            workers: Workers::new(cache_bytes / 4),
             tables: Cache::with_weighter(CACHED_FILES, cache_bytes, ByMemory),
             // Views are small, and there are fewer.
             views: Cache::with_weighter(CACHED_FILES, cache_bytes / 8, ByMemory),

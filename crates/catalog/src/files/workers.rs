@@ -3,10 +3,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Metadata, as text, that is worked on at a time. It takes some five times as much memory: so two of
-/// the largest tables there may be take less than a gigabyte, and fifty of 2 MB go at once.
-const TEXT_BYTES_MAX: usize = 128 * 1024 * 1024;
-
 /// What a permit stands for.
 const PAGE: usize = 4 * 1024;
 
@@ -19,12 +15,18 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Does what takes long for large metadata on threads of its own, in a bounded amount of memory.
 pub(crate) struct Workers {
     pages: Arc<Semaphore>,
+    n_pages: usize,
 }
 
 impl Workers {
-    pub(crate) fn new() -> Self {
+    /// Works on up to `text_bytes` of metadata at a time, which takes some five times as much memory. A larger file is
+    /// worked on alone.
+    pub(crate) fn new(text_bytes: u64) -> Self {
+        let n_pages = u32::try_from(text_bytes / PAGE as u64).unwrap_or(u32::MAX);
+        let n_pages = n_pages.max(1) as usize;
         Self {
-            pages: Arc::new(Semaphore::new(TEXT_BYTES_MAX / PAGE)),
+            pages: Arc::new(Semaphore::new(n_pages)),
+            n_pages,
         }
     }
 
@@ -40,7 +42,7 @@ impl Workers {
         if text_bytes < IN_PLACE_BYTES {
             return Ok(work());
         }
-        let pages = text_bytes.min(TEXT_BYTES_MAX).div_ceil(PAGE);
+        let pages = text_bytes.div_ceil(PAGE).min(self.n_pages);
         let pages = u32::try_from(pages).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.pages).acquire_many_owned(pages);
         let Ok(Ok(room)) = tokio::time::timeout(PATIENCE, room).await else {
@@ -63,9 +65,11 @@ impl Workers {
 mod tests {
     use super::*;
 
+    const TEXT_BYTES_MAX: usize = 128 * 1024 * 1024;
+
     #[tokio::test(start_paused = true)]
     async fn no_more_than_there_is_room_for() {
-        let workers = Arc::new(Workers::new());
+        let workers = Arc::new(Workers::new(TEXT_BYTES_MAX as u64));
         assert_eq!(workers.run(0, || 1).await, Ok(1));
         assert_eq!(workers.run(usize::MAX, || 2).await, Ok(2));
         let all = TEXT_BYTES_MAX / PAGE;
