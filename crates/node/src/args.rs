@@ -1,5 +1,8 @@
 //! `lakeport server`: what can be said on its command line and in its environment.
 
+mod timeouts;
+
+use self::timeouts::TimeoutArgs;
 use crate::budgets::BudgetArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -107,6 +110,8 @@ pub struct ServerArgs {
     pub(crate) ca_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) resources: Box<BudgetArgs>,
+    #[command(flatten)]
+    pub(crate) timeouts: Box<TimeoutArgs>,
 }
 
 impl ServerArgs {

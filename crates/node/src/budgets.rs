@@ -159,6 +159,7 @@ impl Budgets {
             prefetch_memory_bytes: sixth,
             rebuild_memory_bytes: sixth,
             heal_memory_bytes: self.heal_bytes,
+            cache_bytes: self.object_cache_bytes,
             ..lakeport_object::Settings::default()
         }
     }

@@ -205,6 +205,7 @@ impl Service {
         background.spawn(self.backups.run());
         background.spawn(sweep_after_restore(&self.store));
         background.spawn(self.upload_expiry);
+        background.spawn(lakeport_gateway::fold_metrics());
         if let Some(tls) = tls {
             background.spawn(tls.watch());
         }
@@ -325,7 +326,20 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>) -> Engi
         clock: Arc::clone(setup.clock),
         random: Arc::clone(setup.random),
     };
-    Engine::new(setup.args.budgets().of_objects(), deps)
+    let drives = Arc::clone(&store.drives);
+    let homes = move || {
+        drives
+            .open_drives()
+            .iter()
+            .map(|(_, at)| at.home())
+            .collect()
+    };
+    let settings = lakeport_object::Settings {
+        spool: lakeport_object::Spool::new(homes),
+        body_idle: setup.args.timeouts.resolve().body,
+        ..setup.args.budgets().of_objects()
+    };
+    Engine::new(settings, deps)
 }
 
 fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Arc<Gateway>> {

@@ -222,6 +222,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let listener = ListenerSettings {
         trusted_proxies: choices.trusted_proxies.clone(),
         connections_max: args.budgets().connections,
+        timeouts: args.timeouts.resolve(),
         ..ListenerSettings::default()
     };
     // Before anything is formatted, so that a port in use leaves the drives untouched.

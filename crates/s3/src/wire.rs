@@ -19,10 +19,15 @@ use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use lakeport_checksum::s3::{Hasher, Md5};
-use lakeport_gateway::{BODY_TIME_MAX, BucketHosts};
+use lakeport_gateway::{BucketHosts, Timeouts};
 use lakeport_object::BodyError;
+use lakeport_object::limits::MIN_BODY_BYTES_PER_S;
+use lakeport_object::progress::receiving;
 use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// Largest XML body in bytes: CompleteMultipartUpload with 10,000 parts and checksums is 3 MiB.
 pub(crate) const XML_BODY_MAX: usize = 8 * 1024 * 1024;
@@ -66,7 +71,7 @@ pub(crate) async fn prepare(
             s3s::Body::http_body_unsync(payload),
         ));
     }
-    let body = whole(payload).await?;
+    let body = whole(payload, Timeouts::of(&parts.extensions).body).await?;
     check_document(&mut parts.headers, trailers, &query, &body)?;
     let body = xml::simplify(body)?;
     parts.headers.insert(CONTENT_LENGTH, body.len().into());
@@ -96,24 +101,29 @@ fn target(parts: &Parts, hosts: &BucketHosts) -> Target {
     }
 }
 
-/// A document, read whole within its limits.
-async fn whole<B>(body: B) -> S3Result<Bytes>
+/// A document, read whole within its limits. The client may pause for `idle`, and must keep up a minimum speed.
+async fn whole<B>(body: B, idle: Duration) -> S3Result<Bytes>
 where
-    B: http_body::Body,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    B: http_body::Body<Data = Bytes, Error = BodyError>,
 {
-    let body = http_body_util::Limited::new(body, XML_BODY_MAX).collect();
-    let body = tokio::time::timeout(BODY_TIME_MAX, body)
-        .await
-        .map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?
-        .map_err(|error| match error.downcast::<BodyError>() {
-            Ok(error) => from_body(*error),
-            Err(_) => s3_error!(
+    let (mut body, mut document) = (pin!(body), Vec::new());
+    let started = Instant::now();
+    loop {
+        let earned = Duration::from_secs(document.len() as u64 / MIN_BODY_BYTES_PER_S);
+        let deadline = Instant::now().min(started + idle + earned) + idle;
+        let frame = receiving(timeout_at(deadline, body.frame())).await;
+        let Some(frame) = frame.map_err(|_| from_body(BodyError::Idle))? else {
+            return Ok(document.into());
+        };
+        let data = frame.map_err(from_body)?.into_data().unwrap_or_default();
+        if document.len() + data.len() > XML_BODY_MAX {
+            return Err(s3_error!(
                 MaxMessageLengthExceeded,
                 "the request body exceeds the limit of {XML_BODY_MAX} bytes"
-            ),
-        })?;
-    Ok(body.to_bytes())
+            ));
+        }
+        document.extend_from_slice(&data);
+    }
 }
 
 /// Whether the body is the XML document of an implemented operation.
@@ -241,15 +251,27 @@ mod tests {
         assert!(!is_refused("POST", "/b?delete", "application/xml"));
     }
 
+    /// Reads a document of `n` parts of `len` bytes, with a pause before each.
+    async fn read(n: usize, len: usize, pause_s: u64) -> S3Result<Bytes> {
+        let parts = futures::StreamExt::then(stream::iter(0..n), |_| async move {
+            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+            Ok(Frame::data(Bytes::from(vec![b' '; len])))
+        });
+        whole(
+            http_body_util::StreamBody::new(parts),
+            Duration::from_secs(60),
+        )
+        .await
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn a_document_has_to_come() {
-        let never = stream::pending::<Result<Frame<Bytes>, BodyError>>();
-        let error = whole(http_body_util::StreamBody::new(never)).await;
-        assert_eq!(error.unwrap_err().code().as_str(), "RequestTimeout");
-        let there = http_body_util::Full::new(Bytes::from_static(b"<a/>"));
-        assert_eq!(whole(there).await.unwrap(), "<a/>");
-        let long = http_body_util::Full::new(Bytes::from(vec![b' '; XML_BODY_MAX + 1]));
-        let error = whole(long).await.unwrap_err();
+    async fn a_document_has_to_keep_coming() {
+        for (n, len, pause_s) in [(1, 100, 61), (1_000, 1, 50)] {
+            let error = read(n, len, pause_s).await.unwrap_err();
+            assert_eq!(error.code().as_str(), "RequestTimeout");
+        }
+        assert_eq!(read(600, 5_000, 1).await.unwrap().len(), 3_000_000);
+        let error = read(1, XML_BODY_MAX + 1, 0).await.unwrap_err();
         assert_eq!(error.code().as_str(), "MaxMessageLengthExceeded");
         let message = error.message().unwrap_or_default();
         assert!(message.contains(&XML_BODY_MAX.to_string()), "{message}");

@@ -10,6 +10,7 @@ use crate::http::http_metrics::render_metrics;
 use crate::http::listener::Dispatch;
 use crate::http::panics::{self, ErrorFormat};
 use crate::http::request::{RequestInfo, host};
+use crate::http::timeouts::Timeouts;
 use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
@@ -60,14 +61,10 @@ impl Doors {
     async fn call(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
         let path = request.uri().path();
         if is_of_bucket || is_virtual(path) {
-            let (parts, body) = request.into_parts();
-            if DataFiles::takes(&parts) {
-                return self.files.call(&parts).await;
-            }
-            if !is_of_bucket {
-                return StatusCode::FORBIDDEN.into_response();
-            }
-            return (self.fallback)(Request::from_parts(parts, body)).await;
+            let (timeouts, method) = (Timeouts::of(request.extensions()), request.method().clone());
+            return timeouts
+                .limit_work(method, Box::pin(self.object(request, is_of_bucket)))
+                .await;
         }
         if let Some(response) = answer(self.health.as_ref(), request.uri()).await {
             return response;
@@ -80,6 +77,18 @@ impl Doors {
             Ok(response) => response,
             Err(never) => match never {},
         }
+    }
+
+    /// An S3 request, or one for a file URL.
+    async fn object(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
+        let (parts, body) = request.into_parts();
+        if DataFiles::takes(&parts) {
+            return self.files.call(&parts).await;
+        }
+        if !is_of_bucket {
+            return StatusCode::FORBIDDEN.into_response();
+        }
+        (self.fallback)(Request::from_parts(parts, body)).await
     }
 
     /// Whether the host names a bucket, so that `/_delta_log/…` is a key.

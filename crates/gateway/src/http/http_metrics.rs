@@ -3,10 +3,15 @@
 //! A histogram without buckets would become a summary, which can't be added up over nodes, so each
 //! name ending in `_seconds` gets buckets by its kind, below.
 
+use crate::http::process_metrics;
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
+
+/// How often samples are folded into their histograms. Until then each takes memory.
+const FOLD_EVERY: Duration = Duration::from_secs(1);
 
 /// Requests: a millisecond to a minute.
 const LATENCY_S: &[f64] = &[
@@ -50,6 +55,16 @@ pub fn install_metrics() -> Result<(), BuildError> {
     Ok(())
 }
 
+/// Folds samples into their histograms, whether or not anybody scrapes. Runs until it is dropped.
+pub async fn fold_metrics() {
+    loop {
+        tokio::time::sleep(FOLD_EVERY).await;
+        if let Some(handle) = HANDLE.get() {
+            handle.run_upkeep();
+        }
+    }
+}
+
 fn builder() -> Result<PrometheusBuilder, BuildError> {
     let mut builder = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), LATENCY_S)?
@@ -66,8 +81,9 @@ pub fn render_metrics() -> String {
     let Some(handle) = HANDLE.get() else {
         return String::new();
     };
-    handle.run_upkeep();
-    handle.render()
+    let mut text = handle.render();
+    process_metrics::render(&mut text);
+    text
 }
 
 #[cfg(test)]

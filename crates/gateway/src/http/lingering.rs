@@ -10,6 +10,7 @@
 //! it is sent, so a client that stops reading is cut off.
 
 use crate::http::drain::Traffic;
+use crate::http::timeouts;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -28,10 +29,6 @@ const IDLE_MAX: Duration = Duration::from_secs(1);
 /// Read and thrown away at a time.
 const CHUNK: usize = 16 * 1024;
 
-/// A client that takes nothing for so long is not coming back to this answer: query engines that
-/// read a file bit by bit pause for seconds, and TCP itself gives up on a dead peer later.
-const WRITE_STALL_MAX: Duration = Duration::from_secs(5 * 60);
-
 /// A stream whose shutdown lingers, and whose writes end.
 pub(crate) struct Lingering<IO> {
     io: IO,
@@ -48,6 +45,7 @@ enum End {
 
 /// How long a write has been waiting for the client.
 struct Stall {
+    limit: Duration,
     waits: bool,
     timer: Pin<Box<Sleep>>,
 }
@@ -65,19 +63,22 @@ impl Stall {
         }
         if !self.waits {
             self.waits = true;
-            let deadline = Instant::now() + WRITE_STALL_MAX;
+            let deadline = Instant::now() + self.limit;
             self.timer.as_mut().reset(deadline);
         }
         ready!(self.timer.as_mut().poll(cx));
+        timeouts::count("response");
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
 impl<IO> Lingering<IO> {
-    pub(crate) fn new(io: IO, traffic: Traffic) -> Self {
+    /// A write fails when the client has taken nothing for `limit`.
+    pub(crate) fn new(io: IO, traffic: Traffic, limit: Duration) -> Self {
         let stall = Stall {
+            limit,
             waits: false,
-            timer: Box::pin(tokio::time::sleep(WRITE_STALL_MAX)),
+            timer: Box::pin(tokio::time::sleep(limit)),
         };
         Self {
             io,
@@ -184,6 +185,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
+    const WRITE_STALL_MAX: Duration = Duration::from_secs(300);
+
     /// Without lingering the client's write fails, or its read does: both sides of the race that a
     /// client with a refused 9 MiB body lost now and then.
     #[tokio::test]
@@ -191,7 +194,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = tokio::spawn(async move {
-            let mut stream = Lingering::new(listener.accept().await.unwrap().0, Traffic::default());
+            let mut stream = Lingering::new(
+                listener.accept().await.unwrap().0,
+                Traffic::default(),
+                WRITE_STALL_MAX,
+            );
             stream.read_exact(&mut [0; 10]).await.unwrap();
             stream.write_all(b"no").await.unwrap();
             stream.shutdown().await.unwrap();
@@ -208,7 +215,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_neither_sends_nor_closes_is_left() {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut server = Lingering::new(server, Traffic::default());
+        let mut server = Lingering::new(server, Traffic::default(), WRITE_STALL_MAX);
         let started = Instant::now();
         server.shutdown().await.unwrap();
         assert!(started.elapsed() >= IDLE_MAX);
@@ -226,7 +233,7 @@ mod tests {
             }
             sent
         });
-        let mut server = Lingering::new(server, Traffic::default());
+        let mut server = Lingering::new(server, Traffic::default(), WRITE_STALL_MAX);
         server.shutdown().await.unwrap();
         drop(server);
         let sent = sender.await.unwrap();
@@ -236,7 +243,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_stops_reading_is_cut_off() {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut server = Lingering::new(server, Traffic::default());
+        let mut server = Lingering::new(server, Traffic::default(), WRITE_STALL_MAX);
         let sender = tokio::spawn(async move {
             let started = Instant::now();
             let error = server.write_all(&[1; 1_000]).await.unwrap_err();

@@ -9,6 +9,8 @@ use crate::http::lingering::Lingering;
 use crate::http::proxy_header;
 use crate::http::request::RequestInfo;
 use crate::http::request_span::{BodyInSpan, request_span};
+use crate::http::stalled_streams::StreamExecutor;
+use crate::http::timeouts::Timeouts;
 use crate::http::tls::TlsReloader;
 use crate::http::trusted_proxies::{Origin, TrustedProxies, told_by};
 use axum::body::Body;
@@ -17,7 +19,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulShutdown;
 use lakeport_env::Randomness;
@@ -30,8 +32,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tracing::Instrument;
+
+/// What a connection may buffer in each direction, and the kernel may hold unsent. The larger size saves system calls;
+/// only the first connections get it, since a slow client keeps its buffers full.
+const BUFFER_BYTES: u32 = 128 * 1024;
+const LARGE_BUFFER_BYTES: u32 = 512 * 1024;
+const LARGE_BUFFER_CONNECTIONS: usize = 128;
 
 /// Answers every request: the doors, in their order.
 pub type Dispatch =
@@ -42,9 +51,8 @@ pub type Dispatch =
 pub struct ListenerSettings {
     /// Connections at once: each idle one costs about 20 KiB, so ten thousand stay below 200 MiB.
     pub connections_max: usize,
-    /// A client that has not sent its whole header by then is cut off (slow loris), and one that
-    /// has connected and not asked anything.
-    pub header_timeout: Duration,
+    /// When clients and requests are cut off.
+    pub timeouts: Timeouts,
     /// Headers of one request in bytes: S3 allows 8 KiB, and presigned URLs with grants are long.
     pub header_bytes_max: usize,
     /// How long open requests may take after a stop: long downloads.
@@ -59,7 +67,7 @@ impl Default for ListenerSettings {
     fn default() -> Self {
         Self {
             connections_max: 10_000,
-            header_timeout: Duration::from_secs(30),
+            timeouts: Timeouts::default(),
             header_bytes_max: 64 * 1024,
             drain: Duration::from_secs(300),
             drain_idle: Duration::from_secs(30),
@@ -133,9 +141,23 @@ impl Listener {
     pub fn serve(self, dispatch: Dispatch, mut shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let slots = Arc::new(Semaphore::new(self.settings.connections_max));
+            let large_buffers = Arc::new(Semaphore::new(LARGE_BUFFER_CONNECTIONS));
             let graceful = GracefulShutdown::new();
             let traffic = Traffic::default();
+            let open = metrics::gauge!("lakeport_http_connections");
+            let limit = self.settings.connections_max;
+            metrics::gauge!("lakeport_http_connections_limit").set(limit as f64);
+            let mut warned: Option<Instant> = None;
             loop {
+                if slots.available_permits() == 0
+                    && warned.is_none_or(|at| at.elapsed().as_secs() >= 60)
+                {
+                    warned = Some(Instant::now());
+                    tracing::warn!(
+                        limit,
+                        "connection limit reached, new clients wait; raise --max-connections and the open file limit"
+                    );
+                }
                 let slot = tokio::select! {
                     slot = Arc::clone(&slots).acquire_owned() => slot,
                     () = shutdown.wait() => break,
@@ -153,8 +175,13 @@ impl Listener {
                     },
                     () = shutdown.wait() => break,
                 };
+                let large_buffer = Arc::clone(&large_buffers).try_acquire_owned().ok();
                 let connection = Connection {
                     remote,
+                    buffer_bytes: match large_buffer {
+                        Some(_) => LARGE_BUFFER_BYTES,
+                        None => BUFFER_BYTES,
+                    },
                     settings: self.settings.clone(),
                     tls: self.tls.clone(),
                     random: Arc::clone(&self.random),
@@ -162,10 +189,12 @@ impl Listener {
                     traffic: traffic.clone(),
                 };
                 let watcher = graceful.watcher();
-                let shutdown = shutdown.clone();
+                let (shutdown, open) = (shutdown.clone(), open.clone());
                 tokio::spawn(async move {
+                    open.increment(1.0);
                     connection.run(stream, watcher, shutdown).await;
-                    drop(slot);
+                    open.decrement(1.0);
+                    drop((slot, large_buffer));
                 });
             }
             drop(self.socket);
@@ -181,6 +210,7 @@ impl Listener {
 
 struct Connection {
     remote: SocketAddr,
+    buffer_bytes: u32,
     settings: ListenerSettings,
     tls: Option<Arc<TlsReloader>>,
     random: Arc<dyn Randomness>,
@@ -195,11 +225,17 @@ impl Connection {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
+        // Otherwise the kernel keeps megabytes for each slow reader, whose progress shows only when a third of them is gone.
+        if let Err(error) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(self.buffer_bytes)
+        {
+            tracing::debug!(%error, "can't set TCP_NOTSENT_LOWAT");
+        }
+        let stall = self.settings.timeouts.response;
         let Some(peer) = self.peer(&mut stream, shutdown).await else {
             return;
         };
         let Some(tls) = &self.tls else {
-            let io = Lingering::new(stream, self.traffic.clone());
+            let io = Lingering::new(stream, self.traffic.clone(), stall);
             return self.http(io, watcher, peer).await;
         };
         let secure = Origin {
@@ -207,9 +243,9 @@ impl Connection {
             ..peer
         };
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
-        match tokio::time::timeout(self.settings.header_timeout, handshake).await {
+        match tokio::time::timeout(self.settings.timeouts.header, handshake).await {
             Ok(Ok(stream)) => {
-                let io = Lingering::new(stream, self.traffic.clone());
+                let io = Lingering::new(stream, self.traffic.clone(), stall);
                 self.http(io, watcher, secure).await;
             }
             Ok(Err(error)) => {
@@ -230,7 +266,7 @@ impl Connection {
             return Some(other_end);
         }
         let header = proxy_header::read(stream);
-        let header = tokio::time::timeout(self.settings.header_timeout, header);
+        let header = tokio::time::timeout(self.settings.timeouts.header, header);
         let header = tokio::select! {
             // What was sent before a stop is still answered.
             biased;
@@ -260,12 +296,18 @@ impl Connection {
     {
         /// Streams of one HTTP/2 connection at once.
         const STREAMS_MAX: u32 = 256;
-        let mut builder = auto::Builder::new(TokioExecutor::new());
+        let mut builder = auto::Builder::new(StreamExecutor {
+            timeout: self.settings.timeouts.response,
+        });
         builder
             .http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(self.settings.header_timeout)
-            .max_buf_size(self.settings.header_bytes_max.max(512 * 1024));
+            .header_read_timeout(self.settings.timeouts.header)
+            .max_buf_size(
+                self.settings
+                    .header_bytes_max
+                    .max(self.buffer_bytes as usize),
+            );
         builder
             .http2()
             .timer(TokioTimer::new())
@@ -283,6 +325,7 @@ impl Connection {
                 secure: origin.secure,
             };
             request.extensions_mut().insert(info);
+            request.extensions_mut().insert(self.settings.timeouts);
             let waits = waits_to_upload(&request);
             // botocore takes the status of an answer that it got in place of "100 Continue" for that of the next one
             // too, and then waits for the rest of it for a minute.
@@ -305,7 +348,7 @@ impl Connection {
             ended = connection => if let Err(error) = ended {
                 tracing::debug!(%error, remote = %self.remote, "connection ended");
             },
-            () = silence(&asked, self.settings.header_timeout) => {
+            () = silence(&asked, self.settings.timeouts.header) => {
                 tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for a request");
             }
         }
@@ -356,13 +399,13 @@ mod tests {
     use super::*;
     use lakeport_env::SeededRandom;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-    use tokio::time::Instant;
 
     /// Serves one connection whose requests are answered after a while.
     fn serve(answer_after: Duration) -> DuplexStream {
         let (client, server) = tokio::io::duplex(4096);
         let connection = Connection {
             remote: ([127, 0, 0, 1], 5).into(),
+            buffer_bytes: BUFFER_BYTES,
             settings: ListenerSettings::default(),
             tls: None,
             random: Arc::new(SeededRandom::new(1)),
@@ -370,6 +413,11 @@ mod tests {
                 Box::pin(async move {
                     tokio::time::sleep(answer_after).await;
                     let mut answer = Response::new(Body::from("done"));
+                    if request.uri().path() == "/large" {
+                        let part = || Ok::<_, io::Error>(vec![0_u8; 1 << 16]);
+                        let parts = std::iter::repeat_with(part).take(512);
+                        *answer.body_mut() = Body::from_stream(futures::stream::iter(parts));
+                    }
                     if request.uri().path() == "/refused" {
                         *answer.status_mut() = StatusCode::FORBIDDEN;
                     }
@@ -380,7 +428,7 @@ mod tests {
         };
         tokio::spawn(async move {
             let graceful = GracefulShutdown::new();
-            let io = Lingering::new(server, Traffic::default());
+            let io = Lingering::new(server, Traffic::default(), Timeouts::default().response);
             let peer = Origin {
                 address: [127, 0, 0, 1].into(),
                 secure: false,
@@ -414,9 +462,40 @@ mod tests {
             let started = Instant::now();
             client.write_all(said.as_bytes()).await.unwrap();
             assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0, "{said}");
-            let patience = ListenerSettings::default().header_timeout;
+            let patience = ListenerSettings::default().timeouts.header;
             assert!(started.elapsed() < 2 * patience, "{said}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_http2_stream_is_reset_only_when_its_client_stops_reading() {
+        use http_body_util::BodyExt;
+        use hyper::client::conn::http2;
+        let io = TokioIo::new(serve(Duration::ZERO));
+        let executor = hyper_util::rt::TokioExecutor::new();
+        let (mut client, connection) = http2::handshake(executor, io).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::get("http://x/large").body(Body::empty()).unwrap();
+        let mut body = client.send_request(request).await.unwrap().into_body();
+        let limit = Timeouts::default().response;
+        for _ in 0..5 {
+            tokio::time::sleep(limit / 2).await;
+            let mut read = 0;
+            while read < 3 << 20 {
+                read += body
+                    .frame()
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .into_data()
+                    .unwrap()
+                    .len();
+            }
+        }
+        tokio::time::sleep(2 * limit).await;
+        assert!(body.collect().await.is_err());
+        let request = Request::get("http://x/").body(Body::empty()).unwrap();
+        assert!(client.send_request(request).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The span of a request: whatever is logged below it carries the request's id.
 
-use crate::http::panics;
+use crate::http::{panics, stalled_streams};
 use axum::body::Body;
 use bytes::Bytes;
 use http::Request;
@@ -35,11 +35,13 @@ impl http_body::Body for BodyInSpan {
         let _entered = this.span.enter();
         let poll = AssertUnwindSafe(|| Pin::new(&mut this.body).poll_frame(cx));
         // The status is sent already: an error aborts the response, so that it can't pass for a complete one.
-        catch_unwind(poll).unwrap_or_else(|panic| {
+        let frame = catch_unwind(poll).unwrap_or_else(|panic| {
             panics::report(panic.as_ref());
             this.body = Body::empty();
             Poll::Ready(Some(Err(axum::Error::new("response body panicked"))))
-        })
+        });
+        stalled_streams::note_poll(frame.is_ready());
+        frame
     }
 
     fn is_end_stream(&self) -> bool {
