@@ -28,9 +28,6 @@ impl FileEndpoints {
 }
 
 impl Gateway {
-    /// Setting that says how long data-file URLs are good for: a duration such as `1h` or `1d12h`.
-    pub const URL_LIFE_SETTING: &'static str = SHARING_URL_EXPIRY.name();
-
     /// Tells the gateway what it is reached at, once the listener is bound.
     pub fn set_detected_endpoint(&self, endpoint: String) {
         self.detected_endpoint.store(Arc::new(origin(&endpoint)));
@@ -82,15 +79,6 @@ impl Gateway {
             shared,
             nodes: is_direct.then(|| Arc::clone(map)),
         }
-    }
-
-    /// Reads the life of data-file URLs.
-    ///
-    /// # Errors
-    /// No duration, or one out of range: a minute to seven days, the most that a presigned URL can
-    /// say.
-    pub fn parse_url_life(text: &str) -> Result<Duration, String> {
-        SHARING_URL_EXPIRY.parse(text)
     }
 
     /// How long data-file URLs made now are good for. URLs that are out keep the life they have.

@@ -73,7 +73,7 @@ impl DeleteCaches {
             positions: cache(bytes),
             vectors: cache(bytes),
             keys: Arc::default(),
-            inventories: InventoryCaches::default(),
+            inventories: InventoryCaches::new(bytes),
         }
     }
 }

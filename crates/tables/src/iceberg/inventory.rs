@@ -21,8 +21,6 @@ const EVERY_FOOTER_MAX: u64 = 10_000;
 const FOOTERS_MAX: usize = CACHED_FILES / 2;
 /// Bytes of the groups of one snapshot: some thousand different schemas.
 const GROUP_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of manifest summaries that are cached.
-const CACHED_MANIFEST_BYTES: u64 = 64 * 1024 * 1024;
 /// Manifests that the cache's index is sized for.
 const CACHED_MANIFESTS: usize = 4_096;
 /// Manifest entries that wait for their footers at once.
@@ -82,11 +80,11 @@ impl Weighter<Digest, Arc<Inventory>> for ByMemory {
     }
 }
 
-impl Default for InventoryCaches {
-    fn default() -> Self {
+impl InventoryCaches {
+    pub(super) fn new(manifest_bytes: u64) -> Self {
         Self {
             schemas: SchemaCache::default(),
-            manifests: Cache::with_weighter(CACHED_MANIFESTS, CACHED_MANIFEST_BYTES, ByMemory),
+            manifests: Cache::with_weighter(CACHED_MANIFESTS, manifest_bytes, ByMemory),
         }
     }
 }
