@@ -18,6 +18,7 @@ pub(super) fn node(id: u64, state: NodeState) -> Node {
         feature_level: 1,
         leaving_since: None,
         lost: false,
+        metadata_copies: None,
         revision: 1,
     }
 }

@@ -30,6 +30,8 @@ pub const SMALL_CELLS: u32 = 9;
 pub const PLACEMENT_FENCES: u32 = 9;
 /// From this level on the sealing key can be rotated.
 pub const SEALING_KEY_ROTATED: u32 = 9;
+/// From this level on nodes report their metadata copies, rejoin after losing them, and take over drives of others.
+pub const NODES_REJOIN: u32 = 9;
 
 /// The level that a cluster must have before anybody proposes `command`: a node of an older version
 /// would stop at it, or read past a part of it.
@@ -48,6 +50,7 @@ pub fn level_of(command: &Kind) -> u32 {
         }
         Kind::ResealSecrets(_) => SEALING_KEY_ROTATED,
         Kind::AddIndexGroups(_) => INDEX_GROUPS_ADDED,
+        Kind::RejoinNode(_) | Kind::AttachDrive(_) | Kind::SetMetadataCopies(_) => NODES_REJOIN,
         Kind::CreateWarehouse(create) if create.once.is_some() => 4,
         Kind::RemoveWarehouse(remove) if remove.once.is_some() => 4,
         Kind::ChangeEntries(command) => level_of_entries(&command.changes),

@@ -10,6 +10,7 @@ mod catalog_history;
 mod catalog_invariants;
 mod catalog_scale;
 mod client;
+mod custody;
 mod entries;
 mod golden;
 mod growth;

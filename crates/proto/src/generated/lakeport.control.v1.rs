@@ -135,6 +135,24 @@ pub struct NodeRow {
     /// and it never comes back: another node may have its address
     #[prost(bool, tag = "11")]
     pub lost: bool,
+    /// Level 9:
+    ///
+    /// absent until the node has reported them since its start
+    #[prost(message, optional, tag = "12")]
+    pub metadata_copies: ::core::option::Option<MetadataCopies>,
+}
+/// Where the live copies of a node's metadata store are. Copies on one device count once.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetadataCopies {
+    /// ascending
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub drive_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// devices that are not drives of the store
+    #[prost(uint32, tag = "2")]
+    pub n_elsewhere: u32,
+    /// the operator names the directories, so the node adds no copies
+    #[prost(bool, tag = "3")]
+    pub is_fixed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveRow {
@@ -776,7 +794,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 70, 71, 72, 73, 74, 75, 76, 77, 78, 100, 101, 102, 103, 104, 105, 106"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 70, 71, 72, 73, 74, 75, 76, 77, 78, 100, 101, 102, 103, 104, 105, 106"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -822,6 +840,15 @@ pub mod command {
         /// feature level 7
         #[prost(message, tag = "27")]
         AddIndexGroups(super::AddIndexGroups),
+        /// feature level 9
+        #[prost(message, tag = "28")]
+        RejoinNode(super::RejoinNode),
+        /// feature level 9
+        #[prost(message, tag = "29")]
+        AttachDrive(super::AttachDrive),
+        /// feature level 9
+        #[prost(message, tag = "39")]
+        SetMetadataCopies(super::SetMetadataCopies),
         #[prost(message, tag = "30")]
         SetSetting(super::SetSetting),
         #[prost(message, tag = "31")]
@@ -1052,6 +1079,42 @@ pub struct AddNode {
     /// node ids are filled in by apply
     #[prost(message, repeated, tag = "2")]
     pub drives: ::prost::alloc::vec::Vec<DriveRow>,
+}
+/// A node that has lost its metadata is declared lost, and all its drives go to a new node id.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RejoinNode {
+    #[prost(uint64, tag = "1")]
+    pub former_node_id: u64,
+    /// of the former node
+    #[prost(message, optional, tag = "2")]
+    pub based_on: ::core::option::Option<Basis>,
+    /// as in AddNode
+    #[prost(message, optional, tag = "3")]
+    pub node: ::core::option::Option<NodeRow>,
+    /// id and label of those that are present
+    #[prost(message, repeated, tag = "4")]
+    pub drives: ::prost::alloc::vec::Vec<DriveRow>,
+}
+/// A drive that is down goes to another node or path, with its positions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachDrive {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub drive_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    #[prost(string, tag = "3")]
+    pub label: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub based_on: ::core::option::Option<Basis>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMetadataCopies {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    #[prost(message, optional, tag = "3")]
+    pub copies: ::core::option::Option<MetadataCopies>,
 }
 /// The node is to give its positions and votes away, or may keep what it still has.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -128,6 +128,7 @@ mod tests {
             feature_level: 1,
             leaving_since: None,
             lost: false,
+            metadata_copies: None,
             revision: 1,
         }
     }

@@ -40,6 +40,7 @@ pub(super) fn set_drive_state(change: &mut Change<'_>, command: SetDriveState) -
     }
     if to == DriveState::DriveRemoved {
         check_empty(change, &row.drive_id)?;
+        super::custody::check_not_last_copy(change, &row)?;
     }
     if row.state() == DriveState::DriveReplaced {
         return Err(refuse(Reason::WrongState, "the drive was replaced"));

@@ -12,7 +12,7 @@ use lakeport_proto::control::{
 
 /// Takes a node with empty drives into the cluster. It is down until it answers.
 pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
-    let mut row = command
+    let row = command
         .node
         .ok_or_else(|| check::invalid("the node is missing"))?;
     check::present("the cluster address", &row.cluster_address)?;
@@ -24,6 +24,17 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
     if let Some(added) = added_before(change, &row, &command.drives)? {
         return Ok(OutcomeKind::NodeAdded(added));
     }
+    let row = put_new_node(change, row)?;
+    for mut drive in command.drives {
+        drive.node_id = row.node_id;
+        super::drives::put_new_drive(change, drive, DriveState::DriveOk)?;
+    }
+    let (node_id, revision) = (row.node_id, row.revision);
+    Ok(OutcomeKind::NodeAdded(NodeAdded { node_id, revision }))
+}
+
+/// Writes the row of a node under the next id. It is down until it answers.
+pub(super) fn put_new_node(change: &mut Change<'_>, mut row: NodeRow) -> Result<NodeRow, Stop> {
     let level = feature_level(change)?;
     if row.feature_level < level {
         let detail = format!(
@@ -48,12 +59,7 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
     (row.leaving_since_ms, row.lost) = (0, false);
     row.revision = change.revise(Area::Map);
     change.put(&key::number64(key::NODE, row.node_id), &row);
-    for mut drive in command.drives {
-        drive.node_id = row.node_id;
-        super::drives::put_new_drive(change, drive, DriveState::DriveOk)?;
-    }
-    let (node_id, revision) = (row.node_id, row.revision);
-    Ok(OutcomeKind::NodeAdded(NodeAdded { node_id, revision }))
+    Ok(row)
 }
 
 /// The outcome of the first attempt, when this is another one: a drive's id is never used twice.

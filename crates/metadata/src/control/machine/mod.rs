@@ -5,6 +5,7 @@ mod bound_tables;
 mod buckets;
 mod change;
 mod check;
+mod custody;
 mod delta_versions;
 mod drives;
 mod entries;
@@ -161,6 +162,9 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::SetIndexGroupState(c) => index_groups::set_state(change, &c),
         Kind::AddIndexGroups(c) => index_groups::add(change, c),
         Kind::AddNode(c) => membership::add_node(change, c),
+        Kind::RejoinNode(c) => custody::rejoin_node(change, c),
+        Kind::AttachDrive(c) => custody::attach_drive(change, c),
+        Kind::SetMetadataCopies(c) => custody::set_metadata_copies(change, c),
         Kind::SetNodeLeaving(c) => membership::set_node_leaving(change, &c),
         Kind::SetIndexGroupVoters(c) => votes::set_voters(change, c),
         Kind::ReleaseFormerVoters(c) => votes::release_former(change, &c),

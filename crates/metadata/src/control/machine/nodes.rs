@@ -48,6 +48,7 @@ pub(super) fn start_incarnation(change: &mut Change<'_>, command: StartIncarnati
     }
     row.set_state(NodeState::NodeUp);
     row.incarnation = number;
+    row.metadata_copies = None;
     row.started_ms = change.now_ms();
     row.feature_level = command.feature_level;
     row.revision = revision;

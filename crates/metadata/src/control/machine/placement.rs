@@ -2,7 +2,7 @@ use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::drives::get_drive;
 use crate::control::keys as key;
-use crate::control::level::CLOSED_STAND_CLOSER;
+use crate::control::level::{CLOSED_STAND_CLOSER, NODES_REJOIN};
 use bytes::Bytes;
 use lakeport_proto::control::{
     DriveRow, DriveState, MovePosition, PlacementGroupRow, PlacementGroupState, Position, Reason,
@@ -238,9 +238,26 @@ pub(super) fn check_positions(
         Spread::OnOneNode => on_node.len() == 1,
         Spread::Closed => true,
     };
-    let mut full = on_node.iter().filter(|(_, n)| **n > group.most_per_node);
-    match full.next().filter(|_| !is_free) {
-        None => Ok(()),
-        Some((node, _)) => Err(too_many(*node, group)),
+    for (node, n) in on_node {
+        if !is_free && n > group.most_per_node && n > held_before(change, group, node)? {
+            return Err(too_many(node, group));
+        }
     }
+    Ok(())
+}
+
+/// Positions of the stored group on a node. Attached drives may have brought it more than s: that number may stay or
+/// fall, so that the group can still be healed.
+fn held_before(change: &Change<'_>, group: &PlacementGroupRow, node: u64) -> Result<u32, Stop> {
+    if super::nodes::feature_level(change)? < NODES_REJOIN {
+        return Ok(0);
+    }
+    let key = key::number32(key::PLACEMENT_GROUP, group.placement_group);
+    let stored: Option<PlacementGroupRow> = change.lookup("placement group", &key)?;
+    let mut held = 0;
+    for position in stored.iter().flat_map(|stored| &stored.positions) {
+        let drive = get_drive(change, check::id("drive", &position.drive_id)?)?;
+        held += u32::from(drive.node_id == node);
+    }
+    Ok(held)
 }

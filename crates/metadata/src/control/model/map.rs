@@ -43,8 +43,21 @@ pub struct Node {
     pub leaving_since: Option<TimestampMs>,
     /// It leaves and never comes back.
     pub lost: bool,
+    /// Where its metadata is; `None` until it has reported that since its start.
+    pub metadata_copies: Option<MetadataCopies>,
     /// Revision of the last change.
     pub revision: u64,
+}
+
+/// The live copies of a node's metadata store. Copies on one device count once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataCopies {
+    /// The drives that hold one, ascending.
+    pub drives: Vec<DriveId>,
+    /// Devices that hold one and are not drives of the store.
+    pub n_elsewhere: u32,
+    /// The operator names the directories, so the node adds no copies.
+    pub is_fixed: bool,
 }
 
 impl Node {
@@ -277,6 +290,15 @@ impl TryFrom<NodeRow> for Node {
     type Error = RowShapeError;
 
     fn try_from(row: NodeRow) -> Result<Self, RowShapeError> {
+        let copies = row.metadata_copies.as_ref().map(|copies| {
+            let drives = copies.drive_ids.iter();
+            let drives = drives.map(|id| uuid("node", id).map(DriveId));
+            Ok::<_, RowShapeError>(MetadataCopies {
+                drives: drives.collect::<Result<_, RowShapeError>>()?,
+                n_elsewhere: copies.n_elsewhere,
+                is_fixed: copies.is_fixed,
+            })
+        });
         Ok(Self {
             id: NodeId(row.node_id),
             state: known(row.state(), NodeState::Unspecified, "node")?,
@@ -288,6 +310,7 @@ impl TryFrom<NodeRow> for Node {
             feature_level: row.feature_level,
             leaving_since: (row.leaving_since_ms != 0).then_some(TimestampMs(row.leaving_since_ms)),
             lost: row.lost,
+            metadata_copies: copies.transpose()?,
             revision: row.revision,
         })
     }

@@ -12,7 +12,10 @@ mod token;
 pub use bucket::Bucket;
 pub use identity::{AccessKey, Group, PolicyDocument, User};
 pub use identity_provider::IdentityProvider;
-pub use map::{ClusterInfo, ClusterMap, Drive, IndexGroup, Node, PlacementGroup, Pool, Position};
+pub use map::{
+    ClusterInfo, ClusterMap, Drive, IndexGroup, MetadataCopies, Node, PlacementGroup, Pool,
+    Position,
+};
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
 pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource};
