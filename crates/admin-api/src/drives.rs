@@ -8,6 +8,8 @@ routes! {
     GET_DRIVE: Get "/drives/{id}", ServerInfo, () => Drive;
     /// Add an empty drive to a running node
     ADD_DRIVE: Post "/nodes/{id}/drives", DriveAdmin, NewDrive => DriveAdded;
+    /// Attach a drive of a dead node, with its data, to a running node
+    ATTACH_DRIVE: Post "/nodes/{id}/drives/attach", DriveAdmin, NewDrive => DriveAdded;
     /// Replace a failed drive with the empty one mounted in its place
     REPLACE_DRIVE: Post "/drives/{id}/replace", DriveAdmin, () => DriveReplaced;
     /// Remove an empty drive
@@ -54,7 +56,7 @@ pub struct Drive {
     pub positions: usize,
 }
 
-/// An empty drive to add.
+/// A drive to add or attach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewDrive {
@@ -62,7 +64,7 @@ pub struct NewDrive {
     pub path: String,
 }
 
-/// A drive that was added.
+/// A drive that was added or attached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DriveAdded {

@@ -19,6 +19,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::GET_DRIVE, get)
         .on(&api::ADD_DRIVE, add)
+        .on(&api::ATTACH_DRIVE, attach)
         .on(&api::REMOVE_DRIVE, remove)
 }
 
@@ -67,16 +68,36 @@ async fn add(
 ) -> Result<(StatusCode, Json<api::DriveAdded>), AdminError> {
     caller.authorize(&Resource::Server).await?;
     let api::NewDrive { path } = body.parse()?;
+    let path = mount_point(&path)?;
+    let node = find_node(&*admin.map().await?, &node)?.id;
+    let id = admin.drives.add(node, path).await?;
+    let added = api::DriveAdded { id: id.to_string() };
+    Ok((StatusCode::CREATED, Json(added)))
+}
+
+/// Has a running node take over a drive of another one.
+async fn attach(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(node): Path<String>,
+    body: Body<api::NewDrive>,
+) -> Result<Json<api::DriveAdded>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let api::NewDrive { path } = body.parse()?;
+    let path = mount_point(&path)?;
+    let node = find_node(&*admin.map().await?, &node)?.id;
+    let id = admin.drives.attach(node, path).await?;
+    Ok(Json(api::DriveAdded { id: id.to_string() }))
+}
+
+fn mount_point(path: &str) -> Result<&str, AdminError> {
     let path = path.trim_end_matches('/');
     let is_plain = path.starts_with('/') && !path.split('/').any(|part| part == "..");
     if !is_plain {
         let message = format!("'{path}' is not an absolute directory path");
         return Err(AdminError::invalid(message));
     }
-    let node = find_node(&*admin.map().await?, &node)?.id;
-    let id = admin.drives.add(node, path).await?;
-    let added = api::DriveAdded { id: id.to_string() };
-    Ok((StatusCode::CREATED, Json(added)))
+    Ok(path)
 }
 
 /// Takes a drive that has been emptied off the map, so that its node lets go of it.

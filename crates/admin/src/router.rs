@@ -36,6 +36,12 @@ pub trait DriveReplacer: Send + Sync + 'static {
     /// # Errors
     /// When the node does not answer, or there is no empty drive at the path.
     async fn add(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError>;
+
+    /// Has a running node take over the drive of this store that is at one of its paths, with its shards.
+    ///
+    /// # Errors
+    /// When the node does not respond, there is no such drive, or it is in use.
+    async fn attach(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError>;
 }
 
 /// Says which nodes vote in the control plane, as far as this one knows: the map has only the voters of

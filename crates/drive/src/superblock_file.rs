@@ -1,11 +1,25 @@
 use crate::device::Device;
 use crate::error::Error;
 use crate::file_handle::FileHandle;
+use crate::health::Health;
+use crate::settings::Identity;
 use crate::superblock::{NotASuperblock, SUPERBLOCK_BYTES, SUPERBLOCK_NAMES, Superblock, winner};
-use lakeport_env::{ALIGN, AlignedBuf};
+use lakeport_env::{ALIGN, AlignedBuf, DriveIo};
 use std::sync::Arc;
 
 type Files = [Arc<FileHandle>; 2];
+
+impl Identity {
+    /// Reads it from the superblock, without starting the drive. Writes nothing.
+    ///
+    /// # Errors
+    /// When no copy of the superblock can be read.
+    pub async fn read(io: Arc<dyn DriveIo>) -> Result<Self, Error> {
+        let health = Arc::new(Health::starting("unknown".into()));
+        let device = Device::new(io, health, "unknown");
+        Ok(SuperblockFile::open(&device).await?.current().identity)
+    }
+}
 
 /// The two copies of the superblock on the drive.
 pub(crate) struct SuperblockFile {

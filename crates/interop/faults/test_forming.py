@@ -83,7 +83,7 @@ def test_one_drive_of_another_node_is_refused(make_cluster):
     for node in (first, second):
         node.spawn()
         assert node.exit_code(30) == 1
-        assert "put each back into its machine" in node.log(), node.log()[-2000:]
+        assert "return each to its machine" in node.log(), node.log()[-2000:]
     swap(first.drives[1], second.drives[1])
     for node in (first, second):
         node.start()

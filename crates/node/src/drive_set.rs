@@ -84,6 +84,11 @@ impl DriveSet {
         &self.shards
     }
 
+    /// The paths that have a drive, or should.
+    pub(crate) fn layouts(&self) -> Vec<Layout> {
+        self.layouts.lock().clone()
+    }
+
     /// The open drives and their paths.
     pub(crate) fn open_drives(&self) -> Vec<(DriveId, Layout)> {
         let state = self.state.lock();

@@ -155,7 +155,7 @@ impl Watch {
         let Ok(_turn) = self.drives.turn.try_lock() else {
             return;
         };
-        let is_ours = |id: DriveId| is_served(id, map);
+        let is_ours = |id: DriveId| is_served(id, self.node, map);
         for layout in &looked.found {
             let path = layout.mount.display();
             match self.drives.open_if(layout, is_ours).await {
@@ -166,7 +166,7 @@ impl Watch {
                     self.upkeep.drive_came_back();
                 }
                 Ok(None) => {
-                    tracing::error!(%path, "ignoring a drive that is not part of this store")
+                    tracing::error!(%path, "ignoring a drive that does not belong to this node")
                 }
                 Err(error) => {
                     let text = format!("{error:#}");
@@ -187,7 +187,7 @@ impl Watch {
         let strangers = |map: &ClusterMap| {
             let here = self.drives.shards().drives().into_iter();
             let here = here.map(|status| status.drive);
-            here.filter(|drive| !is_served(*drive, map))
+            here.filter(|drive| !is_served(*drive, self.node, map))
                 .collect::<Vec<_>>()
         };
         if strangers(map).is_empty() {
@@ -199,7 +199,7 @@ impl Watch {
         };
         let Ok(Some(map)) = view.map() else { return };
         for drive in strangers(&map) {
-            tracing::error!(%drive, "ignoring a drive that is not part of this store");
+            tracing::error!(%drive, "ignoring a drive that does not belong to this node");
             self.drives.let_go(drive);
         }
     }
@@ -241,10 +241,10 @@ pub(crate) fn places(map: &ClusterMap) -> HashMap<DriveId, NodeId> {
     drives.map(|d| (d.id, d.node)).collect()
 }
 
-/// Whether the map has positions for a drive.
-fn is_served(id: DriveId, map: &ClusterMap) -> bool {
+/// Whether the map gives a drive to this node.
+fn is_served(id: DriveId, node: NodeId, map: &ClusterMap) -> bool {
     let drive = map.drives.get(&id);
-    drive.is_some_and(|d| !d.is_gone())
+    drive.is_some_and(|d| d.node == node && !d.is_gone())
 }
 
 /// The state the map should show, when it shows another.

@@ -10,7 +10,9 @@ use lakeport_cluster::n_voters;
 use lakeport_env::Randomness;
 use lakeport_gateway::{access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::FEATURE_LEVEL;
-use lakeport_placement::{DrivePlace, build_groups, default_geometry, group_count, promised};
+use lakeport_placement::{
+    DrivePlace, build_groups, default_geometry, group_count, metadata_copies, promised,
+};
 use lakeport_proto::control::{
     DriveRow, Found, IndexGroupRow, IndexGroupState, NodeRow, PlacementGroupRow,
     PlacementGroupState, PoolRow, Position, RootKey, SealedSecretRow,
@@ -24,6 +26,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const POOL: u32 = 1;
+const JOINING_COPIES: usize = 2;
 
 /// A drive that a node offers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,6 +211,24 @@ fn placement_groups(n_nodes: usize, drives: &[DriveRow]) -> Result<Vec<Placement
     Ok(groups.collect())
 }
 
+/// The metadata copies that a node starts with. One that joins learns the layout later, and then adds what is missing.
+pub(crate) fn first_copies(command: &Found) -> usize {
+    let drives_of = |node: &NodeRow| {
+        let drives = command.drives.iter();
+        drives.filter(|drive| drive.node_id == node.node_id).count()
+    };
+    let Some(group) = command.placement_groups.first() else {
+        return JOINING_COPIES;
+    };
+    let nodes: Vec<usize> = command.nodes.iter().map(drives_of).collect();
+    let shards = match nodes.len() {
+        1 => group.positions.len(),
+        _ => group.most_per_node as usize,
+    };
+    let parity = u8::try_from(group.parity).unwrap_or(u8::MAX);
+    metadata_copies(parity, shards, &nodes, n_voters(nodes.len()))
+}
+
 /// The row of a drive.
 pub(crate) fn drive_row(
     node: NodeId,
@@ -262,15 +283,19 @@ impl NewStore {
     }
 
     /// One line for people: what can be lost.
-    pub(crate) fn promise(&self) -> String {
+    pub(crate) fn promise(&self, meta_dirs: &[PathBuf]) -> String {
         let nodes = self.drives.iter().map(|drives| count(drives.len()));
         let nodes: Vec<u16> = nodes.collect();
         // It was chosen for just these drives.
         let Ok(chosen) = default_geometry(&nodes) else {
             return String::new();
         };
-        let promised = promised(chosen, &nodes, n_voters(nodes.len()));
+        let fixed = Some(meta_dirs.len()).filter(|n| *n > 0);
+        let promised = promised(chosen, &nodes, n_voters(nodes.len()), fixed);
         let tolerance = match promised.drives == 0 && promised.nodes == 0 {
+            true if fixed == Some(1) => {
+                "no redundancy for the metadata: --meta-dir names one copy".to_owned()
+            }
             true => "no redundancy; a drive failure loses data".to_owned(),
             false => format!("tolerates the loss of {promised}"),
         };
@@ -325,15 +350,15 @@ mod tests {
     #[test]
     fn what_may_be_lost_is_said() {
         assert_eq!(
-            store(4, 2).promise(),
+            store(4, 2).promise(&[]),
             "erasure coding 2+2: tolerates the loss of any 2 drives or any 1 node"
         );
         assert_eq!(
-            store(1, 4).promise(),
+            store(1, 4).promise(&[]),
             "erasure coding 2+2: tolerates the loss of any 2 drives"
         );
         assert_eq!(
-            store(1, 1).promise(),
+            store(1, 1).promise(&[]),
             "erasure coding 1+0: no redundancy; a drive failure loses data"
         );
     }

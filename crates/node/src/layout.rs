@@ -5,7 +5,7 @@
 //! DRIVE/lakeport/map/    extent map, rebuilt from the segments when it is lost
 //! DRIVE/lakeport/meta/   a copy of the node's metadata store, on some drives
 //! DRIVE/lakeport/guard/  vote guard (crate cluster), on some drives
-//! DRIVE/lakeport/witness/ what a drive without a copy knows of the copies (crate kv)
+//! DRIVE/lakeport/witness/ the newest generation of those copies (crate kv)
 //! DRIVE/lakeport/node/   the sealing key of the store's secrets, on every drive
 //! DRIVE/lakeport/founding.json  there until the founding has ended
 //! DRIVE/lakeport/unfinished     there while one drive is being made for a store that exists

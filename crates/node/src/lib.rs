@@ -4,6 +4,7 @@
 
 mod address;
 mod args;
+mod attach;
 mod backup;
 mod banner;
 mod budgets;
@@ -23,6 +24,7 @@ mod last_outlook;
 mod layout;
 mod leave;
 mod machine;
+mod meta;
 mod notify;
 mod recover;
 mod replace;

@@ -2,7 +2,7 @@
 
 use crate::args::IoChoice;
 use crate::expand::expand_all;
-use crate::setup::open_stopped;
+use crate::meta::MetaStore;
 use crate::store::Opener;
 use crate::survey::{Caution, Plan, survey};
 use anyhow::{Context, Result, bail};
@@ -102,12 +102,16 @@ impl Store {
             founded: None,
         };
         let paths = expand_all(&self.drives)?;
-        let Plan::Open { present, absent } = survey(&paths, &caution)? else {
+        let Plan::Open { present, .. } = survey(&paths, &caution)? else {
             bail!("{} holds no store", self.drives.join(" "));
         };
-        let absent: Vec<_> = absent.into_iter().map(|(layout, _)| layout).collect();
         let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
-        let kv = open_stopped(&opener, &self.meta_dir, &present, &absent);
+        let store = MetaStore {
+            opener: &opener,
+            named: &self.meta_dir,
+            present: &present,
+        };
+        let kv = store.open();
         Ok(kv.context("could not open the metadata (stop the server first if it is running)")?)
     }
 }

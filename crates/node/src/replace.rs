@@ -4,11 +4,10 @@ use crate::cluster::{add_on, replace_on};
 use crate::drive_set::DriveSet;
 use crate::found::{capacity, drive_row};
 use crate::founded::Founded;
-use crate::layout::{Layout, Occupancy, make_dir};
+use crate::layout::{Layout, Occupancy};
 use crate::sealing::{SealingKeys, write_sealing_key};
 use crate::setup::remember;
 use crate::store::Opener;
-use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_admin::{AdminError, DriveReplacer};
@@ -56,6 +55,11 @@ impl DriveReplacer for Replacer {
     async fn add(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
         let (replacer, path) = (self.clone(), path.to_owned());
         to_its_end(async move { replacer.add_drive(node, &path).await }).await
+    }
+
+    async fn attach(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
+        let (replacer, path) = (self.clone(), path.to_owned());
+        to_its_end(async move { replacer.attach_drive(node, &path).await }).await
     }
 }
 
@@ -172,7 +176,7 @@ fn told_again(known: &Drive, layout: &Layout) -> Result<DriveId, AdminError> {
     ))
 }
 
-fn internal(layout: &Layout, error: &anyhow::Error) -> AdminError {
+pub(crate) fn internal(layout: &Layout, error: &anyhow::Error) -> AdminError {
     let path = layout.mount.display();
     let message = format!("{path}: {error:#}");
     let failed = refuse(ErrorClass::Internal, "FormatFailed", message);
@@ -191,7 +195,11 @@ fn is_denied(error: &anyhow::Error) -> bool {
 
 impl Replacer {
     /// The drive of this node that has a path already, or lies above or below it.
-    fn drive_at(&self, layout: &Layout, view: &ControlView) -> Result<Option<Drive>, AdminError> {
+    pub(crate) fn drive_at(
+        &self,
+        layout: &Layout,
+        view: &ControlView,
+    ) -> Result<Option<Drive>, AdminError> {
         let map = view.map()?;
         let drives = map.iter().flat_map(|map| map.drives.values());
         let mut own = drives.filter(|drive| drive.node == self.node && !drive.is_gone());
@@ -244,8 +252,8 @@ impl Replacer {
     }
 
     /// What a drive of ours has beside its shards.
-    async fn finish(&self, layout: &Layout, drive: DriveId) -> Result<(), AdminError> {
-        let made = self.make_folders(layout);
+    pub(crate) async fn finish(&self, layout: &Layout, drive: DriveId) -> Result<(), AdminError> {
+        let made = write_sealing_key(&layout.node(), &self.sealing_key);
         made.map_err(|e| internal(layout, &e))?;
         let opened = self.drives.shards().drive(drive);
         let Some(opened) = opened else {
@@ -255,17 +263,6 @@ impl Replacer {
             let text = format!("{}: {e}", layout.mount.display());
             refuse(e.class(), "DriveFailed", text)
         })
-    }
-
-    fn make_folders(&self, layout: &Layout) -> anyhow::Result<()> {
-        write_sealing_key(&layout.node(), &self.sealing_key)?;
-        let copies = self.kv.report().copies;
-        let has_copy = copies.iter().any(|c| c.place == layout.meta());
-        let dir = match has_copy {
-            true => layout.meta(),
-            false => layout.witness(),
-        };
-        make_dir(&dir).with_context(|| dir.display().to_string())
     }
 
     fn check_place(&self, layout: &Layout, is_empty: bool) -> Result<(), AdminError> {
@@ -281,8 +278,13 @@ impl Replacer {
                 "DriveNotEmpty",
                 format!("{path} is not empty"),
             )
-            .with_remedy("mount an empty drive there; existing data is never overwritten"));
+            .with_remedy("mount an empty drive there; for a drive of a dead node use `lakeport admin drive attach`"));
         }
+        self.check_mounted(layout)
+    }
+
+    pub(crate) fn check_mounted(&self, layout: &Layout) -> Result<(), AdminError> {
+        let path = layout.mount.display();
         let is_mount = lakeport_uring::is_mount_point(&layout.mount).unwrap_or(false);
         if !is_mount && !self.allow_folders {
             return Err(refuse(

@@ -9,7 +9,8 @@ use crate::drive_set::DriveSet;
 use crate::found::{self, NewNode};
 use crate::founded::Founded;
 use crate::founding::Founding;
-use crate::layout::{Layout, make_dir};
+use crate::layout::Layout;
+use crate::meta::{MetaStore, MetadataLost};
 use crate::sealing::{SealingKeys, read_sealing_key, write_sealing_key};
 use crate::start::Choices;
 use crate::store::Opener;
@@ -41,6 +42,9 @@ const VIEW_LIMIT: Duration = Duration::from_secs(600);
 /// How long a store that was just made may take to close before it is opened.
 const CLOSE_LIMIT: Duration = Duration::from_secs(30);
 
+/// Vote guards on a node of a cluster. Each costs a flush per commit, and a node runs on without any.
+const CLUSTER_GUARDS: usize = 2;
+
 /// A store with its keys, opened but not served.
 pub(crate) struct Store {
     pub(crate) node: Arc<ClusterNode>,
@@ -64,9 +68,9 @@ pub(crate) struct Setup<'a> {
 impl Setup<'_> {
     fn cluster_settings(
         &self,
-        layouts: &[Layout],
+        guard_dirs: Vec<PathBuf>,
         endpoint: &str,
-    ) -> Result<lakeport_cluster::Settings> {
+    ) -> lakeport_cluster::Settings {
         let mut settings = lakeport_cluster::Settings::new(|report| {
             tracing::error!(?report, "fatal error; exiting");
             super::leave::leave(match report.taken_out {
@@ -85,17 +89,23 @@ impl Setup<'_> {
             settings.start_timeout = CLUSTER_START_TIMEOUT;
             settings.runtime = Some(links.quick.clone());
         }
-        for layout in layouts {
-            make_dir(&layout.guard())?;
-            settings.guard_dirs.push(layout.guard());
-        }
-        Ok(settings)
+        settings.guard_dirs = guard_dirs;
+        settings
     }
 
-    /// Copies of the metadata: for a node alone one more than drives may die (ADR 8).
-    fn n_copies(&self, n_drives: usize) -> Result<usize> {
+    /// Where the metadata store is, given the drives that are present.
+    pub(crate) fn meta_store<'a>(&'a self, present: &'a [Layout]) -> MetaStore<'a> {
+        MetaStore {
+            opener: self.opener,
+            named: &self.args.meta_dir,
+            present,
+        }
+    }
+
+    /// Vote guards: on a single node one more than drives may fail.
+    fn n_guards(&self, n_drives: usize) -> Result<usize> {
         if self.cluster.is_some() {
-            return Ok(CLUSTER_COPIES.min(n_drives));
+            return Ok(CLUSTER_GUARDS.min(n_drives));
         }
         let n = u16::try_from(n_drives).context("too many drives")?;
         let parity = usize::from(default_geometry(&[n])?.geometry.parity);
@@ -156,7 +166,7 @@ impl Setup<'_> {
         self.prepare(&new.package(0), layouts).await?;
         new.show_root();
         Founding::end(layouts)?;
-        tracing::info!(%cluster, promise = new.promise(), "store created");
+        tracing::info!(%cluster, promise = new.promise(&self.args.meta_dir), "store created");
         Ok(())
     }
 
@@ -180,15 +190,20 @@ impl Setup<'_> {
                 .with_context(|| format!("{} can't be formatted", layout.mount.display()))?;
             write_sealing_key(&layout.node(), &sealing_key)?;
         }
-        let holders = &layouts[..self.n_copies(layouts.len())?];
-        let dirs = meta_dirs(&self.args.meta_dir, holders);
-        for dir in &dirs {
-            make_dir(dir)?;
-        }
+        self.create_metadata(package, layouts).await
+    }
+
+    /// Creates the metadata store of the node that a package names, in the place of any earlier one, and closes it.
+    pub(crate) async fn create_metadata(
+        &self,
+        package: &Package,
+        layouts: &[Layout],
+    ) -> Result<()> {
         let command = Bytes::from(hex::decode(&package.command).context("command")?);
         let command = Found::decode(command).context("command")?;
-        let witnesses = witness_dirs(layouts, holders)?;
-        let (kv, _) = self.opener.metadata(dirs, witnesses, true)?;
+        let kv = self
+            .meta_store(layouts)
+            .create(found::first_copies(&command))?;
         let (cluster, node) = (package.cluster, package.node);
         match package.joins {
             true => ClusterNode::join(NodeIdentity { cluster, node }, &command, &*kv)?,
@@ -198,14 +213,26 @@ impl Setup<'_> {
             }
         }
         drop(kv);
-        // It is opened next, and one process opens a database once.
-        let closed =
-            tokio::task::spawn_blocking(|| lakeport_kv_rocksdb::wait_until_closed(CLOSE_LIMIT))
-                .await;
-        if closed? > 0 {
+        if !metadata_is_closed().await {
             bail!("the new metadata store did not close in time: a drive may be hanging");
         }
         Ok(())
+    }
+
+    /// Opens the metadata store.
+    ///
+    /// # Errors
+    /// [`MetadataLost`] when these drives have no current copy, or only one whose creation was interrupted.
+    pub(crate) async fn open_metadata(&self, present: &[Layout]) -> Result<Arc<MirroredKv>> {
+        let opened = self.meta_store(present).open().and_then(|kv| {
+            let unfinished = || MetadataLost("its creation was interrupted".to_owned());
+            Stored::read(kv.as_ref())?.ok_or_else(unfinished)?;
+            Ok(kv)
+        });
+        if opened.is_err() {
+            metadata_is_closed().await;
+        }
+        opened
     }
 
     /// A founding clears these when it is begun anew, so there must be nothing in them before.
@@ -244,15 +271,13 @@ impl Setup<'_> {
     /// Opens the store on these drives. `announce` is told whose it is before other nodes are waited for.
     pub(crate) async fn open(
         &self,
-        present: &[Layout],
-        absent: &[Layout],
+        kv: Arc<MirroredKv>,
+        (present, absent): (&[Layout], &[Layout]),
         founded: Option<&Founded>,
         endpoint: &str,
         announce: impl FnOnce(NodeIdentity) -> Result<()>,
     ) -> Result<Store> {
         let all: Vec<Layout> = present.iter().chain(absent).cloned().collect();
-        let n_copies = self.n_copies(all.len())?;
-        let kv = open_metadata(self.opener, &self.args.meta_dir, present, absent, n_copies)?;
         let stored = Stored::read(kv.as_ref())?;
         let stored = stored.context("the metadata store belongs to no cluster")?;
         let identity = stored.identity;
@@ -276,7 +301,10 @@ impl Setup<'_> {
         let drives = self.drive_set(identity.cluster, &all);
         // Before this node takes part: with drives of another store it would do so there.
         tokio::try_join!(drives.open_all(present), self.look_at_others())?;
-        let settings = self.cluster_settings(&guard_holders(present, n_copies), endpoint)?;
+        let guard_dirs = self
+            .meta_store(present)
+            .guard_dirs(self.n_guards(all.len())?);
+        let settings = self.cluster_settings(guard_dirs, endpoint);
         let node = ClusterNode::start(settings, self.cluster_deps(&kv)).await?;
         // What a founding that was killed while it ended left; one that ended on one drive ended.
         let opened: Vec<Layout> = present
@@ -334,40 +362,10 @@ impl Setup<'_> {
     }
 }
 
-/// Copies of the metadata store: the directories named, or those of `layouts`.
-fn meta_dirs(named: &[PathBuf], layouts: &[Layout]) -> Vec<PathBuf> {
-    match named {
-        [] => layouts.iter().map(Layout::meta).collect(),
-        named => named.to_vec(),
-    }
-}
-
-/// Opens the metadata store of a node that there is already.
-fn open_metadata(
-    opener: &Opener,
-    named: &[PathBuf],
-    present: &[Layout],
-    absent: &[Layout],
-    n_copies: usize,
-) -> Result<Arc<MirroredKv>> {
-    let holders = holders(present, absent, n_copies)?;
-    let witnesses = witness_dirs(present, &holders)?;
-    let (kv, report) = opener.metadata(meta_dirs(named, &holders), witnesses, false)?;
-    for copy in report.copies.iter().filter(|copy| !copy.state.is_live()) {
-        tracing::warn!(place = %copy.place, state = ?copy.state, "copy of the metadata");
-    }
-    Ok(kv)
-}
-
-/// Opens the metadata store of a node of a cluster that is stopped.
-pub(crate) fn open_stopped(
-    opener: &Opener,
-    named: &[PathBuf],
-    present: &[Layout],
-    absent: &[Layout],
-) -> Result<Arc<MirroredKv>> {
-    let n_copies = CLUSTER_COPIES.min(present.len() + absent.len());
-    open_metadata(opener, named, present, absent, n_copies)
+/// Waits until no database is open: a process can open each only once.
+async fn metadata_is_closed() -> bool {
+    let open = tokio::task::spawn_blocking(|| lakeport_kv_rocksdb::wait_until_closed(CLOSE_LIMIT));
+    matches!(open.await, Ok(0))
 }
 
 /// A view of control state, for a node that starts. Its copy may still be on its way, and the leader may be lost
@@ -382,38 +380,6 @@ pub(crate) async fn first_view(store: &Store) -> Result<ControlView> {
     }
 }
 
-/// Copies of the metadata in a cluster, where other nodes have it too (ADR 8).
-const CLUSTER_COPIES: usize = lakeport_placement::METADATA_COPIES;
-
-/// The drives that hold copies of the metadata. Places of lost copies are among them, so that a
-/// drive that comes back, or is replaced, can be filled while we run.
-fn holders(present: &[Layout], absent: &[Layout], wanted: usize) -> Result<Vec<Layout>> {
-    let (with, without): (Vec<&Layout>, Vec<&Layout>) =
-        present.iter().partition(|l| l.meta().exists());
-    let missing = wanted.saturating_sub(with.len());
-    let lost: Vec<&Layout> = absent.iter().take(missing).collect();
-    let more = without.into_iter().take(missing - lost.len());
-    let more: Vec<&Layout> = more.collect();
-    for layout in &more {
-        make_dir(&layout.meta())?;
-    }
-    Ok(with.into_iter().chain(lost).chain(more).cloned().collect())
-}
-
-/// As many guards as copies, on other drives where there are others.
-fn guards(layouts: &[Layout], n: usize) -> Vec<Layout> {
-    layouts.iter().rev().take(n).cloned().collect()
-}
-
-/// The drives that have a guard, and as many more as are lacking.
-fn guard_holders(present: &[Layout], wanted: usize) -> Vec<Layout> {
-    let (mut with, without): (Vec<Layout>, Vec<Layout>) =
-        present.iter().cloned().partition(|l| l.guard().exists());
-    let missing = wanted.saturating_sub(with.len());
-    with.extend(guards(&without, missing));
-    with
-}
-
 /// Notes outside the drives that these paths hold a store.
 pub(crate) fn remember(founded: Option<&Founded>, mounts: &[PathBuf], cluster: ClusterId) {
     if let Some(founded) = founded
@@ -421,16 +387,4 @@ pub(crate) fn remember(founded: Option<&Founded>, mounts: &[PathBuf], cluster: C
     {
         tracing::warn!(%error, "could not record the store's paths in the state directory (LAKEPORT_STATE_DIR)");
     }
-}
-
-/// Witnesses of the metadata copies, on the drives without a copy.
-fn witness_dirs(layouts: &[Layout], holders: &[Layout]) -> Result<Vec<PathBuf>> {
-    let mut dirs = Vec::new();
-    for layout in layouts {
-        if holders.iter().all(|holder| holder.mount != layout.mount) {
-            make_dir(&layout.witness())?;
-            dirs.push(layout.witness());
-        }
-    }
-    Ok(dirs)
 }

@@ -9,6 +9,7 @@ use crate::cluster::{
 use crate::door::Door;
 use crate::founded::Founded;
 use crate::layout::Layout;
+use crate::meta::{MetaKeeper, MetadataLost};
 use crate::secrets::{root_from_environment, root_mark};
 use crate::service::Service;
 use crate::setup::{Setup, Store};
@@ -20,6 +21,7 @@ use futures::future::{Either, LocalBoxFuture};
 use lakeport_cluster::NodeIdentity;
 use lakeport_env::{Clock, Mutant, Randomness, SystemClock, SystemRandom};
 use lakeport_gateway::{ListenerSettings, TlsFiles, TlsReloader, TrustedProxies};
+use lakeport_metadata::Freshness;
 use lakeport_rpc::JoinSecret;
 use lakeport_types::Secret;
 use std::io::IsTerminal;
@@ -254,6 +256,11 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         };
         admission.open(formed);
     }
+    // Its first round comes before the node is ready, so that "can lose" counts the copies from then on.
+    let mut keeper = MetaKeeper::new(&setup, &store);
+    keeper.step(Freshness::Linearizable).await;
+    let mut keeping = JoinSet::new();
+    keeping.spawn(keeper.run());
     let service = Service::build(&setup, store, root)?;
     let door = match door {
         Either::Left(door) => door,
@@ -343,6 +350,18 @@ async fn open_store(
             (present, absent, formed)
         }
     };
+    let (kv, present, absent) = match (setup.open_metadata(&present).await, &forming) {
+        (Err(error), Some(forming)) if error.is::<MetadataLost>() => {
+            tracing::error!("{error}; asking the other nodes to rejoin");
+            let reopened = forming.rejoin(paths, &caution).await?;
+            (reopened.kv, reopened.present, reopened.absent)
+        }
+        (Err(error), None) if error.is::<MetadataLost>() => anyhow::bail!(
+            "{error}\n  fix: mount and list all drives, including those added later, and pass the same --meta-dir as \
+             before. If every copy is lost, run `lakeport admin backup restore`"
+        ),
+        (opened, _) => (opened?, present, absent),
+    };
     let announce = |identity: NodeIdentity| {
         if let (Some(forming), Some(formed)) = (&forming, &formed) {
             let NodeIdentity { cluster, node } = identity;
@@ -356,7 +375,7 @@ async fn open_store(
     if let Some((nodes, links)) = setup.cluster {
         finding.spawn(Arc::clone(links).find_members(nodes.clone()));
     }
-    let opened = setup.open(&present, &absent, founded, endpoint, announce);
+    let opened = setup.open(kv, (&present, &absent), founded, endpoint, announce);
     Ok((opened.await?, formed))
 }
 

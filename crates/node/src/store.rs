@@ -2,10 +2,10 @@
 
 use crate::args::IoChoice;
 use crate::layout::{Layout, make_dir};
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use lakeport_drive::{Drive, Expect, Identity};
 use lakeport_env::{DriveIo, Randomness};
-use lakeport_kv::{Kv, MirrorOptions, MirrorReport, MirroredKv};
+use lakeport_kv::{CopyPlace, Kv, MirrorOptions, MirrorReport, MirroredKv};
 use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksMirrorOptions, RocksOptions, open_mirror};
 use lakeport_types::{ClusterId, DriveId};
 use lakeport_uring::{Choice, DriveLock, open_drive_io_with};
@@ -45,7 +45,7 @@ impl Opener {
         copies: Vec<PathBuf>,
         witness_dirs: Vec<PathBuf>,
         found: bool,
-    ) -> Result<(Arc<MirroredKv>, MirrorReport)> {
+    ) -> Result<(Arc<MirroredKv>, MirrorReport), lakeport_kv::Error> {
         let options = RocksMirrorOptions {
             mirror: MirrorOptions {
                 found_if_blank: found,
@@ -56,11 +56,29 @@ impl Opener {
             rocks: self.rocks.clone(),
         };
         let opened = open_mirror(copies, &lakeport_cluster::FAMILIES, options);
-        let (kv, report) = opened.map_err(|error| {
-            let remedy = remedy(&error);
-            anyhow!("the metadata store can't be opened: {error}{remedy}")
-        })?;
+        let (kv, report) = opened?;
         Ok((Arc::new(kv), report))
+    }
+
+    /// A directory as a place for a copy of the metadata store.
+    pub(crate) fn copy_place(&self, dir: PathBuf) -> Arc<dyn CopyPlace> {
+        RocksKv::copy_place(dir, &lakeport_cluster::FAMILIES, self.rocks.clone())
+    }
+
+    /// Reads which drive is at a path, without starting it. Fails when a server is using it.
+    pub(crate) async fn identify(&self, layout: &Layout) -> Result<Identity> {
+        let (data, label) = (layout.data(), layout.mount.display().to_string());
+        let opened = tokio::task::spawn_blocking(move || {
+            let lock = DriveLock::acquire(&data)?;
+            let settings = lakeport_uring::Settings {
+                label,
+                ..lakeport_uring::Settings::default()
+            };
+            anyhow::Ok((lock, open_drive_io_with(&data, Choice::Threads, settings)?))
+        });
+        // Held here and not by the I/O threads, so that the drive can be opened as soon as this returns.
+        let (_lock, opened) = opened.await??;
+        Ok(Identity::read(opened.io).await?)
     }
 
     /// Makes an empty directory a drive.
@@ -138,23 +156,6 @@ impl Opener {
                 )?))
             }
         }
-    }
-}
-
-/// What an operator can do about metadata that can't be opened.
-fn remedy(error: &lakeport_kv::Error) -> &'static str {
-    use lakeport_kv::Error::{CurrentCopyMissing, ForeignCopy, InUse};
-    match error {
-        ForeignCopy { .. } => {
-            "\n  fix: these drives belong to different nodes or stores; put each back into its machine, and replace a \
-             lost one with an empty drive"
-        }
-        CurrentCopyMissing { .. } => {
-            "\n  fix: mount all drives of this node, and start again. If they are lost for good, a node of several can \
-             be given up with `lakeport admin node lost`, and joins anew with empty drives"
-        }
-        InUse { .. } => "\n  fix: stop the server that is using these drives",
-        _ => "",
     }
 }
 

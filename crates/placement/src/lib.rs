@@ -30,5 +30,5 @@ pub use groups::{DrivePlace, MAX_GROUPS, build_groups, group_count};
 pub use moves::{
     Move, MovePlan, PlacedGroup, PlacedPosition, PoolDrive, Stuck, WhyStuck, plan_moves,
 };
-pub use tolerance::{METADATA_COPIES, Tolerance, promised, tolerated, tolerated_votes};
+pub use tolerance::{Tolerance, metadata_copies, promised, tolerated, tolerated_votes};
 pub use votes::{VotingNode, n_voters, plan_needed_votes, plan_votes};

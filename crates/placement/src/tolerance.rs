@@ -3,9 +3,8 @@ use lakeport_types::{Geometry, NodeId};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Copies of the metadata on the drives of a node that is one of several (ADR 8). With the last one the node
-/// ends, and its other drives with it.
-pub const METADATA_COPIES: usize = 2;
+/// The fewest metadata copies on a node of a cluster, so that one failed drive never takes a node down.
+const CLUSTER_COPIES_MIN: usize = 2;
 
 /// What may still be lost, in the worst case, with all data readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,23 +90,46 @@ pub fn tolerated_votes(spare: usize, mut ends_with: Vec<usize>) -> Tolerance {
     }
 }
 
+/// The fewest metadata copies on a node with which any `parity` drives of the store may fail (ADR 8). A node stops with its
+/// last copy, and its other drives with it. `shards` is the most positions of one group on the node, and `nodes` the number
+/// of drives of every node. A node with fewer drives than the result has a copy on each.
+pub fn metadata_copies(parity: u8, shards: usize, nodes: &[usize], n_voters: usize) -> usize {
+    let most = usize::from(parity) + 1;
+    // Stopping the node must cost as many drives as it takes shards along.
+    let for_shards = shards.min(most);
+    // Any nodes may be the voters of a group. Where some have too few drives, copies that gain nothing are not made.
+    let spare = n_voters.saturating_sub(n_voters / 2 + 1);
+    let by_votes = |copies: usize| {
+        let ends_with = nodes.iter().map(|drives| copies.min(*drives));
+        tolerated_votes(spare, ends_with.collect())
+            .drives
+            .min(parity)
+    };
+    let for_votes = (1..most).find(|copies| by_votes(*copies) == by_votes(most));
+    let least = if nodes.len() > 1 {
+        CLUSTER_COPIES_MIN
+    } else {
+        1
+    };
+    for_shards.max(for_votes.unwrap_or(most)).max(least)
+}
+
 /// What a store bears that is laid out so over nodes with these numbers of drives, when all of it is well. Each group
 /// of its metadata has `n_voters` votes.
-pub fn promised(chosen: Chosen, nodes: &[u16], n_voters: usize) -> Tolerance {
+/// `fixed` is the number of metadata copies on each node, where an operator has set it.
+pub fn promised(chosen: Chosen, nodes: &[u16], n_voters: usize, fixed: Option<usize>) -> Tolerance {
     let mut nodes: Vec<usize> = nodes.iter().copied().map(usize::from).collect();
     nodes.retain(|drives| *drives > 0);
     // The worst groups have as much as they may on the nodes with most drives.
     nodes.sort_unstable_by(|a, b| b.cmp(a));
     let is_cluster = nodes.len() > 1;
-    let ends_with = |drives: usize| match is_cluster {
-        true => METADATA_COPIES.min(drives),
-        false => usize::MAX,
-    };
     let width = usize::from(chosen.geometry.width());
     let most = match is_cluster {
         true => usize::from(chosen.most_per_node.max(1)),
         false => width,
     };
+    let copies = metadata_copies(chosen.geometry.parity, most, &nodes, n_voters);
+    let ends_with = |drives: usize| fixed.unwrap_or(copies.min(drives));
     let numbered = (0u64..).map(NodeId).zip(&nodes);
     let places = numbered.flat_map(|(id, drives)| std::iter::repeat_n(Some(id), most.min(*drives)));
     let positions: Vec<Option<NodeId>> = places.take(width).collect();
@@ -190,22 +212,48 @@ mod tests {
     fn promises() {
         let check = |nodes: &[u16], n_voters, text: &str| {
             let chosen = crate::default_geometry(nodes).unwrap();
-            let promised = promised(chosen, nodes, n_voters);
+            let promised = promised(chosen, nodes, n_voters, None);
             assert_eq!(promised.to_string(), text, "{nodes:?} {chosen:?}");
         };
         check(&[1], 1, "nothing");
         check(&[4], 1, "any 2 drives");
         // Both vote: one alone decides nothing.
-        check(&[4; 2], 2, "any 1 drive");
+        check(&[4; 2], 2, "any 3 drives");
         check(&[1; 3], 3, "any 1 drive or any 1 node");
-        check(&[4; 3], 3, "any 3 drives or any 1 node");
+        check(&[4; 3], 3, "any 4 drives or any 1 node");
         // A drive is a node there, and two nodes may be most votes of a group.
         check(&[1; 4], 3, "any 1 drive or any 1 node");
         check(&[2; 4], 3, "any 2 drives or any 1 node");
-        check(&[4; 4], 3, "any 3 drives or any 1 node");
+        check(&[4; 4], 3, "any 4 drives or any 1 node");
         check(&[3, 2, 2, 1, 1], 3, "any 1 drive or any 1 node");
         check(&[4; 8], 5, "any 4 drives or any 2 nodes");
         check(&[24; 1000], 5, "any 4 drives or any 2 nodes");
+    }
+
+    /// One copy fewer would tolerate less, and more copies would gain nothing.
+    #[test]
+    fn nodes_have_as_many_metadata_copies_as_help() {
+        for (n_nodes, n_drives) in (1..=9).flat_map(|n| (1..=12).map(move |d| (n, d))) {
+            let (nodes, n_voters) = (vec![n_drives; n_nodes], crate::n_voters(n_nodes));
+            let chosen = crate::default_geometry(&nodes).unwrap();
+            let with = |copies| promised(chosen, &nodes, n_voters, copies).drives;
+            let n_drives = usize::from(n_drives);
+            assert_eq!(with(None), with(Some(n_drives)), "{nodes:?}");
+            let shards = match n_nodes {
+                1 => chosen.geometry.width(),
+                _ => chosen.most_per_node,
+            };
+            let all = vec![n_drives; n_nodes];
+            let copies = metadata_copies(chosen.geometry.parity, shards.into(), &all, n_voters);
+            let copies = copies.min(n_drives);
+            if copies > CLUSTER_COPIES_MIN {
+                assert!(with(Some(copies - 1)) < with(None), "{nodes:?}");
+            }
+        }
+        assert_eq!(metadata_copies(4, 3, &[4; 4], 3), 3);
+        assert_eq!(metadata_copies(4, 2, &[4; 8], 5), 2);
+        // The node with one drive is gone with it.
+        assert_eq!(metadata_copies(4, 1, &[8, 8, 1], 3), 4);
     }
 
     #[test]

@@ -180,7 +180,19 @@ impl Growth {
         let text =
             |chosen: Option<Chosen>| chosen.map_or_else(String::new, |c| c.geometry.to_string());
         let nodes = per_node(&self.drives);
-        let may_be_lost = chosen.map(|chosen| promised(chosen, &nodes, n_voters(nodes.len())));
+        // The fewest metadata copies on a node that was started with `--meta-dir`.
+        let members = self
+            .drives
+            .iter()
+            .filter_map(|d| self.map.nodes.get(&d.node));
+        let copies = members.filter_map(|node| node.metadata_copies.as_ref());
+        let fixed = copies.filter(|copies| copies.is_fixed);
+        let fixed = fixed.map(|c| c.drives.len() + c.n_elsewhere as usize).min();
+        let n_voters = n_voters(nodes.len());
+        let may_be_lost = chosen.map(|chosen| {
+            let usual = promised(chosen, &nodes, n_voters, None);
+            usual.min(promised(chosen, &nodes, n_voters, fixed))
+        });
         api::Expansion {
             nodes: nodes.len(),
             drives: self.drives.len(),

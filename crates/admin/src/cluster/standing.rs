@@ -73,6 +73,14 @@ impl Standings {
         for found in answers.into_iter().flatten().flatten() {
             standings.learn(found);
         }
+        // A node that the map names and that has no vote yet can't help to decide either.
+        for group in map.index_groups.values() {
+            if let Some(found) = standings.0.get_mut(&Some(group.id.0)) {
+                let named = group.voters.iter().map(|node| node.0);
+                let new: Vec<u64> = named.filter(|n| !found.voters.contains(n)).collect();
+                found.behind.extend(new);
+            }
+        }
         standings
     }
 

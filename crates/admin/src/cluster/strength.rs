@@ -4,7 +4,7 @@ use super::debts::Debts;
 use super::standing::Behind;
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::{ClusterMap, PlacementGroup, Position};
-use lakeport_placement::{METADATA_COPIES, Tolerance, tolerated, tolerated_votes};
+use lakeport_placement::{Tolerance, tolerated, tolerated_votes};
 use lakeport_proto::control::NodeState;
 use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,27 +105,27 @@ impl<'a> Strength<'a> {
         let positions = positions.map(|(shard, position)| {
             let source = self.map.source(position);
             let source = source.filter(|_| flushed & (1 << shard) != 0)?;
-            self.usable.contains(&source.id).then_some(source.node)
+            let serves = self.usable.contains(&source.id) && ending(source.node, endings) > 0;
+            serves.then_some(source.node)
         });
         let positions: Vec<Option<NodeId>> = positions.collect();
         tolerated(group.geometry, &positions, |node| ending(node, endings))
     }
 
-    /// For each node the fewest drives with which it may end: those that have its metadata. Which ones they are is known to
-    /// it alone, so each that is gone already may have been one of them.
+    /// For each node, how few drives stop it: those with its live metadata copies. A node that has not reported them is
+    /// counted with one, and one that reports none as stopped.
     fn endings(&self) -> Endings {
-        let nodes = self.map.nodes.values();
-        let is_alone = nodes.filter(|n| n.state != NodeState::NodeRemoved).count() < 2;
-        let mut drives: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-        for drive in self.map.drives.values().filter(|drive| !drive.is_gone()) {
-            let (all, lost) = drives.entry(drive.node).or_default();
-            *all += 1;
-            *lost += usize::from(!self.usable.contains(&drive.id));
-        }
-        let endings = drives.into_iter().map(|(node, (all, lost))| {
-            let copies = METADATA_COPIES.min(all).saturating_sub(lost).max(1);
-            // A node alone has as many copies as its drives may die, and one more.
-            (node, if is_alone { usize::MAX } else { copies })
+        let endings = self.map.nodes.values().map(|node| {
+            let copies = match &node.metadata_copies {
+                None => 1,
+                Some(copies) if copies.drives.is_empty() => copies.n_elsewhere as usize,
+                Some(copies) => {
+                    let usable = copies.drives.iter().filter(|d| self.usable.contains(*d));
+                    // It reports anew in a moment, or is marked down.
+                    (usable.count() + copies.n_elsewhere as usize).max(1)
+                }
+            };
+            (node.id, copies)
         });
         endings.collect()
     }
@@ -165,7 +165,8 @@ impl<'a> Strength<'a> {
             }
             // One that is behind counts as soon as it has caught up: until then no other one can be spared for it.
             let able = voters.iter().filter(|node| self.can_decide(group, **node));
-            let able: Vec<usize> = able.map(|node| ending(*node, endings)).collect();
+            let able = able.map(|node| ending(*node, endings));
+            let able: Vec<usize> = able.filter(|copies| *copies > 0).collect();
             let spare = able.len().saturating_sub(majority(voters));
             least = least.min(tolerated_votes(spare, able));
         }
@@ -208,3 +209,6 @@ pub(super) fn is_up(node: NodeId, map: &ClusterMap) -> bool {
     let node = map.nodes.get(&node);
     node.is_some_and(|node| node.state == NodeState::NodeUp)
 }
+
+#[cfg(test)]
+mod tests;

@@ -141,6 +141,12 @@ fn membership() -> Vec<(&'static str, &'static str, String, Value)> {
             "POST",
             "/nodes/{id}/drives",
             "/nodes/1/drives".to_owned(),
+            new.clone(),
+        ),
+        (
+            "POST",
+            "/nodes/{id}/drives/attach",
+            "/nodes/1/drives/attach".to_owned(),
             new,
         ),
         ("GET", "/cluster", "/cluster".to_owned(), nothing.clone()),

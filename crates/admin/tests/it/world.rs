@@ -22,7 +22,8 @@ use lakeport_metadata::{Freshness, MemoryMetadata, MetadataClient, Plane, WriteI
 use lakeport_object::Engine;
 use lakeport_placement::{DrivePlace, build_groups, group_count};
 use lakeport_proto::control::{
-    DriveRow, Found, IndexGroupRow, NodeRow, PlacementGroupRow, PoolRow, Position, command, outcome,
+    DriveRow, Found, IndexGroupRow, MetadataCopies, NodeRow, PlacementGroupRow, PoolRow, Position,
+    command, outcome,
 };
 use lakeport_shard::testing::MemShards;
 use lakeport_tables::{MemoryTableStore, TableReader};
@@ -65,6 +66,10 @@ impl DriveReplacer for Replaced {
 
     async fn add(&self, node: NodeId, _path: &str) -> Result<DriveId, AdminError> {
         Ok(drive_id(node.0, 99))
+    }
+
+    async fn attach(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
+        self.add(node, path).await
     }
 }
 
@@ -311,6 +316,12 @@ fn found(n_nodes: u64, n_drives: u64) -> Found {
     let nodes = (1..=n_nodes).map(|node_id| NodeRow {
         node_id,
         feature_level: FEATURE_LEVEL,
+        metadata_copies: Some(MetadataCopies {
+            drive_ids: (drives.iter().filter(|(node, _)| *node == node_id))
+                .map(|(_, drive)| bytes_of(*drive))
+                .collect(),
+            ..MetadataCopies::default()
+        }),
         ..NodeRow::default()
     });
     let rows = drives.iter().map(|(node, drive)| DriveRow {

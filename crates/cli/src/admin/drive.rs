@@ -19,6 +19,16 @@ pub(super) enum Verb {
         /// Mount point of the drive on that node
         path: String,
     },
+    #[command(before_help = "Examples:\n  lakeport admin drive attach here 2 /mnt/d5")]
+    /// Attach a healthy drive of a dead node, with its data, to a running node
+    Attach {
+        /// Alias of the store
+        alias: String,
+        /// Number of the node on which the drive is mounted now
+        node: String,
+        /// Mount point of the drive on that node
+        path: String,
+    },
     #[command(before_help = "Examples:
   lakeport admin drive drain here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11
   lakeport admin drive drain here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11 --yes --wait")]
@@ -79,6 +89,20 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<(), ClientError
             );
             let object = json!({ "id": id, "node": node, "path": path });
             context.out.done("DriveAdded", &object, &done)
+        }
+        Verb::Attach { alias, node, path } => {
+            check_word("node", &node)?;
+            let new = api::NewDrive { path: path.clone() };
+            let attached = open(&alias)?
+                .call(&api::ATTACH_DRIVE, [&node], &new)
+                .await?;
+            let done = format!(
+                "Drive {} at {path} now belongs to node {node}. Add {path} to that node's command line.\nOnce all \
+                 healthy drives of the dead node are attached, run `lakeport admin node lost` for it.",
+                attached.id
+            );
+            let object = json!({ "id": attached.id, "node": node, "path": path });
+            context.out.done("DriveAttached", &object, &done)
         }
         Verb::Drain { alias, id, how } => {
             let leaver = Leaver::new(Kind::Drive, id)?;

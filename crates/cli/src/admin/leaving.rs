@@ -19,7 +19,7 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Looks in a row that may fail to reach the store: longer than the restart of a node.
 const UNREACHED_MAX: u32 = 30;
 /// What is to be done about a drive that is out: the server has files open on it for as long as it runs.
-pub(super) const BEFORE_UNMOUNTING: &str = "Before you unmount it, remove it from its node's command line and restart the node: it may also hold a copy of the metadata.";
+pub(super) const BEFORE_UNMOUNTING: &str = "Before you unmount it, remove it from its node's command line and restart the node, which may still have files open on it.";
 
 /// How to go about it.
 #[derive(Args)]

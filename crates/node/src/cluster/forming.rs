@@ -33,7 +33,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Making drives preallocates their first segments, and makes the metadata store.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A command to the control plane, and an election.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before a founding that was broken off is begun anew, at first and at most: each formats the drives of all nodes.
 const FOUND_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const FOUND_AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -301,7 +301,7 @@ impl Forming<'_> {
         new.show_root();
         // From here on the cluster exists.
         Founding::end(layouts)?;
-        tracing::info!(%cluster, promise = new.promise(), "store created");
+        tracing::info!(%cluster, promise = new.promise(&self.setup.args.meta_dir), "store created");
         let told = others.iter().map(|(place, _)| {
             let address = nodes[*place].cluster_address.clone();
             async move {

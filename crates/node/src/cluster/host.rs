@@ -59,6 +59,19 @@ impl Admission {
         })
     }
 
+    async fn welcome(&self, node: NodeId, wish: Wish) -> Result<Welcome, String> {
+        let introduction = self.introduction().await.map_err(|e| e.to_string())?;
+        tracing::info!(%node, address = wish.offer.door_address, "admitting a node");
+        Ok(Welcome::Taken(Box::new(Package {
+            cluster: self.cluster,
+            node,
+            sealing_key: self.sealing_key.encode(),
+            command: hex::encode(introduction.encode_to_vec()),
+            drives: wish.drives,
+            joins: true,
+        })))
+    }
+
     /// What a node has to know until it has a copy of control state.
     async fn introduction(&self) -> Result<Found, MetadataError> {
         let view = self.metadata.control(Freshness::Linearizable).await?;
@@ -115,15 +128,16 @@ impl Host for Admission {
             Ok(node) => node,
             Err(why) => return Ok(Welcome::Refused(why)),
         };
-        let introduction = self.introduction().await.map_err(|e| e.to_string())?;
-        tracing::info!(%node, address = wish.offer.door_address, "admitting a node");
-        Ok(Welcome::Taken(Box::new(Package {
-            cluster: self.cluster,
-            node,
-            sealing_key: self.sealing_key.encode(),
-            command: hex::encode(introduction.encode_to_vec()),
-            drives: wish.drives,
-            joins: true,
-        })))
+        self.welcome(node, wish).await
+    }
+
+    async fn take_back(&self, mut wish: Wish) -> Result<Welcome, String> {
+        match self.readmit(&wish).await.map_err(|e| e.to_string())? {
+            Ok((node, drives)) => {
+                wish.drives = drives;
+                self.welcome(node, wish).await
+            }
+            Err(why) => Ok(Welcome::Refused(why)),
+        }
     }
 }

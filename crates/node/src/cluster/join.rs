@@ -15,6 +15,7 @@ pub(super) const DESCRIBE: &str = "describe";
 pub(super) const PREPARE: &str = "prepare";
 pub(super) const START: &str = "start";
 pub(super) const JOIN: &str = "join";
+pub(super) const REJOIN: &str = "rejoin";
 
 /// How far a node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +77,7 @@ pub(crate) struct Package {
     pub(crate) joins: bool,
 }
 
-/// A node with empty drives that wants to belong to a cluster. The ids of its drives make it the same
+/// A node without metadata that wants to belong to a cluster. The ids of its drives make it the same
 /// wish when it is asked again.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Wish {
@@ -97,6 +98,9 @@ pub(super) enum Welcome {
 pub(super) trait Host: Send + Sync {
     /// An error says that nothing is known of the outcome; asking again is safe.
     async fn take_in(&self, wish: Wish) -> Result<Welcome, String>;
+
+    /// Takes in a node that has drives of this store and no metadata. Errors as [`Host::take_in`].
+    async fn take_back(&self, wish: Wish) -> Result<Welcome, String>;
 
     /// Nodes that were taken out, as far as this one knows now.
     async fn removed(&self) -> Vec<NodeId>;
@@ -164,13 +168,16 @@ impl Service for JoinService {
                 }
                 Ok(encode(&offer))
             }
-            JOIN => {
+            JOIN | REJOIN => {
                 let host = self.host.get();
                 let host =
                     host.ok_or_else(|| Refusal::NotNow("this node is starting".to_owned()))?;
                 let wish = decode::<Wish>(&request)?;
-                let welcome = host.take_in(wish).await.map_err(Refusal::NotNow)?;
-                Ok(encode(&welcome))
+                let welcome = match method {
+                    JOIN => host.take_in(wish).await,
+                    _ => host.take_back(wish).await,
+                };
+                Ok(encode(&welcome.map_err(Refusal::NotNow)?))
             }
             _ if is_member => Err(Refusal::NotNow(
                 "this node is already in a cluster".to_owned(),

@@ -11,6 +11,7 @@ mod links;
 mod neighbours;
 mod node_list;
 mod node_service;
+mod rejoin;
 mod rotation;
 
 pub(crate) use duties::ClusterDuties;
@@ -22,7 +23,8 @@ pub(crate) use keyring::{Keyring, Member};
 pub(crate) use leaders::Leaders;
 pub(crate) use links::Links;
 pub(crate) use node_list::{NodeList, Others, find_me_in_time};
-pub(crate) use node_service::{NodeService, add_on, not_ready, replace_on};
+pub(crate) use node_service::{NodeService, add_on, attach_on, not_ready, replace_on};
+pub(crate) use rejoin::groups_that_need;
 pub(crate) use rotation::Rotation;
 
 /// Name of the sealed secret that holds the key of the cluster's authority, and what it is sealed for.

@@ -17,6 +17,7 @@ use std::time::Duration;
 const SERVICE: &str = "node";
 const REPLACE_DRIVE: &str = "replace_drive";
 const ADD_DRIVE: &str = "add_drive";
+const ATTACH_DRIVE: &str = "attach_drive";
 const IS_READY: &str = "is_ready";
 const JOBS: &str = "jobs";
 const STOP_JOB: &str = "stop_job";
@@ -94,6 +95,11 @@ impl Service for NodeService {
                 let made = self.replacer.add(self.node, &path).await;
                 encode(&Made::from(made))
             }
+            ATTACH_DRIVE => {
+                let path: String = parse(&request)?;
+                let made = self.replacer.attach(self.node, &path).await;
+                encode(&Made::from(made))
+            }
             IS_READY => encode(&self.health.report().ready),
             JOBS => encode(&self.upkeep.jobs()),
             STOP_JOB => {
@@ -127,6 +133,15 @@ pub(crate) async fn replace_on(
 /// Adds a drive of another node.
 pub(crate) async fn add_on(peers: &Peers, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
     make_on(peers, node, ADD_DRIVE, &path).await
+}
+
+/// Has another node take over the drive at one of its paths.
+pub(crate) async fn attach_on(
+    peers: &Peers,
+    node: NodeId,
+    path: &str,
+) -> Result<DriveId, AdminError> {
+    make_on(peers, node, ATTACH_DRIVE, &path).await
 }
 
 async fn make_on(

@@ -1,0 +1,210 @@
+//! Opens and creates the metadata store of a node.
+
+use crate::layout::{Layout, make_dir};
+use crate::store::Opener;
+use anyhow::{Context, Result, anyhow, bail};
+use lakeport_kv::{Error, MirroredKv};
+use lakeport_kv_rocksdb::RocksKv;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// In a drive's `node` directory: see `docs/formats/metadata-store.md`.
+const SUPERSEDED: &str = "superseded.json";
+
+/// No current copy of the metadata store is on the drives that are present.
+#[derive(Debug, thiserror::Error)]
+#[error("this node has no current copy of its metadata: {0}")]
+pub(crate) struct MetadataLost(pub(crate) String);
+
+/// Metadata stores that were replaced by a new one, and must never be opened again.
+#[derive(Serialize, Deserialize)]
+struct Superseded {
+    version: u32,
+    sets: BTreeSet<String>,
+}
+
+/// Where the metadata store of a node may be.
+pub(crate) struct MetaStore<'a> {
+    pub(crate) opener: &'a Opener,
+    /// `--meta-dir`. Without any, the copies are on the drives.
+    pub(crate) named: &'a [PathBuf],
+    /// The node's drives that are present.
+    pub(crate) present: &'a [Layout],
+}
+
+impl MetaStore<'_> {
+    /// Opens the store over all copies that are present.
+    ///
+    /// # Errors
+    /// [`MetadataLost`] when none of them is current.
+    pub(crate) fn open(&self) -> Result<Arc<MirroredKv>> {
+        let drives = self.without_superseded();
+        let copies: Vec<PathBuf> = match self.named {
+            [] => {
+                let all = drives.iter().map(Layout::meta);
+                all.filter(|dir| dir.exists()).collect()
+            }
+            named => named.to_vec(),
+        };
+        if copies.is_empty() {
+            bail!(MetadataLost("none of its drives holds one".to_owned()));
+        }
+        let opened = self.opener.metadata(copies, witness_dirs(&drives), false);
+        let (kv, report) = opened.map_err(explain)?;
+        for copy in report.copies.iter().filter(|copy| !copy.state.is_live()) {
+            tracing::warn!(place = %copy.place, state = ?copy.state, "a metadata copy is not current");
+        }
+        Ok(kv)
+    }
+
+    /// Creates an empty store, in the named directories or on the first `n_copies` drives. Any earlier store is deleted,
+    /// and so are its copies on drives that return later.
+    ///
+    /// # Durability
+    /// After a crash the earlier store is either untouched, or never opened again.
+    pub(crate) fn create(&self, n_copies: usize) -> Result<Arc<MirroredKv>> {
+        self.supersede()?;
+        let drives = self.without_superseded();
+        for layout in &drives {
+            clear_metadata(layout)?;
+        }
+        let copies: Vec<PathBuf> = match self.named {
+            [] => drives.iter().take(n_copies).map(Layout::meta).collect(),
+            named => named.to_vec(),
+        };
+        for dir in &copies {
+            make_dir(dir).with_context(|| dir.display().to_string())?;
+            RocksKv::clear_copy(dir)?;
+        }
+        let created = self.opener.metadata(copies, witness_dirs(&drives), true);
+        Ok(created.context("can't create the metadata store")?.0)
+    }
+
+    /// Directories for the vote guard: those that have one, then others from the end of the list, where the drives
+    /// without a copy are.
+    pub(crate) fn guard_dirs(&self, wanted: usize) -> Vec<PathBuf> {
+        let all = self.without_superseded().into_iter().map(|l| l.guard());
+        let (mut with, without): (Vec<_>, Vec<_>) = all.partition(|dir| dir.exists());
+        let missing = wanted.saturating_sub(with.len());
+        let made = without.into_iter().rev().filter(|d| make_dir(d).is_ok());
+        with.extend(made.take(missing));
+        with
+    }
+
+    /// Records on the drives that every store found here is superseded.
+    fn supersede(&self) -> Result<()> {
+        let mut sets = self.superseded();
+        sets.extend(self.present.iter().flat_map(sets_on));
+        sets.extend(self.named.iter().filter_map(|dir| mirror_set_in(dir)));
+        if sets.is_empty() {
+            return Ok(());
+        }
+        let content = serde_json::to_vec(&Superseded { version: 1, sets })?;
+        let drives = self.present.iter();
+        let written = drives.map(|layout| write_superseded(&layout.node(), &content));
+        // One is enough: a drive that fails here would not stop the others from serving.
+        let written = written
+            .reduce(|a, b| a.or(b))
+            .context("no drive is present")?;
+        written.context("no drive is writable")
+    }
+
+    fn superseded(&self) -> BTreeSet<String> {
+        let read = |layout: &Layout| {
+            let content = fs::read(layout.node().join(SUPERSEDED)).ok()?;
+            serde_json::from_slice::<Superseded>(&content).ok()
+        };
+        let files = self.present.iter().filter_map(read);
+        files.flat_map(|file| file.sets).collect()
+    }
+
+    /// Deletes what is left of superseded stores, and returns the drives that are free of it.
+    fn without_superseded(&self) -> Vec<Layout> {
+        let superseded = self.superseded();
+        if superseded.is_empty() {
+            return self.present.to_vec();
+        }
+        for dir in self.named {
+            if mirror_set_in(dir).is_some_and(|set| superseded.contains(&set))
+                && let Err(error) = RocksKv::clear_copy(dir)
+            {
+                tracing::warn!(%error, "could not delete superseded metadata");
+            }
+        }
+        let is_clean = |layout: &&Layout| {
+            if !sets_on(layout).any(|set| superseded.contains(&set)) {
+                return true;
+            }
+            let cleared = clear_metadata(layout);
+            if let Err(error) = &cleared {
+                let error = format!("{error:#}");
+                tracing::warn!(error, "could not delete superseded metadata");
+            }
+            cleared.is_ok()
+        };
+        self.present.iter().filter(is_clean).cloned().collect()
+    }
+}
+
+fn mirror_set_in(dir: &Path) -> Option<String> {
+    RocksKv::witness_place(dir.to_owned()).witnessed_set()
+}
+
+/// The metadata stores that a drive's witness files name.
+pub(super) fn sets_on(layout: &Layout) -> impl Iterator<Item = String> + use<> {
+    let dirs = [layout.meta(), layout.witness()];
+    dirs.into_iter().filter_map(|dir| mirror_set_in(&dir))
+}
+
+/// Deletes a drive's vote guard, metadata copy and witness. The witness files go last, because they say whose the rest is.
+pub(crate) fn clear_metadata(layout: &Layout) -> Result<()> {
+    let remove = |dir: PathBuf| match fs::remove_dir_all(&dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed
+            .and_then(|()| File::open(layout.home())?.sync_all())
+            .with_context(|| format!("can't delete {}", dir.display())),
+    };
+    remove(layout.guard())?;
+    if layout.meta().exists() {
+        RocksKv::clear_copy(&layout.meta())?;
+    }
+    remove(layout.meta())?;
+    remove(layout.witness())
+}
+
+/// Every drive that can keeps a witness file.
+fn witness_dirs(drives: &[Layout]) -> Vec<PathBuf> {
+    let dirs = drives.iter().map(Layout::witness);
+    dirs.filter(|dir| dir.is_dir() || make_dir(dir).is_ok())
+        .collect()
+}
+
+fn write_superseded(dir: &Path, content: &[u8]) -> io::Result<()> {
+    make_dir(dir)?;
+    let fresh = dir.join(format!("{SUPERSEDED}.new"));
+    let mut file = File::create(&fresh)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(&fresh, dir.join(SUPERSEDED))?;
+    File::open(dir)?.sync_all()
+}
+
+/// Adds what an operator can do about it.
+fn explain(error: Error) -> anyhow::Error {
+    let remedy = match error {
+        Error::CurrentCopyMissing { .. } | Error::NotFormatted { .. } => {
+            return MetadataLost(error.to_string()).into();
+        }
+        Error::ForeignCopy { .. } => {
+            "\n  fix: these drives belong to different nodes or stores; return each to its machine. To take over a dead \
+             node's drive, start without it and run `lakeport admin drive attach`"
+        }
+        Error::InUse { .. } => "\n  fix: stop the server that is using these drives",
+        _ => "",
+    };
+    anyhow!("the metadata store can't be opened: {error}{remedy}")
+}
