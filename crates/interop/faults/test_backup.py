@@ -1,11 +1,15 @@
 """Backups of the metadata, restore drills on one node and on a cluster, and the rotation of the sealing key."""
 
 import json
+import random
 import re
 import secrets
 import shutil
 import subprocess
+import threading
+import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import boto3
 import pyarrow as pa
@@ -14,7 +18,8 @@ from botocore.exceptions import ClientError
 from conftest import LONG
 from content import BUCKET, VERSIONED, Content
 from pyiceberg.catalog.rest import RestCatalog
-from store import wait_for, wipe
+from store import wait_all_ready, wait_for, wipe
+from test_growth import join
 
 
 def backup(store, *words, check=True):
@@ -119,6 +124,8 @@ def test_one_node_is_restored(make_store, tmp_path):
     assert backup_json(store, "status", "it")[0]["pendingRestore"]["backup"] == first
     totals = backup_json(store, "check", "it")[-1]
     assert totals["lost"] == totals["unavailable"] == 0 < totals["degraded"] < totals["checked"]
+    expiry = store.cli("table", "maintenance", "run", "it/lake/n/t", "--type", "icebergSnapshotManagement", check=False)
+    assert "backup confirm" in expiry.stderr
     # Version IDs start with the commit order, and no earlier one is used again.
     assert s3.put_object(Bucket=VERSIONED, Key="later", Body=b"x")["VersionId"][:16] > later_version[:16]
     content.put("after", 500_000)
@@ -165,6 +172,59 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
+def test_a_backup_during_commits_has_whole_tables(make_store, tmp_path):
+    store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    table, s3, stop, acknowledged = make_table(store), store.s3(), threading.Event(), []
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+
+    def commit():
+        while not stop.is_set():
+            table.append(pa.table({"id": [-1]}))
+            acknowledged.append(True)
+
+    def make_buckets():
+        for n in range(500):
+            s3.create_bucket(Bucket=f"made-{n}")
+            if n:
+                s3.delete_bucket(Bucket=f"made-{n - 1}")
+            if stop.wait(0.01):
+                return
+
+    with ThreadPoolExecutor() as pool:
+        writers = [pool.submit(commit), pool.submit(make_buckets)]
+        try:
+            wait_for(lambda: acknowledged, "the first commit")
+            made = [(len(acknowledged), backup_json(store, "create", "it")[0]["id"]) for _ in range(12 if LONG else 3)]
+        finally:
+            stop.set()
+    for writer in writers:
+        writer.result()
+
+    for n_commits, made_id in made:
+        store.kill()
+        backup(store, "restore", folder, *store.drives, *key, "--id", made_id, "--yes", "--overwrite-metadata")
+        store.start()
+        assert catalog(store).load_table("n.t").scan().to_arrow().num_rows >= 20_000 + n_commits
+        for bucket in s3.list_buckets()["Buckets"]:
+            s3.list_objects_v2(Bucket=bucket["Name"], MaxKeys=1)
+
+
+def test_metadata_directories_are_restored(make_store, tmp_path):
+    dirs, folder, key = [tmp_path / "m1", tmp_path / "m2"], tmp_path / "backups", key_file(tmp_path / "key")
+    named = [word for path in dirs for word in ("--meta-dir", str(path))]
+    store = make_store(args=named).start()
+    content = Content(store, n_small=3).fill()
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+    backup(store, "create", "it")
+    lose_metadata(store)
+    shutil.rmtree(dirs[0])
+    restore = ["restore", folder, *store.drives, *named, *key, "--yes"]
+    assert "--overwrite-metadata" in refused(store, "BackupRefused", *restore)
+    backup(store, *restore, "--overwrite-metadata")
+    store.start()
+    content.check()
+
+
 def test_the_schedule_keeps_the_newest_backups(make_store, tmp_path):
     store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
     backup(store, "configure", "it", folder, *key, "--every", "1s", "--keep", "2")
@@ -187,6 +247,14 @@ def test_the_schedule_keeps_the_newest_backups(make_store, tmp_path):
     wait_for(lambda: metric(store, "lakeport_backup_age_seconds") >= 1, "the age grows")
 
 
+def lose_all_metadata(nodes):
+    for node in nodes:
+        # The first command sets the node's alias, which needs a running server.
+        node.cli("alias", "list")
+    for node in nodes:
+        lose_metadata(node)
+
+
 def restore_cluster(nodes, tmp_path, *words):
     """Returns the files of the surveys, and what the plan found."""
     files = [tmp_path / f"{node.port}.json" for node in nodes]
@@ -200,8 +268,6 @@ def restore_cluster(nodes, tmp_path, *words):
 def test_a_cluster_is_restored_from_s3(make_cluster, make_store, tmp_path):
     cluster, vault = make_cluster().start(), make_store(n_drives=1).start()
     nodes, first = cluster.nodes, cluster.nodes[0]
-    for node in nodes:
-        node.cli("admin", "info", "it")
     vault.s3().create_bucket(Bucket="vault")
     writer = make_user(vault)
     (tmp_path / "secret").write_text(writer["secretKey"])
@@ -220,8 +286,7 @@ def test_a_cluster_is_restored_from_s3(make_cluster, make_store, tmp_path):
     first.wait_drive(nodes[2].drives[0], "down")
     first.replace(nodes[2].drives[0])
     first.heal()
-    for node in nodes:
-        lose_metadata(node)
+    lose_all_metadata(nodes)
     assert "--survey" in refused(first, "BackupRefused", "restore", location[0], *first.drives, *location[1:], "--yes")
     files, findings = restore_cluster(nodes, tmp_path, *location)
     assert len(findings["addedDrives"]) == 1 and findings["movedPositions"] > 0
@@ -239,6 +304,30 @@ def test_a_cluster_is_restored_from_s3(make_cluster, make_store, tmp_path):
     # Every group has its voters back.
     first.kill()
     backup(nodes[1], "create", "it")
+    content.check()
+
+
+@pytest.mark.skipif(not LONG, reason="waits for shards to move: `make faults`")
+def test_a_restore_keeps_a_later_node_and_does_without_a_lost_one(make_cluster, tmp_path):
+    cluster, folder, key = make_cluster(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    first = cluster.nodes[0]
+    content = Content(first, n_small=10).fill()
+    backup(first, "configure", "it", folder, *key, "--every", "off")
+    backup(first, "create", "it")
+    later = join(cluster, tmp_path / "later", n_drives=1)
+    lose_all_metadata(cluster.nodes)
+    left = cluster.nodes[1:]
+    _, findings = restore_cluster(left, tmp_path, folder, *key, "--allow-missing-nodes")
+    assert len(findings["addedNodes"]) == len(findings["missingNodes"]) == 1
+
+    for node in left:
+        node.spawn()
+    wait_all_ready(left)
+    content.store = later
+    content.check()
+    backup(later, "confirm", "it", "--yes")
+    later.cli("admin", "node", "lost", "it", str(findings["missingNodes"][0]), "--yes")
+    content.put("after", 500_000)
     content.check()
 
 
@@ -302,3 +391,26 @@ def test_the_old_sealing_key_opens_nothing_after_a_rotation(make_store):
         file.write_text(old)
     store.spawn()
     assert store.exit_code() == 1 and key_id in store.log()
+
+
+def test_a_crash_during_a_rotation_loses_no_secret(make_store):
+    store = make_store(n_drives=2).start()
+    content, keys = Content(store, n_small=0).fill(), [make_user(store)]
+    keys += [store.cli_json("admin", "key", "create", "it", "alice")[0] for _ in range(3)]
+    rotate = ["admin", "cluster", "rotate-sealing-key", "it"]
+    started = time.monotonic()
+    store.cli(*rotate)
+    takes, chance = time.monotonic() - started, random.Random(1)
+
+    for _ in range(30 if LONG else 3):
+        crash = threading.Timer(chance.uniform(0.3, 1) * takes, store.kill)
+        crash.start()
+        store.cli(*rotate, check=False)
+        crash.join()
+        store.start()
+        assert all(can_read(store, key["accessKey"], key["secretKey"]) for key in keys)
+        content.check_share()
+
+    key_id = store.cli_json(*rotate)[0]["keyId"]
+    for drive in store.drives:
+        assert [key["id"] for key in json.loads((drive / "lakeport/node/seal.key").read_text())["keys"]] == [key_id]
