@@ -172,6 +172,34 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
+@pytest.mark.skipif(not LONG, reason="waits out the shortest garbage.grace: `make faults`")
+def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
+    store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
+    s3 = store.s3()
+    s3.create_bucket(Bucket=BUCKET)
+    for name in ("kept", "deleted"):
+        s3.put_object(Bucket=BUCKET, Key=name, Body=bytes(100_000))
+    store.cli("admin", "config", "set", "it", "garbage.grace", "1m")
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+    backup(store, "create", "it")
+    lose_metadata(store)
+    backup(store, "restore", folder, *store.drives, *key, "--yes")
+    store.start()
+    s3.delete_object(Bucket=BUCKET, Key="deleted")
+
+    def n_freed():
+        found = re.search(r"^lakeport_garbage_writes_total (\d+)", store.get("/_lakeport/metrics")[1], re.M)
+        return int(found[1]) if found else 0
+
+    time.sleep(100)
+    assert n_freed() == 0 and metric(store, "lakeport_restore_pending") == 1
+    backup(store, "confirm", "it", "--yes")
+    wait_for(n_freed, "garbage is collected")
+    marker = store.drives[0] / "lakeport/node/restore.json"
+    wait_for(lambda: json.loads(marker.read_text())["isSwept"], "stray shards are deleted")
+    assert s3.get_object(Bucket=BUCKET, Key="kept")["Body"].read() == bytes(100_000)
+
+
 def test_a_backup_during_commits_has_whole_tables(make_store, tmp_path):
     store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
     table, s3, stop, acknowledged = make_table(store), store.s3(), threading.Event(), []
