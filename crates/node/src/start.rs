@@ -212,7 +212,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let choices = Choices::of(args, nodes.as_ref())?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let random: Arc<dyn Randomness> = Arc::new(SystemRandom);
-    let opener = Opener::new(args.io, Arc::clone(&random));
+    let opener = Opener::new(args.io, Arc::clone(&random)).within(&args.budgets(), paths.len());
     let tls = load_tls(args, &clock)?;
     if let Some(address) = &args.console_address {
         tracing::warn!(%address, "--console-address is ignored: this version has no console");

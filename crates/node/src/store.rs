@@ -1,6 +1,7 @@
 //! Opens what a store consists of on this node: the metadata store and the drives.
 
 use crate::args::IoChoice;
+use crate::budgets::Budgets;
 use crate::layout::{Layout, make_dir};
 use anyhow::{Context, Result};
 use lakeport_drive::{Drive, Expect, Identity};
@@ -9,17 +10,31 @@ use lakeport_kv::{CopyPlace, Kv, MirrorOptions, MirrorReport, MirroredKv};
 use lakeport_kv_rocksdb::{RocksKv, RocksMemory, RocksMirrorOptions, RocksOptions, open_mirror};
 use lakeport_types::{ClusterId, DriveId};
 use lakeport_uring::{Choice, DriveLock, open_drive_io_with};
+use rustix::process::{Resource, getrlimit};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Block cache and memtables of all stores of the process: metadata, and the map of each drive.
+/// Block cache and memtables of all stores of an offline command.
 const CACHE_BYTES: usize = 256 * 1024 * 1024;
 const MEMTABLE_BYTES: usize = 128 * 1024 * 1024;
+
+/// The most metadata copies that a default layout has.
+const COPIES_USUAL_MAX: usize = 5;
+/// A smaller write buffer makes files so small that compaction can't keep up.
+const WRITE_BUFFER_MIN: usize = 2 * 1024 * 1024;
+/// RocksDB gets this part of the open file limit.
+const FILES_PART: u64 = 8;
+/// RocksDB's own minimum.
+const FILES_MIN: u16 = 20;
+const FILES_PER_COPY_MAX: u16 = 4096;
+const FILES_PER_MAP_MAX: u16 = 256;
 
 /// Opens drives and stores with shared memory and one choice of I/O.
 #[derive(Clone)]
 pub(crate) struct Opener {
+    /// Of a metadata copy.
     rocks: RocksOptions,
+    map_options: RocksOptions,
     io: Choice,
     random: Arc<dyn Randomness>,
 }
@@ -36,7 +51,36 @@ impl Opener {
             random: Arc::clone(&random),
             ..RocksOptions::default()
         };
-        Self { rocks, io, random }
+        let map_options = rocks.clone();
+        Self {
+            rocks,
+            map_options,
+            io,
+            random,
+        }
+    }
+
+    /// Divides a server's budgets between its stores. They share the block cache. The metadata copies get half of
+    /// the write buffers and open files, and the drives' extent maps the other half. Each store has a fixed share,
+    /// so that a hung one takes nothing from the others.
+    pub(crate) fn within(self, budgets: &Budgets, n_drives: usize) -> Self {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / FILES_PART;
+        let write_buffers = budgets.metadata_write_buffer_bytes;
+        let memory = RocksMemory::new(budgets.metadata_cache_bytes, write_buffers);
+        let one_of = |n_stores: usize, files_max| {
+            let shares = 2 * n_stores.max(1);
+            let files = u16::try_from(files / shares as u64).unwrap_or(u16::MAX);
+            RocksOptions {
+                memory: memory.with_write_buffer((write_buffers / shares).max(WRITE_BUFFER_MIN)),
+                max_open_files: files.clamp(FILES_MIN, files_max),
+                ..self.rocks.clone()
+            }
+        };
+        Self {
+            rocks: one_of(n_drives.min(COPIES_USUAL_MAX), FILES_PER_COPY_MAX),
+            map_options: one_of(n_drives, FILES_PER_MAP_MAX),
+            ..self
+        }
     }
 
     /// Opens the metadata store over its copies; founds it when all are blank and it may be.
@@ -139,7 +183,7 @@ impl Opener {
     fn map(&self, layout: &Layout) -> Result<Arc<dyn Kv>> {
         let dir = layout.map();
         make_dir(&dir)?;
-        match RocksKv::open(&dir, &lakeport_drive::FAMILIES, self.rocks.clone()) {
+        match RocksKv::open(&dir, &lakeport_drive::FAMILIES, self.map_options.clone()) {
             Ok(kv) => Ok(Arc::new(kv)),
             Err(error) => {
                 tracing::warn!(
@@ -152,7 +196,7 @@ impl Opener {
                 Ok(Arc::new(RocksKv::open(
                     &dir,
                     &lakeport_drive::FAMILIES,
-                    self.rocks.clone(),
+                    self.map_options.clone(),
                 )?))
             }
         }
