@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_env::{Clock, Mutant};
 use lakeport_kv::Rows;
-use lakeport_metadata::{MetadataError, Plane};
+use lakeport_metadata::{ApplyError, MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, RaftMetrics, SnapshotPolicy};
@@ -272,13 +272,23 @@ impl RaftGroup {
         allowed: Duration,
     ) -> Result<Bytes, MetadataError> {
         self.confirm(allowed).await?;
-        blocking(|| {
-            let rows = self.view_now()?;
-            let answer = self.state.machine().query(&*rows, query);
-            answer.map(Bytes::from).map_err(|e| MetadataError::Corrupt {
-                plane: self.plane,
-                what: e.to_string(),
-            })
+        blocking(|| self.query_now(query))
+    }
+
+    /// Answers an encoded query from the rows as they are here now. Blocks.
+    pub(crate) fn query_now(&self, query: &[u8]) -> Result<Bytes, MetadataError> {
+        let machine = self.state.machine();
+        let mut answer = machine.query(&*self.view_now()?, query);
+        // A view is of one drive. When that fails or hangs, the next view is of another.
+        if matches!(
+            answer,
+            Err(ApplyError::Kv(lakeport_kv::Error::ReadFailed { .. }))
+        ) {
+            answer = machine.query(&*self.view_now()?, query);
+        }
+        answer.map(Bytes::from).map_err(|e| MetadataError::Corrupt {
+            plane: self.plane,
+            what: e.to_string(),
         })
     }
 

@@ -105,11 +105,7 @@ impl Groups {
         let Some(group) = self.confirmed_here(plane).await? else {
             return Ok(None);
         };
-        let ask = || {
-            let rows = group.view_now()?;
-            let answer = group.state().machine().query(&*rows, query);
-            answer.map(Bytes::from).map_err(|e| corrupt(plane, &e))
-        };
+        let ask = || group.query_now(query);
         match if scans { blocking(ask) } else { ask() } {
             // It was given up since.
             Err(MetadataError::Unavailable { .. }) if !group.is_alone() => Ok(None),
