@@ -239,6 +239,26 @@ def test_a_cluster_goes_on_without_full_nodes_and_deletes_on_all_full(make_clust
 
 
 @long
+def test_writes_in_flight_do_not_block_deletes_when_most_nodes_fill(make_cluster, memory):
+    cluster = make_cluster(n_nodes=3, n_drives=2)
+    memory.give_to(cluster.nodes, 128)
+    roomy, *full = cluster.start().nodes
+    buckets, s3 = make_buckets(roomy, 8), roomy.s3()
+
+    def write_until_refused(bucket):
+        wait_for(lambda: put(s3, bucket, "new", INLINE) == 507, "writes are refused")
+
+    with ThreadPoolExecutor(8) as pool:
+        writers = pool.map(write_until_refused, buckets)
+        for drive in (drive for node in full for drive in node.drives):
+            memory.fill(drive, leave=MIB)
+        list(writers)
+    for bucket in buckets:
+        delete(roomy, bucket, ["old-inline", "old-sharded", "new"])
+    assert not is_healthy(roomy)
+
+
+@long
 @pytest.mark.parametrize("drive", [0, 3], ids=["metadata", "data"])
 def test_a_node_goes_on_without_a_hung_drive(make_store, disks, drive):
     store = make_store(n_drives=4)
