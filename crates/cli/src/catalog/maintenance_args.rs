@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Map, Value};
 
-/// What the store does by itself to keep tables small and fast
+/// Configure, run and monitor automatic table maintenance
 #[derive(Args)]
 #[command(
     before_help = "Examples:
@@ -21,7 +21,7 @@ pub(crate) struct MaintenanceArgs {
 
 #[derive(Subcommand)]
 pub(super) enum Verb {
-    /// Shows what is done, and who has said so
+    /// Show the job settings in effect, and where each is set
     #[command(
         visible_alias = "get",
         before_help = "Examples:
@@ -29,48 +29,48 @@ pub(super) enum Verb {
   lakeport table warehouse maintenance info here lake --type icebergSnapshotManagement"
     )]
     Info(LookArgs),
-    /// Has something done from now on; what was said of it before is forgotten
+    /// Enable a job, replacing its settings
     #[command(before_help = "Examples:
   lakeport table maintenance set here/lake/tpch/orders --type icebergSnapshotManagement --max-age-hours 72 --min-snapshots 5
   lakeport table warehouse maintenance set here lake --type icebergUnreferencedFileRemoval --unreferenced-days 3")]
     Set(SetArgs),
-    /// Changes what is given, and leaves the rest as it is
+    /// Change the given settings of a job and keep the others
     #[command(before_help = "Examples:
   lakeport table maintenance update here/lake/tpch/orders --type icebergSnapshotManagement --status disabled
   lakeport table warehouse maintenance update here lake --type icebergSnapshotManagement --max-age-hours 24")]
     Update(UpdateArgs),
-    /// Forgets what was said: the table goes by its warehouse again, and the warehouse by the server
+    /// Remove a job's settings: a table then inherits those of its warehouse, and a warehouse those of the server
     #[command(
         visible_alias = "rm",
         before_help = "Examples:
   lakeport table maintenance remove here/lake/tpch/orders --type icebergSnapshotManagement"
     )]
     Remove(OfArgs),
-    /// Shows how far jobs are, and what came of the last ones
+    /// Show the progress of running jobs and the results of the last runs
     ///
-    /// Of a warehouse or namespace: what goes on, and what has failed or left something undone, the newest first.
+    /// For a warehouse or namespace: running, failed and incomplete jobs, newest first.
     #[command(before_help = "Examples:
   lakeport table maintenance status here/lake/tpch/orders
   lakeport table maintenance status here/lake
   lakeport table maintenance status here/lake/tpch --type icebergCompaction")]
     Status(LookArgs),
-    /// Runs a job on a table now and shows its progress; the job need not be enabled
+    /// Run a job on a table now and show its progress; the job need not be enabled
     #[command(before_help = "Examples:
   lakeport table maintenance run here/lake/tpch/orders --type icebergCompaction
   lakeport table maintenance run here/lake/tpch/orders --rewrite-all")]
     Run(RunArgs),
 }
 
-/// What can be done.
+/// A maintenance job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Job {
-    /// Puts small files together, without the rows that are deleted
+    /// Compact small files and apply deletes
     #[value(name = "icebergCompaction", alias = "compaction")]
     Compaction,
-    /// Takes old snapshots out
+    /// Expire old snapshots
     #[value(name = "icebergSnapshotManagement", alias = "snapshots")]
     Snapshots,
-    /// Deletes files that no snapshot needs
+    /// Delete files that no snapshot references
     #[value(name = "icebergUnreferencedFileRemoval", alias = "files")]
     Files,
 }
@@ -80,7 +80,7 @@ pub(super) struct LookArgs {
     /// ALIAS/WAREHOUSE/NAMESPACE/TABLE, or ALIAS/WAREHOUSE; for `status` a namespace too
     #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
     pub(super) words: Vec<String>,
-    /// Only this one
+    /// Show only this job
     #[arg(long = "type", value_name = "TYPE", value_enum, ignore_case = true)]
     pub(super) job: Option<Job>,
 }
@@ -90,7 +90,7 @@ pub(super) struct OfArgs {
     /// ALIAS/WAREHOUSE/NAMESPACE/TABLE, or ALIAS/WAREHOUSE
     #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
     pub(super) words: Vec<String>,
-    /// What it is about
+    /// The job
     #[arg(long = "type", value_name = "TYPE", value_enum, ignore_case = true)]
     pub(super) job: Job,
 }
@@ -131,29 +131,29 @@ pub(super) struct UpdateArgs {
     pub(super) of: OfArgs,
     #[command(flatten)]
     pub(super) numbers: NumberArgs,
-    /// Whether it is done at all
+    /// Enable or disable the job
     #[arg(long, value_parser = ["enabled", "disabled"])]
     pub(super) status: Option<String>,
 }
 
 #[derive(Args, Default)]
 pub(super) struct NumberArgs {
-    /// Snapshots up to this age stay
+    /// Keep snapshots up to this age
     #[arg(long, value_name = "HOURS")]
     max_age_hours: Option<u64>,
-    /// So many of the newest snapshots stay, however old they are
+    /// Minimum number of snapshots to keep, regardless of age
     #[arg(long, value_name = "N")]
     min_snapshots: Option<u64>,
-    /// Files are marked that no snapshot has needed for so long
+    /// Mark files that have been unreferenced for this long
     #[arg(long, value_name = "DAYS")]
     unreferenced_days: Option<u64>,
-    /// Marked files go after so long
+    /// Delete marked files after this long
     #[arg(long, value_name = "DAYS")]
     noncurrent_days: Option<u64>,
-    /// Small files are put together up to this size
+    /// Target size of compacted files
     #[arg(long, value_name = "MB")]
     target_file_size_mb: Option<u64>,
-    /// Between two runs
+    /// Time between runs
     #[arg(long, value_name = "MINUTES")]
     interval: Option<u64>,
 }

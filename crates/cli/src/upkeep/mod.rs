@@ -54,8 +54,9 @@ pub(crate) struct CheckpointArgs {
   lakeport table vacuum here/analytics/orders --yes
   lakeport table vacuum here/analytics/orders --retain 2d",
     after_help = "Versions older than the retention can't be read afterwards.
-Files that a running job has written but not yet committed look unreferenced. So files that no version references
-are kept for a day, regardless of --retain and --force, unless you pass --uncommitted."
+Files that a running job has written but not yet committed look unreferenced. So files that no
+version references are kept for a day, regardless of --retain and --force, unless you pass
+--uncommitted."
 )]
 pub(crate) struct VacuumArgs {
     /// Delta tables
