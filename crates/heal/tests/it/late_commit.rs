@@ -39,7 +39,8 @@ async fn a_commit_that_arrives_after_the_release_does_not_count_on_the_lost_driv
         is_commit,
         replace(world.clone(), world.drives[2], drive(11)),
     );
-    let bytes = Bytes::from(vec![7; 900_000]);
+    // More than one cell, so that the shard on the lost drive has bytes.
+    let bytes = Bytes::from(vec![7; 1_500_000]);
     let putting = async {
         let late = put_request(&world.bucket, "late");
         let delayed = engine.put(late, body_of(bytes.clone())).await;

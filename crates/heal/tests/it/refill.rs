@@ -158,7 +158,8 @@ async fn a_write_that_counts_on_the_lost_drive_is_found() {
         tokio::time::sleep(SECOND + SECOND / 2).await;
         assert!(shards_on(&changed, drive(11)) > 0);
     });
-    let bytes = Bytes::from(vec![7; 900_000]);
+    // More than one cell, so that the shard on the lost drive has bytes.
+    let bytes = Bytes::from(vec![7; 1_500_000]);
     let putting = async {
         let put = engine.put(put_request(&world.bucket, "late"), body_of(bytes.clone()));
         put.await.unwrap();
