@@ -1,4 +1,7 @@
-"""A node of 24 drives with the segment count of 20 TB each: start time, open files, idle CPU and memory."""
+"""A node of 24 drives with the segment count of 20 TB each: start time, open files, idle CPU and memory.
+
+Removing the files afterwards can take an hour on a file system mounted with `discard`; `--work /dev/shm` avoids that.
+"""
 
 import os
 import re

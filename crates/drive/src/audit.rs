@@ -1,9 +1,9 @@
 //! Compares the segment files with the extent map while the drive is in service.
 //!
 //! A quick start trusts the rows of sealed segments. The audit makes up for that: its first step
-//! compares the names in the directory with the rows, and each later one reads a few headers, until
-//! all have been read once. A segment that a read could not open is checked out of turn, and so is
-//! one whose space is about to be reclaimed.
+//! compares the names in the directory with the rows, and each later one reads one header, until all
+//! have been read once: 1% of what a disk can do, and 21 hours for 20 TB. A segment that a read could
+//! not open is checked out of turn, and so is one whose space is about to be reclaimed.
 //!
 //! A mismatch means that files were removed or exchanged, or that the map is an old copy. The drive
 //! then fails and asks to be reopened; that start checks every file and rebuilds the map. Until
@@ -15,9 +15,6 @@ use crate::map::{SegmentStatus, SegmentUse};
 use crate::recovery::{Judged, identify_one};
 use crate::segment::{Segment, file_name};
 use std::sync::Arc;
-
-/// Headers per round of upkeep: 4% of what a disk can do, and 5 hours for 20 TB.
-const HEADERS_PER_STEP: usize = 4;
 
 /// What is left to do. Nothing, after a start that checked every file.
 #[derive(Default)]
@@ -48,17 +45,15 @@ impl Drive {
             self.audit.lock().is_listing_due = false;
             return Ok(());
         }
-        for _ in 0..HEADERS_PER_STEP {
-            let Some(from) = self.audit.lock().next else {
-                break;
-            };
-            let next = self.map.with_segments(|rows| rows.sealed_from(from).next());
-            self.audit.lock().next = next.and_then(|number| number.checked_add(1));
-            if let Some(number) = next {
-                self.check_sealed(number).await?;
-            }
+        let Some(from) = self.audit.lock().next else {
+            return Ok(());
+        };
+        let next = self.map.with_segments(|rows| rows.sealed_from(from).next());
+        self.audit.lock().next = next.and_then(|number| number.checked_add(1));
+        match next {
+            Some(number) => self.check_sealed(number).await,
+            None => Ok(()),
         }
-        Ok(())
     }
 
     async fn check_names(&self) -> Result<(), Error> {

@@ -160,7 +160,7 @@ impl Life {
 
     /// Rounds of upkeep for a whole audit. Returns why the drive asks to be reopened, if it does.
     async fn audit(&self) -> Option<String> {
-        for _ in 0..N_SEGMENTS {
+        for _ in 0..2 * N_SEGMENTS {
             let _ = self.drive.upkeep_once().await;
             if let DriveState::Failed { reason } = self.drive.state() {
                 assert!(self.drive.should_reopen());
