@@ -113,16 +113,13 @@ impl Opener {
     pub(crate) async fn identify(&self, layout: &Layout) -> Result<Identity> {
         let (data, label) = (layout.data(), layout.mount.display().to_string());
         let opened = tokio::task::spawn_blocking(move || {
-            let lock = DriveLock::acquire(&data)?;
             let settings = lakeport_uring::Settings {
                 label,
                 ..lakeport_uring::Settings::default()
             };
-            anyhow::Ok((lock, open_drive_io_with(&data, Choice::Threads, settings)?))
+            open_drive_io_with(&data, Choice::Threads, settings)
         });
-        // Held here and not by the I/O threads, so that the drive can be opened as soon as this returns.
-        let (_lock, opened) = opened.await??;
-        Ok(Identity::read(opened.io).await?)
+        Ok(Identity::read(opened.await??.io).await?)
     }
 
     /// Makes an empty directory a drive.

@@ -127,10 +127,19 @@ impl Forming<'_> {
     async fn wish(&self, present: &[Layout]) -> Result<(ClusterId, Wish)> {
         let read = present.iter().map(|layout| async move {
             let read = tokio::time::timeout(IDENTIFY_LIMIT, self.setup.opener.identify(layout));
-            Some((layout, read.await.ok()?.ok()?))
+            let identity = read.await.context("timed out").and_then(|read| read);
+            (layout, identity)
         });
-        let found: Vec<_> = join_all(read).await.into_iter().flatten().collect();
-        let cluster = found.first().context("no drive can be read")?.1.cluster;
+        let (mut found, mut failures) = (Vec::new(), String::new());
+        for (layout, identity) in join_all(read).await {
+            match identity {
+                Ok(identity) => found.push((layout, identity)),
+                Err(error) => failures += &format!("\n  {}: {error:#}", layout.mount.display()),
+            }
+        }
+        let Some(cluster) = found.first().map(|(_, identity)| identity.cluster) else {
+            bail!("no drive can be read:{failures}");
+        };
         if found.iter().any(|(_, other)| other.cluster != cluster) {
             bail!("the drives belong to different stores\n  fix: return each to its machine");
         }
