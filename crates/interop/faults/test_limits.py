@@ -134,13 +134,14 @@ def delta_log(s3, table, version, n_files):
     s3.put_object(Bucket=BUCKET, Key=f"{table}/_delta_log/{version:020}.json", Body="\n".join(map(json.dumps, actions)))
 
 
-def iceberg_table(store, s3):
+def share_iceberg_table(store, s3):
     """Its files must exist, because their footers are read."""
     store.cli("table", "warehouse", "create", "it/lake")
     catalog = load_catalog("lake", type="rest", uri=f"{store.endpoint}/_iceberg", warehouse="lake", credential=f"{ROOT}:{ROOT}")
     catalog.create_namespace("n")
     schema = pa.schema([pa.field("id", pa.int64(), metadata={"PARQUET:field_id": "1"})])
     table, parquet = catalog.create_table("n.t", schema), io.BytesIO()
+    store.cli("table", "share", "update", "it/share", "--add", "s:iceberg:uniform:lake:n:t")
     pq.write_table(pa.table({"id": [1]}, schema), parquet)
     bucket, folder = table.location().removeprefix("s3://").split("/", 1)
     keys = [f"{folder}/data/{n}.parquet" for n in range(N_FILES)]
@@ -152,7 +153,6 @@ def iceberg_table(store, s3):
                                       partition=Record(), record_count=1, file_size_in_bytes=parquet.tell())
             file.spec_id = 0
             append.append_data_file(file)
-    return "uniform:lake:n:t"
 
 
 @pytest.fixture(scope="module")
@@ -161,10 +161,12 @@ def recipients(tmp_path_factory):
     store = Store(tmp_path_factory.mktemp("recipients"), args=["--query-threads", "16"])
     try:
         s3 = with_bucket(store)
-        delta_log(s3, "large", 0, N_FILES)
+        delta_log(s3, "large", 0, 0)
         delta_log(s3, "small", 0, 1)
         store.cli("table", "share", "create", "it/share", "s", f"large:delta:{BUCKET}:large")
         store.cli("table", "share", "update", "it/share", "--add", f"s:small:delta:{BUCKET}:small")
+        # Only now: sharing a table caches its file list, and a cached list needs no scan.
+        delta_log(s3, "large", 1, N_FILES)
         with ThreadPoolExecutor(4) as pool:
             tokens = list(pool.map(lambda _: store.cli_json("table", "share", "token", "create", "it/share")[0], range(201)))
         tables = f"{tokens[0]['profile']['endpoint'].rstrip('/')}/shares/share/schemas/s/tables"
@@ -185,7 +187,7 @@ def test_two_hundred_stalled_recipients_leave_room_for_another(recipients, socke
     if kind == "changes":
         method, url, body = "GET", f"{tables}/large/changes?startingVersion=0", b""
     elif kind == "iceberg":
-        store.cli("table", "share", "update", "it/share", "--add", f"s:iceberg:{iceberg_table(store, s3)}")
+        share_iceberg_table(store, s3)
         url = f"{tables}/iceberg/query"
     suspended, before = metric(store, "lakeport_sharing_scans_suspended_total"), heap_bytes(store)
     stalled = []
