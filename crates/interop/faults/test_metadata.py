@@ -165,7 +165,7 @@ def test_a_node_without_metadata_rejoins_with_its_data_drives(make_cluster):
 @long
 def test_nodes_wait_when_the_cluster_needs_their_metadata(make_cluster):
     """Nodes 1 and 4 leave the control plane its quorum, but not every index group."""
-    cluster = make_cluster(n_nodes=4, n_drives=3).start()
+    cluster = make_cluster(n_nodes=4, n_drives=4).start()
     first, second, _, fourth = cluster.nodes
     objects = put_objects(second)
     away = holders(first) + holders(fourth)
@@ -269,6 +269,7 @@ def test_an_upgraded_cluster_gains_its_copies(make_cluster):
     check_objects(cluster.nodes[0], objects)
 
 
+@long
 def test_drives_of_a_dead_node_are_attached_to_another(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=2).start()
     dead, second, third, fourth = cluster.nodes

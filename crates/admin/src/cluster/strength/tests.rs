@@ -140,7 +140,8 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
     // Sets of one size, each with the device from which it may be extended.
     let (mut sets, mut size) = (vec![(0u64, 0)], 0u8);
     while sets.iter().all(|(set, _)| survives(*set)) {
-        let larger = |(set, from)| (from..n_devices).map(move |n| (set | 1 << n, n + 1));
+        let larger =
+            |(set, from): (u64, usize)| (from..n_devices).map(move |n| (set | 1 << n, n + 1));
         (sets, size) = (sets.into_iter().flat_map(larger).collect(), size + 1);
     }
     size.checked_sub(1)
