@@ -297,3 +297,18 @@ def test_drives_of_a_dead_node_are_attached_to_another(make_cluster):
             (drive / "lakeport" / "data").rename(drive / "lakeport" / "data.away")
     wait_can_lose(second, 0)
     check_objects(second, objects)
+
+
+@long
+def test_a_running_node_loses_every_drive_with_a_copy(make_cluster):
+    """It saves its metadata to the last drive, or exits and rejoins."""
+    cluster = make_cluster(n_nodes=4, n_drives=4).start()
+    first, second, _, _ = cluster.nodes
+    objects = put_objects(second)
+    for drive in holders(first):
+        remove(drive)
+    check_objects(second, objects)
+    wait_for(lambda: first.process.poll() is not None or len(holders(first)) == live_copies(first) == 1, "it has reacted")
+    first.close()
+    check_objects(first.start(), objects)
+    wait_can_lose(second, 1)
