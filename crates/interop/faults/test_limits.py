@@ -22,7 +22,7 @@ from botocore.exceptions import ClientError
 from pyiceberg.catalog import load_catalog
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
-from store import ROOT, Store, wait_for
+from store import ROOT, Store, wait_for, wipe
 
 KIB, MIB = 1 << 10, 1 << 20
 BUCKET = "limits"
@@ -309,3 +309,18 @@ def test_abandoned_uploads_expire(make_store):
     store.cli("admin", "config", "set", "it", "multipart.expiry", "1m")
     wait_for(lambda: metric(store, "lakeport_multipart_uploads_expired_total") == 1, "the upload expires", 180)
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=BUCKET)
+
+
+def test_objects_written_and_read_with_little_memory_survive_lost_drives(make_store):
+    store = make_store(n_drives=12, args=["--upload-memory", "16MiB", "--download-memory", "16MiB"])
+    s3 = with_bucket(store)
+    bodies = {str(size): random.Random(size).randbytes(size) for size in (20_001, MIB + 1, 8 * MIB, 16 * MIB + 1, 19 * MIB + 70_001)}
+    with ThreadPoolExecutor(len(bodies)) as pool:
+        list(pool.map(lambda key: s3.put_object(Bucket=BUCKET, Key=key, Body=bodies[key]), bodies))
+    assert metric(store, "lakeport_object_spooled_bytes_total") > 32 * MIB
+    assert store.terminate() == 0
+    for drive in store.drives[-4:]:
+        wipe(drive, "content")
+    store.start()
+    for key, body in bodies.items():
+        assert s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body, key
