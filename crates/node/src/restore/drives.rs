@@ -50,9 +50,8 @@ impl OpenNode {
             ));
         };
         let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
-        let cluster = cluster_of(&opener, first)
-            .await
-            .map_err(|error| unusable(first, &error))?;
+        let identity = opener.identify(first).await;
+        let cluster = identity.map_err(|error| unusable(first, &error))?.cluster;
         let mut open = Self {
             opener,
             cluster,
@@ -102,23 +101,7 @@ impl OpenNode {
             // The next start reads a little more then.
             let _ = drive.close().await;
         }
-        wait_until_closed().await;
-    }
-}
-
-async fn wait_until_closed() {
-    let _ = tokio::task::spawn_blocking(crate::leave::close).await;
-}
-
-/// A drive names its store when it is opened for another one.
-async fn cluster_of(opener: &Opener, layout: &Layout) -> Result<ClusterId> {
-    let Err(error) = opener.drive(layout, ClusterId::default()).await else {
-        return Ok(ClusterId::default());
-    };
-    wait_until_closed().await;
-    match error.downcast_ref() {
-        Some(lakeport_drive::Error::Foreign { cluster, .. }) => Ok(*cluster),
-        _ => Err(error),
+        let _ = tokio::task::spawn_blocking(crate::leave::close).await;
     }
 }
 

@@ -3,8 +3,8 @@
 use super::drives::OpenNode;
 use super::marker::Marker;
 use crate::cluster::AUTHORITY;
-use crate::founding;
-use crate::layout::{Layout, make_dir};
+use crate::layout::Layout;
+use crate::meta::MetaStore;
 use crate::sealing::{SealingKeys, write_sealing_key};
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -13,14 +13,12 @@ use lakeport_backup::{Error, Reader};
 use lakeport_cluster::{ExportReader, GroupStart, Import, NodeIdentity};
 use lakeport_env::SeededRandom;
 use lakeport_gateway::Sealer;
-use lakeport_kv::MirroredKv;
 use lakeport_metadata::Plane;
 use lakeport_metadata::control::{ClusterRows, FIRST_SEALING_KEY};
 use lakeport_metadata::index::restore_changes;
 use lakeport_proto::control::Sealed;
 use lakeport_types::{IndexGroupId, NodeId, PlacementGroupId, TimestampMs};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// An Ed25519 private key in PKCS #8 is this and its 32 bytes (RFC 8410).
@@ -90,31 +88,6 @@ pub(super) fn replace_authority(plan: &mut Plan, keys: &SealingKeys) -> Result<(
     Ok(())
 }
 
-/// Deletes whatever metadata the node has, and creates an empty store.
-fn empty_store(node: &OpenNode, layouts: &[Layout]) -> Result<Arc<MirroredKv>> {
-    let copies: Vec<PathBuf> = if node.meta_dirs.is_empty() {
-        layouts.iter().take(COPIES).map(Layout::meta).collect()
-    } else {
-        node.meta_dirs.clone()
-    };
-    let on_drives = layouts
-        .iter()
-        .flat_map(|layout| [layout.meta(), layout.guard(), layout.witness()]);
-    for dir in node.meta_dirs.iter().filter(|dir| dir.exists()) {
-        anyhow::ensure!(
-            std::fs::read_dir(dir)?.next().is_none(),
-            "{} is not empty\n  fix: move its content away, or pass an empty directory as --meta-dir",
-            dir.display()
-        );
-    }
-    for dir in on_drives.filter(|dir| dir.exists()) {
-        founding::clear(&dir, |_| false)?;
-        std::fs::remove_dir(&dir).with_context(|| format!("can't delete {}", dir.display()))?;
-    }
-    copies.iter().try_for_each(|dir| make_dir(dir))?;
-    Ok(node.opener.metadata(copies, Vec::new(), true)?.0)
-}
-
 /// Replaces the metadata of node `me`. Until the last step the new store belongs to no node, and can't be started.
 pub(super) async fn apply(
     node: &OpenNode,
@@ -123,7 +96,12 @@ pub(super) async fn apply(
     keys: &SealingKeys,
 ) -> Result<()> {
     let layouts: Vec<Layout> = node.layouts().cloned().collect();
-    let kv = empty_store(node, &layouts)?;
+    let store = MetaStore {
+        opener: &node.opener,
+        named: &node.meta_dirs,
+        present: &layouts,
+    };
+    let kv = store.create(COPIES)?;
     let mut import = Import::new(kv.as_ref())?;
 
     let index_groups = reader.summary().index_groups.clone();
