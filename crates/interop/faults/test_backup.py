@@ -394,6 +394,11 @@ def test_the_old_sealing_key_opens_nothing_after_a_rotation(make_store):
         made = sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="test")["Credentials"]
         return made["AccessKeyId"], made["SecretAccessKey"], made["SessionToken"]
 
+    def rows_as_iceberg():
+        shared = RestCatalog("shared", uri=content.profile["icebergEndpoint"], warehouse="faults", token=content.profile["bearerToken"])
+        return shared.load_table("s.t").scan().to_arrow().num_rows
+
+    assert rows_as_iceberg() == 60_000
     before = session()
     assert can_read(store, *before)
     lines = urllib.request.urlopen(content.sharing("/shares/faults/schemas/s/tables/t/query", data=b"{}"), timeout=60)
@@ -405,6 +410,8 @@ def test_the_old_sealing_key_opens_nothing_after_a_rotation(make_store):
     assert all([key["id"] for key in json.loads(file.read_text())["keys"]] == [key_id] for file in files)
     assert not can_read(store, *before) and can_read(store, *session())
     assert urllib.request.urlopen(url, timeout=60).status == 200
+    # The names of generated Iceberg metadata depend on the key.
+    assert rows_as_iceberg() == 60_000
 
     # A drive that missed the rotation is brought up to date.
     store.kill()
