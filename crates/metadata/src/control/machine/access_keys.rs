@@ -24,7 +24,7 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     if row.user.is_empty() || !change.exists(&key::name(key::USER, &row.user))? {
         return Err(refuse(
             Reason::NoSuchUser,
-            format!("there is no user {}", row.user),
+            format!("user {} does not exist", row.user),
         ));
     }
     let there = lookup(change, &id)?;
@@ -32,7 +32,7 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     check_basis(command.based_on.as_ref(), current, "the access key")?;
     match there {
         Some(there) if there.user != row.user => {
-            let detail = format!("access key {id} belongs to another");
+            let detail = format!("access key {id} belongs to another user");
             return Err(refuse(Reason::AlreadyExists, detail));
         }
         Some(there) => row.created_ms = there.created_ms,
@@ -126,7 +126,7 @@ fn get_users_key(change: &Change<'_>, id: &str) -> Result<AccessKeyRow, Stop> {
 fn check_room(change: &Change<'_>, user: &str) -> Result<(), Stop> {
     let n = change.count(&key::keys_of_user(user), ACCESS_KEYS_PER_USER_MAX)?;
     if n == ACCESS_KEYS_PER_USER_MAX {
-        let detail = format!("user {user} has {n} access keys already");
+        let detail = format!("user {user} has reached the limit of {n} access keys");
         return Err(refuse(Reason::LimitReached, detail));
     }
     Ok(())

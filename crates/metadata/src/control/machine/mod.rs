@@ -131,12 +131,16 @@ fn run(
     kind: Kind,
 ) -> Result<(OutcomeKind, Changes), Stop> {
     if command_bytes > COMMAND_BYTES_MAX {
-        let detail = format!("a command of {command_bytes} bytes is over {COMMAND_BYTES_MAX}");
+        let detail =
+            format!("a command of {command_bytes} bytes exceeds the limit of {COMMAND_BYTES_MAX}");
         return Err(refuse(Reason::LimitReached, detail));
     }
     let mut change = Change::begin(rows, ctx.stamp)?;
     if !matches!(kind, Kind::Found(_)) && !change.is_founded()? {
-        return Err(refuse(Reason::NotFounded, "the cluster is not founded yet"));
+        return Err(refuse(
+            Reason::NotFounded,
+            "the cluster is not bootstrapped yet",
+        ));
     }
     let level = level_of(&kind);
     if level > 1 && nodes::feature_level(&change)? < level {

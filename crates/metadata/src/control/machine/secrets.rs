@@ -29,7 +29,7 @@ pub(super) fn add_signing_key(change: &mut Change<'_>, command: AddSigningKey) -
         return Err(refuse(Reason::StaleRevision, detail));
     }
     if change.count(&[key::SIGNING_KEY], SIGNING_KEYS_MAX)? == SIGNING_KEYS_MAX {
-        let detail = format!("there are {SIGNING_KEYS_MAX} signing keys already");
+        let detail = format!("the limit of {SIGNING_KEYS_MAX} signing keys is reached");
         return Err(refuse(Reason::LimitReached, detail));
     }
     let revision = change.revise(Area::Keys);
@@ -62,7 +62,9 @@ pub(super) fn set_signing_key_state(
         to,
         SigningKeyState::SigningKeySigning | SigningKeyState::SigningKeyRetired
     ) {
-        return Err(check::invalid("a signing key is set to signing or retired"));
+        return Err(check::invalid(
+            "the state of a signing key must be signing or retired",
+        ));
     }
     if row.state() == to {
         return Ok(done(row.revision));
@@ -100,7 +102,7 @@ pub(super) fn remove_signing_key(change: &mut Change<'_>, command: &RemoveSignin
         "the signing key",
     )?;
     if row.state() == SigningKeyState::SigningKeySigning {
-        return Err(refuse(Reason::InUse, "the key still signs"));
+        return Err(refuse(Reason::InUse, "the key is still used for signing"));
     }
     let revision = change.revise(Area::Keys);
     change.delete(&key::number64(key::SIGNING_KEY, row.number));
@@ -130,7 +132,7 @@ pub(super) fn put_secret_row(
     let row_key = key::name(key::SEALED_SECRET, name);
     let is_new = !change.exists(&row_key)?;
     if is_new && change.count(&[key::SEALED_SECRET], SEALED_SECRETS_MAX)? == SEALED_SECRETS_MAX {
-        let detail = format!("there are {SEALED_SECRETS_MAX} sealed secrets already");
+        let detail = format!("the limit of {SEALED_SECRETS_MAX} sealed secrets is reached");
         return Err(refuse(Reason::LimitReached, detail));
     }
     let row = SealedSecretRow {
