@@ -42,7 +42,8 @@ class Node(Store):
 
     def __init__(self, cluster, name, home, n_drives, address="127.0.0.1", space=None, disk_bytes=DISK_BYTES):
         home.mkdir()
-        secret = {"LAKEPORT_JOIN_SECRET": cluster.secret, "LAKEPORT_ROOT_USER": ROOT, "LAKEPORT_ROOT_PASSWORD": ROOT}
+        secret = {"LAKEPORT_JOIN_SECRET": cluster.secret, "LAKEPORT_ROOT_USER": ROOT, "LAKEPORT_ROOT_PASSWORD": ROOT,
+                  "LAKEPORT_RAFT_LOG_ENTRIES": str(cluster.log_entries)}
         self.clock = home / "clock"
         super().__init__(home, n_drives=n_drives, address=address, env=secret | (clocks.environment(self.clock) if cluster.jumps else {}))
         self.cluster, self.name, self.space, self.cluster_port = cluster, name, space, free_port()
@@ -171,7 +172,9 @@ class Cluster:
     """`jumps`: clocks can be set, which makes every look at them slower. `metadata_apart`: they have drives of their own.
     `volatile`: a power cut takes all that was not flushed."""
 
-    def __init__(self, home, topology=TOPOLOGIES["4x2"], loopback=False, jumps=False, metadata_apart=False, volatile=False, disk_bytes=DISK_BYTES):
+    def __init__(self, home, topology=TOPOLOGIES["4x2"], loopback=False, jumps=False, metadata_apart=False, volatile=False, disk_bytes=DISK_BYTES,
+                 log_entries=50_000):
+        self.log_entries = log_entries
         self.secret, self.jumps, self.metadata_apart, self.volatile = secrets.token_hex(32), jumps, metadata_apart, volatile
         self.topology, n_nodes, n_drives = topology, topology.nodes, topology.drives
         # Held by who takes a drive out of the store, or puts another one in its place.

@@ -28,6 +28,8 @@ from load.tokens import Tokens
 from together import together
 
 PROVERS = 8
+# So short that a node which is away for some 15 seconds needs a snapshot.
+LOG_ENTRIES = 50
 SAYS_EVERY_S = 60
 CENSUSES = 3
 # Nodes ask every three seconds which writes lack shards, and promise no more than those can lose.
@@ -49,7 +51,7 @@ class Run:
         shape = topology.choose(args.seed, [args.topology] if args.topology else scenario.topologies)
         self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape)
         self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
-                               metadata_apart=scenario.metadata_apart, volatile=scenario.volatile)
+                               metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES)
         self.history = History(home / "history.jsonl")
         self.clients, self.load = Clients(self.cluster, random.Random(args.seed)), Load()
         self.registers, self.archive, self.tables = (kind(self.clients, self.history, args.seed) for kind in (Registers, Archive, Tables))
