@@ -67,3 +67,6 @@ pub use space::DriveSpace;
 pub use sparse::add_sparse_segments;
 pub use upkeep::Upkeep;
 pub use writer::ShardWriter;
+
+#[doc(hidden)]
+pub use extent::fuzz_extent;

@@ -51,3 +51,6 @@ pub use files::prepared_urls::PreparedUrls;
 pub use files::shown_files::{FileNames, SHOWN_FOLDER};
 pub use files::virtual_files::{VIRTUAL_VECTORS, VirtualFile, VirtualFiles};
 pub use gateway::{Deps, Gateway, GatewaySettings};
+
+#[doc(hidden)]
+pub use authn::openid::fuzz_jwt;

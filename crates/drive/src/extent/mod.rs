@@ -12,12 +12,14 @@
 //! last header; and tombstones, lists of shards that were deleted. Numbers are little endian, sizes
 //! in bytes. Byte by byte in `docs/formats/segment.md`.
 
+mod fuzz;
 mod header;
 mod mac_key;
 mod record;
 mod tombstones;
 mod trailer;
 
+pub use fuzz::fuzz_extent;
 pub(crate) use header::{
     INLINE_BYTES, RECORD_AT, can_pack, decode_header, encode_header, has_magic, payload_of,
 };

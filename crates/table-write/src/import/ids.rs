@@ -204,6 +204,25 @@ fn rewrite(metadata: &[u8], marks: &[Mark]) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// Rewrites any bytes as a footer with a schema of up to seven parts, and returns whether they are one.
+///
+/// # Panics
+/// If a second rewrite changes the result of the first.
+pub fn fuzz_footer(metadata: &[u8]) -> bool {
+    let marks = (0..7).map(|n| Mark {
+        id: (n % 3 > 0).then_some(n * 100),
+        is_uuid: n == 2,
+    });
+    let marks: Vec<Mark> = marks.collect();
+    (1..=marks.len()).any(|n| {
+        let Some(once) = rewrite(metadata, &marks[..n]) else {
+            return false;
+        };
+        assert_eq!(rewrite(&once, &marks[..n]).as_ref(), Some(&once));
+        true
+    })
+}
+
 /// Copies what stands behind the schema.
 fn copy_without_note(input: &mut Input<'_>, out: &mut Vec<u8>) -> Option<()> {
     let behind = input.rest;

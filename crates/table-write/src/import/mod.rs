@@ -31,6 +31,8 @@ mod types;
 pub use clients::{CatalogClient, LogSource, ObjectClient, Phase, Progress, Reporter};
 pub use content::Content;
 pub use error::{ImportError, RequestError};
+#[doc(hidden)]
+pub use ids::fuzz_footer;
 pub use inputs::is_pattern;
 pub use problem::{counted, printable};
 pub use summary::{Imported, SchemaColumn, Summary};

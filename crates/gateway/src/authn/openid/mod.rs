@@ -12,6 +12,7 @@
 mod address;
 mod error;
 mod fetch;
+mod fuzz;
 mod identity;
 mod jwt;
 mod keys;
@@ -20,6 +21,7 @@ mod remembered;
 mod signature;
 
 pub use error::WebIdentityError;
+pub use fuzz::fuzz_jwt;
 pub use identity::{WebIdentity, role_arn};
 
 pub(crate) use identity::ClaimedIdentity;
