@@ -13,7 +13,7 @@ export CCACHE_COMPILERCHECK := content
 PACKAGES := ccache clang g++ libclang-dev jq openssl rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
+.PHONY: help fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -31,7 +31,7 @@ balancers: ## Fetch Debian's HAProxy and nginx without installing them
 clients: ## Install the MinIO client, mc, for the interop tests
 	@deploy/clients.sh "$(CLIENTS)"
 
-build: setup ## Build the release binary (the first time about 25 minutes on 2 cores)
+build: setup ## Build the release binary (the first time 40 to 50 minutes on 2 cores)
 	$(call say,building lakeport (the first build compiles RocksDB and takes long; later ones do not))
 	@cargo build --release --locked --bin lakeport
 
@@ -120,22 +120,24 @@ suite-chaos:
 suite-kill:
 	@$(PYTHON) $(SUITES)/kill_nine.py --binary "$(BIN)" --kills 5
 
-test: check build venv balancers clients ## Everything CI runs
-	$(call say,clients and faults against the release binary; the Rust tests compile meanwhile)
+# Everything runs against the unoptimised binary, whose crates the Rust tests need anyway, and whose assertions are on.
+TEST_BIN := $(FAST_DIR)/release/lakeport
+test: check dev venv balancers clients ## Everything CI runs
+	$(call say,clients and faults; the Rust tests compile meanwhile)
 	@log=$$(mktemp); nice -n 19 env $(UNIT) --no-run >"$$log" 2>&1 & compiling=$$!; \
 	  trap 'kill $$compiling 2>/dev/null || true; rm -f "$$log"' EXIT; \
-	  $(INTEROP); \
+	  $(INTEROP) BIN="$(TEST_BIN)"; \
 	  wait $$compiling || { cat "$$log"; exit 1; }
 	$(call say,Rust tests)
 	@$(UNIT) -- --quiet $(UNIT_SKIP)
 	$(call say,the demo as a new user sees it)
-	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit
+	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(TEST_BIN)" --exit
 	$(call say,a share read through HAProxy while one of four nodes is killed)
-	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
+	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(TEST_BIN)" --exit --loopback
 
 upgrade: build venv ## Upgrade four nodes in turn under load; OLD=… names the older binary
 	@test -n "$(OLD)" || { echo "make upgrade OLD=… : the binary that runs today" >&2; exit 2; }
-	@cd crates/interop/faults && LAKEPORT_BIN="$(BIN)" LAKEPORT_OLD_BIN="$(abspath $(OLD))" "$(VENV)/bin/python" -m pytest -q -p no:cacheprovider test_upgrade.py
+	@cd crates/interop/faults && LAKEPORT_BIN="$(BIN)" LAKEPORT_OLD_BIN="$(abspath $(OLD))" LAKEPORT_FAULTS=long "$(VENV)/bin/python" -m pytest -q -p no:cacheprovider test_upgrade.py test_snapshots.py test_metadata.py
 
 SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
 interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end ## Apache Spark against the release binary: the next four (Java 17; fetches 700 MB)
@@ -198,6 +200,16 @@ bars: bench-tools balancers ## What clients feel when nodes and drives fail (as 
 sim: ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
 	@cargo run --release --locked --package lakeport-sim -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
 
+TARGETS ?= avro extent footer hints jwt sigv4
+FUZZ_DIR ?= $(HOME)/.cache/lakeport-fuzz
+fuzz: setup ## Fuzz the parsers that we wrote, each of TARGETS for SECONDS (docs/testing.md)
+	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/fuzz/instrument.sh" $(call FAST,build) $(BINARIES) --package lakeport-fuzz --features lakeport-fuzz/libfuzzer --bin lakeport-fuzz
+	@for target in $(TARGETS); do \
+	  corpus="$(FUZZ_DIR)/$$target"; mkdir -p "$$corpus"; echo "== $$target"; \
+	  LAKEPORT_FUZZ_TARGET=$$target LAKEPORT_FUZZ_CORPUS="$$corpus" "$(FAST_DIR)/release/lakeport-fuzz" "$$corpus" \
+	    -max_total_time=$(SECONDS) -timeout=10 -rss_limit_mb=2048 -verbosity=0 -print_funcs=0 -print_final_stats=1 -artifact_prefix="$$corpus-"; \
+	done
+
 KILLS ?= 100
 kill: build venv ## SIGKILL during a mixed load, KILLS times (100): looks for what was lost
 	@"$(VENV)/bin/python" crates/interop/python/kill_nine.py --binary "$(BIN)" --kills "$(KILLS)"
@@ -208,16 +220,16 @@ faults: build venv balancers ## Drives that vanish, rot and return, killed nodes
 # What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
-BENCH_PARTS := erasure s3 one-drive metadata million sharing cluster transport catalog
+BENCH_PARTS := erasure s3 one-drive metadata million sharing cluster transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 50 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
-# bench-erasure, bench-s3, bench-one-drive, bench-metadata, bench-million, bench-sharing, bench-cluster, bench-transport, bench-catalog: one part.
+# bench-erasure, bench-s3, bench-one-drive, bench-metadata, bench-million, bench-sharing, bench-cluster, bench-transport, bench-catalog, bench-full-node: one part.
 $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
-	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams
+	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
