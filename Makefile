@@ -120,20 +120,18 @@ suite-chaos:
 suite-kill:
 	@$(PYTHON) $(SUITES)/kill_nine.py --binary "$(BIN)" --kills 5
 
-# Everything runs against the unoptimised binary, whose crates the Rust tests need anyway, and whose assertions are on.
-TEST_BIN := $(FAST_DIR)/release/lakeport
-test: check dev venv balancers clients ## Everything CI runs
-	$(call say,clients and faults; the Rust tests compile meanwhile)
+test: check build venv balancers clients ## Everything CI runs
+	$(call say,clients and faults against the release binary; the Rust tests compile meanwhile)
 	@log=$$(mktemp); nice -n 19 env $(UNIT) --no-run >"$$log" 2>&1 & compiling=$$!; \
 	  trap 'kill $$compiling 2>/dev/null || true; rm -f "$$log"' EXIT; \
-	  $(INTEROP) BIN="$(TEST_BIN)"; \
+	  $(INTEROP); \
 	  wait $$compiling || { cat "$$log"; exit 1; }
 	$(call say,Rust tests)
 	@$(UNIT) -- --quiet $(UNIT_SKIP)
 	$(call say,the demo as a new user sees it)
-	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(TEST_BIN)" --exit
+	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit
 	$(call say,a share read through HAProxy while one of four nodes is killed)
-	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(TEST_BIN)" --exit --loopback
+	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
 
 upgrade: build venv ## Upgrade four nodes in turn under load; OLD=… names the older binary
 	@test -n "$(OLD)" || { echo "make upgrade OLD=… : the binary that runs today" >&2; exit 2; }
