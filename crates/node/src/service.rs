@@ -80,6 +80,19 @@ fn s3_settings(setup: &Setup<'_>, hosts: BucketHosts) -> S3Settings {
     }
 }
 
+/// A single node has no certificate authority to rotate.
+fn authority_rotation(
+    links: Option<Arc<Links>>,
+    member: Option<Member>,
+    store: &Store,
+) -> Option<Arc<dyn AuthorityRotation>> {
+    Some(Arc::new(Rotation {
+        links: links?,
+        member: member?,
+        metadata: store.node.client(),
+    }))
+}
+
 impl Service {
     pub(crate) fn build(setup: &Setup<'_>, store: Store, root: RootCredentials) -> Result<Self> {
         let links = setup.cluster.map(|(_, links)| Arc::clone(links));
@@ -124,14 +137,7 @@ impl Service {
             control_voters: Arc::new(move || voters.control_voters()),
             groups: Arc::clone(health.leaders()) as Arc<dyn lakeport_admin::GroupBoard>,
             is_suspect: health.suspicion(),
-            authority: member.clone().zip(links.clone()).map(|(member, links)| {
-                let metadata = store.node.client();
-                Arc::new(Rotation {
-                    links,
-                    member,
-                    metadata,
-                }) as Arc<dyn AuthorityRotation>
-            }),
+            authority: authority_rotation(links.clone(), member.clone(), &store),
         });
         let peer = links.as_ref().map(|links| peer_route(&links.address));
         let hosts = BucketHosts::new(&setup.args.domain).map_err(|e| anyhow::anyhow!("{e}"))?;
@@ -168,6 +174,18 @@ impl Service {
         })
     }
 
+    fn drive_watch(&self) -> Watch {
+        Watch {
+            node: self.store.node.node(),
+            metadata: self.store.node.client(),
+            drives: Arc::clone(&self.store.drives),
+            health: Arc::clone(&self.health),
+            kv: Arc::clone(&self.store.kv),
+            upkeep: self.upkeep.clone(),
+            cluster: self.links.clone().zip(self.everywhere.clone()),
+        }
+    }
+
     /// Serves until a signal comes. `origin` is how clients reach this node of a cluster.
     pub(crate) async fn run(
         self,
@@ -182,16 +200,7 @@ impl Service {
         let on_loopback = door.address.ip().is_loopback();
         self.gateway.set_on_loopback(on_loopback);
         let mut background = JoinSet::new();
-        let watch = Watch {
-            node: self.store.node.node(),
-            metadata: self.store.node.client(),
-            drives: Arc::clone(&self.store.drives),
-            health: Arc::clone(&self.health),
-            kv: Arc::clone(&self.store.kv),
-            upkeep: self.upkeep.clone(),
-            cluster: self.links.clone().zip(self.everywhere.clone()),
-        };
-        background.spawn(watch.run());
+        background.spawn(self.drive_watch().run());
         let health = Arc::clone(&self.health);
         background.spawn(watch_debts(self.store.node.client(), health));
         background.spawn(Arc::clone(&self.health).watch_votes());

@@ -49,10 +49,12 @@ impl Backups {
                     self.record_loss(&run.id).await?;
                 }
             }
-            (None, Some(config)) if !is_paused && self.node.leads(Plane::Control) => {
-                if due(&config, &status).is_some_and(|due| due <= self.clock.wall()) {
-                    self.start().await?;
-                }
+            (None, Some(config))
+                if !is_paused
+                    && self.node.leads(Plane::Control)
+                    && due(&config, &status).is_some_and(|due| due <= self.clock.wall()) =>
+            {
+                self.start().await?;
             }
             _ => {}
         }
