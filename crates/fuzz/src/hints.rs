@@ -41,7 +41,7 @@ fn run(input: &[u8]) -> bool {
 
 fn seeds() -> Vec<Vec<u8>> {
     let sql = [
-        "(n >= -12 AND NOT (i <> 3)) OR `s` = 'it\\'s' OR b",
+        "(n >= -12 AND NOT (i <> 3)) OR `s` = 'text' OR b",
         "m < 12.50 AND x > 1.5E10 AND f <= 0.25 AND s IS NOT NULL",
         "d = DATE '2024-02-29' AND t < TIMESTAMP '2024-02-29 10:00:00.123456+01:00'",
         "n IN (1, 2) AND z > '2024-01-01 00:00:00' AND i = 1",

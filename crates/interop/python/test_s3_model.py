@@ -104,7 +104,8 @@ def test_implemented_operation(scene, name):
 
 def test_all_other_operations_are_refused(scene):
     before = scene.state()
-    others = sorted(set(MODEL.operation_names) - set(IMPLEMENTED))
+    # Lifecycle configurations are implemented in part, and have tests of their own.
+    others = sorted(name for name in set(MODEL.operation_names) - set(IMPLEMENTED) if "BucketLifecycle" not in name)
     assert {"PutObjectAnnotation", "RenameObject", "UpdateObjectEncryption", "DeleteBucketMetadataConfiguration"} < set(others)
     for name in others:
         members = MODEL.operation_model(name).input_shape.members

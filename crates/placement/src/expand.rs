@@ -154,19 +154,19 @@ mod tests {
         let fits = "the placement groups fit the drives";
         check(&[4; 4], &[4; 4], fits, 0);
         // A node less than there are shards of an object.
-        let new = "120 new placement groups of 12+4, which replace those there are";
+        let new = "120 new placement groups of 12+4, which replace the existing ones";
         check(&[4; 16], &[4; 15], new, 2);
         check(&[4; 17], &[4; 16], fits, 0);
         check(&[4; 16], &[4; 17], "8 more placement groups of 12+4", 1);
         // Twice the nodes: a node may hold fewer shards of an object.
         check(&[4; 8], &[4; 16], "64 more placement groups of 12+4", 1);
-        let new = "40 new placement groups of 11+5, which replace those there are";
+        let new = "40 new placement groups of 11+5, which replace the existing ones";
         check(&[4; 4], &[5; 4], new, 4);
-        let new = "43 new placement groups of 8+4, which replace those there are";
+        let new = "43 new placement groups of 8+4, which replace the existing ones";
         check(&[4], &[4; 4], new, 3);
         check(&[4; 5], &[4; 4], new, 3);
         // The same geometry, but those of the first node lie there alone.
-        let new = "512 new placement groups of 12+4, which replace those there are";
+        let new = "512 new placement groups of 12+4, which replace the existing ones";
         check(&[16], &[16; 16], new, 1);
         check(&[16], &[16, 0, 0], fits, 0);
     }
@@ -183,7 +183,7 @@ mod tests {
         let now = Some(layout(&[4; 4]));
         let fits = "the placement groups fit the drives";
         check(now, 8, 4, fits);
-        let new = "32 new placement groups of 12+4, which replace those there are";
+        let new = "32 new placement groups of 12+4, which replace the existing ones";
         check(now, 12, 4, new);
         // A storage class of its own. It would not survive a node, and that is said elsewhere.
         check(None, 14, 2, "32 more placement groups of 14+2");

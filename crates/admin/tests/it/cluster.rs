@@ -106,6 +106,9 @@ async fn operators_say_who_leads_and_who_votes() {
     world.command(release).await;
     let to_fourth = json!({ "node": 4 });
     let (_, error) = world.ask("root", "POST", leader, &to_fourth).await;
+    assert_eq!(error["error"]["code"], "NotTaken", "it has no vote yet");
+    *world.index_voters.lock().unwrap() = vec![2, 3, 4];
+    let (_, error) = world.ask("root", "POST", leader, &to_fourth).await;
     assert_eq!(error["error"]["code"], "OutcomeUnknown");
     assert_eq!(votes(&world).await.0, [4, 2, 3]);
     let (status, _) = world

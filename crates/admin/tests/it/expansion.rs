@@ -55,7 +55,7 @@ async fn a_cluster_that_has_grown_gets_wider_groups() {
     let expected = json!({
         "nodes": 8, "drives": 16, "storageClass": "STANDARD",
         "geometryNow": "2+2", "groupsNow": 64, "geometry": "4+4",
-        "summary": "64 new placement groups of 4+4, which replace those there are",
+        "summary": "64 new placement groups of 4+4, which replace the existing ones",
         "mayBeLost": "any 4 drives or any 2 nodes", "newGroups": 64, "newIndexGroups": 7, "closesOlder": true,
         "obstacles": [],
     });

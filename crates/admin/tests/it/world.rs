@@ -41,6 +41,8 @@ pub(crate) struct World {
     router: Router,
     clock: Arc<dyn Clock>,
     pub(crate) metadata: Arc<MemoryMetadata>,
+    /// The voters that the index group's leader reports.
+    pub(crate) index_voters: Arc<std::sync::Mutex<Vec<u64>>>,
 }
 
 struct Well;
@@ -74,7 +76,7 @@ impl DriveReplacer for Replaced {
 }
 
 /// Node 1 leads the control plane and the index group, and does as it is told. Node 4 takes over from nobody.
-struct Led;
+struct Led(Arc<std::sync::Mutex<Vec<u64>>>);
 
 #[async_trait]
 impl GroupBoard for Led {
@@ -83,7 +85,10 @@ impl GroupBoard for Led {
             index_group,
             leader: 1,
             term: 1,
-            voters: vec![1, 2, 3],
+            voters: match index_group {
+                Some(_) => self.0.lock().unwrap().clone(),
+                None => vec![1, 2, 3],
+            },
             behind: vec![3],
         });
         Ok(led.into_iter().filter(|_| node == NodeId(1)).collect())
@@ -170,6 +175,7 @@ impl World {
             Arc::clone(&clock),
             Arc::new(lakeport_heal::Everything),
         );
+        let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
         let router = router(AdminSettings {
             gateway,
             tables: TableReader::new(Arc::new(orders()), threads, handle).unwrap(),
@@ -178,7 +184,7 @@ impl World {
             jobs: Arc::new(upkeep),
             drives: Arc::new(Replaced),
             drive_space: Arc::new(move || spaces(n_nodes, n_drives)),
-            groups: Arc::new(Led),
+            groups: Arc::new(Led(Arc::clone(&index_voters))),
             // Of nine nodes the last one says nothing.
             is_suspect: Arc::new(|node| node == NodeId(9)),
             control_voters: Arc::new(move || (1..=n_nodes.min(3)).map(NodeId).collect()),
@@ -190,6 +196,7 @@ impl World {
             router,
             clock,
             metadata,
+            index_voters,
         }
     }
 

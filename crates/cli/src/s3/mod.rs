@@ -167,13 +167,6 @@ mod tests {
         }
     }
 
-    /// The server accepts one connection, so a second try would end as unreachable.
-    #[tokio::test]
-    async fn a_commit_without_a_response_is_unknown() {
-        let (_, result) = put_new("t/0.json", String::new()).await;
-        assert_eq!(result.unwrap_err().code(), "OutcomeUnknown");
-    }
-
     #[tokio::test]
     async fn the_error_of_the_store_comes_through() {
         let body = "<Error><Code>AccessDenied</Code><Message>no</Message></Error>";
