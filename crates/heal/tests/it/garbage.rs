@@ -138,7 +138,8 @@ async fn nothing_is_collected_before_a_restore_is_confirmed() {
         ..SetSetting::default()
     };
     world.propose(command::Kind::SetSetting(confirm)).await;
-    world.run(5 * MINUTE).await;
+    // The workers start again here, and with them the interval of the orphan search.
+    world.run(7 * HOUR).await;
     assert_eq!(world.shards.all_shards(), Vec::new());
     let jobs = world.upkeep.jobs();
     assert!(
