@@ -46,7 +46,9 @@ async fn watch(metadata: Arc<dyn MetadataClient>, drives: Arc<DriveSet>) {
             };
             match sweep(&drive, layout, &restore.plan).await {
                 Ok(()) => done.extend([id]),
-                Err(error) => tracing::debug!(drive = %id, %error, "stray shards stay for now"),
+                Err(error) => {
+                    tracing::info!(drive = %id, %error, "could not delete shards written after the backup; will retry");
+                }
             }
         }
     }
