@@ -1,6 +1,9 @@
 use crate::engine::Engine;
 use crate::error::Error;
+use lakeport_metadata::control::Bucket;
 use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_proto::control::BucketState;
+use lakeport_proto::index::{GetBucket, answer, query};
 use lakeport_types::{BucketId, TimestampMs};
 
 /// Names read from control state at once.
@@ -51,7 +54,7 @@ impl Engine {
             let is_last = chunk.len() < SCAN_CHUNK;
             for bucket in chunk {
                 from = Some(bucket.name.clone());
-                if !bucket.is_visible() {
+                if !bucket.is_visible() || self.is_dropped(&bucket).await {
                     continue;
                 }
                 let entry = BucketEntry {
@@ -73,5 +76,17 @@ impl Engine {
                 return Ok(page);
             }
         }
+    }
+
+    /// Whether a deletion has dropped the bucket and has yet to release its name, as after a crash or a restore.
+    /// If its index group does not respond, the bucket may still exist and stays in the listing.
+    async fn is_dropped(&self, bucket: &Bucket) -> bool {
+        if bucket.state != BucketState::BucketDeleting {
+            return false;
+        }
+        let bucket_id = bucket.id.0;
+        let ask = query::Kind::GetBucket(GetBucket { bucket_id });
+        let found = self.metadata().query_index(bucket.index_group, ask).await;
+        matches!(found, Ok(answer::Kind::Missing(_)))
     }
 }

@@ -186,6 +186,8 @@ async fn what_the_group_has_begun_is_finished() {
             let drop = index::command::Kind::DropBucket(index::DropBucket { bucket_id });
             change(&world, &bucket, drop).await;
         }
+        let listed = world.engine.list_buckets("data", None, 10, |_| true).await;
+        assert_eq!(listed.unwrap().buckets.is_empty(), is_dropped);
         world.clock.advance(OLD);
         assert_eq!(world.engine.recover_buckets().await, Ok(1));
         assert!(!is_there(&world, &bucket).await);
