@@ -69,6 +69,7 @@ async fn create(
         description: asked.description,
         schemas,
         tables,
+        ..CreateShare::default()
     });
     admin.propose(command, &asked.name).await?;
     let mut view = admin.share_view(&asked.name).await?;

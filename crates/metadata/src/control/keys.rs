@@ -31,6 +31,8 @@ pub(crate) const SHARE_NAME: u8 = 0x51;
 pub(crate) const SCHEMA: u8 = 0x52;
 pub(crate) const TABLE: u8 = 0x53;
 pub(crate) const TABLE_ID: u8 = 0x54;
+pub(crate) const VOLUME: u8 = 0x55;
+pub(crate) const VOLUME_ID: u8 = 0x56;
 pub(crate) const RECIPIENT: u8 = 0x60;
 pub(crate) const RECIPIENT_NAME: u8 = 0x61;
 pub(crate) const GRANT: u8 = 0x62;
@@ -106,6 +108,20 @@ pub(crate) fn table(share: Uuid, schema: &str, table: &str) -> Vec<u8> {
 pub(crate) fn tables_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
     join(
         TABLE,
+        &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]],
+    )
+}
+
+pub(crate) fn volume(share: Uuid, schema: &str, volume: &str) -> Vec<u8> {
+    let mut key = volumes_of_schema(share, schema);
+    key.extend_from_slice(fold_name(volume).as_bytes());
+    key
+}
+
+/// The key prefix of all volumes of a schema.
+pub(crate) fn volumes_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
+    join(
+        VOLUME,
         &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]],
     )
 }

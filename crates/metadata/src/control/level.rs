@@ -2,7 +2,7 @@
 
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
-    DriveState, EntryChange, NewTable, SetDriveState, entry_change, new_table,
+    DriveState, EntryChange, NewTable, SetDriveState, UpdateShare, entry_change, new_table,
 };
 
 /// The feature level of this version: what its nodes understand.
@@ -32,6 +32,8 @@ pub const PLACEMENT_FENCES: u32 = 9;
 pub const SEALING_KEY_ROTATED: u32 = 9;
 /// From this level on nodes report their metadata copies, rejoin after losing them, and take over drives of others.
 pub const NODES_REJOIN: u32 = 9;
+/// From this level on shared tables have options, and shares have volumes and schemas with a source.
+pub const SHARING_OPTIONS: u32 = 9;
 
 /// The level that a cluster must have before anybody proposes `command`: a node of an older version
 /// would stop at it, or read past a part of it.
@@ -62,6 +64,10 @@ pub fn level_of(command: &Kind) -> u32 {
         | Kind::RemoveNamespace(_)
         | Kind::PutIdentityProvider(_)
         | Kind::DeleteIdentityProvider(_) => 3,
+        Kind::CreateShare(create) if !create.volumes.is_empty() || !create.sources.is_empty() => {
+            SHARING_OPTIONS
+        }
+        Kind::UpdateShare(update) if needs_sharing_options(update) => SHARING_OPTIONS,
         Kind::CreateShare(create) => level_of_tables(&create.tables),
         Kind::UpdateShare(update) => level_of_tables(&update.add_tables),
         _ => 1,
@@ -77,8 +83,16 @@ fn level_of_entries(changes: &[EntryChange]) -> u32 {
     levels.max().unwrap_or(3)
 }
 
+fn needs_sharing_options(update: &UpdateShare) -> bool {
+    !update.remove_volumes.is_empty()
+        || !update.add_volumes.is_empty()
+        || !update.set_sources.is_empty()
+        || update.alter_tables.iter().any(|t| t.options.is_some())
+}
+
 fn level_of_tables(tables: &[NewTable]) -> u32 {
     let levels = tables.iter().map(|table| match &table.source {
+        _ if table.options.is_some() || table.discovered => SHARING_OPTIONS,
         Some(new_table::Source::Uniform(source)) if !source.table_uuid.is_empty() => SHARED_BY_UUID,
         Some(new_table::Source::Uniform(source)) if source.leave_out_columns => 3,
         _ => 1,

@@ -84,7 +84,13 @@ pub const SHARES_MAX: u64 = 10_000;
 pub const SCHEMAS_PER_SHARE_MAX: u32 = 1_000;
 /// Tables of one share: removing the share removes them in one entry.
 pub const TABLES_PER_SHARE_MAX: u32 = 10_000;
-/// Shared tables of the whole cluster.
+/// Volumes of one share, for the same reason.
+pub const VOLUMES_PER_SHARE_MAX: u32 = 1_000;
+/// Encoded bytes of a shared table's options. Its row is decoded for every request.
+pub const TABLE_OPTIONS_BYTES_MAX: usize = 128 * 1024;
+/// Encoded bytes of a schema's source, with its exclusions and skipped tables.
+pub const SCHEMA_SOURCE_BYTES_MAX: usize = 256 * 1024;
+/// Shared tables and volumes of the whole cluster.
 pub const SHARED_TABLES_MAX: u64 = 2_000_000;
 /// Bytes of shared tables that one command binds to the tables of the catalog that are meant. A row has some 170 bytes
 /// with short names, and up to 64 KiB more with a description: 100,000 of them are 17 MB, or 6 GB. What a command changes is

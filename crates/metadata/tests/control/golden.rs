@@ -352,6 +352,7 @@ fn sharing_commands() -> Vec<Kind> {
                 history: true,
                 start_version: 3,
                 description: text("orders since version 3"),
+                options: None,
             }],
             ..UpdateShare::default()
         }),

@@ -282,6 +282,7 @@ fn update_share() -> impl Strategy<Value = Kind> {
                     add_schemas,
                     add_tables,
                     alter_tables,
+                    ..UpdateShare::default()
                 })
             },
         )

@@ -248,6 +248,7 @@ fn an_altered_table_gets_a_new_generation_and_others_keep_theirs() {
         history: true,
         start_version: 7,
         description: "d".to_owned(),
+        options: None,
     }];
     world.share(Kind::UpdateShare(change));
     let altered = table(&world, "hr", "a").unwrap();

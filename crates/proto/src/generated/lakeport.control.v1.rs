@@ -474,8 +474,11 @@ pub struct ShareRow {
     pub n_tables: u32,
     #[prost(uint32, tag = "9")]
     pub n_grants: u32,
+    /// feature level 9
+    #[prost(uint32, tag = "10")]
+    pub n_volumes: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SchemaRow {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -486,6 +489,102 @@ pub struct SchemaRow {
     pub kept_when_empty: bool,
     #[prost(uint32, tag = "4")]
     pub n_tables: u32,
+    /// Feature level 9:
+    #[prost(uint32, tag = "5")]
+    pub n_volumes: u32,
+    /// absent: its tables are added one by one
+    #[prost(message, optional, tag = "6")]
+    pub source: ::core::option::Option<SchemaSource>,
+}
+/// A namespace or prefix whose tables are all shared in one schema. Feature level 9.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SchemaSource {
+    /// or the warehouse, which has the name of its bucket
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    /// Iceberg tables directly in it; empty: Delta tables under the prefix
+    #[prost(string, repeated, tag = "2")]
+    pub namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// without slashes at the ends
+    #[prost(string, tag = "3")]
+    pub prefix: ::prost::alloc::string::String,
+    /// patterns of table names, with * and ?
+    #[prost(string, repeated, tag = "4")]
+    pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// of each discovered table
+    #[prost(bool, tag = "5")]
+    pub history: bool,
+    /// of each discovered table
+    #[prost(message, optional, tag = "6")]
+    pub options: ::core::option::Option<TableOptions>,
+    /// found but not shared: the first ones
+    #[prost(message, repeated, tag = "7")]
+    pub skipped: ::prost::alloc::vec::Vec<SkippedTable>,
+    /// a bucket created later under the same name is not shared
+    #[prost(uint64, tag = "8")]
+    pub bucket_id: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkippedTable {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// How a table is shared, besides its history. Feature level 9.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableOptions {
+    /// files that a client can't read are served as plain Parquet
+    #[prost(bool, tag = "1")]
+    pub rewrite: bool,
+    /// empty: all
+    #[prost(string, repeated, tag = "2")]
+    pub columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// SQL; empty: none
+    #[prost(string, tag = "3")]
+    pub row_filter: ::prost::alloc::string::String,
+    /// SQL over partition columns; empty: none
+    #[prost(string, tag = "4")]
+    pub partition_filter: ::prost::alloc::string::String,
+    /// what the names in the three above meant when they were set; opaque here
+    #[prost(string, tag = "5")]
+    pub schema_binding: ::prost::alloc::string::String,
+    /// s3://BUCKET/PREFIX, where a shallow clone may have files
+    #[prost(string, repeated, tag = "6")]
+    pub allowed_locations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// recipients may get temporary credentials for the table's location
+    #[prost(bool, tag = "7")]
+    pub directory_access: bool,
+    /// S3 deletes of live files are refused
+    #[prost(bool, tag = "8")]
+    pub delete_protection: bool,
+    /// between compactions and checkpoints; 0: none
+    #[prost(uint64, tag = "9")]
+    pub maintenance_interval_secs: u64,
+}
+/// A folder of files in a share. Feature level 9.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeRow {
+    /// UUID
+    #[prost(bytes = "bytes", tag = "1")]
+    pub volume_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub schema: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub bucket: ::prost::alloc::string::String,
+    /// prefix in the bucket, without slashes at the ends
+    #[prost(string, tag = "5")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub description: ::prost::alloc::string::String,
+    /// revision at which it was added; filled in by apply
+    #[prost(uint64, tag = "7")]
+    pub generation: u64,
+    /// filled in by apply
+    #[prost(uint64, tag = "8")]
+    pub added_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeltaSource {
@@ -536,6 +635,14 @@ pub struct TableRow {
     pub added_ms: u64,
     #[prost(string, tag = "10")]
     pub description: ::prost::alloc::string::String,
+    /// Feature level 9:
+    ///
+    /// absent: all are off
+    #[prost(message, optional, tag = "11")]
+    pub options: ::core::option::Option<TableOptions>,
+    /// added through its schema's source, and removed when it leaves that
+    #[prost(bool, tag = "12")]
+    pub discovered: bool,
     #[prost(oneof = "table_row::Source", tags = "4, 5")]
     pub source: ::core::option::Option<table_row::Source>,
 }
@@ -549,7 +656,7 @@ pub mod table_row {
         Uniform(super::UniformSource),
     }
 }
-/// Finds a shared table by its id.
+/// Finds a shared table or volume by its id.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TableIdRow {
     /// UUID
@@ -1400,6 +1507,11 @@ pub struct NewTable {
     pub start_version: u64,
     #[prost(string, tag = "8")]
     pub description: ::prost::alloc::string::String,
+    /// Feature level 9:
+    #[prost(message, optional, tag = "9")]
+    pub options: ::core::option::Option<TableOptions>,
+    #[prost(bool, tag = "10")]
+    pub discovered: bool,
     #[prost(oneof = "new_table::Source", tags = "4, 5")]
     pub source: ::core::option::Option<new_table::Source>,
 }
@@ -1433,6 +1545,17 @@ pub struct AlterTable {
     pub start_version: u64,
     #[prost(string, tag = "5")]
     pub description: ::prost::alloc::string::String,
+    /// Feature level 9. Absent: they stay. If present, the generation changes only if recipients are affected.
+    #[prost(message, optional, tag = "6")]
+    pub options: ::core::option::Option<TableOptions>,
+}
+/// Gives a schema a source, or without one takes it away. Its tables stay as they are. Feature level 9.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetSchemaSource {
+    #[prost(string, tag = "1")]
+    pub schema: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<SchemaSource>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateShare {
@@ -1447,6 +1570,11 @@ pub struct CreateShare {
     pub schemas: ::prost::alloc::vec::Vec<NewSchema>,
     #[prost(message, repeated, tag = "5")]
     pub tables: ::prost::alloc::vec::Vec<NewTable>,
+    /// Feature level 9:
+    #[prost(message, repeated, tag = "6")]
+    pub volumes: ::prost::alloc::vec::Vec<VolumeRow>,
+    #[prost(message, repeated, tag = "7")]
+    pub sources: ::prost::alloc::vec::Vec<SetSchemaSource>,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1461,7 +1589,7 @@ pub struct UpdateShare {
     pub description: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "5")]
     pub remove_tables: ::prost::alloc::vec::Vec<TableName>,
-    /// with their tables
+    /// with their tables and volumes
     #[prost(string, repeated, tag = "6")]
     pub remove_schemas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// or a new description of one that is there
@@ -1471,6 +1599,13 @@ pub struct UpdateShare {
     pub add_tables: ::prost::alloc::vec::Vec<NewTable>,
     #[prost(message, repeated, tag = "9")]
     pub alter_tables: ::prost::alloc::vec::Vec<AlterTable>,
+    /// Feature level 9:
+    #[prost(message, repeated, tag = "10")]
+    pub remove_volumes: ::prost::alloc::vec::Vec<TableName>,
+    #[prost(message, repeated, tag = "11")]
+    pub add_volumes: ::prost::alloc::vec::Vec<VolumeRow>,
+    #[prost(message, repeated, tag = "12")]
+    pub set_sources: ::prost::alloc::vec::Vec<SetSchemaSource>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveShare {

@@ -206,6 +206,7 @@ impl World {
             description: "numbers".into(),
             schemas: vec![schema("s"), schema("Big"), schema("Ärger")],
             tables,
+            ..CreateShare::default()
         }))
         .await;
     }

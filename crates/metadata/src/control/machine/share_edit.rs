@@ -1,20 +1,21 @@
-//! The schemas and tables of one share while a command edits them.
+//! The schemas, tables and volumes of one share while a command edits them.
 
 use super::change::{Change, Stop, refuse};
 use super::{bound_tables, check};
 use crate::control::keys as key;
 use crate::control::limits::{
-    LOCATION_BYTES_MAX, NAMESPACE_LEVELS_MAX, SCHEMAS_PER_SHARE_MAX, SHARED_TABLES_MAX,
-    TABLES_PER_SHARE_MAX,
+    LOCATION_BYTES_MAX, NAMESPACE_LEVELS_MAX, SCHEMA_SOURCE_BYTES_MAX, SCHEMAS_PER_SHARE_MAX,
+    SHARED_TABLES_MAX, TABLE_OPTIONS_BYTES_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
 use crate::control::names::{check_shared_name, fold_name};
 use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    AlterTable, DeltaSource, NewSchema, NewTable, Reason, SchemaRow, ShareRow, TableIdRow,
-    TableName, TableRow, UniformSource, new_table, table_row,
+    AlterTable, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource, ShareRow, TableIdRow,
+    TableName, TableOptions, TableRow, UniformSource, VolumeRow, new_table, table_row,
 };
 use lakeport_types::BucketName;
+use prost::Message;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
@@ -48,7 +49,9 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         for name in &self.lost_tables {
             let key = key::schema(self.share_id, name);
             let schema: Option<SchemaRow> = self.change.lookup("schema", &key)?;
-            if schema.is_some_and(|s| s.n_tables == 0 && !s.kept_when_empty) {
+            if schema.is_some_and(|s| {
+                s.n_tables == 0 && s.n_volumes == 0 && s.source.is_none() && !s.kept_when_empty
+            }) {
                 self.change.delete(&key);
                 self.share.n_schemas -= 1;
             }
@@ -67,7 +70,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         Ok(())
     }
 
-    /// Removes a schema with its tables.
+    /// Removes a schema with its tables and volumes.
     pub(super) fn remove_schema(&mut self, name: &str) -> Result<(), Stop> {
         let schema_key = key::schema(self.share_id, name);
         let _: SchemaRow = self
@@ -78,8 +81,83 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             let row: TableRow = decode("shared table", &table_key, value)?;
             self.delete_table(&table_key, &row);
         }
+        let prefix = key::volumes_of_schema(self.share_id, name);
+        for (volume_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {
+            let row: VolumeRow = decode("volume", &volume_key, value)?;
+            self.delete_volume(&volume_key, &row);
+        }
         self.change.delete(&schema_key);
         self.share.n_schemas -= 1;
+        Ok(())
+    }
+
+    /// Sets or clears the source of a schema, which is created if necessary.
+    pub(super) fn set_source(&mut self, set: SetSchemaSource) -> Result<(), Stop> {
+        if let Some(source) = &set.source {
+            check_folder(&source.bucket, &source.prefix)?;
+            check::at_most("the source", source.encoded_len(), SCHEMA_SOURCE_BYTES_MAX)?;
+        }
+        let mut row = self.schema_for(&set.schema)?;
+        row.source = set.source;
+        self.change
+            .put(&key::schema(self.share_id, &set.schema), &row);
+        self.lost_tables.insert(fold_name(&set.schema));
+        Ok(())
+    }
+
+    pub(super) fn add_volume(&mut self, mut row: VolumeRow) -> Result<(), Stop> {
+        let volume_id = check::id("volume", &row.volume_id)?;
+        check::named("volume", &row.name, check_shared_name(&row.name))?;
+        check::description(&row.description)?;
+        check_folder(&row.bucket, &row.location)?;
+        let mut schema = self.schema_for(&row.schema)?;
+        self.check_name_is_free(&schema.name, &row.name)?;
+        let id_key = key::uuid(key::VOLUME_ID, volume_id);
+        if self.change.exists(&id_key)? {
+            let detail = format!("the volume id {volume_id} is taken");
+            return Err(refuse(Reason::AlreadyExists, detail));
+        }
+        if self.share.n_volumes >= VOLUMES_PER_SHARE_MAX {
+            let detail =
+                format!("the share has reached the limit of {VOLUMES_PER_SHARE_MAX} volumes");
+            return Err(refuse(Reason::LimitReached, detail));
+        }
+        self.change.grow(
+            |c| &mut c.n_shared_tables,
+            SHARED_TABLES_MAX,
+            "shared tables",
+        )?;
+        self.share.n_volumes += 1;
+        schema.n_volumes += 1;
+        self.change
+            .put(&key::schema(self.share_id, &row.schema), &schema);
+        row.schema = schema.name;
+        row.generation = self.revision;
+        row.added_ms = self.change.now_ms();
+        let place = TableIdRow {
+            share_id: Bytes::copy_from_slice(self.share_id.as_bytes()),
+            schema: row.schema.clone(),
+            name: row.name.clone(),
+            generation: row.generation,
+        };
+        self.change.put(&id_key, &place);
+        self.change
+            .put(&key::volume(self.share_id, &row.schema, &row.name), &row);
+        Ok(())
+    }
+
+    pub(super) fn remove_volume(&mut self, name: &TableName) -> Result<(), Stop> {
+        let volume_key = key::volume(self.share_id, &name.schema, &name.table);
+        let full_name = format!("{}.{} in the share", name.schema, name.table);
+        let row: VolumeRow =
+            self.change
+                .get("volume", &volume_key, Reason::NoSuchTable, full_name)?;
+        self.delete_volume(&volume_key, &row);
+        let mut schema = self.schema_for(&name.schema)?;
+        schema.n_volumes -= 1;
+        self.change
+            .put(&key::schema(self.share_id, &name.schema), &schema);
+        self.lost_tables.insert(fold_name(&name.schema));
         Ok(())
     }
 
@@ -87,16 +165,14 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let table_id = check::id("table", &new.table_id)?;
         check::named("table", &new.name, check_shared_name(&new.name))?;
         check::description(&new.description)?;
+        check_options(new.options.as_ref())?;
         let mut source = checked_source(new.source)?;
         if let table_row::Source::Uniform(uniform) = &mut source {
             bound_tables::bind(self.change, uniform, self.revision)?;
         }
         let mut schema = self.schema_for(&new.schema)?;
         let table_key = key::table(self.share_id, &new.schema, &new.name);
-        if self.change.exists(&table_key)? {
-            let detail = format!("{}.{} is already in the share", schema.name, new.name);
-            return Err(refuse(Reason::TableExists, detail));
-        }
+        self.check_name_is_free(&schema.name, &new.name)?;
         let id_key = key::uuid(key::TABLE_ID, table_id);
         if self.change.exists(&id_key)? {
             let detail = format!("the table id {table_id} is taken");
@@ -126,6 +202,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             generation: self.revision,
             added_ms: self.change.now_ms(),
             description: new.description,
+            options: new.options,
+            discovered: new.discovered,
         };
         self.put_table(&table_key, &row);
         Ok(())
@@ -148,11 +226,30 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
     pub(super) fn alter_table(&mut self, alter: AlterTable) -> Result<(), Stop> {
         check::description(&alter.description)?;
         let (table_key, mut row) = self.get_table(&alter.schema, &alter.table)?;
+        check_options(alter.options.as_ref())?;
+        // Older nodes apply commands without options too, and always change the generation.
+        let shares_the_same = alter.options.is_some()
+            && (row.history, row.start_version) == (alter.history, alter.start_version)
+            && for_recipients(row.options.as_ref()) == for_recipients(alter.options.as_ref());
+        if !shares_the_same {
+            row.generation = self.revision;
+        }
         row.history = alter.history;
         row.start_version = alter.start_version;
         row.description = alter.description;
-        row.generation = self.revision;
+        row.options = alter.options.or(row.options);
         self.put_table(&table_key, &row);
+        Ok(())
+    }
+
+    fn check_name_is_free(&self, schema: &str, name: &str) -> Result<(), Stop> {
+        let share = self.share_id;
+        if self.change.exists(&key::table(share, schema, name))?
+            || self.change.exists(&key::volume(share, schema, name))?
+        {
+            let detail = format!("{schema}.{name} is already in the share");
+            return Err(refuse(Reason::TableExists, detail));
+        }
         Ok(())
     }
 
@@ -204,12 +301,35 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         self.change.delete(&key::hash(key::TABLE_ID, &row.table_id));
         self.change.delete(table_key);
     }
+
+    fn delete_volume(&mut self, volume_key: &[u8], row: &VolumeRow) {
+        self.change.shrink(|c| &mut c.n_shared_tables);
+        self.share.n_volumes -= 1;
+        self.change
+            .delete(&key::hash(key::VOLUME_ID, &row.volume_id));
+        self.change.delete(volume_key);
+    }
+}
+
+/// The options that affect what recipients can read.
+fn for_recipients(options: Option<&TableOptions>) -> TableOptions {
+    TableOptions {
+        delete_protection: false,
+        maintenance_interval_secs: 0,
+        ..options.cloned().unwrap_or_default()
+    }
+}
+
+/// The proposer validates them against the table.
+fn check_options(options: Option<&TableOptions>) -> Result<(), Stop> {
+    let bytes = options.map_or(0, Message::encoded_len);
+    check::at_most("the table's option list", bytes, TABLE_OPTIONS_BYTES_MAX)
 }
 
 fn checked_source(source: Option<new_table::Source>) -> Result<table_row::Source, Stop> {
     match source {
         Some(new_table::Source::Delta(delta)) => {
-            check_delta(&delta)?;
+            check_folder(&delta.bucket, &delta.location)?;
             Ok(table_row::Source::Delta(delta))
         }
         Some(new_table::Source::Uniform(uniform)) => {
@@ -221,11 +341,10 @@ fn checked_source(source: Option<new_table::Source>) -> Result<table_row::Source
 }
 
 /// Whether the bucket and a table in it are there is asked by the proposer.
-fn check_delta(delta: &DeltaSource) -> Result<(), Stop> {
-    if let Err(e) = BucketName::new(delta.bucket.as_str()) {
+fn check_folder(bucket: &str, location: &str) -> Result<(), Stop> {
+    if let Err(e) = BucketName::new(bucket) {
         return Err(refuse(Reason::InvalidName, e.to_string()));
     }
-    let location = &delta.location;
     check::at_most("the location", location.len(), LOCATION_BYTES_MAX)?;
     if location.starts_with('/') || location.ends_with('/') || location.contains('\0') {
         return Err(check::invalid(

@@ -8,7 +8,9 @@ use crate::control::names::{check_share_name, fold_name};
 use crate::control::rows::{decode, scan, scan_uuids};
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
-use lakeport_proto::control::{CreateShare, Reason, RemoveShare, ShareRow, TableRow, UpdateShare};
+use lakeport_proto::control::{
+    CreateShare, Reason, RemoveShare, ShareRow, TableRow, UpdateShare, VolumeRow,
+};
 use uuid::Uuid;
 
 pub(super) fn get_share(change: &Change<'_>, id: Uuid) -> Result<ShareRow, Stop> {
@@ -52,6 +54,12 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
     for table in command.tables {
         edit.add_table(table)?;
     }
+    for volume in command.volumes {
+        edit.add_volume(volume)?;
+    }
+    for source in command.sources {
+        edit.set_source(source)?;
+    }
     edit.finish()?;
     Ok(put_share(change, id, share))
 }
@@ -65,7 +73,10 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.remove_schemas.is_empty()
         && command.add_schemas.is_empty()
         && command.add_tables.is_empty()
-        && command.alter_tables.is_empty();
+        && command.alter_tables.is_empty()
+        && command.remove_volumes.is_empty()
+        && command.add_volumes.is_empty()
+        && command.set_sources.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
     }
@@ -78,6 +89,9 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     for table in &command.remove_tables {
         edit.remove_table(table)?;
     }
+    for volume in &command.remove_volumes {
+        edit.remove_volume(volume)?;
+    }
     for schema in &command.remove_schemas {
         edit.remove_schema(schema)?;
     }
@@ -86,6 +100,12 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     }
     for table in command.add_tables {
         edit.add_table(table)?;
+    }
+    for volume in command.add_volumes {
+        edit.add_volume(volume)?;
+    }
+    for source in command.set_sources {
+        edit.set_source(source)?;
     }
     for table in command.alter_tables {
         edit.alter_table(table)?;
@@ -115,6 +135,13 @@ fn remove_tables(change: &mut Change<'_>, share: Uuid) -> Result<(), Stop> {
         change.shrink(|c| &mut c.n_shared_tables);
         change.delete(&key::hash(key::TABLE_ID, &row.table_id));
         change.delete(&table_key);
+    }
+    let volumes = key::uuid(key::VOLUME, share);
+    for (volume_key, value) in scan(change.rows(), &volumes, None, usize::MAX)? {
+        let row: VolumeRow = decode("volume", &volume_key, value)?;
+        change.shrink(|c| &mut c.n_shared_tables);
+        change.delete(&key::hash(key::VOLUME_ID, &row.volume_id));
+        change.delete(&volume_key);
     }
     let schemas = key::uuid(key::SCHEMA, share);
     for (schema_key, _) in scan(change.rows(), &schemas, None, usize::MAX)? {

@@ -18,5 +18,5 @@ pub use map::{
 };
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
-pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource};
+pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource, Volume};
 pub use token::{Recipient, Token};

@@ -1,7 +1,8 @@
 use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    SchemaRow, ShareRow, TableIdRow, TableRow, UniformSource, table_row,
+    SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions, TableRow, UniformSource,
+    VolumeRow, table_row,
 };
 use lakeport_types::TimestampMs;
 use std::fmt;
@@ -31,7 +32,7 @@ pub struct Share {
 }
 
 /// A schema of a share.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Schema {
     /// Its name as it was written; unique in its share without case.
     pub name: String,
@@ -39,6 +40,8 @@ pub struct Schema {
     pub description: String,
     /// Tables in it.
     pub n_tables: u32,
+    /// The namespace or prefix whose tables it shares.
+    pub source: Option<SchemaSource>,
 }
 
 /// What is behind a shared table.
@@ -100,9 +103,49 @@ pub struct SharedTable {
     pub added: TimestampMs,
     /// For people.
     pub description: String,
+    /// Filters and other options.
+    pub options: TableOptions,
+    /// Whether it was added through its schema's source.
+    pub discovered: bool,
 }
 
-/// Where a shared table is found by its id.
+impl SharedTable {
+    /// Whether some of its columns or rows are withheld.
+    pub fn is_restricted(&self) -> bool {
+        let options = &self.options;
+        !options.columns.is_empty()
+            || !options.row_filter.is_empty()
+            || !options.partition_filter.is_empty()
+    }
+
+    /// Whether recipients may read every version, row and column as stored, and so every file in its location.
+    pub fn shares_everything(&self) -> bool {
+        self.history && self.start_version == 0 && !self.is_restricted() && !self.options.rewrite
+    }
+}
+
+/// A shared folder of files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// Its id in this share. A volume that is removed and added again gets a new one.
+    pub id: Uuid,
+    /// Its schema.
+    pub schema: String,
+    /// The name that recipients see; unique among the schema's tables and volumes, ignoring case.
+    pub name: String,
+    /// Bucket name.
+    pub bucket: String,
+    /// Key prefix, without slashes at the ends.
+    pub location: String,
+    /// Free text.
+    pub description: String,
+    /// Revision at which it was added.
+    pub generation: u64,
+    /// When it was added.
+    pub added: TimestampMs,
+}
+
+/// Where a shared table or volume is found by its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TablePlace {
     /// Its share.
@@ -156,6 +199,7 @@ impl From<SchemaRow> for Schema {
             name: row.name,
             description: row.description,
             n_tables: row.n_tables,
+            source: row.source,
         }
     }
 }
@@ -190,6 +234,25 @@ impl TryFrom<TableRow> for SharedTable {
             generation: row.generation,
             added: TimestampMs(row.added_ms),
             description: row.description,
+            options: row.options.unwrap_or_default(),
+            discovered: row.discovered,
+        })
+    }
+}
+
+impl TryFrom<VolumeRow> for Volume {
+    type Error = RowShapeError;
+
+    fn try_from(row: VolumeRow) -> Result<Self, RowShapeError> {
+        Ok(Self {
+            id: uuid("volume", &row.volume_id)?,
+            schema: row.schema,
+            name: row.name,
+            bucket: row.bucket,
+            location: row.location,
+            description: row.description,
+            generation: row.generation,
+            added: TimestampMs(row.added_ms),
         })
     }
 }

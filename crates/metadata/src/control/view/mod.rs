@@ -9,6 +9,7 @@ mod keys;
 mod map;
 mod sealing;
 mod sharing;
+mod volumes;
 
 pub use cache::ControlCache;
 pub use sealing::FIRST_SEALING_KEY;
