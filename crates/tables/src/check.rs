@@ -135,9 +135,13 @@ struct Seen {
 
 impl Seen {
     fn count(&mut self, table: &TableRef, row: &FileRow<'_>) -> Result<(), Error> {
-        table.resolve(row.path())?;
+        if table.in_other_bucket(row.path()).is_none() {
+            table.resolve(row.path())?;
+        }
         if let Some(vector) = row.deletion_vector() {
-            table.resolve_vector(&vector)?;
+            if table.vector_in_other_bucket(&vector).is_none() {
+                table.resolve_vector(&vector)?;
+            }
             self.has_vectors = true;
         }
         self.files += 1;

@@ -7,7 +7,8 @@
 //! the work. What a log says is never believed: paths that lead out of the table are refused, sizes are
 //! bounded, a panic of a decoder ends one query.
 //!
-//! What commits of a Delta table did comes out in the same way ([`TableReader::changes_for`]).
+//! What commits did comes out in the same way ([`TableReader::changes_for`]). Paged responses read both in a fixed
+//! order ([`TableReader::list_from`]).
 //!
 //! This crate writes nothing to the store. `lakeport-table-write` does, on top of [`low_level`].
 //!
@@ -23,6 +24,7 @@ mod handed_out;
 mod iceberg;
 mod kernel;
 mod limits;
+mod listing;
 mod log_files;
 pub mod low_level;
 mod predicate;
@@ -43,6 +45,7 @@ pub use features::Feature;
 pub use file_stream::FileStream;
 pub use iceberg::{CatalogTable, GatheredFor, IcebergState, VectorObject, VirtualVector};
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
+pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use predicate::Pruning;
 pub use reader::{At, Settings, TableReader};
 pub use schema::{Column, ColumnMapping, TableSchema};

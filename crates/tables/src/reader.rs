@@ -7,6 +7,7 @@ use crate::kernel::{
 use crate::limits::{
     CACHE_BYTES, CACHED_TABLES, KERNEL_THREADS, SCANNING_CLIENTS, SNAPSHOT_DEADLINE, SUSPEND_AFTER,
 };
+use crate::listing::Listings;
 use crate::log_files::LogFolder;
 use crate::snapshot::{Log, Name, TableSnapshot};
 use crate::store::{StoreError, TableStore};
@@ -39,7 +40,7 @@ pub struct Settings {
     /// Queries that read logs at once.
     pub threads: usize,
     /// Bytes of all caches: half for snapshots and file lists, an eighth for the results of suspended scans, and the
-    /// rest for the manifests and deletes of Iceberg tables.
+    /// rest for the manifests and deletes of Iceberg tables. The listings of paged queries get another half.
     pub cache_bytes: u64,
     /// Longest pause of a client between two batches of files, after which its scan is suspended.
     pub stall: Duration,
@@ -70,6 +71,7 @@ pub struct TableReader {
     pub(crate) cache: Cache<Name, Arc<TableSnapshot>, ByMemory>,
     /// What was read of the delete files of Iceberg tables.
     pub(crate) deletes: Arc<DeleteCaches>,
+    pub(crate) listings: Arc<Listings>,
 }
 
 #[derive(Clone)]
@@ -103,6 +105,7 @@ impl TableReader {
             executor: Arc::new(Executor::new(handle.clone())),
             cache: Cache::with_weighter(CACHED_TABLES, settings.cache_bytes / 2, ByMemory),
             deletes: Arc::new(DeleteCaches::new(eighth)),
+            listings: Listings::new(settings.cache_bytes / 2),
             handle,
             store,
         }))

@@ -13,8 +13,10 @@ pub struct TableRef {
     pub bucket: String,
     /// Prefix of its keys, without slashes at the ends; empty for a table that fills its bucket.
     pub prefix: String,
-    /// Further folders or single objects of the bucket that hold files of an Iceberg table.
+    /// Further folders or single objects of the bucket that hold files of the table.
     locations: Vec<String>,
+    /// Folders of other buckets that hold files of a shallow clone.
+    other_buckets: Vec<TableRef>,
 }
 
 impl TableRef {
@@ -24,6 +26,7 @@ impl TableRef {
             bucket: bucket.into(),
             prefix: prefix.trim_matches('/').to_owned(),
             locations: Vec::new(),
+            other_buckets: Vec::new(),
         }
     }
 
@@ -32,6 +35,38 @@ impl TableRef {
     pub fn with_locations(mut self, prefixes: impl IntoIterator<Item = String>) -> Self {
         self.locations.extend(prefixes);
         self
+    }
+
+    /// The same table, whose log may also name files in these folders, given as `s3://BUCKET/PREFIX`.
+    #[must_use]
+    pub fn allowing(mut self, locations: &[String]) -> Self {
+        for folder in locations.iter().filter_map(|uri| Self::of_uri(uri)) {
+            match folder.bucket == self.bucket {
+                true => self.locations.push(folder.prefix),
+                false => self.other_buckets.push(folder),
+            }
+        }
+        self
+    }
+
+    /// The other buckets that the table may have files in.
+    pub fn other_buckets(&self) -> impl Iterator<Item = &str> {
+        self.other_buckets.iter().map(|folder| &*folder.bucket)
+    }
+
+    /// The bucket and key of a path in the log, if that is in an allowed folder of another bucket. [`Self::resolve`]
+    /// refuses such a path.
+    pub fn in_other_bucket(&self, path: &str) -> Option<(&str, String)> {
+        self.other_buckets.iter().find_map(|folder| {
+            split_scheme(path)?;
+            Some((&*folder.bucket, folder.try_resolve(path)?))
+        })
+    }
+
+    /// The same for a deletion vector.
+    pub fn vector_in_other_bucket(&self, vector: &DeletionVector<'_>) -> Option<(&str, String)> {
+        let is_absolute = vector.storage_type == "p" && !vector.is_virtual;
+        is_absolute.then(|| self.in_other_bucket(vector.path_or_inline))?
     }
 
     /// Whether a key is in the table's folder or in a further location, without any way out of it.
@@ -227,6 +262,24 @@ mod tests {
             ("../landing/a", None),
         ] {
             assert_eq!(table.resolve(path).ok().as_deref(), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn allowed_locations_of_a_clone() {
+        let allowed = ["s3://lake/source".to_owned(), "s3://other/t".to_owned()];
+        let table = TableRef::new("lake", "clone").allowing(&allowed);
+        assert_eq!(table.resolve("s3a://lake/source/a").unwrap(), "source/a");
+        let found = table.in_other_bucket("s3://other/t/a%20b");
+        assert_eq!(found, Some(("other", "t/a b".to_owned())));
+        assert!(table.resolve("s3://other/t/a").is_err());
+        for outside in [
+            "a",
+            "s3://other/t2/a",
+            "s3://other/t/../a",
+            "s3://third/t/a",
+        ] {
+            assert_eq!(table.in_other_bucket(outside), None, "{outside}");
         }
     }
 

@@ -1,5 +1,6 @@
 use crate::error::Error;
 use crate::features::Feature;
+use crate::iceberg::IcebergChanges;
 use crate::kernel::{
     Cancel, CommitFacts, FileAction, KernelSnapshot, Loaded, commit_facts, list_commits, load_later,
 };
@@ -24,7 +25,7 @@ pub enum ChangesOf {
 
 /// Commits that follow one another.
 pub struct Commits {
-    /// The table as the first of them left it.
+    /// The table as the first of them left it. For an Iceberg table, its latest schema, which describes all their files.
     pub first: Arc<TableSnapshot>,
     /// What readers of plain Parquet files would get wrong, in the schema of any of them or in a file that is listed.
     pub features: Vec<Feature>,
@@ -32,6 +33,24 @@ pub struct Commits {
     pub protocol: TableProtocol,
     /// Those of which there is something to tell.
     pub(super) told: Vec<Commit>,
+    /// Instead of `told`, for an Iceberg table.
+    pub(super) iceberg: Option<IcebergChanges>,
+}
+
+impl Commits {
+    pub(crate) fn of_iceberg(
+        first: Arc<TableSnapshot>,
+        features: Vec<Feature>,
+        changes: IcebergChanges,
+    ) -> Self {
+        Self {
+            protocol: first.protocol.clone(),
+            told: Vec::new(),
+            iceberg: Some(changes),
+            first,
+            features,
+        }
+    }
 }
 
 /// What there is to tell of a commit.
@@ -119,6 +138,7 @@ impl Look {
                 features: first.schema_features(),
                 protocol: first.protocol.clone(),
                 told: Vec::new(),
+                iceberg: None,
                 first,
             },
         })

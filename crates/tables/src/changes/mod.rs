@@ -1,4 +1,4 @@
-//! What commits of a Delta table did, one after the other: new files for streams, and the change data feed.
+//! What commits of a table did, one after the other: new files for streams, and the change data feed.
 //!
 //! [`Commits`] are looked at as a whole before anything is handed out, so what a client can't read, and what the
 //! log no longer has, is known ahead of the first file. Their files come in a [`ChangeStream`], batch after batch.

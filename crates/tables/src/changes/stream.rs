@@ -73,8 +73,15 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'a, Result<ChangeStream, Error>> {
         Box::pin(async move {
-            let commits = Arc::clone(commits);
-            let work = move |giver: &mut Giver<Change>| give_all(&commits, giver);
+            let (reader, commits) = (Arc::clone(self), Arc::clone(commits));
+            let work = move |giver: &mut Giver<Change>| match &commits.iceberg {
+                Some(changes) => {
+                    let cancel = giver.cancel.clone();
+                    let give = &mut |change| giver.give(change);
+                    changes.give_all(&reader, &commits.first, &cancel, give)
+                }
+                None => give_all(&commits, giver),
+            };
             let changes = self.hand_out(Some(client), work).await?;
             Ok(ChangeStream(changes))
         })

@@ -9,6 +9,7 @@
 //! Everything here runs on the threads that also run the kernel of Delta, and may wait.
 
 mod catalog;
+mod changes;
 mod columns;
 mod constant;
 pub(crate) mod delete_reader;
@@ -32,6 +33,7 @@ mod translate;
 mod virtual_vector;
 
 pub use catalog::CatalogTable;
+pub(crate) use changes::IcebergChanges;
 pub(crate) use gather::DeleteCaches;
 pub use open::VectorObject;
 pub(crate) use scan::scan;

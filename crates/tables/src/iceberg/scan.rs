@@ -1,6 +1,6 @@
 //! The live data files of a snapshot, in the form in which those of a Delta log come.
 
-use super::deletes::{DeleteFile, DeleteTarget};
+use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget};
 use super::files::{Files, explain};
 use super::gather::{DeleteCaches, Gathered, Gatherer};
 use super::inventory::is_listed;
@@ -9,7 +9,7 @@ use super::virtual_vector::{GatheredFor, VirtualVector};
 use crate::error::Error;
 use crate::kernel::{FileBatch, OwnFile, OwnVector};
 use crate::limits::BATCH_ROWS;
-use lakeport_iceberg::{DataFile, Entry, ManifestReader};
+use lakeport_iceberg::{DataFile, Entry, ManifestFile, ManifestReader};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -38,7 +38,14 @@ pub(crate) fn scan(
     if let Some(refusal) = snapshot.refusal.get() {
         return Err(refusal.clone());
     }
-    let scanned = scan_all(files, snapshot, caches, give);
+    let whole = Part {
+        version: snapshot.version,
+        timestamp: snapshot.timestamp,
+        manifests: &snapshot.manifests,
+        deletes: &snapshot.deletes,
+        added_by: None,
+    };
+    let scanned = scan_part(files, snapshot, &whole, caches, give);
     let scanned = scanned.map_err(|error| snapshot.remedies.explain(error));
     if let Err(error @ Error::Unsupported { .. }) = &scanned {
         snapshot.refusal.get_or_init(|| error.clone());
@@ -46,25 +53,38 @@ pub(crate) fn scan(
     scanned
 }
 
-fn scan_all(
+/// Some manifests of one version of a table.
+pub(super) struct Part<'a> {
+    pub(super) version: u64,
+    pub(super) timestamp: i64,
+    pub(super) manifests: &'a [ManifestFile],
+    pub(super) deletes: &'a DeleteIndex,
+    /// Only the files that this snapshot added.
+    pub(super) added_by: Option<i64>,
+}
+
+/// As [`scan`], for the files of `part` in the layout of `snapshot`.
+pub(super) fn scan_part(
     files: &Files,
     snapshot: &IcebergSnapshot,
+    part: &Part<'_>,
     caches: &DeleteCaches,
     mut give: impl FnMut(FileBatch) -> bool,
 ) -> Result<(), Error> {
     let mut scan = Scan {
         files,
         snapshot,
+        part,
         gatherer: Gatherer {
             files,
-            index: &snapshot.deletes,
+            index: part.deletes,
             columns: &snapshot.columns,
             caches,
             recent: Default::default(),
         },
     };
     let mut batch = Batch::default();
-    for manifest in snapshot.manifests.iter().filter(|m| !m.is_empty()) {
+    for manifest in part.manifests.iter().filter(|m| !m.is_empty()) {
         let explain = |error| explain(&manifest.path, error);
         let body = files.open(&manifest.path)?;
         let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
@@ -73,7 +93,10 @@ fn scan_all(
         while let Some(entries) = reader.next_block().map_err(explain)? {
             for entry in entries {
                 let mut entry = entry.map_err(explain)?;
-                if !is_listed(&entry) {
+                let is_other = part
+                    .added_by
+                    .is_some_and(|id| entry.snapshot_id != Some(id));
+                if !is_listed(&entry) || is_other {
                     continue;
                 }
                 if has_stale_metrics {
@@ -137,6 +160,7 @@ fn remove_metrics(file: &mut DataFile<'_>, columns: &HashSet<i32>) {
 struct Scan<'a> {
     files: &'a Files,
     snapshot: &'a IcebergSnapshot,
+    part: &'a Part<'a>,
     gatherer: Gatherer<'a>,
 }
 
@@ -175,14 +199,14 @@ impl Scan<'_> {
         Ok(OwnFile {
             path,
             size: i64::try_from(file.size).unwrap_or(i64::MAX),
-            modified: self.snapshot.timestamp,
+            modified: self.part.timestamp,
             stats: String::from_utf8(stats).unwrap_or_default(),
             vector,
         })
     }
 
     fn vector(&mut self, entry: &Entry<'_>, spec_id: i32) -> Result<Option<OwnVector>, Error> {
-        let deletes = &self.snapshot.deletes;
+        let deletes = self.part.deletes;
         if deletes.is_empty() {
             return Ok(None);
         }
@@ -223,7 +247,7 @@ impl Scan<'_> {
             }
             Gathered::Record { record, n_rows } => {
                 let vector = VirtualVector::Gathered {
-                    version: self.snapshot.version,
+                    version: self.part.version,
                     file: GatheredFor {
                         key: self.files.key(file.path)?.to_owned(),
                         scheme: file.path.split("://").next().unwrap_or_default().to_owned(),

@@ -93,11 +93,38 @@ pub(crate) struct LoadedIceberg {
     pub(crate) schema: TableSchema,
 }
 
+/// Files of other snapshots that a layout must fit as well.
+#[derive(Default)]
+pub(super) struct OtherFiles {
+    /// Of data files.
+    pub(super) manifests: Vec<ManifestFile>,
+    pub(super) has_deletes: bool,
+}
+
+impl OtherFiles {
+    /// These manifests and a snapshot's own, each once.
+    fn with(&self, own: &[ManifestFile]) -> Vec<ManifestFile> {
+        let mut seen = HashSet::new();
+        let all = own.iter().chain(&self.manifests);
+        all.filter(|m| seen.insert(&m.path)).cloned().collect()
+    }
+}
+
 /// Reads the metadata of a table and the manifests of a snapshot, and decides how it is shared.
 pub(crate) fn load(
     files: &Files,
     state: &IcebergState,
     caches: &DeleteCaches,
+) -> Result<LoadedIceberg, Error> {
+    load_with(files, state, caches, &OtherFiles::default())
+}
+
+/// As [`load`]. The totals include the other files.
+pub(super) fn load_with(
+    files: &Files,
+    state: &IcebergState,
+    caches: &DeleteCaches,
+    other: &OtherFiles,
 ) -> Result<LoadedIceberg, Error> {
     let table = read_metadata(files, &state.metadata_location)?;
     if table.uuid().is_some_and(|uuid| uuid != state.uuid) {
@@ -135,11 +162,11 @@ pub(crate) fn load(
         names: &NameHistory::new(&table),
         layout: &Layout::default(),
         leaves_out: state.leaves_out_columns,
-        has_deletes: !deletes.is_empty(),
+        has_deletes: other.has_deletes || !deletes.is_empty(),
     };
     let (inventory, layout) = lay_out(
         files,
-        &manifests,
+        &other.with(&manifests),
         caches,
         translation,
         &fallbacks,
@@ -231,7 +258,7 @@ pub(super) fn shared_names(
     }
 }
 
-fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
+pub(super) fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
     let outside = || Error::OutsidePath {
         path: location.to_owned(),
     };

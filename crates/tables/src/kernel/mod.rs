@@ -13,6 +13,7 @@ mod new_file;
 mod own_files;
 mod pool;
 mod read;
+mod records;
 mod removed;
 mod scoped_store;
 
