@@ -216,7 +216,7 @@ async fn keyed(asked: Asked, work: Work) -> Result<Response, Error> {
 async fn to_its_end(
     work: impl Future<Output = Result<Response, Error>> + Send + 'static,
 ) -> Result<Response, Error> {
-    let work = tokio::spawn(work.in_current_span());
+    let work = tokio::spawn(lakeport_gateway::audit::propagate(work).in_current_span());
     match tokio::time::timeout(CHANGE_TIME_MAX, work).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(error)) => {

@@ -7,6 +7,7 @@
 //! **Invariant:** nothing is authorised anywhere else. An approval may rest on control state confirmed
 //! within 800 ms; a denial is always checked again against current state.
 
+pub mod audit;
 mod authn;
 mod authz;
 mod files;
@@ -29,6 +30,7 @@ pub use authn::credentials::{Credential, RootCredentials, access_key_purpose};
 pub use authn::error::AuthError;
 pub use authn::issue_rate::IssueRate;
 pub use authn::oauth::{OauthError, OauthToken};
+pub use authn::openid::may_connect_to;
 pub use authn::openid::{ProviderFound, WebIdentity, WebIdentityError, role_arn};
 pub use authn::principal::{Principal, RecipientInfo, Session};
 pub use authn::sealing::{SealError, Sealer};

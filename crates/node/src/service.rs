@@ -156,6 +156,7 @@ impl Service {
                 Box::pin(async move { s3.call(request).await })
             }),
             hosts,
+            audit: None,
         };
         Ok(Self {
             store,

@@ -16,6 +16,7 @@ pub(crate) struct PlainEtag;
 
 /// An error as a document.
 pub(crate) fn error_response(error: S3Error) -> Response<s3s::Body> {
+    lakeport_gateway::audit::reason(&error.code().as_str());
     error.to_http_response().unwrap_or_else(|_| {
         let mut response = Response::new(s3s::Body::empty());
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;

@@ -5,6 +5,7 @@
 //!   `unset` is the value.
 //! - `stored` (optional): normalises a value before it is stored.
 
+use crate::audit::{self, AuditTable};
 use crate::maintenance::{Job, JobConfig};
 use crate::parse::{self, UrlMode};
 use crate::setting::settings;
@@ -143,6 +144,57 @@ settings! {
         default: "off",
         help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
         parse: |text| parse::duration_or_off(text, "1m", "366d"),
+    }
+
+    AUDIT_ENABLED: bool {
+        name: "audit.enabled",
+        default: "on",
+        help: "Whether logins, denials, sharing requests and shared file reads are recorded: on or off. Admin changes \
+               always are",
+        parse: parse::switch,
+    }
+
+    AUDIT_RETENTION: Duration {
+        name: "audit.retention",
+        default: "90d",
+        help: "How long each node keeps its audit records, 1s to 3660d",
+        parse: |text| parse::duration(text, "1s", "3660d"),
+    }
+
+    AUDIT_MAX_SIZE: u64 {
+        name: "audit.max_size",
+        default: "1GiB",
+        help: "Disk space for each node's audit records, which are also the queue of the sinks, 64KiB to 256GiB",
+        parse: audit::max_size,
+    }
+
+    AUDIT_FILE: Option<String> {
+        name: "audit.file",
+        default: "off",
+        help: "Where each node appends its audit records as JSON lines: an absolute path that ends in .jsonl ({node} is \
+               the node's number), stdout, or off",
+        parse: audit::file,
+    }
+
+    AUDIT_TABLE: Option<AuditTable> {
+        name: "audit.table",
+        default: "off",
+        help: "Iceberg table that receives the audit records, as WAREHOUSE/NAMESPACE/TABLE, or off; created if missing",
+        parse: audit::table,
+    }
+
+    AUDIT_TABLE_INTERVAL: Duration {
+        name: "audit.table_interval",
+        default: "1m",
+        help: "Time between a node's commits to the audit table, 1s to 1h",
+        parse: |text| parse::duration(text, "1s", "1h"),
+    }
+
+    AUDIT_TABLE_RETENTION: Option<Duration> {
+        name: "audit.table_retention",
+        default: "365d",
+        help: "How long rows stay in the audit table, 1s to 3660d, or off to keep them",
+        parse: |text| parse::duration_or_off(text, "1s", "3660d"),
     }
 
     FEATURE_LEVEL_HOLD: Option<u32> {

@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** no I/O; a default is written nowhere else.
 
+pub mod audit;
 mod declarations;
 pub mod maintenance;
 pub mod parse;

@@ -49,12 +49,14 @@ impl Gateway {
         session_token: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Credential, AuthError>> {
         Box::pin(async move {
-            match (SessionId::of_key(access_key_id), session_token) {
+            let credential = match (SessionId::of_key(access_key_id), session_token) {
                 (Some(id), Some(token)) => self.session_credential(id, token).await,
                 (Some(_), None) => Err(AuthError::UnknownKey),
                 (None, Some(_)) => Err(AuthError::InvalidToken),
                 (None, None) => self.lasting_credential(access_key_id).await,
-            }
+            }?;
+            crate::audit::access_key(access_key_id);
+            Ok(credential)
         })
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod error;
 pub(crate) mod issue_rate;
 pub(crate) mod oauth;
 pub(crate) mod openid;
+pub(crate) mod own_requests;
 pub(crate) mod principal;
 pub(crate) mod sealing;
 pub(crate) mod sessions;

@@ -6,6 +6,7 @@
 //! reading of their own share and nothing else, and the files of its tables through credentials that came
 //! with them (`shared_files`); nobody else anything. Conditions see only what the server itself found out.
 
+use crate::audit;
 use crate::authn::openid::WebIdentity;
 use crate::authn::principal::{Principal, RecipientInfo, Session};
 use crate::authz::resource::{Context, Resource};
@@ -84,7 +85,11 @@ impl Gateway {
         context: &Context,
     ) -> Result<(), Denied> {
         let decision = self.rule(principal, action, resource, context).await;
-        noted(decision, principal, action, resource, context)
+        noted(decision, principal, action, resource, context)?;
+        if context.over_s3 && matches!(resource, Resource::Bucket(_)) {
+            audit::before_change().await;
+        }
+        Ok(())
     }
 
     /// Whether a principal may perform `action` on `resource`, for answers that leave out what they
@@ -208,6 +213,7 @@ pub(crate) fn noted(
     resource: &Resource,
     context: &Context,
 ) -> Result<(), Denied> {
+    audit::decision(&decision, principal, action, resource);
     let label = match &decision {
         Ok(()) => "allow",
         Err(denied) if denied.is_unavailable => "unavailable",

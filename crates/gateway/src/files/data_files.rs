@@ -256,6 +256,7 @@ impl Refusal {
 impl From<AuthError> for Refusal {
     fn from(error: AuthError) -> Self {
         tracing::debug!(%error, "data-file URL refused");
+        crate::audit::reason(&error);
         match error.class() {
             ErrorClass::Unavailable => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")

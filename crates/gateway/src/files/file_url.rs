@@ -192,6 +192,7 @@ impl Gateway {
     /// again at its source, since the table may have been shared a moment ago.
     pub fn check_grant<'a>(&'a self, grant: &'a Grant) -> BoxFuture<'a, Result<(), AuthError>> {
         Box::pin(async move {
+            crate::audit::grant(grant);
             for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
                 let view = self.metadata.control(freshness).await?;
                 if self.grant_holds(&view, grant)? {

@@ -52,7 +52,7 @@ impl Gateway {
                 table_generation: table.generation,
                 // They are for what is written to the table later, too.
                 commit_order: 0,
-                query_id: Uuid::from_bytes(self.random.uuid_bytes()),
+                query_id: self.query_id(None),
             };
             let is_delta = matches!(table.source, TableSource::Delta { .. });
             counted(self.vend_for(&grant, recipient, context, is_delta).await)

@@ -1,7 +1,9 @@
 //! Sends each request to its door, by path: what is reserved never reaches the S3 door. Only below a
 //! host that names a bucket every path is a key of that bucket.
 
+use crate::audit::{Api, AuditLog, Trace};
 use crate::files::data_files::DataFiles;
+use crate::files::file_url::is_file_url;
 use crate::files::virtual_files::is_virtual;
 use crate::gateway::Gateway;
 use crate::http::bucket_hosts::BucketHosts;
@@ -42,6 +44,8 @@ pub struct Doors {
     pub fallback: Fallback,
     /// Hosts that name a bucket.
     pub hosts: BucketHosts,
+    /// Records requests.
+    pub audit: Option<Arc<dyn AuditLog>>,
 }
 
 impl Doors {
@@ -53,9 +57,31 @@ impl Doors {
             let path = request.uri().path();
             let is_of_bucket = !is_reserved(path) || doors.names_bucket(&request);
             let format = ErrorFormat::of(request.method(), (!is_of_bucket).then_some(path));
+            let trace = doors.trace(&request, is_of_bucket);
             let handler = async move { doors.call(request, is_of_bucket).await };
-            Box::pin(panics::catch(format, handler))
+            let handler = panics::catch(format, handler);
+            match trace {
+                Some(trace) => Box::pin(trace.follow(handler)),
+                None => Box::pin(handler),
+            }
         })
+    }
+
+    /// Starts the request's audit event, unless it can't be recorded.
+    fn trace(&self, request: &Request<Incoming>, is_of_bucket: bool) -> Option<Arc<Trace>> {
+        let log = self.audit.as_ref()?;
+        if request.method().is_safe() && !log.is_enabled() {
+            return None;
+        }
+        let path = request.uri().path();
+        let api = match is_of_bucket || is_virtual(path) {
+            true if is_file_url(request.uri().query()) => Api::File,
+            true => Api::S3,
+            false => Api::of_reserved(path),
+        };
+        let bucket = host(request).and_then(|host| self.hosts.bucket(host));
+        let now = self.gateway.clock().wall();
+        Some(Trace::begin(log, request, api, bucket, now))
     }
 
     async fn call(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {

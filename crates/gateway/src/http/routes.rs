@@ -4,6 +4,7 @@
 //! and whose [`Caller::authorize`] asks the one authorisation for that action. Handlers get no
 //! other way to a principal.
 
+use crate::audit;
 use crate::authn::bearer::bearer_token;
 use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
@@ -195,7 +196,9 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         let answer = move |State(state): State<S>, request: Request<Body>| answer(request, state);
         let (gateway, on_error) = (Arc::clone(&self.gateway), self.on_error);
         let (proof, body_max) = (self.proof, self.body_max);
+        let template: Arc<str> = path.into();
         let prove = from_fn(move |request: Request<Body>, next: Next| {
+            audit::route(&template, action);
             let gateway = Arc::clone(&gateway);
             async move {
                 let Some(info) = request.extensions().get::<RequestInfo>().copied() else {
@@ -204,6 +207,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                 let host = host(&request).map(str::to_owned);
                 match prove(&gateway, &info, proof, body_max, request).await {
                     Ok((principal, mut request)) => {
+                        audit::principal(&principal);
+                        audit::before_change().await;
                         let caller = Caller {
                             principal,
                             info,
@@ -214,7 +219,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                         request.extensions_mut().insert(caller);
                         next.run(request).await
                     }
-                    Err(error) => on_error(&error, &info),
+                    Err(error) => {
+                        audit::reason(&error);
+                        on_error(&error, &info)
+                    }
                 }
             }
         });

@@ -174,6 +174,10 @@ actions! {
     KeyRotate = "admin:KeyRotate",
     /// Configuring, creating and reading backups. A backup contains every secret of the store.
     Backup = "admin:Backup",
+    /// Searching all audit records, and reading the status of the audit log.
+    AuditRead = "admin:AuditRead",
+    /// Setting and removing the audit webhook.
+    AuditUpdate = "admin:AuditUpdate",
 
     // Identity.
     /// Making users and changing them.
@@ -231,6 +235,8 @@ actions! {
     DeltaSharingUpdateShare = "admin:DeltaSharingUpdateShare",
     /// Removing shares.
     DeltaSharingDeleteShare = "admin:DeltaSharingDeleteShare",
+    /// Reading who has accessed a share.
+    DeltaSharingGetActivity = "admin:DeltaSharingGetActivity",
     /// Making tokens.
     DeltaSharingCreateToken = "admin:DeltaSharingCreateToken",
     /// Listing tokens.

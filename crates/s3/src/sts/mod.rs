@@ -18,7 +18,7 @@ use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use lakeport_gateway::{BODY_TIME_MAX, Gateway, Principal, RequestInfo, Resource};
+use lakeport_gateway::{BODY_TIME_MAX, Gateway, Principal, RequestInfo, Resource, audit};
 use lakeport_iam::Action;
 use std::sync::Arc;
 
@@ -64,6 +64,7 @@ impl Sts {
     pub(crate) async fn call(&self, request: Request<Incoming>) -> Response<Body> {
         let info = request.extensions().get::<RequestInfo>().copied();
         let id = info.map(|info| info.id.to_string()).unwrap_or_default();
+        audit::login("sts:AssumeRole");
         let answer = match info {
             Some(info) => self.answer(&info, request).await,
             None => Err(StsError::internal()),
@@ -71,7 +72,10 @@ impl Sts {
         let (result, response) = match answer {
             Ok(Outcome::Issued(issued)) => ("issued", credentials(&issued, &id)),
             Ok(Outcome::Identified(caller)) => ("identified", caller_identity(&caller, &id)),
-            Err(error) => (error.code(), error.into_response(&id)),
+            Err(error) => {
+                audit::reason(&error.code());
+                (error.code(), error.into_response(&id))
+            }
         };
         metrics::counter!("lakeport_sts_requests_total", "result" => result).increment(1);
         response
@@ -97,7 +101,9 @@ impl Sts {
         let body = body?.to_bytes();
         let form = parts.uri.query().map_or(&body[..], str::as_bytes);
         if asks_for_identity(form) {
+            audit::login("sts:GetCallerIdentity");
             let caller = self.signer(info, &parts, &body).await?;
+            audit::principal(&caller);
             return Ok(Outcome::Identified(Box::new(caller)));
         }
         let asked = AssumeRole::read(form)?;
@@ -107,6 +113,7 @@ impl Sts {
                 (signer, Action::AssumeRole)
             }
             Holder::WebIdentity { token, role_arn } => {
+                audit::login("sts:AssumeRoleWithWebIdentity");
                 let (token, role_arn) = (token.expose(), role_arn.as_deref());
                 let identity = self.gateway.web_identity(token, role_arn, info.remote);
                 let identity = Principal::WebIdentity(identity.await?.with_rights()?);

@@ -47,8 +47,12 @@ impl Gateway {
         form: &'a [u8],
     ) -> BoxFuture<'a, Result<OauthToken, OauthError>> {
         Box::pin(async move {
+            crate::audit::login("oauth:CatalogToken");
             let result = self.token(info, headers, form).await;
             let label = result.as_ref().map_or_else(Problem::code, |_| "issued");
+            if result.is_err() {
+                crate::audit::reason(&label);
+            }
             metrics::counter!("lakeport_oauth_tokens_total", "result" => label).increment(1);
             result.map_err(OauthError::from)
         })
@@ -80,6 +84,7 @@ impl Gateway {
             (Grant::ClientCredentials, None) => return Err(Problem::NoClient),
             (Grant::Exchange { token }, client) => self.exchanged(info, token, client).await?,
         };
+        crate::audit::principal(&holder);
         // Guessing is slowed down, and not Trino, which asks for a token before each of its requests.
         self.issue_rate.proven(info.remote);
         let made = self.new_session(&holder, Use::Alone, TOKEN_LIFE, "", None);
@@ -118,6 +123,7 @@ impl Gateway {
                 Err(AuthError::UnknownKey) => continue,
                 Err(error) => return Err(error.into()),
             };
+            crate::audit::access_key(id);
             let own = credential.secret.expose().as_bytes();
             if verify_slices_are_equal(own, secret.expose().as_bytes()).is_ok() {
                 return Ok(credential.principal);

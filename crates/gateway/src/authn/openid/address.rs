@@ -23,8 +23,8 @@ const NAT64: [u16; 6] = [0x64, 0xff9b, 0, 0, 0, 0];
 /// The one name that is taken for this machine.
 const LOCALHOST: &str = "localhost";
 
-/// Whether an identity provider may be at an address.
-fn may_be_at(address: IpAddr) -> bool {
+/// Whether the server may connect to an address that an administrator configured: an identity provider or a webhook.
+pub fn may_connect_to(address: IpAddr) -> bool {
     match plain(address) {
         IpAddr::V4(v4) => {
             !(v4.is_link_local()
@@ -58,8 +58,8 @@ fn plain(address: IpAddr) -> IpAddr {
 pub(super) fn check_url(url: &Url) -> Result<(), &'static str> {
     let (may_be, is_here) = match url.host() {
         Some(Host::Domain(name)) => (true, name == LOCALHOST),
-        Some(Host::Ipv4(v4)) => (may_be_at(v4.into()), v4.is_loopback()),
-        Some(Host::Ipv6(v6)) => (may_be_at(v6.into()), v6.is_loopback()),
+        Some(Host::Ipv4(v4)) => (may_connect_to(v4.into()), v4.is_loopback()),
+        Some(Host::Ipv6(v6)) => (may_connect_to(v6.into()), v6.is_loopback()),
         None => return Err("the URL has no host"),
     };
     let is_safe = match url.scheme() {
@@ -91,7 +91,7 @@ impl Resolve for AllowedAddresses {
             let found = tokio::net::lookup_host((name, 0)).await?;
             let allowed = found.filter(|at| match name {
                 LOCALHOST => at.ip().is_loopback(),
-                _ => may_be_at(at.ip()),
+                _ => may_connect_to(at.ip()),
             });
             let allowed: Vec<SocketAddr> = allowed.collect();
             if allowed.is_empty() {
@@ -121,7 +121,7 @@ mod tests {
             "fd00::1",
             "2001:db8::1",
         ] {
-            assert!(may_be_at(good.parse().unwrap()), "{good}");
+            assert!(may_connect_to(good.parse().unwrap()), "{good}");
         }
         for bad in [
             "169.254.169.254",
@@ -135,7 +135,7 @@ mod tests {
             "224.0.0.1",
             "255.255.255.255",
         ] {
-            assert!(!may_be_at(bad.parse().unwrap()), "{bad}");
+            assert!(!may_connect_to(bad.parse().unwrap()), "{bad}");
         }
     }
 

@@ -20,6 +20,7 @@ mod proof;
 mod remembered;
 mod signature;
 
+pub use address::may_connect_to;
 pub use error::WebIdentityError;
 pub use fuzz::fuzz_jwt;
 pub use identity::{WebIdentity, role_arn};

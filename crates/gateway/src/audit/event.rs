@@ -1,0 +1,212 @@
+//! What is known about one request, and whether it is recorded.
+
+use crate::authn::principal::Principal;
+use crate::files::grant::Grant;
+use http::Method;
+use lakeport_iam::Action;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Details stop growing at this many bytes: a change may name thousands of tables.
+const DETAIL_BYTES_MAX: usize = 2_048;
+
+/// The API that a request was for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Api {
+    /// S3 and STS.
+    #[default]
+    S3,
+    /// A data-file URL.
+    File,
+    /// Delta Sharing.
+    Sharing,
+    /// The Iceberg endpoint of shares.
+    IcebergSharing,
+    /// The Iceberg catalog.
+    Catalog,
+    /// The admin API, and the server's other own paths.
+    Admin,
+}
+
+impl Api {
+    /// The API of a path that no bucket can have.
+    pub(crate) fn of_reserved(path: &str) -> Self {
+        match path.trim_start_matches(['/', '_']) {
+            rest if rest.starts_with("delta") => Self::Sharing,
+            rest if rest.starts_with("iceberg-sharing") => Self::IcebergSharing,
+            rest if rest.starts_with("iceberg") => Self::Catalog,
+            _ => Self::Admin,
+        }
+    }
+}
+
+/// Why a request is recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// An authenticated request to change the configuration.
+    Admin,
+    /// A request for a token or for temporary credentials.
+    Login,
+    /// A recipient's request for a table's files or credentials.
+    Query,
+    /// Any other request to a share: lists, versions, schemas.
+    Metadata,
+    /// A download of a shared file.
+    Read,
+    /// Any other request that was denied.
+    Access,
+}
+
+/// A denial by the authorisation point.
+#[derive(Clone, Debug)]
+pub struct Denial {
+    /// The missing permission.
+    pub action: Action,
+    /// The resource, as policies name it.
+    pub resource: String,
+    /// Which rule decided.
+    pub reason: String,
+}
+
+/// One request. It holds IDs; the audit log looks up their names, off the request's path.
+#[derive(Clone, Debug, Default)]
+pub struct Event {
+    /// The `x-request-id` of the response.
+    pub request_id: u64,
+    /// The client's address.
+    pub address: Option<IpAddr>,
+    /// Which API.
+    pub api: Api,
+    /// HTTP method.
+    pub method: Method,
+    /// The path as sent. Outside S3 it may hold a secret, so only the segments that `route` explains may be recorded.
+    pub path: String,
+    /// The bucket that the host names.
+    pub host_bucket: Option<String>,
+    /// The `User-Agent` header.
+    pub user_agent: String,
+    /// The template of the route that matched.
+    pub route: Option<Arc<str>>,
+    /// The permission of the route, or the first one that was checked.
+    pub action: Option<Action>,
+    /// Whether that permission was checked for a bucket.
+    pub is_about_bucket: bool,
+    /// The kind of login, if it is one.
+    pub login: Option<&'static str>,
+    /// The authenticated user.
+    pub principal: Option<String>,
+    /// The access key that the request named, if it exists.
+    pub access_key: Option<String>,
+    /// The recipient.
+    pub recipient_id: Option<Uuid>,
+    /// The recipient's token.
+    pub token_id: Option<Uuid>,
+    /// The grant of a file URL or of table credentials.
+    pub grant: Option<Grant>,
+    /// The share, if a handler named it.
+    pub share: Option<String>,
+    /// The table version.
+    pub version: Option<u64>,
+    /// The last denial.
+    pub denial: Option<Denial>,
+    /// Why the request was refused.
+    pub reason: Option<String>,
+    /// Further facts.
+    pub detail: String,
+    /// HTTP status; `None` if the request ended without a response.
+    pub status: Option<u16>,
+    /// Bytes of the response body that were handed to the connection.
+    pub bytes: u64,
+    /// Whether that was the whole body.
+    pub is_complete: bool,
+    /// Time until the response headers.
+    pub first_byte: Option<Duration>,
+    /// Time until the end of the response.
+    pub latency: Duration,
+    /// When the request arrived, in milliseconds since the epoch.
+    pub time_ms: u64,
+}
+
+impl Event {
+    pub(super) fn set_principal(&mut self, principal: &Principal) {
+        if let Principal::Recipient(recipient) = principal {
+            self.recipient_id = Some(recipient.recipient_id);
+            self.token_id = Some(recipient.token_id);
+        } else if let Principal::TableReader(grant) = principal {
+            self.grant = Some(*grant);
+        } else if self.principal.is_none() && !matches!(principal, Principal::Anonymous) {
+            self.principal = Some(principal.name());
+        }
+    }
+
+    pub(super) fn add_detail(&mut self, detail: &str) {
+        if self.detail.len() >= DETAIL_BYTES_MAX {
+            return;
+        }
+        if !self.detail.is_empty() {
+            self.detail.push_str("; ");
+        }
+        let end = detail.floor_char_boundary(DETAIL_BYTES_MAX);
+        self.detail.push_str(&detail[..end]);
+    }
+
+    /// Whether it was refused for its credentials or permissions. Shares hide a denial behind 404, and `DeleteObjects`
+    /// reports one in a 200.
+    pub fn is_denied(&self) -> bool {
+        let is_batch = self.api == Api::S3 && self.method == Method::POST;
+        match self.status {
+            Some(401 | 403) => true,
+            Some(400 | 404) if self.denial.is_some() => true,
+            // These report an invalid or expired token with 400.
+            Some(400) => self.login.is_some() || (self.api == Api::S3 && self.is_token_refused()),
+            Some(200) => is_batch && self.denial.is_some(),
+            _ => false,
+        }
+    }
+
+    fn is_token_refused(&self) -> bool {
+        matches!(
+            self.reason.as_deref(),
+            Some("InvalidToken" | "ExpiredToken")
+        )
+    }
+
+    /// Whether it is an authenticated request to change the configuration: through the admin API, or of a bucket or
+    /// warehouse.
+    pub(super) fn is_change(&self) -> bool {
+        if self.method.is_safe() || self.principal.is_none() || self.login.is_some() {
+            return false;
+        }
+        match self.api {
+            Api::Admin => !matches!(
+                self.action,
+                Some(Action::AuditRead | Action::DeltaSharingGetActivity)
+            ),
+            Api::Catalog => self.path.starts_with("/_iceberg/v1/warehouses"),
+            Api::S3 => self.is_about_bucket && self.method != Method::POST,
+            Api::File | Api::Sharing | Api::IcebergSharing => false,
+        }
+    }
+
+    /// Why the finished request is recorded; `None` if it is not.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        let is_query = matches!(
+            self.action,
+            Some(Action::SharingQueryTable | Action::SharingQueryTableChanges)
+        );
+        match self.api {
+            _ if self.login.is_some() => Some(Kind::Login),
+            Api::File => Some(Kind::Read),
+            Api::S3 if self.grant.is_some() => Some(Kind::Read),
+            // A scan report has the permission of a query, and reads nothing.
+            Api::IcebergSharing if self.method == Method::POST => Some(Kind::Metadata),
+            Api::Sharing | Api::IcebergSharing if is_query => Some(Kind::Query),
+            Api::Sharing | Api::IcebergSharing => Some(Kind::Metadata),
+            _ if self.is_change() => Some(Kind::Admin),
+            _ if self.is_denied() || self.status == Some(429) => Some(Kind::Access),
+            Api::S3 | Api::Catalog | Api::Admin => None,
+        }
+    }
+}
