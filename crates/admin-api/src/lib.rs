@@ -29,6 +29,7 @@ mod policies;
 mod settings;
 mod shared_table;
 mod shares;
+mod table_options;
 mod tokens;
 mod users;
 
@@ -50,5 +51,6 @@ pub use route::{BASE, Method, Payload, Route};
 pub use settings::*;
 pub use shared_table::*;
 pub use shares::*;
+pub use table_options::{StartVersion, TableOptionsView};
 pub use tokens::*;
 pub use users::*;

@@ -141,7 +141,8 @@ mod tests {
                 .map(String::as_str)
                 .collect::<Vec<_>>()
                 .join(" "),
-            "Error ErrorBody Share ShareChange ShareSchema Table TableChange TableCheck"
+            "Alteration Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareSchema SkippedTable \
+             SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
         );
         let required = json!(["name", "sourceType", "schema"]);
         assert_eq!(schemas["TableChange"]["required"], required);

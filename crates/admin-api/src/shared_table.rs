@@ -1,13 +1,16 @@
 //! A table in a share. In JSON it is one flat object, whose `sourceType` tells which fields it has.
 
+use crate::TableOptionsView;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 /// A shared table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "TableFields", into = "TableFields")]
+#[serde(try_from = "ReceivedFields", into = "TableFields")]
 pub struct TableView {
     /// UUID; empty in requests.
     pub id: String,
@@ -17,6 +20,12 @@ pub struct TableView {
     pub source: TableRef,
     /// Whether it was dropped from the catalog. A new table of the same name is not shared.
     pub removed: bool,
+    /// How it is shared.
+    pub options: TableOptionsView,
+    /// Whether it was added through its schema's source.
+    pub discovered: bool,
+    /// Why recipients can't read it, if its schema no longer fits its columns or filters.
+    pub closed: Option<String>,
 }
 
 /// Where a table is stored.
@@ -45,6 +54,19 @@ pub enum TableRef {
 }
 
 impl TableView {
+    /// A table to share with the default options.
+    pub fn new(name: &str, source: TableRef) -> Self {
+        Self {
+            id: String::new(),
+            name: name.to_owned(),
+            source,
+            removed: false,
+            options: TableOptionsView::default(),
+            discovered: false,
+            closed: None,
+        }
+    }
+
     /// The table as it is written on the command line.
     pub fn spec(&self) -> String {
         let name = &self.name;
@@ -106,6 +128,45 @@ struct TableFields {
     /// Whether the table was dropped from the catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     removed: bool,
+    #[serde(default, skip_serializing_if = "TableOptionsView::is_empty")]
+    #[schema(inline)]
+    options: TableOptionsView,
+    /// Whether it was added through its schema's source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    discovered: bool,
+    /// Why recipients can't read it, if its schema no longer fits its columns or filters. Only in a single share's details.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    closed: Option<String>,
+}
+
+/// [`TableFields`], and the names of the fields that it ignores.
+#[derive(Deserialize)]
+struct ReceivedFields {
+    #[serde(flatten)]
+    known: TableFields,
+    #[serde(flatten)]
+    unknown: BTreeMap<String, IgnoredAny>,
+}
+
+impl TryFrom<ReceivedFields> for TableView {
+    type Error = String;
+
+    fn try_from(fields: ReceivedFields) -> Result<Self, String> {
+        let restrictions = [
+            "history",
+            "startVersion",
+            "columns",
+            "rowFilter",
+            "partitionFilter",
+        ];
+        match restrictions
+            .iter()
+            .find(|name| fields.unknown.contains_key(**name))
+        {
+            Some(name) => Err(format!("field `{name}` belongs in the table's `options`")),
+            None => fields.known.try_into(),
+        }
+    }
 }
 
 impl TryFrom<TableFields> for TableView {
@@ -133,6 +194,9 @@ impl TryFrom<TableFields> for TableView {
             name: fields.name,
             source,
             removed: fields.removed,
+            options: fields.options,
+            discovered: fields.discovered,
+            closed: fields.closed,
         })
     }
 }
@@ -143,6 +207,9 @@ impl From<TableView> for TableFields {
             id: view.id,
             name: view.name,
             removed: view.removed,
+            options: view.options,
+            discovered: view.discovered,
+            closed: view.closed,
             ..Self::default()
         };
         match view.source {
@@ -222,6 +289,13 @@ mod tests {
             let view: TableView = serde_json::from_value(table.clone()).unwrap();
             assert_eq!((view.spec().as_str(), json!(view)), (spec, table));
         }
+    }
+
+    #[test]
+    fn a_misplaced_restriction_is_refused() {
+        let table = json!({ "name": "t", "sourceType": "delta", "bucket": "b", "location": "p", "history": false });
+        let error = serde_json::from_value::<TableView>(table).unwrap_err();
+        assert!(error.to_string().contains("`options`"), "{error}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Shares, which make tables available over Delta Sharing.
 
-use crate::{TableChange, TableView};
+use crate::{TableChange, TableOptionsView, TableView};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -11,8 +11,10 @@ routes! {
     LIST_SHARES: Get "/shares", DeltaSharingListShares, () => ShareList;
     /// Show a share
     GET_SHARE: Get "/shares/{share}", DeltaSharingGetShare, () => ShareView;
-    /// Add or remove tables, or change the description, atomically
+    /// Add, remove or alter tables, volumes and sources, or change the description, atomically
     UPDATE_SHARE: Patch "/shares/{share}", DeltaSharingUpdateShare, ShareChange => ShareView;
+    /// Look for new and dropped tables in a share's namespaces and prefixes now
+    SYNC_SHARE: Post "/shares/{share}/sync", DeltaSharingUpdateShare, () => ShareView;
     /// Remove a share with its tokens
     DELETE_SHARE: Delete "/shares/{share}", DeltaSharingDeleteShare, () => ();
 }
@@ -45,6 +47,9 @@ pub struct ShareView {
     /// The checks of the added tables; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<TableCheckView>,
+    /// What the added and altered tables expose; only in responses to changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A schema of a share.
@@ -60,6 +65,71 @@ pub struct SchemaView {
     /// Its tables.
     #[serde(default)]
     pub tables: Vec<TableView>,
+    /// Its volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<VolumeView>,
+    /// The namespace or prefix whose tables it shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceView>,
+    /// Tables of the source that are not shared, up to 100; only in responses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedTableView>,
+}
+
+/// A shared folder of files. Recipients get temporary credentials to list and read all of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Volume)]
+pub struct VolumeView {
+    /// UUID, assigned by the server.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// The name that recipients see.
+    pub name: String,
+    /// Bucket name.
+    pub bucket: String,
+    /// Path in the bucket.
+    pub location: String,
+}
+
+/// A namespace or prefix whose tables are all shared, including those created later. It has `delta` or `iceberg`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = SchemaSource)]
+pub struct SourceView {
+    /// `s3://BUCKET/PREFIX`: the Delta tables in the folders directly under it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delta: Option<String>,
+    /// The Iceberg tables directly in a namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub iceberg: Option<NamespaceRef>,
+    /// Names of tables not to share, with the wildcards `*` and `?`, ignoring case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+    /// Options of each table. History is off by default.
+    #[serde(default, skip_serializing_if = "TableOptionsView::is_empty")]
+    pub options: TableOptionsView,
+}
+
+/// A namespace of the Iceberg catalog.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NamespaceRef {
+    /// Warehouse name.
+    pub warehouse: String,
+    /// Namespace, its levels joined by dots.
+    pub namespace: String,
+}
+
+/// A table of a namespace or prefix that can't be shared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = SkippedTable)]
+pub struct SkippedTableView {
+    /// Its name in the namespace, or its folder; `*` if the reason applies to the whole source.
+    pub name: String,
+    /// Why it is not shared.
+    pub reason: String,
 }
 
 /// The result of reading a table before sharing it.
@@ -100,7 +170,63 @@ pub struct ShareChange {
     /// Tables to add.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add: Vec<TableChange>,
-    /// Tables to remove, as `SCHEMA/TABLE`.
+    /// Tables and volumes to remove, as `SCHEMA/NAME`. A table of a schema's source is also excluded from it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remove: Vec<String>,
+    /// Changes of options, for existing and added tables. Later ones take precedence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alter: Vec<Alteration>,
+    /// Volumes to add.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add_volumes: Vec<VolumeChange>,
+    /// Namespaces and prefixes to share. A schema can have one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add_sources: Vec<SourceChange>,
+    /// Schemas whose source to remove, with the tables discovered in it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove_sources: Vec<String>,
+}
+
+/// A change of the options of one table, or of all tables and sources of a schema or share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Alteration {
+    /// Schema name; omit it for the whole share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema: Option<String>,
+    /// Table name; omit it for the whole schema. A discovered table that is named here no longer follows its source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The options that change.
+    pub options: TableOptionsView,
+    /// Patterns to add to the exclusions of sources.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+    /// Patterns to remove from the exclusions of sources.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unexclude: Vec<String>,
+}
+
+/// A volume to add to a schema, which is created if necessary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct VolumeChange {
+    /// Schema name.
+    pub schema: String,
+    /// The name that recipients see.
+    pub name: String,
+    /// Bucket name.
+    pub bucket: String,
+    /// Path in the bucket.
+    pub location: String,
+}
+
+/// A source for a schema, which is created if necessary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SourceChange {
+    /// Schema name.
+    pub schema: String,
+    /// The namespace or prefix.
+    pub source: SourceView,
 }

@@ -36,6 +36,18 @@ impl AdminError {
         self
     }
 
+    /// Names what the message is about.
+    #[must_use]
+    pub(crate) fn about(mut self, subject: &str) -> Self {
+        self.body.message = format!("{subject}: {}", self.body.message);
+        self
+    }
+
+    /// Whether a command was refused because what it was based on has changed.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.body.code == "Changed"
+    }
+
     /// What is sent.
     pub fn body(&self) -> &ErrorBody {
         &self.body
@@ -130,6 +142,12 @@ impl AdminError {
             ErrorClass::NotImplemented => StatusCode::NOT_IMPLEMENTED,
             ErrorClass::Corruption | ErrorClass::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
+    }
+}
+
+impl HasClass for AdminError {
+    fn class(&self) -> ErrorClass {
+        self.class
     }
 }
 

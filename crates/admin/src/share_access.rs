@@ -1,15 +1,18 @@
 //! Whoever adds a table to a share, or issues a token for one, must be allowed to read all of that table themselves.
 
 use crate::error::AdminError;
+use crate::shares::source::{is_delta, place};
+use crate::shares::terms::parse_folder;
 use lakeport_gateway::{Caller, Context, Denied, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Share, TableLocations, TableSource, limits::TABLES_PER_SHARE_MAX,
+    ControlView, IcebergSource, SchemaSource, Share, TableLocations, TableOptions, TableSource,
+    limits::TABLES_PER_SHARE_MAX,
 };
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
-/// Checks that the caller may read every table of a share.
+/// Checks that the caller may read every table, volume, namespace and prefix of a share.
 pub(crate) async fn may_read_share(
     caller: &Caller,
     view: &ControlView,
@@ -20,7 +23,126 @@ pub(crate) async fn may_read_share(
         for table in view.tables_of_schema(share.id, &schema.name, None, n_max)? {
             let name = format!("{}.{}", table.schema, table.name);
             may_read_table(caller, view, &name, &table.source).await?;
+            may_read_allowed(caller, &name, &table.options).await?;
         }
+        for volume in view.volumes_of_schema(share.id, &schema.name, None, n_max)? {
+            let what = format!("volume '{}.{}'", volume.schema, volume.name);
+            may_read_folder(caller, &what, &volume.bucket, &volume.location).await?;
+        }
+        if let Some(source) = &schema.source {
+            may_read_source(caller, source).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the caller may read the allowed locations of a shallow clone.
+pub(crate) async fn may_read_allowed(
+    caller: &Caller,
+    name: &str,
+    options: &TableOptions,
+) -> Result<(), AdminError> {
+    for url in &options.allowed_locations {
+        let (bucket, prefix) = parse_folder(url)?;
+        let may = caller
+            .authorize_also(Action::GetObject, &Resource::folder(bucket, prefix))
+            .await;
+        may.map_err(|denied| refusal(name, denied))?;
+    }
+    Ok(())
+}
+
+/// Checks that the caller may list and read all of a folder.
+pub(crate) async fn may_read_folder(
+    caller: &Caller,
+    what: &str,
+    bucket: &str,
+    key: &str,
+) -> Result<(), AdminError> {
+    let remedy = "ask an administrator for s3:GetObject and s3:ListBucket on the whole folder, with no Deny on any part of it";
+    let refuse = |denied| {
+        forbidden(
+            denied,
+            &format!("sharing {what} needs permission to read all of it"),
+            remedy,
+        )
+    };
+    let files = Resource::folder(bucket, key);
+    caller
+        .authorize_also(Action::GetObject, &files)
+        .await
+        .map_err(refuse)?;
+    may_list(caller, bucket, key).await.map_err(refuse)
+}
+
+/// Checks that the caller may read every table that a namespace or prefix has or may get.
+pub(crate) async fn may_read_source(
+    caller: &Caller,
+    source: &SchemaSource,
+) -> Result<(), AdminError> {
+    let place = place(source);
+    if let Some(options) = &source.options {
+        may_read_allowed(caller, &place, options).await?;
+    }
+    if is_delta(source) {
+        return may_read_folder(caller, &place, &source.bucket, &source.prefix).await;
+    }
+    let remedy = "ask an administrator for s3tables:GetTableData on all tables of the namespace, or s3:GetObject on the \
+                  whole warehouse, with no Deny that could apply to one of them; or share single tables";
+    let why = format!(
+        "sharing namespace {place} needs permission to read every table that it has or gets"
+    );
+    let refuse = |denied| forbidden(denied, &why, remedy);
+    // A table of the namespace can have files anywhere in the warehouse.
+    let (tables, files) = (
+        Resource::Table {
+            warehouse: source.bucket.clone(),
+            uuid: Uuid::nil(),
+        },
+        Resource::folder(&source.bucket, ""),
+    );
+    let context = Context {
+        namespace: Some(source.namespace.clone()),
+        ..caller.context()
+    };
+    for action in [Action::GetTable, Action::GetTableData] {
+        caller
+            .refuse_if_denied(action, &tables, &context)
+            .map_err(refuse)?;
+    }
+    caller
+        .refuse_if_denied(Action::GetObject, &files, &caller.context())
+        .map_err(refuse)?;
+    if caller
+        .authorize_in(Action::GetTableData, &tables, &context)
+        .await
+        .is_ok()
+    {
+        return Ok(());
+    }
+    caller
+        .authorize_also(Action::GetObject, &files)
+        .await
+        .map_err(refuse)
+}
+
+/// Maintenance writes to a table, and delete protection blocks its writers: setting either needs permission to write there.
+pub(crate) async fn may_write(
+    caller: &Caller,
+    (bucket, key): (&str, &str),
+    old: &TableOptions,
+    new: &TableOptions,
+) -> Result<(), AdminError> {
+    let interval = new.maintenance_interval_secs;
+    if (new.delete_protection && !old.delete_protection)
+        || (interval > 0 && interval != old.maintenance_interval_secs)
+    {
+        let why = "maintenance and delete protection need permission to write to the table";
+        let remedy = "ask an administrator for s3:PutObject on the table's whole folder";
+        let may = caller
+            .authorize_also(Action::PutObject, &Resource::folder(bucket, key))
+            .await;
+        may.map_err(|denied| forbidden(denied, why, remedy))?;
     }
     Ok(())
 }
@@ -101,13 +223,20 @@ fn iceberg_files(
 }
 
 fn refusal(name: &str, denied: Denied) -> AdminError {
+    let why = format!("sharing table '{name}' needs permission to read all of it");
+    let remedy = "ask an administrator for s3:GetObject on the table's whole folder (s3tables:GetTableData for an Iceberg \
+                  table), with no Deny on any part of it";
+    forbidden(denied, &why, remedy)
+}
+
+fn forbidden(denied: Denied, why: &str, remedy: &str) -> AdminError {
     if denied.is_unavailable {
         return denied.into();
     }
-    let message =
-        format!("{denied}, and sharing table '{name}' needs permission to read all of it");
-    AdminError::new(ErrorClass::Forbidden, "AccessDenied", message).with_remedy(
-        "ask an administrator for s3:GetObject on the table's whole folder (s3tables:GetTableData for an Iceberg \
-         table), with no Deny on any part of it",
+    AdminError::new(
+        ErrorClass::Forbidden,
+        "AccessDenied",
+        format!("{denied}, and {why}"),
     )
+    .with_remedy(remedy)
 }

@@ -1,91 +1,125 @@
 //! Finds and reads a table before it is shared: a wrong name is said to the person who typed it.
 
 use crate::error::AdminError;
-use lakeport_admin_api::{TableChange, TableCheckView, TableRef};
-use lakeport_metadata::control::{ControlView, IcebergSource, SHARED_BY_UUID, TableSource};
-use lakeport_proto::control::{DeltaSource, new_table};
+use crate::shares::terms::Terms;
+use bytes::Bytes;
+use lakeport_admin_api::{TableCheckView, TableRef};
+use lakeport_metadata::control::{
+    ControlView, IcebergSource, SHARED_BY_UUID, TableOptions, TableSource,
+};
+use lakeport_proto::control::{DeltaSource, NewTable, new_table};
 use lakeport_tables::{At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place};
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// A table that is to be shared.
-pub(crate) enum Source {
-    Delta(Place),
-    Iceberg {
-        source: IcebergSource,
-        place: Place,
-        state: Box<IcebergState>,
-    },
+pub(crate) struct Source {
+    schema: String,
+    name: String,
+    /// As the share will have it.
+    pub(crate) table: TableSource,
+    /// Where its files are.
+    pub(crate) place: Place,
+    /// The latest version of an Iceberg table.
+    state: Option<Box<IcebergState>>,
+}
+
+/// The table that a request names.
+pub(crate) fn requested(table: &TableRef) -> Result<TableSource, AdminError> {
+    match table {
+        TableRef::Delta { bucket, location } => Ok(TableSource::Delta {
+            bucket: bucket.clone(),
+            location: location.trim_matches('/').to_owned(),
+        }),
+        TableRef::Uniform {
+            warehouse,
+            namespace,
+            table,
+            leave_out_columns,
+        } => Ok(TableSource::Uniform(IcebergSource {
+            warehouse: warehouse.clone(),
+            namespace: namespace.split('.').map(str::to_owned).collect(),
+            table: table.clone(),
+            uuid: None,
+            leave_out_columns: *leave_out_columns,
+            // It is the table that has the name now, however new.
+            shared_revision: u64::MAX,
+        })),
+        TableRef::Other(source_type) => {
+            let message =
+                format!("unknown sourceType '{source_type}': expected 'delta' or 'uniform'");
+            Err(AdminError::invalid(message))
+        }
+    }
 }
 
 impl Source {
-    /// Finds out where a table lies. Whether a Delta table is there is seen when it is read.
-    pub(crate) fn find(view: &ControlView, change: &TableChange) -> Result<Self, AdminError> {
-        let mut source = match &change.table.source {
-            TableRef::Delta { bucket, location } => {
-                return Ok(Self::Delta(Place::new(bucket, location)));
+    /// Finds out where a table is. Whether a Delta table is there is seen when it is read.
+    pub(crate) fn find(
+        view: &ControlView,
+        schema: &str,
+        name: &str,
+        mut table: TableSource,
+    ) -> Result<Self, AdminError> {
+        let (place, state) = match &mut table {
+            TableSource::Delta { bucket, location } => {
+                (Place::new(bucket.as_str(), location), None)
             }
-            TableRef::Uniform {
-                warehouse,
-                namespace,
-                table,
-                leave_out_columns,
-            } => IcebergSource {
-                warehouse: warehouse.clone(),
-                namespace: namespace.split('.').map(str::to_owned).collect(),
-                table: table.clone(),
-                uuid: None,
-                leave_out_columns: *leave_out_columns,
-                // It is the table that has the name now, however new.
-                shared_revision: u64::MAX,
-            },
-            TableRef::Other(source_type) => {
-                let message =
-                    format!("unknown sourceType '{source_type}': expected 'delta' or 'uniform'");
-                return Err(AdminError::invalid(message));
+            TableSource::Uniform(source) => {
+                let in_catalog = source.to_string();
+                let absent = || Error::NotATable {
+                    table: in_catalog.clone(),
+                };
+                let found = CatalogTable::find(view, source)
+                    .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
+                let found = found.and_then(|state| Ok((state.place()?, state)));
+                let (place, state) = found.map_err(|error| {
+                    unreadable((schema, name), Some(&*source), &in_catalog, &error)
+                })?;
+                // A node of an older version would read past it. Once there is none, the store finds it out itself.
+                let cluster = view.cluster()?;
+                let is_known =
+                    cluster.is_some_and(|cluster| cluster.feature_level >= SHARED_BY_UUID);
+                source.uuid = is_known.then_some(state.uuid);
+                (place, Some(Box::new(state)))
             }
         };
-        let name = source.to_string();
-        let absent = || Error::NotATable {
-            table: name.clone(),
-        };
-        let found = CatalogTable::find(view, &source)
-            .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
-        let found = found.and_then(|state| Ok((state.place()?, state)));
-        let (place, state) = found.map_err(|error| unreadable(change, &name, &error))?;
-        // A node of an older version would read past it. Once there is none, the store finds it out itself.
-        let cluster = view.cluster()?;
-        let is_known = cluster.is_some_and(|cluster| cluster.feature_level >= SHARED_BY_UUID);
-        source.uuid = is_known.then_some(state.uuid);
-        Ok(Self::Iceberg {
+        Ok(Self {
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            table,
             place,
-            state: Box::new(state),
-            source,
+            state,
         })
     }
 
-    /// Where its files are.
-    pub(crate) fn place(&self) -> &Place {
-        match self {
-            Self::Delta(place) | Self::Iceberg { place, .. } => place,
-        }
-    }
-
-    /// Opens the latest version and looks at its files as a query would, and says for whom it is
-    /// readable.
+    /// Opens the latest version and looks at its files as a query would, and says for whom it is readable. Validates
+    /// the columns and filters of `options`, and binds them to the table's schema unless they are bound already.
     pub(crate) async fn check(
         &self,
         reader: &Arc<TableReader>,
-        change: &TableChange,
+        options: &mut TableOptions,
     ) -> Result<TableCheckView, AdminError> {
-        let report = match self {
-            Self::Delta(place) => reader.check(place).await,
-            Self::Iceberg { state, .. } => reader.check_iceberg(state).await,
+        let report = if needs_view(options) {
+            return Err(AdminError::invalid(
+                "filters and rewriting are not supported yet",
+            ));
+        } else if let Some(state) = &self.state {
+            reader.check_iceberg(state).await
+        } else {
+            let place = self.place.clone();
+            reader.check(&place).await
         };
-        let place = format!("s3://{}", self.place());
-        let report = report.map_err(|error| unreadable(change, &place, &error))?;
+        let iceberg = match &self.table {
+            TableSource::Uniform(source) => Some(source),
+            TableSource::Delta { .. } => None,
+        };
+        let place = format!("s3://{}", self.place);
+        let report = report
+            .map_err(|error| unreadable((&self.schema, &self.name), iceberg, &place, &error))?;
         Ok(TableCheckView {
-            table: name_of(change),
+            table: format!("{}.{}", self.schema, self.name),
             version: report.version,
             parquet_clients: report.readable_as_parquet,
             delta_clients: report.readable_as_delta,
@@ -93,58 +127,71 @@ impl Source {
         })
     }
 
-    /// As a share would have it now.
-    pub(crate) fn shared(&self) -> TableSource {
-        match self {
-            Self::Delta(place) => TableSource::Delta {
-                bucket: place.bucket.clone(),
-                location: place.prefix.clone(),
-            },
-            Self::Iceberg { source, .. } => TableSource::Uniform(source.clone()),
-        }
-    }
-
-    /// As it stands in a share.
-    pub(crate) fn into_row(self) -> new_table::Source {
-        match self {
-            Self::Delta(place) => new_table::Source::Delta(DeltaSource {
-                bucket: place.bucket,
-                location: place.prefix,
-            }),
-            Self::Iceberg { source, .. } => new_table::Source::Uniform(source.into()),
-        }
+    /// The part of a command that adds it to a share.
+    pub(crate) fn into_row(self, id: Uuid, terms: &Terms) -> NewTable {
+        new_row(id, self.schema, self.name, self.table, terms)
     }
 }
 
-fn name_of(change: &TableChange) -> String {
-    format!("{}.{}", change.schema, change.table.name)
+pub(crate) fn new_row(
+    id: Uuid,
+    schema: String,
+    name: String,
+    table: TableSource,
+    terms: &Terms,
+) -> NewTable {
+    let source = match table {
+        TableSource::Delta { bucket, location } => {
+            new_table::Source::Delta(DeltaSource { bucket, location })
+        }
+        TableSource::Uniform(source) => new_table::Source::Uniform(source.into()),
+    };
+    NewTable {
+        table_id: Bytes::copy_from_slice(id.as_bytes()),
+        schema,
+        name,
+        source: Some(source),
+        history: terms.history,
+        start_version: terms.start_version,
+        options: terms.stored_options(),
+        ..NewTable::default()
+    }
 }
 
-fn unreadable(change: &TableChange, place: &str, error: &Error) -> AdminError {
-    let name = name_of(change);
-    let message = format!("table '{name}' at {place} can't be read: {error}");
+fn unreadable(
+    (schema, name): (&str, &str),
+    iceberg: Option<&IcebergSource>,
+    place: &str,
+    error: &Error,
+) -> AdminError {
+    let message = format!("table '{schema}.{name}' at {place} can't be read: {error}");
     match error.class() {
         ErrorClass::Unavailable | ErrorClass::Throttled => {
             AdminError::new(ErrorClass::Unavailable, "Unavailable", message)
         }
         ErrorClass::NotFound => AdminError::new(ErrorClass::NotFound, "NoSuchTable", message)
-            .with_remedy(match change.table.source {
-                TableRef::Delta { .. } => {
-                    "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder"
-                }
-                TableRef::Uniform { .. } | TableRef::Other(_) => {
-                    "the spec is NAME:uniform:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog"
-                }
+            .with_remedy(match iceberg {
+                None => "the spec is NAME:delta:BUCKET:PATH, where PATH contains the _delta_log folder",
+                Some(_) => "the spec is NAME:uniform:WAREHOUSE:NAMESPACE:TABLE, with the names used in the catalog",
             }),
         class => {
             let refusal = AdminError::new(class, "TableUnreadable", message);
-            match error {
-                Error::UnreadableColumns { .. } => refusal.with_remedy(format!(
-                    "to share it without these columns, use \"{}:readable\"",
-                    change.table.spec()
+            match (error, iceberg) {
+                (Error::UnreadableColumns { .. }, Some(source)) => refusal.with_remedy(format!(
+                    "to share it without these columns, use \"{name}:uniform:{}:{}:{}:readable\"",
+                    source.warehouse,
+                    source.namespace.join("."),
+                    source.table
                 )),
+                (Error::OutsidePath { .. }, None) => refusal.with_remedy(
+                    "if it is a shallow clone, allow the folder of its source table with --allowed-location s3://BUCKET/PATH",
+                ),
                 _ => refusal,
             }
         }
     }
+}
+
+pub(crate) fn needs_view(o: &TableOptions) -> bool {
+    o.rewrite || !o.columns.is_empty() || !o.row_filter.is_empty() || !o.partition_filter.is_empty()
 }

@@ -1,17 +1,26 @@
 //! `lakeport table share`: make, change, show and remove shares.
 
+mod options;
+
 use crate::share_text::{check_lines, info_text, removed_lines};
-use crate::table_spec::{parse_add, parse_remove, parse_table};
+use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{parse_alias, parse_share};
 use crate::{ClientError, Context, token};
 use clap::{Args, Subcommand};
-use lakeport_admin_api::{self as api, SchemaView, ShareChange, ShareView};
+use lakeport_admin_api::{
+    self as api, Alteration, SchemaView, ShareChange, ShareView, SourceChange, TableChange,
+    VolumeChange,
+};
+use options::OptionArgs;
 use serde_json::json;
 
 /// What is written for a table that is to be shared.
 const TABLE_SPECS: &str = "TABLE-SPEC is one of these; NAME is what recipients see:
   NAME:delta:BUCKET:PATH                  a Delta table at a path of a bucket
   NAME:uniform:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table of the catalog
+  *:delta:BUCKET:PREFIX                   all Delta tables directly under a prefix, including future ones
+  *:uniform:WAREHOUSE:NAMESPACE           all Iceberg tables of a namespace, including future ones
+  NAME:volume:BUCKET:PATH                 a volume: a folder of any files
 Append :readable to share an Iceberg table without the columns whose types recipients can't read.";
 
 /// Shares of tables over Delta Sharing
@@ -28,10 +37,16 @@ pub(crate) struct ShareArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a share with one table, after checking that the table is readable
-    Create(CreateArgs),
-    /// Add or remove tables, or change the description, atomically
-    Update(UpdateArgs),
+    /// Create a share with a table, volume, namespace or prefix, after checking that it is readable
+    Create(Box<CreateArgs>),
+    /// Add or remove tables, or change their options or the description, atomically
+    Update(Box<UpdateArgs>),
+    /// Look for new and dropped tables in a share's namespaces and prefixes now
+    #[command(
+        override_usage = "lakeport table share sync ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport table share sync here/analytics-share"
+    )]
+    Sync(NameArgs),
     /// Show a share with its schemas and tables
     #[command(
         visible_alias = "show",
@@ -61,11 +76,14 @@ enum Verb {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share create ALIAS/SHARE SCHEMA TABLE-SPEC [--description TEXT]",
+    override_usage = "lakeport table share create ALIAS/SHARE SCHEMA TABLE-SPEC [OPTIONS]",
     before_help = "Examples:
   lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\" \\
       --description \"Analytics for current employees\"
-  lakeport table share create here/sales emea \"customer:uniform:lake:tpch:customer\"",
+  lakeport table share create here/sales emea \"customer:uniform:lake:tpch:customer\" --history off
+  lakeport table share create here/acme emea \"orders:delta:analytics:orders/\" \\
+      --columns id,amount --row-filter \"customer = 'Acme'\"
+  lakeport table share create here/tpch tpch \"*:iceberg:lake:tpch\" --exclude \"tmp_*\"",
     after_help = TABLE_SPECS
 )]
 struct CreateArgs {
@@ -75,14 +93,18 @@ struct CreateArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    #[command(flatten)]
+    options: OptionArgs,
 }
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table share update ALIAS/SHARE [--add ...] [--remove ...] [--description TEXT]",
+    override_usage = "lakeport table share update ALIAS/SHARE [--add ...] [--remove ...] [--table ...] [OPTIONS]",
     before_help = "Examples:
   lakeport table share update here/test --add \"HR:sales:delta:analytics:sales/\"
   lakeport table share update here/test --remove \"HR/sales,tpch/orders\"
+  lakeport table share update here/test --history off
+  lakeport table share update here/test --table HR/employees --history on --start-version current
   lakeport table share update here/test --description \"\"",
     after_help = TABLE_SPECS
 )]
@@ -93,12 +115,21 @@ struct UpdateArgs {
     /// Table to add, as SCHEMA:TABLE-SPEC (repeatable)
     #[arg(long, value_name = "SCHEMA:TABLE-SPEC")]
     add: Vec<String>,
-    /// Tables to remove, as SCHEMA/TABLE[,SCHEMA/TABLE...] (repeatable)
+    /// Tables or volumes to remove, as SCHEMA/NAME[,SCHEMA/NAME...]; SCHEMA/* removes a namespace or prefix (repeatable)
     #[arg(long, value_name = "SCHEMA/TABLE")]
     remove: Vec<String>,
     /// A new description; "" clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Tables to apply the table options to, besides the added ones; SCHEMA/* for a whole schema (repeatable). Without
+    /// --table and --add, the options apply to the whole share
+    #[arg(long, value_name = "SCHEMA/TABLE")]
+    table: Vec<String>,
+    #[command(flatten)]
+    options: OptionArgs,
+    /// Remove a pattern that --exclude added (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    unexclude: Vec<String>,
 }
 
 #[derive(Args)]
@@ -110,8 +141,22 @@ struct NameArgs {
 
 pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
-        Verb::Create(args) => create(args, context).await,
-        Verb::Update(args) => update(args, context).await,
+        Verb::Create(args) => create(*args, context).await,
+        Verb::Update(args) => update(*args, context).await,
+        Verb::Sync(args) => {
+            let (name, _) = parse_share(&args.words, 0, "table share sync ALIAS/SHARE")?;
+            let share = context
+                .api(&name.alias)?
+                .call(&api::SYNC_SHARE, [&name.share], &())
+                .await?;
+            say_checks(&share, context);
+            let n_tables: usize = share.schemas.iter().map(|schema| schema.tables.len()).sum();
+            context.out.done(
+                "Share",
+                &share,
+                &format!("Share '{}' has {n_tables} tables.", share.name),
+            )
+        }
         Verb::Info(args) => {
             let (name, _) = parse_share(&args.words, 0, "table share info ALIAS/SHARE")?;
             let share = context
@@ -149,22 +194,48 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
             format!("write {form}"),
         ));
     };
-    let table = parse_table(spec)?;
-    let schema = SchemaView {
+    let (spec, options) = (parse_spec(spec)?, args.options.options());
+    let has_options = !options.is_empty();
+    let is_known_to_all = matches!(spec, Spec::Table(_)) && !has_options;
+    if !matches!(spec, Spec::Source(_)) && !args.options.exclude.is_empty() {
+        return Err(exclusion_without_source());
+    }
+    let mut schema = SchemaView {
         name: schema.clone(),
-        description: String::new(),
-        tables: vec![table],
+        ..SchemaView::default()
     };
+    match spec {
+        Spec::Table(table) => schema.tables.push(api::TableView { options, ..table }),
+        Spec::Volume(_) if has_options => return Err(options_without_table()),
+        Spec::Volume(volume) => schema.volumes.push(volume),
+        Spec::Source(source) => {
+            let exclude = args.options.exclude;
+            schema.source = Some(api::SourceView {
+                exclude,
+                options,
+                ..source
+            });
+        }
+    }
     let request = ShareView {
         name: name.share,
         description: args.description.unwrap_or_default(),
         schemas: vec![schema],
         ..ShareView::default()
     };
-    let share = context
-        .api(&name.alias)?
-        .call(&api::CREATE_SHARE, [], &request)
-        .await?;
+    let store = context.api(&name.alias)?;
+    let share = store.call(&api::CREATE_SHARE, [], &request).await?;
+    // An older server ignores the new fields, and sends no notes. The share has no recipient yet.
+    if !is_known_to_all && share.notes.is_empty() {
+        store.call(&api::DELETE_SHARE, [&share.name], &()).await?;
+        return Err(ClientError::Refused {
+            status: 501,
+            code: "NotImplemented".to_owned(),
+            message: "the server is too old for table options, volumes, namespaces and prefixes"
+                .to_owned(),
+            remedy: "upgrade every node first; the share was not created".to_owned(),
+        });
+    }
     say_checks(&share, context);
     context
         .out
@@ -173,18 +244,9 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
 
 async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
     let (name, _) = parse_share(&args.words, 0, "table share update ALIAS/SHARE ...")?;
-    let change = ShareChange {
-        based_on: None,
-        description: args.description,
-        add: args
-            .add
-            .iter()
-            .map(|text| parse_add(text))
-            .collect::<Result<_, _>>()?,
-        remove: parse_remove(&args.remove)?,
-    };
+    let change = change_of(args)?;
     if change == ShareChange::default() {
-        let remedy = "pass --add, --remove or --description";
+        let remedy = "pass --add, --remove, --description, or a table option such as --history";
         return Err(ClientError::usage("nothing to change", remedy));
     }
     let share = context
@@ -195,6 +257,100 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
     context
         .out
         .done("Share", &share, &format!("Share '{}' updated.", share.name))
+}
+
+/// Options go in `alter` even for added tables: an older server refuses that field, but would ignore a table's `options`.
+fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
+    let mut change = ShareChange {
+        description: args.description,
+        ..ShareChange::default()
+    };
+    for name in parse_names("--remove", &args.remove)? {
+        match name.strip_suffix("/*") {
+            Some(schema) => change.remove_sources.push(schema.to_owned()),
+            None => change.remove.push(name),
+        }
+    }
+    let all = Alteration {
+        options: args.options.options(),
+        exclude: args.options.exclude,
+        unexclude: args.unexclude,
+        ..Alteration::default()
+    };
+    let of = |schema: &str, name: &str| Alteration {
+        schema: Some(schema.to_owned()),
+        name: (name != "*").then(|| name.to_owned()),
+        ..all.clone()
+    };
+    for text in &args.add {
+        match parse_add(text)? {
+            (schema, Spec::Table(table)) => {
+                change.alter.push(Alteration {
+                    exclude: Vec::new(),
+                    ..of(&schema, &table.name)
+                });
+                change.add.push(TableChange { schema, table });
+            }
+            (
+                schema,
+                Spec::Volume(api::VolumeView {
+                    name,
+                    bucket,
+                    location,
+                    ..
+                }),
+            ) => {
+                change.add_volumes.push(VolumeChange {
+                    schema,
+                    name,
+                    bucket,
+                    location,
+                });
+            }
+            (schema, Spec::Source(mut source)) => {
+                (source.options, source.exclude) = (all.options.clone(), all.exclude.clone());
+                change.add_sources.push(SourceChange { schema, source });
+            }
+        }
+    }
+    for name in parse_names("--table", &args.table)? {
+        change
+            .alter
+            .extend(name.split_once('/').map(|(schema, name)| of(schema, name)));
+    }
+    if all == Alteration::default() {
+        if !args.table.is_empty() {
+            return Err(ClientError::usage(
+                "--table has no option to apply",
+                "pass a table option such as --history",
+            ));
+        }
+        change.alter.clear();
+    } else if args.add.is_empty() && args.table.is_empty() {
+        change.alter.push(all);
+    } else if args.table.is_empty() {
+        if !all.unexclude.is_empty() || (!all.exclude.is_empty() && change.add_sources.is_empty()) {
+            return Err(exclusion_without_source());
+        }
+        if change.add.is_empty() && change.add_sources.is_empty() {
+            return Err(options_without_table());
+        }
+    }
+    Ok(change)
+}
+
+fn exclusion_without_source() -> ClientError {
+    ClientError::usage(
+        "exclusions apply to a whole namespace or prefix",
+        "use the spec \"*:iceberg:WAREHOUSE:NAMESPACE\" or \"*:delta:BUCKET:PREFIX\", or name a shared one with --table \"SCHEMA/*\"",
+    )
+}
+
+fn options_without_table() -> ClientError {
+    ClientError::usage(
+        "table options do not apply to a volume, which shares its whole folder",
+        "omit them",
+    )
 }
 
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
@@ -232,6 +388,17 @@ fn say_checks(share: &ShareView, context: &Context) {
         context.out.note(&line);
         for warning in warnings {
             context.out.warning(&warning);
+        }
+    }
+    for note in &share.notes {
+        context.out.note(note);
+    }
+    for schema in &share.schemas {
+        for table in &schema.skipped {
+            context.out.warning(&format!(
+                "{}: {:?} is not shared: {}",
+                schema.name, table.name, table.reason
+            ));
         }
     }
 }

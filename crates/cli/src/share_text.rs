@@ -1,7 +1,9 @@
 //! Shares and the checks of their tables as text. Words and order are AIStor's, so that what
 //! people know, and what scripts look for, stays true.
 
-use lakeport_admin_api::{ShareView, TableCheckView, TableRef, TableView};
+use lakeport_admin_api::{
+    SchemaView, ShareView, TableCheckView, TableOptionsView, TableRef, TableView,
+};
 
 /// What `share info` prints.
 pub(crate) fn info_text(share: &ShareView) -> String {
@@ -28,16 +30,89 @@ pub(crate) fn info_text(share: &ShareView) -> String {
             schema.name,
             schema.tables.len()
         ));
-        for (twig, stem, table) in branches(&schema.tables) {
-            let (kind, fields) = described(table);
-            lines.push(format!("{trunk}{twig}{} [{kind}]", table.name));
+        for (twig, stem, (title, fields)) in branches(&entries(schema)) {
+            lines.push(format!("{trunk}{twig}{title}"));
             lines.extend(fields.iter().map(|(k, v)| format!("{trunk}{stem}{k}: {v}")));
-            if table.removed {
-                lines.push(format!("{trunk}{stem}Removed: recipients can't read it"));
-            }
         }
     }
     lines.join("\n")
+}
+
+type Fields = Vec<(&'static str, String)>;
+
+/// The source, tables and volumes of a schema, each with a title.
+fn entries(schema: &SchemaView) -> Vec<(String, Fields)> {
+    let mut entries = Vec::new();
+    if let Some(source) = &schema.source {
+        let mut fields = Fields::new();
+        fields.extend(source.delta.clone().map(|url| ("Prefix", url)));
+        if let Some(iceberg) = &source.iceberg {
+            fields.push(("Warehouse", iceberg.warehouse.clone()));
+            fields.push(("Namespace", iceberg.namespace.clone()));
+        }
+        if !source.exclude.is_empty() {
+            fields.push(("Exclude", source.exclude.join(", ")));
+        }
+        fields.extend(option_fields(&source.options));
+        fields.extend(
+            schema
+                .skipped
+                .iter()
+                .map(|table| ("Skipped", format!("{:?}: {}", table.name, table.reason))),
+        );
+        entries.push(("* [all tables]".to_owned(), fields));
+    }
+    for table in &schema.tables {
+        let (kind, fields) = described(table);
+        let mut fields: Fields = fields.into_iter().map(|(k, v)| (k, v.to_owned())).collect();
+        fields.extend(option_fields(&table.options));
+        if table.discovered {
+            fields.push(("Discovered", "yes".to_owned()));
+        }
+        fields.extend(table.closed.clone().map(|why| ("Closed", why)));
+        if table.removed {
+            fields.push(("Removed", "recipients can't read it".to_owned()));
+        }
+        entries.push((format!("{} [{kind}]", table.name), fields));
+    }
+    for volume in &schema.volumes {
+        let fields = vec![
+            ("Bucket", volume.bucket.clone()),
+            ("Location", volume.location.clone()),
+        ];
+        entries.push((format!("{} [Volume]", volume.name), fields));
+    }
+    entries
+}
+
+fn option_fields(options: &TableOptionsView) -> Fields {
+    let switch = |value: Option<bool>| value.map(|on| if on { "on" } else { "off" }.to_owned());
+    let list = |values: &Option<Vec<String>>| values.as_ref().map(|values| values.join(", "));
+    let fields = [
+        ("History", switch(options.history)),
+        (
+            "Start version",
+            options.start_version.map(|start| start.to_string()),
+        ),
+        ("Rewrite", switch(options.rewrite)),
+        ("Columns", list(&options.columns)),
+        ("Row filter", options.row_filter.clone()),
+        ("Partition filter", options.partition_filter.clone()),
+        ("Allowed locations", list(&options.allowed_locations)),
+        ("Directory access", switch(options.directory_access)),
+        ("Delete protection", switch(options.delete_protection)),
+        (
+            "Maintenance",
+            options
+                .maintenance
+                .as_ref()
+                .map(|interval| format!("every {interval}")),
+        ),
+    ];
+    fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
 }
 
 /// Each item with what stands before it, and before what belongs to it.
@@ -80,15 +155,26 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
 /// What to do about tables of a share that were removed from the catalog.
 pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
     let tables = share.schemas.iter().flat_map(|schema| {
-        let tables = schema.tables.iter().filter(|table| table.removed);
+        let tables = schema
+            .tables
+            .iter()
+            .filter(|table| table.removed && !table.discovered);
         tables.map(move |table| (&schema.name, table))
     });
     let line = |(schema, table): (&String, &TableView)| {
         let (name, spec) = (&table.name, table.spec());
+        let plain = TableOptionsView {
+            history: Some(true),
+            ..TableOptionsView::default()
+        };
+        let repeat = match table.options.without(&plain).is_empty() {
+            true => "",
+            false => " With --add, also pass its options again: they are not kept.",
+        };
         format!(
             "{schema}.{name} was removed from the catalog. To share the table that now has this name:\n  \
              lakeport table share update {alias}/{} --remove \"{schema}/{name}\" --add \"{schema}:{spec}\"\n\
-             Omit --add to only remove it from the share.",
+             Omit --add to only remove it from the share.{repeat}",
             share.name
         )
     };
@@ -135,15 +221,9 @@ fn is_iceberg(share: &ShareView, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lakeport_admin_api::SchemaView;
 
     fn table(name: &str, source: TableRef) -> TableView {
-        TableView {
-            id: String::new(),
-            name: name.into(),
-            source,
-            removed: false,
-        }
+        TableView::new(name, source)
     }
 
     fn orders() -> TableView {
@@ -167,8 +247,8 @@ mod tests {
     fn schema(name: &str, tables: Vec<TableView>) -> SchemaView {
         SchemaView {
             name: name.into(),
-            description: String::new(),
             tables,
+            ..SchemaView::default()
         }
     }
 
@@ -181,7 +261,7 @@ mod tests {
             created_at: "2026-01-25T23:52:59Z".into(),
             updated_at: "2026-01-25T23:53:57Z".into(),
             revision: 2,
-            checks: Vec::new(),
+            ..ShareView::default()
         }
     }
 

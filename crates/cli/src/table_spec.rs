@@ -3,7 +3,11 @@
 //! ```text
 //! TABLE-SPEC = NAME ":delta:"   BUCKET ":" PATH
 //!            | NAME ":uniform:" WAREHOUSE ":" NAMESPACE ":" TABLE [ ":readable" ]
-//! --add        SCHEMA ":" TABLE-SPEC
+//! SPEC       = TABLE-SPEC
+//!            | "*:delta:"   BUCKET ":" PREFIX
+//!            | "*:uniform:" WAREHOUSE ":" NAMESPACE
+//!            | NAME ":volume:" BUCKET ":" PATH
+//! --add        SCHEMA ":" SPEC
 //! --remove     SCHEMA "/" NAME { "," SCHEMA "/" NAME }
 //! ```
 //!
@@ -11,13 +15,73 @@
 //! columns of an Iceberg table are shared that recipients can read. Whether names are allowed, and whether the table is there, is for the server to say.
 
 use crate::error::ClientError;
-use lakeport_admin_api::{TableChange, TableRef, TableView};
+use lakeport_admin_api::{NamespaceRef, SourceView, TableRef, TableView, VolumeView};
 
 const FORMS: &str = "write NAME:delta:BUCKET:PATH, such as \"employees:delta:analytics:employees/\", \
                      or NAME:uniform:WAREHOUSE:NAMESPACE:TABLE";
 
+/// What a SPEC names.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Spec {
+    Table(TableView),
+    Volume(VolumeView),
+    /// All tables of a namespace or prefix.
+    Source(SourceView),
+}
+
+/// Reads a SPEC.
+pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
+    let wrong = |form: &str| {
+        ClientError::usage(
+            format!("'{spec}': a field is missing or empty"),
+            format!("write {form}"),
+        )
+    };
+    let fields: Vec<&str> = spec.splitn(4, ':').collect();
+    match fields[..] {
+        // A whole bucket is written with the path `/`, so that an empty shell variable does not share it.
+        [name, "volume", bucket, path]
+            if !name.is_empty() && !bucket.is_empty() && !path.is_empty() =>
+        {
+            Ok(Spec::Volume(VolumeView {
+                id: String::new(),
+                name: name.to_owned(),
+                bucket: bucket.to_owned(),
+                location: path.to_owned(),
+            }))
+        }
+        [_, "volume", ..] => Err(wrong(
+            "NAME:volume:BUCKET:PATH, with the path / for a whole bucket",
+        )),
+        ["*", "delta", bucket, prefix]
+            if !bucket.is_empty() && !bucket.contains('/') && !prefix.is_empty() =>
+        {
+            Ok(Spec::Source(SourceView {
+                delta: Some(format!("s3://{bucket}/{prefix}")),
+                ..SourceView::default()
+            }))
+        }
+        ["*", "uniform" | "iceberg", warehouse, namespace]
+            if !warehouse.is_empty() && !namespace.is_empty() =>
+        {
+            let namespace = NamespaceRef {
+                warehouse: warehouse.to_owned(),
+                namespace: namespace.to_owned(),
+            };
+            Ok(Spec::Source(SourceView {
+                iceberg: Some(namespace),
+                ..SourceView::default()
+            }))
+        }
+        ["*", ..] => Err(wrong(
+            "\"*:iceberg:WAREHOUSE:NAMESPACE\" or \"*:delta:BUCKET:PREFIX\", with the prefix / for a whole bucket",
+        )),
+        _ => parse_table(spec).map(Spec::Table),
+    }
+}
+
 /// Reads a TABLE-SPEC.
-pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
+fn parse_table(spec: &str) -> Result<TableView, ClientError> {
     let wrong = |what: &str| ClientError::usage(format!("table '{spec}': {what}"), FORMS);
     let mut parts = spec.splitn(3, ':');
     let name = parts.next().unwrap_or_default();
@@ -54,7 +118,7 @@ pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
         }
         other => {
             return Err(wrong(&format!(
-                "'{other}' is not 'delta', 'iceberg' or 'uniform'"
+                "'{other}' is not 'delta', 'iceberg', 'uniform' or 'volume'"
             )));
         }
     };
@@ -75,16 +139,11 @@ pub(crate) fn parse_table(spec: &str) -> Result<TableView, ClientError> {
     if name.is_empty() || !is_whole {
         return Err(wrong("a field is empty"));
     }
-    Ok(TableView {
-        id: String::new(),
-        name: name.to_owned(),
-        source,
-        removed: false,
-    })
+    Ok(TableView::new(name, source))
 }
 
-/// Reads `SCHEMA:TABLE-SPEC`.
-pub(crate) fn parse_add(text: &str) -> Result<TableChange, ClientError> {
+/// Reads `SCHEMA:SPEC`.
+pub(crate) fn parse_add(text: &str) -> Result<(String, Spec), ClientError> {
     let (schema, spec) = text
         .split_once(':')
         .filter(|(schema, _)| !schema.is_empty())
@@ -95,22 +154,19 @@ pub(crate) fn parse_add(text: &str) -> Result<TableChange, ClientError> {
     // Forgetting the schema is the usual slip: what is left then has one field too few.
     if matches!(
         spec.split(':').next(),
-        Some("delta" | "uniform" | "iceberg")
-    ) && parse_table(spec).is_err()
+        Some("delta" | "uniform" | "iceberg" | "volume")
+    ) && parse_spec(spec).is_err()
     {
         return Err(ClientError::usage(
             format!("--add '{text}': the schema is missing"),
             format!("write SCHEMA:{text}"),
         ));
     }
-    Ok(TableChange {
-        schema: schema.to_owned(),
-        table: parse_table(spec)?,
-    })
+    Ok((schema.to_owned(), parse_spec(spec)?))
 }
 
 /// Reads `SCHEMA/TABLE[,SCHEMA/TABLE…]`, and the same option given again.
-pub(crate) fn parse_remove(texts: &[String]) -> Result<Vec<String>, ClientError> {
+pub(crate) fn parse_names(option: &str, texts: &[String]) -> Result<Vec<String>, ClientError> {
     let mut tables = Vec::new();
     for text in texts {
         for item in text.split(',').map(str::trim) {
@@ -120,7 +176,7 @@ pub(crate) fn parse_remove(texts: &[String]) -> Result<Vec<String>, ClientError>
             if !is_pair {
                 let remedy = "write SCHEMA/TABLE[,SCHEMA/TABLE...], such as \"HR/sales\"";
                 return Err(ClientError::usage(
-                    format!("--remove '{item}': not a table"),
+                    format!("{option} '{item}': not a table"),
                     remedy,
                 ));
             }
@@ -139,12 +195,7 @@ mod tests {
             bucket: bucket.into(),
             location: location.into(),
         };
-        Some(TableView {
-            id: String::new(),
-            name: name.into(),
-            source,
-            removed: false,
-        })
+        Some(TableView::new(name, source))
     }
 
     fn check(spec: &str, expected: Option<TableView>) {
@@ -171,12 +222,7 @@ mod tests {
                 table: table.into(),
                 leave_out_columns,
             };
-            Some(TableView {
-                id: String::new(),
-                name: "customer".into(),
-                source,
-                removed: false,
-            })
+            Some(TableView::new("customer", source))
         };
         let spec = "customer:uniform:testice:tpch";
         check(&format!("{spec}:customer"), uniform("customer", false));
@@ -207,9 +253,11 @@ mod tests {
 
     #[test]
     fn additions() {
-        let added = parse_add("HR:sales:delta:analytics:sales/").unwrap();
-        assert_eq!(added.schema, "HR");
-        assert_eq!(Some(added.table), delta("sales", "analytics", "sales/"));
+        let sales = Spec::Table(delta("sales", "analytics", "sales/").unwrap());
+        assert_eq!(
+            parse_add("HR:sales:delta:analytics:sales/").unwrap(),
+            ("HR".to_owned(), sales)
+        );
         let error = parse_add("sales:delta:analytics:sales/").unwrap_err();
         assert!(
             error.remedy().starts_with("write SCHEMA:sales"),
@@ -220,18 +268,40 @@ mod tests {
             assert!(parse_add(bad).is_err(), "{bad}");
         }
         // A table may be called "delta".
-        assert_eq!(parse_add("HR:delta:delta:b:p").unwrap().table.name, "delta");
+        let table = Spec::Table(delta("delta", "b", "p").unwrap());
+        assert_eq!(parse_add("HR:delta:delta:b:p").unwrap().1, table);
+    }
+
+    #[test]
+    fn volumes_namespaces_and_prefixes() {
+        assert!(
+            matches!(parse_spec("docs:volume:b:p/"), Ok(Spec::Volume(v)) if v.location == "p/")
+        );
+        assert!(matches!(parse_spec("*:delta:b:/"), Ok(Spec::Source(s)) if s.delta.is_some()));
+        assert!(
+            matches!(parse_spec("*:iceberg:w:a.b"), Ok(Spec::Source(s)) if s.iceberg.is_some())
+        );
+        for bad in [
+            "docs:volume:b:",
+            "docs:volume:b",
+            "*:delta:b:",
+            "*:delta:b",
+            "*:iceberg:w",
+            "*",
+        ] {
+            assert!(parse_spec(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]
     fn removals() {
         let texts = ["HR/sales,HR/staff".to_owned(), "x/y".to_owned()];
         assert_eq!(
-            parse_remove(&texts).unwrap(),
+            parse_names("--remove", &texts).unwrap(),
             ["HR/sales", "HR/staff", "x/y"]
         );
         for bad in ["", "HR", "HR/", "/sales", "a/b/c", "a/b,"] {
-            assert!(parse_remove(&[bad.to_owned()]).is_err(), "{bad}");
+            assert!(parse_names("--remove", &[bad.to_owned()]).is_err(), "{bad}");
         }
     }
 }

@@ -1,0 +1,213 @@
+//! How a table is shared: its history, filters and other options.
+
+use serde::de::{self, Deserializer, Unexpected, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt;
+use std::str::FromStr;
+use utoipa::ToSchema;
+
+/// Options of a shared table. In an update, an omitted option keeps its value. A response has `history` and the options
+/// that are in use. Unknown options and nulls are refused, because ignoring one could expose data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schema(as = TableOptions)]
+pub struct TableOptionsView {
+    /// Whether recipients can read earlier versions and changes.
+    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
+    pub history: Option<bool>,
+    /// The first version that recipients can read: a number, or `current`.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Value)]
+    pub start_version: Option<StartVersion>,
+    /// Serve plain Parquet copies of the files that need table features or hold deleted data.
+    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
+    pub rewrite: Option<bool>,
+    /// The only columns to share; empty for all.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub columns: Option<Vec<String>>,
+    /// SQL condition that selects the rows to share; empty for all.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub row_filter: Option<String>,
+    /// SQL condition on partition columns that selects the files to share; empty for all.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub partition_filter: Option<String>,
+    /// Folders (`s3://BUCKET/PREFIX`) outside a Delta table in which it may have files, as a shallow clone does.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub allowed_locations: Option<Vec<String>>,
+    /// Give recipients temporary credentials for the folder of a Delta table that is shared in full.
+    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
+    pub directory_access: Option<bool>,
+    /// Refuse S3 deletes of the live files of a Delta table.
+    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
+    pub delete_protection: Option<bool>,
+    /// Interval of compaction and checkpoints of a Delta table, such as `6h`, or `off`.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<String>,
+}
+
+/// Builds options from two others, field by field.
+macro_rules! combine {
+    ($a:expr, $b:expr, |$x:ident, $y:ident| $value:expr) => {
+        combine!($a, $b, $x, $y, $value; history start_version rewrite columns row_filter partition_filter
+            allowed_locations directory_access delete_protection maintenance)
+    };
+    ($a:expr, $b:expr, $x:ident, $y:ident, $value:expr; $($field:ident)+) => {
+        TableOptionsView {
+            $($field: {
+                let ($x, $y) = ($a.$field.as_ref(), $b.$field.as_ref());
+                $value.cloned()
+            },)+
+        }
+    };
+}
+
+impl TableOptionsView {
+    /// Whether no option is given.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// These options, and those of `base` where these have none.
+    #[must_use]
+    pub fn or(&self, base: &Self) -> Self {
+        combine!(self, base, |own, other| own.or(other))
+    }
+
+    /// Those of these options that `base` does not have with the same value.
+    #[must_use]
+    pub fn without(&self, base: &Self) -> Self {
+        combine!(self, base, |own, other| own.filter(|_| own != other))
+    }
+}
+
+/// The first version of a table that recipients can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartVersion {
+    /// This version.
+    Number(u64),
+    /// The table's latest version at the time of the request.
+    Current,
+}
+
+const START_VERSIONS: &str = "a version number or \"current\"";
+
+impl FromStr for StartVersion {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(number) => Ok(Self::Number(number)),
+            Err(_) if text == "current" => Ok(Self::Current),
+            Err(_) => Err(format!("expected {START_VERSIONS}")),
+        }
+    }
+}
+
+impl fmt::Display for StartVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) => write!(f, "{number}"),
+            Self::Current => f.write_str("current"),
+        }
+    }
+}
+
+impl Serialize for StartVersion {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Number(number) => serializer.serialize_u64(*number),
+            Self::Current => serializer.collect_str(self),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for StartVersion {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Version;
+        impl Visitor<'_> for Version {
+            type Value = StartVersion;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(START_VERSIONS)
+            }
+
+            fn visit_u64<E>(self, number: u64) -> Result<StartVersion, E> {
+                Ok(StartVersion::Number(number))
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<StartVersion, E> {
+                let invalid = |_| E::invalid_value(Unexpected::Str(text), &self);
+                text.parse().map_err(invalid)
+            }
+        }
+        deserializer.deserialize_any(Version)
+    }
+}
+
+/// An optional field that is not null.
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+/// A boolean, or `on` or `off` as on the command line.
+pub(crate) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+    struct Switch;
+    impl Visitor<'_> for Switch {
+        type Value = bool;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("true, false, on or off")
+        }
+
+        fn visit_bool<E>(self, value: bool) -> Result<bool, E> {
+            Ok(value)
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
+            match text.to_ascii_lowercase().as_str() {
+                "on" | "yes" | "true" => Ok(true),
+                "off" | "no" | "false" => Ok(false),
+                _ => Err(E::invalid_value(Unexpected::Str(text), &self)),
+            }
+        }
+    }
+    deserializer.deserialize_any(Switch).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn options_that_could_be_misread_are_refused() {
+        for bad in [
+            json!({ "rowfilter": "a = 1" }),
+            json!({ "rowFilter": null }),
+            json!({ "history": null }),
+            json!({ "history": "of" }),
+            json!({ "startVersion": -1 }),
+            json!({ "startVersion": "now" }),
+        ] {
+            let parsed = from_value::<TableOptionsView>(bad.clone());
+            assert!(parsed.is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn options_are_merged_and_compared_by_field() {
+        let options = |value| from_value::<TableOptionsView>(value).unwrap();
+        let base = options(json!({ "history": "on", "startVersion": 3 }));
+        let change = options(json!({ "history": true, "startVersion": "current", "columns": [] }));
+        assert_eq!(
+            json!(base.or(&change)),
+            json!({ "history": true, "startVersion": 3, "columns": [] })
+        );
+        assert_eq!(
+            json!(change.without(&base)),
+            json!({ "startVersion": "current", "columns": [] })
+        );
+    }
+}

@@ -1,0 +1,269 @@
+//! Turns the request that updates a share into the steps of an [`Edit`].
+
+use super::edit::Edit;
+use super::source::{self, name_in};
+use crate::error::AdminError;
+use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
+use lakeport_metadata::control::{SchemaSource, fold_name};
+use lakeport_types::ErrorClass;
+use std::collections::BTreeMap;
+
+/// Alterations in one request. Each is compared with every table of the share.
+const ALTERATIONS_MAX: usize = 1_000;
+
+/// Names to exclude from sources, by folded schema name.
+type Exclusions = BTreeMap<String, Vec<String>>;
+
+pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(), AdminError> {
+    let view = edit.view;
+    let mut alterations = Alterations::new(&change.alter)?;
+    if let Some(description) = &change.description {
+        edit.describe(description)?;
+    }
+    let exclusions = remove(edit, &change.remove)?;
+    let default_history = true;
+    for added in &change.add {
+        let (schema, table) = (added.schema.as_str(), &added.table);
+        let options = alterations.of_table(schema, &table.name).or(&table.options);
+        edit.add_table(
+            (schema, &table.name),
+            &table.source,
+            &options,
+            default_history,
+        )
+        .await?;
+        edit.need_schema(schema)?;
+    }
+    for volume in &change.add_volumes {
+        edit.add_volume(
+            (&volume.schema, &volume.name),
+            &volume.bucket,
+            &volume.location,
+        )
+        .await?;
+        edit.need_schema(&volume.schema)?;
+    }
+    if !change.alter.is_empty() {
+        for table in view.tables(edit.id, None, usize::MAX)? {
+            let (schema, name) = (table.schema.as_str(), table.name.as_str());
+            if edit.is_removed(schema, name)
+                || (table.discovered && !alterations.names(schema, name))
+            {
+                continue;
+            }
+            let options = alterations.of_table(schema, name);
+            if !options.is_empty() {
+                edit.alter_table(&table, &options).await?;
+            }
+        }
+    }
+    change_sources(edit, change, &mut alterations, &exclusions).await?;
+    alterations.finish()
+}
+
+/// Removes tables and volumes. A table of the schema's source must also be excluded, or it would be discovered again.
+fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminError> {
+    let (view, mut exclusions) = (edit.view, Exclusions::new());
+    for text in names {
+        let (schema, name) = text
+            .split_once('/')
+            .filter(|(schema, table)| !schema.is_empty() && !table.is_empty())
+            .ok_or_else(|| AdminError::invalid(format!("'{text}': expected SCHEMA/TABLE")))?;
+        if view.volume(edit.id, schema, name)?.is_some() {
+            edit.remove_volume(schema, name);
+            continue;
+        }
+        edit.remove_table(schema, name);
+        if let Some(source) = view
+            .schema(edit.id, schema)?
+            .and_then(|schema| schema.source)
+            && let Some(table) = view.table(edit.id, schema, name)?
+            && let Some(name) = name_in(view, &source, &table.source)?
+        {
+            exclusions.entry(fold_name(schema)).or_default().push(name);
+        }
+    }
+    Ok(exclusions)
+}
+
+async fn change_sources(
+    edit: &mut Edit<'_>,
+    change: &ShareChange,
+    alterations: &mut Alterations<'_>,
+    exclusions: &Exclusions,
+) -> Result<(), AdminError> {
+    let mut sources = BTreeMap::new();
+    for schema in edit.view.schemas(edit.id, None, usize::MAX)? {
+        if let Some(source) = schema.source {
+            sources.insert(fold_name(&schema.name), (schema.name, source));
+        }
+    }
+    for schema in &change.remove_sources {
+        if sources.remove(&fold_name(schema)).is_none() {
+            let message =
+                format!("schema '{schema}' of the share has no namespace or prefix to remove");
+            return Err(AdminError::new(
+                ErrorClass::NotFound,
+                "NoSuchTable",
+                message,
+            ));
+        }
+        edit.remove_source(schema)?;
+    }
+    let mut added = Vec::new();
+    for new in &change.add_sources {
+        let (schema, folded) = (&new.schema, fold_name(&new.schema));
+        if sources.contains_key(&folded) || added.contains(&folded) {
+            let message = format!("schema '{schema}' already shares a namespace or prefix");
+            let remedy = format!(
+                "use another schema, or replace it by also passing --remove \"{schema}/*\""
+            );
+            return Err(
+                AdminError::new(ErrorClass::AlreadyExists, "AlreadyExists", message)
+                    .with_remedy(remedy),
+            );
+        }
+        added.push(folded);
+        let mut source = source::parse(&new.source)?;
+        alterations.alter_source(schema, &mut source)?;
+        edit.add_source(schema, source).await?;
+    }
+    for (folded, (schema, old)) in sources {
+        let mut new = old.clone();
+        let options = alterations.alter_source(&schema, &mut new)?;
+        source::exclude(&mut new, exclusions.get(&folded).map_or(&[], Vec::as_slice))?;
+        if new != old || !options.is_empty() {
+            edit.alter_source(&schema, (&old, new), &options).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The alterations of a request. One that matches nothing is an error: its sender believes that something is restricted.
+struct Alterations<'a>(Vec<Pending<'a>>);
+
+struct Pending<'a> {
+    alteration: &'a Alteration,
+    /// Folded.
+    schema: Option<String>,
+    name: Option<String>,
+    met_table: bool,
+    met_source: bool,
+    /// Patterns of `unexclude` that no source had so far.
+    unknown_patterns: Vec<&'a String>,
+}
+
+impl Pending<'_> {
+    fn is_for(&self, schema: &str, name: Option<&str>) -> bool {
+        self.schema.as_deref().is_none_or(|own| own == schema)
+            && self.name.as_deref().is_none_or(|own| Some(own) == name)
+    }
+}
+
+impl<'a> Alterations<'a> {
+    fn new(all: &'a [Alteration]) -> Result<Self, AdminError> {
+        if all.len() > ALTERATIONS_MAX {
+            return Err(AdminError::invalid(format!(
+                "a request can have at most {ALTERATIONS_MAX} alterations"
+            )));
+        }
+        if all
+            .iter()
+            .any(|one| one.name.is_some() && one.schema.is_none())
+        {
+            return Err(AdminError::invalid(
+                "an alteration with `name` needs `schema`",
+            ));
+        }
+        let pending = all.iter().map(|alteration| Pending {
+            alteration,
+            schema: alteration.schema.as_deref().map(fold_name),
+            name: alteration.name.as_deref().map(fold_name),
+            met_table: false,
+            met_source: false,
+            unknown_patterns: alteration.unexclude.iter().collect(),
+        });
+        Ok(Self(pending.collect()))
+    }
+
+    /// Whether one is for this table alone.
+    fn names(&self, schema: &str, name: &str) -> bool {
+        let (schema, name) = (fold_name(schema), fold_name(name));
+        self.0
+            .iter()
+            .any(|one| one.name.is_some() && one.is_for(&schema, Some(&name)))
+    }
+
+    fn of_table(&mut self, schema: &str, name: &str) -> TableOptionsView {
+        let (schema, name) = (fold_name(schema), fold_name(name));
+        let mut options = TableOptionsView::default();
+        for one in self
+            .0
+            .iter_mut()
+            .filter(|one| one.is_for(&schema, Some(&name)))
+        {
+            one.met_table = true;
+            options = one.alteration.options.or(&options);
+        }
+        options
+    }
+
+    /// Alters a source, and returns the options that were given for it.
+    fn alter_source(
+        &mut self,
+        schema: &str,
+        source: &mut SchemaSource,
+    ) -> Result<TableOptionsView, AdminError> {
+        let (folded, mut options) = (fold_name(schema), TableOptionsView::default());
+        for one in self.0.iter_mut().filter(|one| one.is_for(&folded, None)) {
+            one.met_source = true;
+            one.unknown_patterns
+                .retain(|pattern| !source.exclude.contains(pattern));
+            source
+                .exclude
+                .retain(|pattern| !one.alteration.unexclude.contains(pattern));
+            source::exclude(source, &one.alteration.exclude)?;
+            options = one.alteration.options.or(&options);
+        }
+        source::change_options(source, &options)
+            .map_err(|error| error.about(&format!("'{schema}.*'")))?;
+        Ok(options)
+    }
+
+    fn finish(self) -> Result<(), AdminError> {
+        for one in self.0 {
+            let Alteration {
+                schema,
+                name,
+                exclude,
+                ..
+            } = one.alteration;
+            let target = format!(
+                "{}.{}",
+                schema.as_deref().unwrap_or("*"),
+                name.as_deref().unwrap_or("*")
+            );
+            let info = "`lakeport table share info ALIAS/SHARE` shows what the share has";
+            if !one.met_table && !one.met_source {
+                let message = format!("the share has no table '{target}'");
+                return Err(
+                    AdminError::new(ErrorClass::NotFound, "NoSuchTable", message).with_remedy(info),
+                );
+            }
+            if !one.met_source && !exclude.is_empty() {
+                let message = format!(
+                    "exclusions apply to a shared namespace or prefix, and '{target}' has none"
+                );
+                return Err(AdminError::invalid(message)
+                    .with_remedy("remove a single table with --remove SCHEMA/TABLE"));
+            }
+            if let Some(pattern) = one.unknown_patterns.first() {
+                return Err(AdminError::invalid(format!(
+                    "'{target}' has no exclusion '{pattern}'"
+                ))
+                .with_remedy(info));
+            }
+        }
+        Ok(())
+    }
+}

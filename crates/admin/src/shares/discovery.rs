@@ -1,0 +1,500 @@
+//! Keeps the tables of a schema in step with its source.
+//!
+//! A discovered table is an ordinary row of the share, so requests of recipients never list anything. One node polls; any
+//! node may run a round at the same time, because each command is based on the revision of the share that it was computed
+//! from. A failed listing changes nothing.
+
+use super::source::{is_delta, is_excluded, key_prefix, name_in, place};
+use super::terms::Terms;
+use crate::error::AdminError;
+use crate::table_check::Source;
+use bytes::Bytes;
+use lakeport_gateway::Gateway;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::limits::{COMMAND_BYTES_MAX, TABLES_PER_SHARE_MAX};
+use lakeport_metadata::control::{
+    ControlView, IcebergSource, SchemaSource, Share, TableSource, basis_revision,
+    check_shared_name, fold_name,
+};
+use lakeport_object::{BucketHandle, Engine, ListObjects, ObjectsPage};
+use lakeport_proto::control::{
+    EntryKind, NewTable, Reason, SetSchemaSource, SkippedTable, TableName, UpdateShare, command,
+    outcome,
+};
+use lakeport_tables::TableReader;
+use lakeport_types::{BucketName, ErrorClass, HasClass};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// How often due sources are looked for, and a namespace is compared with its schema.
+const TICK: Duration = Duration::from_secs(1);
+/// A source rests this many times as long as its last round took, so a large one takes a twentieth of a thread.
+const REST_FACTOR: u32 = 20;
+/// Longest rest, however slow that round was.
+const REST_MAX: Duration = Duration::from_secs(600);
+/// Time for reading new tables in one round. The others follow in the next.
+const READING_MAX: Duration = Duration::from_secs(10);
+/// Tables or folders of one source: twice what a share can hold, to leave room for exclusions.
+const CANDIDATES_MAX: usize = 2 * TABLES_PER_SHARE_MAX as usize;
+/// Listing pages for one prefix, which may also hold plain objects.
+const PAGES_MAX: usize = 100;
+/// Tables that one command removes: with the longest names they fill a quarter of it.
+const REMOVALS_MAX: usize = 128;
+/// Skipped tables that are recorded, and characters of each name and reason.
+const SKIPPED_MAX: usize = 100;
+const REASON_CHARS_MAX: usize = 400;
+
+/// Finds the tables of shared namespaces and prefixes.
+pub struct ShareDiscovery {
+    gateway: Arc<Gateway>,
+    tables: Arc<TableReader>,
+    engine: Option<Engine>,
+}
+
+/// Tables of a source by name, or why they can't be shared.
+type Candidates = BTreeMap<String, Result<TableSource, String>>;
+
+/// A schema with a source.
+struct Watched {
+    due: Instant,
+    is_delta: bool,
+}
+
+impl ShareDiscovery {
+    /// It does nothing until it is run or asked.
+    pub fn new(
+        gateway: Arc<Gateway>,
+        tables: Arc<TableReader>,
+        engine: Option<Engine>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            gateway,
+            tables,
+            engine,
+        })
+    }
+
+    /// Polls all sources for as long as the node runs, whenever `is_leader` holds.
+    pub async fn run(self: Arc<Self>, is_leader: impl Fn() -> bool + Send + 'static) {
+        let (mut watched, mut revision) = (BTreeMap::new(), 0);
+        loop {
+            tokio::time::sleep(TICK).await;
+            if !is_leader() {
+                continue;
+            }
+            let Ok(view) = self.gateway.metadata().control(Freshness::Confirmed).await else {
+                continue;
+            };
+            if view.sharing_revision() != revision {
+                match sources(&view, &watched) {
+                    Ok(found) => (watched, revision) = (found, view.sharing_revision()),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to list shared namespaces and prefixes")
+                    }
+                }
+            }
+            let prefix_interval = Duration::from_secs(5);
+            drop(view);
+            for ((share, schema), source) in &mut watched {
+                let began = Instant::now();
+                if source.due > began {
+                    continue;
+                }
+                let is_done = self.round(*share, schema).await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, %share, schema, "failed to discover the tables of a shared schema");
+                    true
+                });
+                if is_done {
+                    let interval = if source.is_delta {
+                        prefix_interval
+                    } else {
+                        Duration::ZERO
+                    };
+                    source.due =
+                        began + interval.max((began.elapsed() * REST_FACTOR).min(REST_MAX));
+                }
+            }
+        }
+    }
+
+    /// Adds and removes tables of one schema. `false` if another round has more to do.
+    pub(crate) async fn round(&self, share: Uuid, schema: &str) -> Result<bool, AdminError> {
+        let view = self
+            .gateway
+            .metadata()
+            .control(Freshness::Linearizable)
+            .await?;
+        let source = view.schema(share, schema)?.and_then(|schema| schema.source);
+        let (Some(share), Some(source)) = (view.share_by_id(share)?, source) else {
+            return Ok(true);
+        };
+        let mut round = Round {
+            view: &view,
+            share: &share,
+            schema,
+            source: &source,
+            command: UpdateShare::default(),
+            skipped: Vec::new(),
+            is_done: true,
+        };
+        match self.candidates(&view, &source).await {
+            Ok(mut candidates) => {
+                let taken = round.compare(&mut candidates)?;
+                self.add(&mut round, candidates, &taken).await;
+            }
+            Err(error) if error.class() == ErrorClass::InvalidInput => {
+                round.skip("*", &error.body().message)
+            }
+            Err(error) => return Err(error),
+        }
+        let Round {
+            mut command,
+            skipped,
+            is_done,
+            ..
+        } = round;
+        if is_done && skipped != source.skipped {
+            command.set_sources.push(SetSchemaSource {
+                schema: schema.to_owned(),
+                source: Some(SchemaSource { skipped, ..source }),
+            });
+        }
+        Ok(self.commit(&share, schema, command).await? && is_done)
+    }
+
+    /// `false` if the share has changed since it was read.
+    async fn commit(
+        &self,
+        share: &Share,
+        schema: &str,
+        mut update: UpdateShare,
+    ) -> Result<bool, AdminError> {
+        if update == UpdateShare::default() {
+            return Ok(true);
+        }
+        let added: Vec<String> = update.add_tables.iter().map(|t| t.name.clone()).collect();
+        let removed: Vec<String> = update
+            .remove_tables
+            .iter()
+            .map(|t| t.table.clone())
+            .collect();
+        update.share_id = Bytes::copy_from_slice(share.id.as_bytes());
+        update.based_on = basis_revision(share.revision);
+        match self
+            .gateway
+            .metadata()
+            .propose_control(command::Kind::UpdateShare(update))
+            .await?
+        {
+            outcome::Kind::Refused(refused) if refused.reason() == Reason::StaleRevision => {
+                Ok(false)
+            }
+            outcome::Kind::Refused(refused) => Err(AdminError::refused(&refused, &share.name)),
+            _ => {
+                tracing::info!(
+                    share = share.name,
+                    schema,
+                    ?added,
+                    ?removed,
+                    "updated a shared schema from its source"
+                );
+                Ok(true)
+            }
+        }
+    }
+
+    /// Reads the new tables, and adds those that can be shared.
+    async fn add(&self, round: &mut Round<'_>, new: Candidates, taken: &BTreeSet<String>) {
+        let mut spellings = BTreeMap::<String, usize>::new();
+        for (name, _) in new.iter().filter(|(_, table)| table.is_ok()) {
+            *spellings.entry(fold_name(name)).or_default() += 1;
+        }
+        let n_staying = round.share.n_tables as usize - round.command.remove_tables.len();
+        let (began, mut bytes) = (Instant::now(), 0);
+        for (name, table) in new {
+            let n_added = round.command.add_tables.len();
+            if n_added > 0 && (began.elapsed() > READING_MAX || bytes > COMMAND_BYTES_MAX / 4) {
+                round.is_done = false;
+                break;
+            }
+            let folded = fold_name(&name);
+            let rename = "rename it, or add it under another name";
+            let table = table.and_then(|table| match check_shared_name(&name) {
+                Err(problem) => Err(format!("a shared table's name {problem}: {rename}")),
+                Ok(()) if taken.contains(&folded) || spellings[&folded] > 1 => Err(format!(
+                    "another table or volume has the same name, ignoring case: {rename}"
+                )),
+                Ok(()) if n_staying + n_added >= TABLES_PER_SHARE_MAX as usize => Err(format!(
+                    "the share has reached the limit of {TABLES_PER_SHARE_MAX} tables"
+                )),
+                Ok(()) => Ok(table),
+            });
+            let table = match table {
+                Ok(table) => self.new_table(round, &name, table).await,
+                Err(reason) => Err(AdminError::invalid(reason)),
+            };
+            match table {
+                Ok(table) => {
+                    bytes += table.encoded_len();
+                    round.command.add_tables.push(table);
+                }
+                Err(error) => round.skip(&name, &error.body().message),
+            }
+        }
+    }
+
+    async fn new_table(
+        &self,
+        round: &Round<'_>,
+        name: &str,
+        table: TableSource,
+    ) -> Result<NewTable, AdminError> {
+        let mut terms = Terms::of_source(round.source);
+        let table = Source::find(round.view, round.schema, name, table)?;
+        table.check(&self.tables, &mut terms.options).await?;
+        Ok(NewTable {
+            discovered: true,
+            ..table.into_row(Uuid::from_bytes(self.gateway.random().uuid_bytes()), &terms)
+        })
+    }
+
+    /// The tables of a source that are not excluded.
+    async fn candidates(
+        &self,
+        view: &ControlView,
+        source: &SchemaSource,
+    ) -> Result<Candidates, AdminError> {
+        if view
+            .bucket(&source.bucket)?
+            .is_none_or(|bucket| bucket.id.0 != source.bucket_id)
+        {
+            let reason =
+                "the bucket was deleted: remove this source from the share, and add it again";
+            return Ok([("*".to_owned(), Err(reason.to_owned()))].into());
+        }
+        if !is_delta(source) {
+            return iceberg_tables(view, source);
+        }
+        let (bucket, prefix) = (self.bucket(&source.bucket).await?, key_prefix(source));
+        let mut found = Candidates::new();
+        for name in self.folders(&bucket, source).await? {
+            // Engines keep their own files in such folders.
+            if name.is_empty() || name.starts_with(['_', '.']) || is_excluded(source, &name) {
+                continue;
+            }
+            let location = format!("{prefix}{name}");
+            let table = match self.has_log(&bucket, &format!("{location}/")).await? {
+                true => Ok(TableSource::Delta { bucket: source.bucket.clone(), location }),
+                false => Err("it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own".to_owned()),
+            };
+            found.insert(name, table);
+        }
+        Ok(found)
+    }
+
+    /// Refuses a prefix that is a table itself: its folders are partitions.
+    pub(crate) async fn check_prefix(&self, source: &SchemaSource) -> Result<(), AdminError> {
+        let bucket = self.bucket(&source.bucket).await?;
+        if self.has_log(&bucket, &key_prefix(source)).await? {
+            let message = format!("{} is a Delta table, not a folder of tables", place(source));
+            return Err(AdminError::invalid(message)
+                .with_remedy("share it under a name, or share its parent folder"));
+        }
+        Ok(())
+    }
+
+    async fn folders(
+        &self,
+        bucket: &BucketHandle,
+        source: &SchemaSource,
+    ) -> Result<Vec<String>, AdminError> {
+        let prefix = key_prefix(source);
+        let (mut names, mut after) = (Vec::new(), String::new());
+        for _ in 0..PAGES_MAX {
+            let page = self.list(bucket, &prefix, after, 1_000).await?;
+            let folders = page.common_prefixes.iter();
+            names.extend(
+                folders
+                    .filter_map(|f| Some(f.strip_prefix(&prefix)?.strip_suffix('/')?.to_owned())),
+            );
+            match page.next_after {
+                _ if names.len() > CANDIDATES_MAX => break,
+                Some(next) => after = next,
+                None => return Ok(names),
+            }
+        }
+        Err(too_large(source))
+    }
+
+    async fn has_log(&self, bucket: &BucketHandle, folder: &str) -> Result<bool, AdminError> {
+        let (log, mut after) = (format!("{folder}_delta_log/"), String::new());
+        loop {
+            let page = self.list(bucket, &log, after, 1).await?;
+            match page.next_after {
+                _ if !page.objects.is_empty() || !page.common_prefixes.is_empty() => {
+                    return Ok(true);
+                }
+                Some(next) => after = next,
+                None => return Ok(false),
+            }
+        }
+    }
+
+    async fn list(
+        &self,
+        bucket: &BucketHandle,
+        prefix: &str,
+        after: String,
+        max_keys: u32,
+    ) -> Result<ObjectsPage, AdminError> {
+        let request = ListObjects {
+            bucket,
+            prefix: prefix.to_owned(),
+            delimiter: "/".to_owned(),
+            after,
+            max_keys,
+        };
+        self.engine
+            .as_ref()
+            .ok_or_else(|| AdminError::invalid("prefixes are not supported yet"))?
+            .list_objects(&request)
+            .await
+            .map_err(|error| unlisted(&error))
+    }
+
+    async fn bucket(&self, name: &str) -> Result<BucketHandle, AdminError> {
+        let name = BucketName::new(name).map_err(|error| AdminError::invalid(error.to_string()))?;
+        self.engine
+            .as_ref()
+            .ok_or_else(|| AdminError::invalid("prefixes are not supported yet"))?
+            .bucket(&name)
+            .await
+            .map_err(|error| unlisted(&error))
+    }
+}
+
+/// The changes of one schema while they are collected.
+struct Round<'a> {
+    view: &'a ControlView,
+    share: &'a Share,
+    schema: &'a str,
+    source: &'a SchemaSource,
+    command: UpdateShare,
+    skipped: Vec<SkippedTable>,
+    is_done: bool,
+}
+
+impl Round<'_> {
+    /// Removes the discovered tables that have left the source, and leaves only new tables in `candidates`. Returns the
+    /// folded names that stay in use.
+    fn compare(&mut self, candidates: &mut Candidates) -> Result<BTreeSet<String>, AdminError> {
+        let (view, share) = (self.view, self.share.id);
+        let volumes = view.volumes_of_schema(share, self.schema, None, usize::MAX)?;
+        let mut taken: BTreeSet<String> = volumes.iter().map(|v| fold_name(&v.name)).collect();
+        let mut tables = view.tables_of_schema(share, self.schema, None, usize::MAX)?;
+        // A table that was added by name is not shared a second time, which could bypass its filters.
+        tables.sort_by_key(|table| table.discovered);
+        for table in tables {
+            let name = name_in(view, self.source, &table.source)?;
+            let name = name.filter(|name| !table.discovered || *name == table.name);
+            let is_there = name
+                .is_some_and(|name| candidates.remove(&name).is_some_and(|found| found.is_ok()));
+            if table.discovered && !is_there {
+                if self.command.remove_tables.len() < REMOVALS_MAX {
+                    let (schema, table) = (table.schema, table.name);
+                    self.command.remove_tables.push(TableName { schema, table });
+                    continue;
+                }
+                self.is_done = false;
+            }
+            taken.insert(fold_name(&table.name));
+        }
+        Ok(taken)
+    }
+
+    fn skip(&mut self, name: &str, reason: &str) {
+        let cut = |text: &str| text.chars().take(REASON_CHARS_MAX).collect::<String>();
+        let bytes: usize = self.skipped.iter().map(Message::encoded_len).sum();
+        // The rest of the row is for exclusions and options.
+        if self.skipped.len() < SKIPPED_MAX && bytes < 32 * 1024 {
+            self.skipped.push(SkippedTable {
+                name: cut(name),
+                reason: cut(reason),
+            });
+        }
+    }
+}
+
+fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {
+    let Some(warehouse) = view.warehouse(&source.bucket)? else {
+        return Ok(Candidates::new());
+    };
+    let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+    let entries = view.entries(
+        id,
+        &source.namespace,
+        EntryKind::EntryTable,
+        None,
+        CANDIDATES_MAX + 1,
+    )?;
+    if entries.len() > CANDIDATES_MAX {
+        return Err(too_large(source));
+    }
+    let included = entries
+        .into_iter()
+        .filter(|entry| !is_excluded(source, &entry.name));
+    let tables = included.map(|entry| {
+        let table = IcebergSource {
+            warehouse: source.bucket.clone(),
+            namespace: entry.levels,
+            table: entry.name.clone(),
+            uuid: None,
+            leave_out_columns: false,
+            shared_revision: u64::MAX,
+        };
+        (entry.name, Ok(TableSource::Uniform(table)))
+    });
+    Ok(tables.collect())
+}
+
+/// All schemas that have a source. Those in `known` keep their schedule.
+fn sources(
+    view: &ControlView,
+    known: &BTreeMap<(Uuid, String), Watched>,
+) -> Result<BTreeMap<(Uuid, String), Watched>, AdminError> {
+    let mut found = BTreeMap::new();
+    for share in view.shares(None, usize::MAX)? {
+        for schema in view.schemas(share.id, None, usize::MAX)? {
+            let Some(source) = schema.source else {
+                continue;
+            };
+            let key = (share.id, schema.name);
+            let due = known.get(&key).map_or_else(Instant::now, |known| known.due);
+            found.insert(
+                key,
+                Watched {
+                    due,
+                    is_delta: is_delta(&source),
+                },
+            );
+        }
+    }
+    Ok(found)
+}
+
+fn too_large(source: &SchemaSource) -> AdminError {
+    AdminError::invalid(format!(
+        "{} has more than {CANDIDATES_MAX} tables or folders, or {PAGES_MAX} pages of objects, so its tables are not \
+         updated: share a smaller one",
+        place(source)
+    ))
+}
+
+fn unlisted(error: &lakeport_object::Error) -> AdminError {
+    let message = format!("the prefix can't be listed now: {error}");
+    AdminError::new(ErrorClass::Unavailable, "Unavailable", message)
+}

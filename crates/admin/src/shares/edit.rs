@@ -1,0 +1,610 @@
+//! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
+//! concerns; nothing changes before [`Edit::commit`].
+
+use super::source::{self, is_excluded, name_in, place};
+use super::terms::{Terms, check_folder, sets_filters};
+use crate::error::AdminError;
+use crate::router::Admin;
+use crate::share_access::{
+    may_list, may_read_allowed, may_read_folder, may_read_source, may_read_table, may_write,
+};
+use crate::table_check::{Source, new_row, requested};
+use bytes::Bytes;
+use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView, TableRef};
+use lakeport_gateway::Caller;
+use lakeport_metadata::control::limits::{
+    COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
+    VOLUMES_PER_SHARE_MAX,
+};
+use lakeport_metadata::control::{
+    ControlView, SchemaSource, Share, SharedTable, TableSource, basis_revision, check_share_name,
+    check_shared_name, fold_name, level_of,
+};
+use lakeport_proto::control::{
+    AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
+};
+use lakeport_types::{ErrorClass, HasClass};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// Tables that a note names before it only counts the others.
+const NAMES_PER_NOTE: usize = 5;
+
+/// A share while it is created or changed.
+pub(crate) struct Edit<'a> {
+    admin: &'a Admin,
+    caller: &'a Caller,
+    pub(crate) view: &'a ControlView,
+    pub(crate) id: Uuid,
+    name: String,
+    /// `None` for a new share.
+    existing: Option<Share>,
+    command: UpdateShare,
+    /// Folded names of the tables and volumes that the command removes.
+    removed: BTreeSet<(String, String)>,
+    checks: Vec<TableCheckView>,
+    /// Names of tables, by what they expose.
+    exposed: BTreeMap<String, Vec<String>>,
+}
+
+/// What the caller is told about an edit.
+#[derive(Default)]
+pub(crate) struct Report {
+    pub(crate) checks: Vec<TableCheckView>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl<'a> Edit<'a> {
+    pub(crate) fn create(
+        admin: &'a Admin,
+        caller: &'a Caller,
+        view: &'a ControlView,
+        name: &str,
+    ) -> Result<Self, AdminError> {
+        check_share_name(name)
+            .map_err(|e| AdminError::invalid(format!("share name '{name}': {e}")))?;
+        Ok(Self::new(admin, caller, view, name, None))
+    }
+
+    pub(crate) fn update(
+        admin: &'a Admin,
+        caller: &'a Caller,
+        view: &'a ControlView,
+        share: &Share,
+    ) -> Self {
+        Self::new(admin, caller, view, &share.name, Some(share.clone()))
+    }
+
+    fn new(
+        admin: &'a Admin,
+        caller: &'a Caller,
+        view: &'a ControlView,
+        name: &str,
+        existing: Option<Share>,
+    ) -> Self {
+        Self {
+            admin,
+            caller,
+            view,
+            id: existing
+                .as_ref()
+                .map_or_else(|| admin.new_uuid(), |share| share.id),
+            name: name.to_owned(),
+            existing,
+            command: UpdateShare::default(),
+            removed: BTreeSet::new(),
+            checks: Vec::new(),
+            exposed: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn describe(&mut self, description: &str) -> Result<(), AdminError> {
+        check_description(description)?;
+        self.command.set_description = true;
+        description.clone_into(&mut self.command.description);
+        Ok(())
+    }
+
+    /// Adds a schema, or changes its description.
+    pub(crate) fn put_schema(&mut self, name: &str, description: &str) -> Result<(), AdminError> {
+        check_name(name)?;
+        check_description(description)?;
+        self.command.add_schemas.push(NewSchema {
+            name: name.to_owned(),
+            description: description.to_owned(),
+        });
+        Ok(())
+    }
+
+    /// Adds a schema unless the share or this edit has it.
+    pub(crate) fn need_schema(&mut self, name: &str) -> Result<(), AdminError> {
+        let mut added = self.command.add_schemas.iter();
+        if added.any(|schema| fold_name(&schema.name) == fold_name(name))
+            || self.view.schema(self.id, name)?.is_some()
+        {
+            return Ok(());
+        }
+        self.put_schema(name, "")
+    }
+
+    /// Removes a schema with all that is in it.
+    pub(crate) fn remove_schema(&mut self, name: &str) {
+        self.command.remove_schemas.push(name.to_owned());
+    }
+
+    pub(crate) fn is_removed(&self, schema: &str, name: &str) -> bool {
+        self.removed.contains(&(fold_name(schema), fold_name(name)))
+    }
+
+    pub(crate) fn remove_table(&mut self, schema: &str, name: &str) {
+        let name = self.mark_removed(schema, name);
+        self.command.remove_tables.push(name);
+    }
+
+    pub(crate) fn remove_volume(&mut self, schema: &str, name: &str) {
+        let name = self.mark_removed(schema, name);
+        self.command.remove_volumes.push(name);
+    }
+
+    fn mark_removed(&mut self, schema: &str, name: &str) -> TableName {
+        self.removed.insert((fold_name(schema), fold_name(name)));
+        TableName {
+            schema: schema.to_owned(),
+            table: name.to_owned(),
+        }
+    }
+
+    /// Removes a discovered table, whose name or source is now shared explicitly.
+    fn displace(&mut self, schema: &str, name: &str) -> Result<(), AdminError> {
+        let table = self.view.table(self.id, schema, name)?;
+        if table.is_some_and(|table| table.discovered) && !self.is_removed(schema, name) {
+            self.remove_table(schema, name);
+        }
+        Ok(())
+    }
+
+    /// Adds a table. Returns its terms, with the start version resolved.
+    pub(crate) async fn add_table(
+        &mut self,
+        (schema, name): (&str, &str),
+        table: &TableRef,
+        options: &TableOptionsView,
+        default_history: bool,
+    ) -> Result<Terms, AdminError> {
+        check_name(schema)?;
+        check_name(name)?;
+        let full_name = format!("{schema}.{name}");
+        let table = requested(table)?;
+        let terms = Terms::new(options, default_history, is_delta(&table));
+        let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
+        let source = Source::find(self.view, schema, name, table)?;
+        self.authorize(&full_name, &source.table, &Terms::default(), &terms)
+            .await?;
+        may_list(self.caller, &source.place.bucket, &source.place.prefix).await?;
+        let check = self.read(&source, options, &mut terms).await?;
+        self.checks.push(check);
+        self.displace(schema, name)?;
+        if let Some(whole) = self
+            .view
+            .schema(self.id, schema)?
+            .and_then(|schema| schema.source)
+            && let Some(discovered_as) = name_in(self.view, &whole, &source.table)?
+        {
+            self.displace(schema, &discovered_as)?;
+        }
+        self.expose(full_name, &terms);
+        self.command
+            .add_tables
+            .push(source.into_row(self.admin.new_uuid(), &terms));
+        Ok(terms)
+    }
+
+    /// Changes the options of a table, and returns its new terms. A discovered table no longer follows its source.
+    pub(crate) async fn alter_table(
+        &mut self,
+        table: &SharedTable,
+        change: &TableOptionsView,
+    ) -> Result<Terms, AdminError> {
+        let (terms, check) = self.altered(table, change).await?;
+        self.checks.extend(check);
+        self.expose(format!("{}.{}", table.schema, table.name), &terms);
+        if !table.discovered {
+            self.push_alteration(table, &terms);
+        } else if terms != Terms::of_table(table) {
+            self.remove_table(&table.schema, &table.name);
+            let table = table.clone();
+            self.command.add_tables.push(new_row(
+                table.id,
+                table.schema,
+                table.name,
+                table.source,
+                &terms,
+            ));
+        }
+        Ok(terms)
+    }
+
+    /// The table is read only if the change needs it, so that history can be turned off for a table that is closed or
+    /// damaged.
+    async fn altered(
+        &self,
+        table: &SharedTable,
+        change: &TableOptionsView,
+    ) -> Result<(Terms, Option<TableCheckView>), AdminError> {
+        let (name, old) = (
+            format!("{}.{}", table.schema, table.name),
+            Terms::of_table(table),
+        );
+        let new = old.changed(change, is_delta(&table.source));
+        let mut new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
+        self.authorize(&name, &table.source, &old, &new).await?;
+        let adds_location = new
+            .options
+            .allowed_locations
+            .iter()
+            .any(|l| !old.options.allowed_locations.contains(l));
+        let is_read = sets_filters(change)
+            || change.start_version.is_some()
+            || new.options.rewrite != old.options.rewrite
+            || adds_location;
+        if !is_read {
+            return Ok((new, None));
+        }
+        let source = Source::find(self.view, &table.schema, &table.name, table.source.clone())?;
+        let check = self.read(&source, change, &mut new).await?;
+        Ok((new, Some(check)))
+    }
+
+    fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) {
+        if *terms != Terms::of_table(table) {
+            self.command.alter_tables.push(AlterTable {
+                schema: table.schema.clone(),
+                table: table.name.clone(),
+                history: terms.history,
+                start_version: terms.start_version,
+                description: table.description.clone(),
+                options: Some(terms.options.clone()),
+            });
+        }
+    }
+
+    async fn authorize(
+        &self,
+        name: &str,
+        table: &TableSource,
+        old: &Terms,
+        new: &Terms,
+    ) -> Result<(), AdminError> {
+        may_read_table(self.caller, self.view, name, table).await?;
+        may_read_allowed(self.caller, name, &new.options).await?;
+        if let TableSource::Delta { bucket, location } = table {
+            may_write(self.caller, (bucket, location), &old.options, &new.options).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads a table, binds the filters of `terms`, and resolves the start version of `change`.
+    async fn read(
+        &self,
+        source: &Source,
+        change: &TableOptionsView,
+        terms: &mut Terms,
+    ) -> Result<TableCheckView, AdminError> {
+        let check = source.check(&self.admin.tables, &mut terms.options).await?;
+        let about = format!("table '{}'", check.table);
+        match change.start_version {
+            Some(StartVersion::Current) => terms.start_version = check.version,
+            Some(StartVersion::Number(start)) if start > check.version => {
+                let message = format!(
+                    "start version {start} is after its latest version, {}",
+                    check.version
+                );
+                return Err(AdminError::invalid(message)
+                    .about(&about)
+                    .with_remedy("give an existing version, or `current`"));
+            }
+            _ => {}
+        }
+        terms
+            .validate(is_delta(&source.table))
+            .map_err(|error| error.about(&about))?;
+        Ok(check)
+    }
+
+    pub(crate) async fn add_volume(
+        &mut self,
+        (schema, name): (&str, &str),
+        bucket: &str,
+        location: &str,
+    ) -> Result<(), AdminError> {
+        check_name(schema)?;
+        check_name(name)?;
+        let location = check_folder(bucket, location)?;
+        may_read_folder(
+            self.caller,
+            &format!("volume '{schema}.{name}'"),
+            bucket,
+            location,
+        )
+        .await?;
+        if self.view.bucket(bucket)?.is_none() {
+            return Err(AdminError::no_such("NoSuchBucket", "bucket", bucket));
+        }
+        self.displace(schema, name)?;
+        let exposure =
+            "recipients can list and read every object in the folder, including those added later";
+        self.exposed
+            .entry(exposure.to_owned())
+            .or_default()
+            .push(format!("{schema}.{name}"));
+        self.command.add_volumes.push(VolumeRow {
+            volume_id: Bytes::copy_from_slice(self.admin.new_uuid().as_bytes()),
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            bucket: bucket.to_owned(),
+            location: location.to_owned(),
+            ..VolumeRow::default()
+        });
+        Ok(())
+    }
+
+    /// Gives a schema a source in place of any that it has. Call it after the steps for single tables.
+    pub(crate) async fn add_source(
+        &mut self,
+        schema: &str,
+        mut new: SchemaSource,
+    ) -> Result<(), AdminError> {
+        check_name(schema)?;
+        may_read_source(self.caller, &new).await?;
+        source::bind(self.view, &mut new)?;
+        let terms = Terms::of_source(&new);
+        if source::is_delta(&new) {
+            may_write(
+                self.caller,
+                (&new.bucket, &new.prefix),
+                &Terms::default().options,
+                &terms.options,
+            )
+            .await?;
+            super::discovery::ShareDiscovery::new(
+                self.admin.gateway.clone(),
+                self.admin.tables.clone(),
+                None,
+            )
+            .check_prefix(&new)
+            .await?;
+        }
+        self.remove_discovered(schema)?;
+        self.expose(format!("{schema}.*"), &terms);
+        self.push_source(schema, Some(new));
+        Ok(())
+    }
+
+    /// Changes the exclusions and options of a source, and its discovered tables with it. `change` leads from the options
+    /// of `old` to those of `new`. Call it after the steps for single tables.
+    pub(crate) async fn alter_source(
+        &mut self,
+        schema: &str,
+        (old, new): (&SchemaSource, SchemaSource),
+        change: &TableOptionsView,
+    ) -> Result<(), AdminError> {
+        let terms = Terms::of_source(&new);
+        let only_excludes =
+            change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
+        if !only_excludes {
+            may_read_source(self.caller, &new).await?;
+            may_write(
+                self.caller,
+                (&new.bucket, &new.prefix),
+                &Terms::of_source(old).options,
+                &terms.options,
+            )
+            .await?;
+            self.expose(format!("{schema}.*"), &terms);
+        }
+        let (mut n_altered, mut refusal) = (0, None);
+        for table in self.discovered(schema)? {
+            if is_excluded(&new, &table.name) {
+                self.remove_table(schema, &table.name);
+            } else if !change.is_empty() {
+                match self.altered(&table, change).await {
+                    Ok((terms, _)) => {
+                        self.push_alteration(&table, &terms);
+                        n_altered += 1;
+                    }
+                    // The next round of discovery lists it as skipped, with this reason.
+                    Err(error)
+                        if matches!(
+                            error.class(),
+                            ErrorClass::InvalidInput | ErrorClass::NotFound
+                        ) =>
+                    {
+                        self.remove_table(schema, &table.name);
+                        refusal.get_or_insert(error);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if let Some(error) = refusal.filter(|_| n_altered == 0) {
+            return Err(error.about(&format!("the options fit no table of {}", place(&new))));
+        }
+        if new != *old {
+            self.push_source(schema, Some(new));
+        }
+        Ok(())
+    }
+
+    /// Removes the source of a schema with its discovered tables.
+    pub(crate) fn remove_source(&mut self, schema: &str) -> Result<(), AdminError> {
+        self.remove_discovered(schema)?;
+        self.push_source(schema, None);
+        Ok(())
+    }
+
+    fn remove_discovered(&mut self, schema: &str) -> Result<(), AdminError> {
+        for table in self.discovered(schema)? {
+            self.remove_table(schema, &table.name);
+        }
+        Ok(())
+    }
+
+    /// The discovered tables of a schema that this edit has not removed.
+    fn discovered(&self, schema: &str) -> Result<Vec<SharedTable>, AdminError> {
+        let mut tables = self
+            .view
+            .tables_of_schema(self.id, schema, None, usize::MAX)?;
+        tables.retain(|table| table.discovered && !self.is_removed(schema, &table.name));
+        Ok(tables)
+    }
+
+    fn push_source(&mut self, schema: &str, source: Option<SchemaSource>) {
+        let schema = schema.to_owned();
+        self.command
+            .set_sources
+            .push(SetSchemaSource { schema, source });
+    }
+
+    fn expose(&mut self, name: String, terms: &Terms) {
+        self.exposed.entry(terms.exposure()).or_default().push(name);
+    }
+
+    /// The command. With `based_on` it is refused unless the share still has that revision.
+    fn command(&self, based_on: Option<u64>) -> command::Kind {
+        let share_id = Bytes::copy_from_slice(self.id.as_bytes());
+        let update = self.command.clone();
+        match self.existing {
+            Some(_) => command::Kind::UpdateShare(UpdateShare {
+                share_id,
+                based_on: based_on.and_then(basis_revision),
+                ..update
+            }),
+            None => command::Kind::CreateShare(CreateShare {
+                share_id,
+                name: self.name.clone(),
+                description: update.description,
+                schemas: update.add_schemas,
+                tables: update.add_tables,
+                volumes: update.add_volumes,
+                sources: update.set_sources,
+            }),
+        }
+    }
+
+    /// Refuses what is past a limit or needs a higher feature level, before anything is proposed.
+    pub(crate) fn validate(&self) -> Result<(), AdminError> {
+        let update = &self.command;
+        for (what, n, max) in [
+            (
+                "schemas",
+                update.add_schemas.len(),
+                SCHEMAS_PER_SHARE_MAX as usize,
+            ),
+            (
+                "tables",
+                update.add_tables.len(),
+                TABLES_PER_SHARE_MAX as usize,
+            ),
+            (
+                "volumes",
+                update.add_volumes.len(),
+                VOLUMES_PER_SHARE_MAX as usize,
+            ),
+            (
+                "bytes",
+                update.encoded_len() + self.name.len() + 64,
+                COMMAND_BYTES_MAX,
+            ),
+        ] {
+            if n > max {
+                let message = format!(
+                    "limit reached: this change of share '{}' has {n} {what}; the limit is {max}",
+                    self.name
+                );
+                let error = AdminError::new(ErrorClass::InvalidInput, "LimitReached", message);
+                return Err(error.with_remedy("split it into several changes or shares"));
+            }
+        }
+        let needed = level_of(&self.command(None));
+        let level = self
+            .view
+            .cluster()?
+            .map_or(0, |cluster| cluster.feature_level);
+        if level < needed {
+            let message = format!(
+                "this change needs feature level {needed}, and the cluster is at level {level}"
+            );
+            let error = AdminError::new(ErrorClass::PreconditionFailed, "WrongState", message);
+            return Err(error
+                .with_remedy("upgrade every node first: an older one would ignore the options"));
+        }
+        Ok(())
+    }
+
+    /// Applies the edit, and then discovers the tables of the sources that it set.
+    pub(crate) async fn commit(self, based_on: Option<u64>) -> Result<Report, AdminError> {
+        self.validate()?;
+        self.admin
+            .propose(self.command(based_on), &self.name)
+            .await?;
+        let mut report = self.report();
+        for set in self
+            .command
+            .set_sources
+            .iter()
+            .filter(|set| set.source.is_some())
+        {
+            report.notes.extend(
+                self.admin
+                    .discover(self.id, &set.schema)
+                    .await
+                    .unwrap_or_else(|error| {
+                        Some(format!(
+                            "{}.*: its tables will be added in the background: {}",
+                            set.schema,
+                            error.body().message
+                        ))
+                    }),
+            );
+        }
+        Ok(report)
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        let notes = self.exposed.iter().map(|(exposure, names)| {
+            let first = names[..names.len().min(NAMES_PER_NOTE)].join(", ");
+            match names.len().saturating_sub(NAMES_PER_NOTE) {
+                0 => format!("{first}: {exposure}"),
+                more => format!("{first} and {more} more: {exposure}"),
+            }
+        });
+        Report {
+            checks: self.checks.clone(),
+            notes: notes.collect(),
+        }
+    }
+}
+
+fn is_delta(table: &TableSource) -> bool {
+    matches!(table, TableSource::Delta { .. })
+}
+
+fn check_name(name: &str) -> Result<(), AdminError> {
+    check_shared_name(name).map_err(|e| AdminError::invalid(format!("name '{name}': {e}")))
+}
+
+fn check_description(text: &str) -> Result<(), AdminError> {
+    if text.len() > DESCRIPTION_BYTES_MAX {
+        let message = format!(
+            "limit reached: the description has {} bytes; the limit is {DESCRIPTION_BYTES_MAX}",
+            text.len()
+        );
+        return Err(AdminError::new(
+            ErrorClass::InvalidInput,
+            "LimitReached",
+            message,
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,253 @@
+//! Shares: create, list, show, change, remove.
+
+mod change;
+pub(crate) mod discovery;
+pub(crate) mod edit;
+pub(crate) mod source;
+pub(crate) mod terms;
+pub(crate) mod view;
+
+use crate::error::AdminError;
+use crate::json::Body;
+use crate::router::Admin;
+use crate::routes::Routes;
+use axum::Json;
+use axum::extract::{Path, State};
+use bytes::Bytes;
+use edit::{Edit, Report};
+use http::StatusCode;
+use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
+use lakeport_gateway::{Caller, Resource};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, Share, fold_name};
+use lakeport_proto::control::{RemoveShare, command, outcome};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+use view::{mark_closed, share_view};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::CREATE_SHARE, create)
+        .on(&api::LIST_SHARES, list)
+        .on(&api::GET_SHARE, get)
+        .on(&api::UPDATE_SHARE, update)
+        .on(&api::SYNC_SHARE, sync)
+        .on(&api::DELETE_SHARE, remove)
+}
+
+/// How often an update is computed again because the share changed meanwhile.
+pub(crate) const ATTEMPTS_MAX: usize = 8;
+/// How long a request starts further rounds of discovery. The rest is done in the background.
+const DISCOVERING_MAX: Duration = Duration::from_secs(5);
+
+async fn create(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<ShareView>,
+) -> Result<(StatusCode, Json<ShareView>), AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let asked = body.parse()?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let default_history = true;
+    let mut edit = Edit::create(&admin, &caller, &view, &asked.name)?;
+    edit.describe(&asked.description)?;
+    let mut with_source = BTreeSet::new();
+    for schema in &asked.schemas {
+        let name = schema.name.as_str();
+        edit.put_schema(name, &schema.description)?;
+        // A copy of another share has its discovered tables, which this one discovers itself.
+        for table in schema
+            .tables
+            .iter()
+            .filter(|table| !(table.discovered && schema.source.is_some()))
+        {
+            edit.add_table(
+                (name, &table.name),
+                &table.source,
+                &table.options,
+                default_history,
+            )
+            .await?;
+        }
+        for volume in &schema.volumes {
+            edit.add_volume((name, &volume.name), &volume.bucket, &volume.location)
+                .await?;
+        }
+        if let Some(given) = &schema.source {
+            if !with_source.insert(fold_name(name)) {
+                return Err(AdminError::invalid(format!(
+                    "schema '{name}' has two sources"
+                )));
+            }
+            edit.add_source(name, source::parse(given)?).await?;
+        }
+    }
+    let report = edit.commit(None).await?;
+    Ok((
+        StatusCode::CREATED,
+        admin.changed_share(&asked.name, report).await?,
+    ))
+}
+
+async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareList>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let mut shares = Vec::new();
+    for share in view.shares(None, usize::MAX)? {
+        shares.push(share_view(&view, &share)?);
+    }
+    Ok(Json(ShareList { shares }))
+}
+
+async fn get(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<ShareView>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let share = find(&view, &name)?;
+    let mut shown = share_view(&view, &share)?;
+    mark_closed(&admin.tables, &view, &share, &mut shown).await?;
+    Ok(Json(shown))
+}
+
+async fn update(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<ShareChange>,
+) -> Result<Json<ShareView>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let change = body.parse()?;
+    let mut attempts = 1;
+    loop {
+        let view = admin.control(Freshness::Linearizable).await?;
+        let share = find(&view, &name)?;
+        let mut edit = Edit::update(&admin, &caller, &view, &share);
+        change::apply(&mut edit, &change).await?;
+        // Plain additions and removals need no basis, so any number of them can run at once.
+        let has_source = view
+            .schemas(share.id, None, usize::MAX)?
+            .iter()
+            .any(|schema| schema.source.is_some());
+        let depends_on_share =
+            has_source || !change.alter.is_empty() || !change.add_sources.is_empty();
+        match edit
+            .commit(
+                change
+                    .based_on
+                    .or(depends_on_share.then_some(share.revision)),
+            )
+            .await
+        {
+            Err(error)
+                if error.is_stale() && change.based_on.is_none() && attempts < ATTEMPTS_MAX =>
+            {
+                attempts += 1
+            }
+            report => return admin.changed_share(&name, report?).await,
+        }
+    }
+}
+
+async fn sync(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<ShareView>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let share = find(&view, &name)?;
+    let mut report = Report::default();
+    for schema in view.schemas(share.id, None, usize::MAX)? {
+        if schema.source.is_some() {
+            report
+                .notes
+                .extend(admin.discover(share.id, &schema.name).await?);
+        }
+    }
+    admin.changed_share(&name, report).await
+}
+
+async fn remove(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<StatusCode, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    admin.remove_share(&admin.share(&name).await?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn find(view: &ControlView, name: &str) -> Result<Share, AdminError> {
+    view.share(name)?.ok_or_else(|| {
+        AdminError::no_such("NoSuchShare", "share", name)
+            .with_remedy("`lakeport table share list ALIAS` lists the shares")
+    })
+}
+
+impl Admin {
+    /// A share by name, read at its source.
+    pub(crate) async fn share(&self, name: &str) -> Result<Share, AdminError> {
+        find(&self.control(Freshness::Linearizable).await?, name)
+    }
+
+    pub(crate) async fn remove_share(&self, share: &Share) -> Result<(), AdminError> {
+        let command = command::Kind::RemoveShare(RemoveShare {
+            share_id: Bytes::copy_from_slice(share.id.as_bytes()),
+            based_on: None,
+        });
+        self.propose(command, &share.name).await.map(drop)
+    }
+
+    /// The response to a change.
+    async fn changed_share(
+        &self,
+        name: &str,
+        report: Report,
+    ) -> Result<Json<ShareView>, AdminError> {
+        let view = self.control(Freshness::Linearizable).await?;
+        Ok(Json(ShareView {
+            checks: report.checks,
+            notes: report.notes,
+            ..share_view(&view, &find(&view, name)?)?
+        }))
+    }
+
+    /// Brings a schema in step with its source. Returns a note if that is not finished.
+    async fn discover(&self, share: Uuid, schema: &str) -> Result<Option<String>, AdminError> {
+        let began = Instant::now();
+        while !Box::pin(
+            discovery::ShareDiscovery::new(self.gateway.clone(), self.tables.clone(), None)
+                .round(share, schema),
+        )
+        .await?
+        {
+            if began.elapsed() > DISCOVERING_MAX {
+                return Ok(Some(format!(
+                    "{schema}.*: more tables are being added in the background"
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs a command of the control plane; a refusal is an error about `subject`.
+    pub(crate) async fn propose(
+        &self,
+        command: command::Kind,
+        subject: &str,
+    ) -> Result<outcome::Kind, AdminError> {
+        match self.gateway.metadata().propose_control(command).await? {
+            outcome::Kind::Refused(refused) => Err(AdminError::refused(&refused, subject)),
+            outcome => Ok(outcome),
+        }
+    }
+
+    pub(crate) fn new_uuid(&self) -> Uuid {
+        Uuid::from_bytes(self.gateway.random().uuid_bytes())
+    }
+}

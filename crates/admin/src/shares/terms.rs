@@ -1,0 +1,345 @@
+//! The terms on which a table is shared: parses, validates and describes its options.
+
+use crate::error::AdminError;
+use lakeport_admin_api::{StartVersion, TableOptionsView};
+use lakeport_metadata::control::{SchemaSource, SharedTable, TableOptions, limits};
+use lakeport_settings::parse::duration_or_off;
+use lakeport_types::BucketName;
+use std::collections::BTreeSet;
+
+/// Allowed locations of a table. Each file of a query is compared with them.
+const ALLOWED_LOCATIONS_MAX: usize = 32;
+/// Bytes of a filter, and of a column list. With the schema binding they must fit the table's row.
+const TEXT_BYTES_MAX: usize = 32 * 1024;
+
+/// The history and options of a shared table, or of all tables of a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) history: bool,
+    pub(crate) start_version: u64,
+    pub(crate) options: TableOptions,
+}
+
+impl Terms {
+    pub(crate) fn of_table(table: &SharedTable) -> Self {
+        Self {
+            history: table.history,
+            start_version: table.start_version,
+            options: table.options.clone(),
+        }
+    }
+
+    pub(crate) fn of_source(source: &SchemaSource) -> Self {
+        Self {
+            history: source.history,
+            start_version: 0,
+            options: source.options.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The terms of a new table. A start version implies history.
+    pub(crate) fn new(
+        given: &TableOptionsView,
+        default_history: bool,
+        is_delta: bool,
+    ) -> Result<Self, AdminError> {
+        let base = Self {
+            history: default_history || given.start_version.is_some(),
+            ..Self::default()
+        };
+        base.changed(given, is_delta)
+    }
+
+    /// These terms with a change, validated as far as that is possible without the table. A start version of `current`
+    /// is left for the caller to resolve.
+    pub(crate) fn changed(
+        &self,
+        change: &TableOptionsView,
+        is_delta: bool,
+    ) -> Result<Self, AdminError> {
+        let mut new = self.clone();
+        let options = &mut new.options;
+        new.history = change.history.unwrap_or(self.history);
+        if let Some(start) = change.start_version {
+            if let StartVersion::Number(number) = start {
+                new.start_version = number;
+            }
+            if !new.history && change.history.is_none() && start != StartVersion::Number(0) {
+                let message = "a start version has no effect while history is off";
+                return Err(AdminError::invalid(message).with_remedy("also pass `--history on`"));
+            }
+        }
+        options.rewrite = change.rewrite.unwrap_or(options.rewrite);
+        options.directory_access = change.directory_access.unwrap_or(options.directory_access);
+        options.delete_protection = change
+            .delete_protection
+            .unwrap_or(options.delete_protection);
+        if let Some(columns) = &change.columns {
+            options.columns = column_list(columns)?;
+        }
+        if let Some(text) = &change.row_filter {
+            options.row_filter = filter("the row filter", text)?;
+        }
+        if let Some(text) = &change.partition_filter {
+            options.partition_filter = filter("the partition filter", text)?;
+        }
+        if sets_filters(change) {
+            options.schema_binding.clear();
+        }
+        if let Some(locations) = &change.allowed_locations {
+            options.allowed_locations = allowed_locations(locations)?;
+        }
+        if let Some(text) = &change.maintenance {
+            let interval = duration_or_off(text, "1s", "365d")
+                .map_err(|why| AdminError::invalid(format!("maintenance: {why}")))?;
+            options.maintenance_interval_secs = interval.map_or(0, |i| i.as_secs());
+        }
+        new.validate(is_delta)?;
+        Ok(new)
+    }
+
+    /// Refuses options that contradict each other or the table's format.
+    pub(crate) fn validate(&self, is_delta: bool) -> Result<(), AdminError> {
+        let options = &self.options;
+        let delta_only = [
+            (
+                !options.allowed_locations.is_empty(),
+                "allowed locations apply",
+                "add locations to an Iceberg table with `lakeport table location add`",
+            ),
+            (
+                options.directory_access,
+                "directory access applies",
+                "recipients get credentials for an Iceberg table from the profile's icebergEndpoint",
+            ),
+            (
+                options.delete_protection,
+                "delete protection applies",
+                "the catalog always protects an Iceberg table's files",
+            ),
+            (
+                options.maintenance_interval_secs > 0,
+                "this maintenance applies",
+                "configure that of an Iceberg table with `lakeport table maintenance`",
+            ),
+        ];
+        if let Some((_, what, instead)) =
+            delta_only.iter().find(|(is_set, ..)| *is_set && !is_delta)
+        {
+            let remedy = format!(
+                "{instead}; in a share with both formats, name the Delta tables with --table"
+            );
+            return Err(
+                AdminError::invalid(format!("{what} only to Delta tables")).with_remedy(remedy)
+            );
+        }
+        let withholds =
+            !self.history || self.start_version > 0 || crate::table_check::needs_view(options);
+        if options.directory_access && withholds {
+            let message = "directory access opens every file of the table, so it needs history on, and no start \
+                           version, column list, filter or rewrite";
+            return Err(AdminError::invalid(message).with_remedy(
+                "pass `--directory-access off`, or share the whole table with `--history on`",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Every option, including those that are off.
+    pub(crate) fn all(&self) -> TableOptionsView {
+        let options = self.options.clone();
+        TableOptionsView {
+            history: Some(self.history),
+            start_version: Some(StartVersion::Number(self.start_version)),
+            rewrite: Some(options.rewrite),
+            columns: Some(options.columns),
+            row_filter: Some(options.row_filter),
+            partition_filter: Some(options.partition_filter),
+            allowed_locations: Some(options.allowed_locations),
+            directory_access: Some(options.directory_access),
+            delete_protection: Some(options.delete_protection),
+            maintenance: Some(interval_text(options.maintenance_interval_secs)),
+        }
+    }
+
+    /// History, and the other options that are in use.
+    pub(crate) fn view(&self) -> TableOptionsView {
+        TableOptionsView {
+            history: Some(self.history),
+            ..self.all().without(&Self::default().all())
+        }
+    }
+
+    /// The options of a new row. Every feature level has tables that are shared in full; anything else is marked, so that
+    /// a cluster with older nodes refuses it.
+    pub(crate) fn stored_options(&self) -> Option<TableOptions> {
+        let is_plain =
+            self.history && self.start_version == 0 && self.options == TableOptions::default();
+        (!is_plain).then(|| self.options.clone())
+    }
+
+    /// What recipients can read besides the current rows.
+    pub(crate) fn exposure(&self) -> String {
+        let versions = match (self.history, self.start_version) {
+            (true, 0) => {
+                return "history is on: recipients can read all retained versions, including deleted rows and dropped \
+                        columns. Withhold them with `--history off` or `--start-version current`"
+                    .to_owned();
+            }
+            (true, start) => format!("history is on from version {start}"),
+            (false, _) => "history is off: recipients can read only the current version".to_owned(),
+        };
+        match self.options.rewrite {
+            true => versions,
+            false => format!(
+                "{versions}. Data files are served as stored, so they may still contain rows marked as deleted \
+                 (deletion vectors, delete files) and dropped columns. Withhold those with `--rewrite on`"
+            ),
+        }
+    }
+}
+
+/// Whether a change names columns or filters, which are then bound to the table's current schema.
+pub(crate) fn sets_filters(change: &TableOptionsView) -> bool {
+    change.columns.is_some() || change.row_filter.is_some() || change.partition_filter.is_some()
+}
+
+fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
+    at_most("the column list", columns.iter().map(|c| c.len() + 1).sum())?;
+    let mut seen = BTreeSet::new();
+    for column in columns {
+        if column.is_empty() {
+            return Err(AdminError::invalid("the column list has an empty name"));
+        }
+        if !seen.insert(column) {
+            return Err(AdminError::invalid(format!(
+                "column '{column}' is listed twice"
+            )));
+        }
+    }
+    Ok(columns.to_vec())
+}
+
+fn filter(what: &str, text: &str) -> Result<String, AdminError> {
+    at_most(what, text.len())?;
+    if !text.is_empty() && text.trim().is_empty() {
+        return Err(AdminError::invalid(format!("{what} is blank")));
+    }
+    Ok(text.trim().to_owned())
+}
+
+fn at_most(what: &str, bytes: usize) -> Result<(), AdminError> {
+    if bytes > TEXT_BYTES_MAX {
+        let message = format!("{what} has {bytes} bytes; the limit is {TEXT_BYTES_MAX}");
+        return Err(AdminError::invalid(message));
+    }
+    Ok(())
+}
+
+fn allowed_locations(urls: &[String]) -> Result<Vec<String>, AdminError> {
+    if urls.len() > ALLOWED_LOCATIONS_MAX {
+        let message = format!("a table can have at most {ALLOWED_LOCATIONS_MAX} allowed locations");
+        return Err(AdminError::invalid(message));
+    }
+    let mut normalised = BTreeSet::new();
+    for url in urls {
+        let (bucket, prefix) = parse_folder(url)?;
+        normalised.insert(folder_url(bucket, prefix));
+    }
+    Ok(normalised.into_iter().collect())
+}
+
+/// The bucket and the prefix, without slashes at its ends, of `s3://BUCKET/PREFIX`.
+pub(crate) fn parse_folder(url: &str) -> Result<(&str, &str), AdminError> {
+    let rest = url
+        .strip_prefix("s3://")
+        .or_else(|| url.strip_prefix("s3a://"));
+    let rest =
+        rest.ok_or_else(|| AdminError::invalid(format!("'{url}': expected s3://BUCKET/PATH")))?;
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    Ok((bucket, check_folder(bucket, prefix)?))
+}
+
+/// Validates a folder, and returns its prefix without slashes at the ends.
+pub(crate) fn check_folder<'a>(bucket: &str, prefix: &'a str) -> Result<&'a str, AdminError> {
+    BucketName::new(bucket).map_err(|error| AdminError::invalid(error.to_string()))?;
+    let (prefix, max) = (prefix.trim_matches('/'), limits::LOCATION_BYTES_MAX);
+    if prefix.len() > max {
+        return Err(AdminError::invalid(format!(
+            "a path can have at most {max} bytes"
+        )));
+    }
+    if prefix.contains('\0') || prefix.split('/').any(|part| matches!(part, "." | "..")) {
+        let message = format!("path {prefix:?} must not contain a NUL, or a '.' or '..' segment");
+        return Err(AdminError::invalid(message));
+    }
+    Ok(prefix)
+}
+
+pub(crate) fn folder_url(bucket: &str, prefix: &str) -> String {
+    match prefix {
+        "" => format!("s3://{bucket}"),
+        prefix => format!("s3://{bucket}/{prefix}"),
+    }
+}
+
+fn interval_text(secs: u64) -> String {
+    let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
+    match units.iter().find(|(unit, _)| secs.is_multiple_of(*unit)) {
+        _ if secs == 0 => "off".to_owned(),
+        Some((unit, letter)) => format!("{}{letter}", secs / unit),
+        None => format!("{secs}s"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn new(options: Value, is_delta: bool) -> Result<Terms, AdminError> {
+        Terms::new(&serde_json::from_value(options).unwrap(), false, is_delta)
+    }
+
+    #[test]
+    fn options_are_normalised() {
+        let given = json!({ "startVersion": 2, "maintenance": "120m", "rowFilter": " a = 1\n",
+            "allowedLocations": ["s3a://lake/b/", "s3://lake/a", "s3://lake/b"] });
+        let terms = new(given, true).unwrap();
+        let expected = json!({ "history": true, "startVersion": 2, "maintenance": "2h", "rowFilter": "a = 1",
+            "allowedLocations": ["s3://lake/a", "s3://lake/b"] });
+        assert_eq!(json!(terms.view()), expected);
+        assert_eq!(new(json!(terms.all()), true).unwrap(), terms);
+    }
+
+    #[test]
+    fn contradictions_are_refused() {
+        for (options, is_delta) in [
+            (json!({ "directoryAccess": true }), true),
+            (json!({ "directoryAccess": true, "startVersion": 1 }), true),
+            (
+                json!({ "directoryAccess": true, "history": true, "columns": ["a"] }),
+                true,
+            ),
+            (json!({ "deleteProtection": true }), false),
+            (json!({ "columns": ["a", "a"] }), true),
+            (json!({ "rowFilter": " " }), true),
+            (json!({ "allowedLocations": ["s3://lake/a/../b"] }), true),
+            (json!({ "allowedLocations": ["lake/a"] }), true),
+        ] {
+            assert!(new(options.clone(), is_delta).is_err(), "{options}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_filter_is_bound_again() {
+        let mut terms = new(json!({ "rowFilter": "a = 1" }), true).unwrap();
+        terms.options.schema_binding = "bound".to_owned();
+        let binding = |change: Value| {
+            let changed = terms.changed(&serde_json::from_value(change).unwrap(), true);
+            changed.unwrap().options.schema_binding
+        };
+        assert_eq!(binding(json!({ "history": true })), "bound");
+        assert_eq!(binding(json!({ "rowFilter": "a = 1" })), "");
+    }
+}

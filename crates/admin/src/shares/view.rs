@@ -1,0 +1,121 @@
+//! Shares as the API shows them.
+
+use super::source;
+use super::terms::Terms;
+use crate::error::AdminError;
+use crate::json::print_time;
+use lakeport_admin_api::{
+    SchemaView, ShareView, SkippedTableView, TableRef, TableView, VolumeView,
+};
+use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
+use lakeport_tables::TableReader;
+use lakeport_types::{ErrorClass, HasClass};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for finding the closed tables of one share. `share doctor` checks all of them, however long it takes.
+const VERIFYING_MAX: Duration = Duration::from_secs(5);
+
+/// A share with all that is in it.
+pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView, AdminError> {
+    let schemas = view.schemas(share.id, None, usize::MAX)?.into_iter();
+    Ok(ShareView {
+        id: share.id.to_string(),
+        name: share.name.clone(),
+        description: share.description.clone(),
+        schemas: schemas
+            .map(|schema| schema_view(view, share, schema))
+            .collect::<Result<_, _>>()?,
+        created_at: print_time(share.created),
+        updated_at: print_time(share.updated),
+        revision: share.revision,
+        ..ShareView::default()
+    })
+}
+
+fn schema_view(
+    view: &ControlView,
+    share: &Share,
+    schema: Schema,
+) -> Result<SchemaView, AdminError> {
+    let tables = view.tables_of_schema(share.id, &schema.name, None, usize::MAX)?;
+    let volumes = view.volumes_of_schema(share.id, &schema.name, None, usize::MAX)?;
+    let volumes = volumes.into_iter().map(|volume| VolumeView {
+        id: volume.id.to_string(),
+        name: volume.name,
+        bucket: volume.bucket,
+        location: volume.location,
+    });
+    let skipped = schema.source.iter().flat_map(|source| &source.skipped);
+    let skipped = skipped.map(|table| SkippedTableView {
+        name: table.name.clone(),
+        reason: table.reason.clone(),
+    });
+    Ok(SchemaView {
+        tables: tables
+            .iter()
+            .map(|table| table_view(view, table))
+            .collect::<Result<_, _>>()?,
+        volumes: volumes.collect(),
+        source: schema.source.as_ref().map(source::view_of),
+        skipped: skipped.collect(),
+        name: schema.name,
+        description: schema.description,
+    })
+}
+
+pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<TableView, AdminError> {
+    let mut removed = false;
+    let source = match table.source.clone() {
+        TableSource::Delta { bucket, location } => TableRef::Delta { bucket, location },
+        TableSource::Uniform(mut source) => {
+            match view.shared_entry(&source)? {
+                Some((_, entry)) => (source.namespace, source.table) = (entry.levels, entry.name),
+                None => removed = true,
+            }
+            TableRef::Uniform {
+                warehouse: source.warehouse,
+                namespace: source.namespace.join("."),
+                table: source.table,
+                leave_out_columns: source.leave_out_columns,
+            }
+        }
+    };
+    Ok(TableView {
+        id: table.id.to_string(),
+        removed,
+        options: Terms::of_table(table).view(),
+        discovered: table.discovered,
+        ..TableView::new(&table.name, source)
+    })
+}
+
+/// Marks the tables whose schema no longer fits their columns or filters.
+pub(super) async fn mark_closed(
+    reader: &Arc<TableReader>,
+    view: &ControlView,
+    share: &Share,
+    shown: &mut ShareView,
+) -> Result<(), AdminError> {
+    let deadline = tokio::time::Instant::now() + VERIFYING_MAX;
+    for schema in &mut shown.schemas {
+        for shown in schema.tables.iter_mut().filter(|table| !table.removed) {
+            let table = view.table(share.id, &schema.name, &shown.name)?;
+            let Some(table) = table.filter(SharedTable::is_restricted) else {
+                continue;
+            };
+            match tokio::time::timeout_at(deadline, async {
+                Ok::<_, lakeport_tables::Error>((reader, &table))
+            })
+            .await
+            {
+                Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
+                    shown.closed = Some(error.to_string())
+                }
+                Ok(_) => {}
+                Err(_) => return Ok(()),
+            }
+        }
+    }
+    Ok(())
+}

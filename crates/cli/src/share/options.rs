@@ -1,0 +1,72 @@
+//! The flags for the options of shared tables.
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use lakeport_admin_api::{StartVersion, TableOptionsView};
+
+#[derive(Args)]
+#[command(next_help_heading = "Table options")]
+pub(crate) struct OptionArgs {
+    /// Share earlier versions and changes, including deleted rows (default: the setting delta_sharing.default_history,
+    /// initially on; off for a whole namespace or prefix)
+    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
+    history: Option<bool>,
+    /// First version that recipients can read; "current" is the table's latest version, 0 removes the limit
+    #[arg(long, value_name = "N|current")]
+    start_version: Option<StartVersion>,
+    /// Serve plain Parquet that every client reads, without deleted rows and dropped columns (default: off)
+    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
+    rewrite: Option<bool>,
+    /// Share only these columns
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// Remove the column list
+    #[arg(long, conflicts_with = "columns")]
+    all_columns: bool,
+    /// Share only the rows that match this condition; "" removes it
+    #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
+    row_filter: Option<String>,
+    /// Share only the partitions that match this condition, without rewriting files; "" removes it
+    #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
+    partition_filter: Option<String>,
+    /// Folder in which a Delta shallow clone may have files (repeatable; replaces the list; "" removes all)
+    #[arg(long, value_name = "s3://BUCKET/PATH")]
+    allowed_location: Vec<String>,
+    /// Give recipients temporary credentials for a Delta table's whole folder (default: off)
+    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
+    directory_access: Option<bool>,
+    /// Refuse S3 deletes of a Delta table's live files (default: off)
+    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
+    delete_protection: Option<bool>,
+    /// Compact and checkpoint a Delta table at this interval, such as 6h (default: off)
+    #[arg(long, value_name = "INTERVAL|off")]
+    maintenance: Option<String>,
+    /// Tables of a namespace or prefix not to share, by name, with the wildcards * and ? (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) exclude: Vec<String>,
+}
+
+fn switch() -> impl TypedValueParser<Value = bool> {
+    PossibleValuesParser::new(["on", "off"]).map(|text| text == "on")
+}
+
+impl OptionArgs {
+    /// The options that were given.
+    pub(crate) fn options(&self) -> TableOptionsView {
+        let columns = self.columns.iter().map(|name| name.trim().to_owned());
+        let locations = self.allowed_location.iter().filter(|url| !url.is_empty());
+        TableOptionsView {
+            history: self.history,
+            start_version: self.start_version,
+            rewrite: self.rewrite,
+            columns: (self.all_columns || !self.columns.is_empty()).then(|| columns.collect()),
+            row_filter: self.row_filter.clone(),
+            partition_filter: self.partition_filter.clone(),
+            allowed_locations: (!self.allowed_location.is_empty())
+                .then(|| locations.cloned().collect()),
+            directory_access: self.directory_access,
+            delete_protection: self.delete_protection,
+            maintenance: self.maintenance.clone(),
+        }
+    }
+}
