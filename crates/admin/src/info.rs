@@ -28,6 +28,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Inf
     let mut groups = map.placement_groups.values().rev();
     let geometry = groups.find(|g| g.open).map(|g| g.geometry.to_string());
     let counters = view.counters();
+    let cache = view.bucket(lakeport_types::BucketName::REWRITE_CACHE)?;
     Ok(Json(api::Info {
         founded: true,
         cluster: Some(map.cluster.id.to_string()),
@@ -40,7 +41,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Inf
         drives: Some(drives::describe(&map)),
         health: Some(health),
         counts: Some(api::Counts {
-            buckets: counters.n_buckets,
+            buckets: counters.n_buckets - u64::from(cache.is_some()),
             shares: counters.n_shares,
             shared_tables: counters.n_shared_tables,
             tokens: counters.n_tokens,

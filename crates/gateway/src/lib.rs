@@ -51,7 +51,7 @@ pub use files::file_url::{
 pub use files::grant::Grant;
 pub use files::prepared_urls::PreparedUrls;
 pub use files::shown_files::{FileNames, SHOWN_FOLDER};
-pub use files::virtual_files::{VIRTUAL_VECTORS, VirtualFile, VirtualFiles};
+pub use files::virtual_files::{REWRITTEN_FILES, VIRTUAL_VECTORS, VirtualFile, VirtualFiles};
 pub use gateway::{Deps, Gateway, GatewaySettings};
 
 #[doc(hidden)]

@@ -129,7 +129,7 @@ impl Shared {
                 .list_buckets("", after.as_deref(), BUCKETS, |_| true);
             let page = buckets.await?;
             for entry in page.buckets {
-                let Ok(name) = BucketName::new(entry.name) else {
+                let Ok(name) = BucketName::stored(entry.name) else {
                     continue;
                 };
                 match self.engine.bucket(&name).await {

@@ -81,6 +81,21 @@ impl DeletedRows {
         if crc32(vector) != *checksum {
             return Err(invalid("does not match its checksum"));
         }
+        Self::from_vector(vector)
+    }
+
+    /// Reads what [`Self::to_inline`] writes, and Delta's log holds.
+    ///
+    /// # Errors
+    /// It is no such text.
+    pub fn from_inline(text: &str) -> Result<Self, FileError> {
+        let vector = z85::decode(text);
+        let invalid = |_| FileError::invalid("a deletion vector is not Z85".to_owned());
+        Self::from_vector(&vector.map_err(invalid)?)
+    }
+
+    fn from_vector(vector: &[u8]) -> Result<Self, FileError> {
+        let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
         let bitmap = vector
             .strip_prefix(&MAGIC)
             .ok_or_else(|| invalid("has an unknown format"))?;

@@ -47,6 +47,7 @@ pub(crate) struct Service {
     backups: Backups,
     key_rotation: Arc<KeyRotation>,
     upload_expiry: BoxFuture<'static, ()>,
+    rewrite_cache: BoxFuture<'static, ()>,
     doors: Doors,
     /// In a cluster: the other nodes, and the drives of all.
     links: Option<Arc<Links>>,
@@ -111,6 +112,7 @@ impl Service {
         let budgets = setup.args.budgets();
         let tables =
             super::doors::table_reader(&engine, &budgets).context("starting the table engine")?;
+        let rewrite_cache = rewrite_cache(&tables, &engine, &gateway, &duties);
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
@@ -167,6 +169,7 @@ impl Service {
             backups,
             key_rotation,
             upload_expiry,
+            rewrite_cache,
             doors,
             links,
             listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
@@ -215,6 +218,7 @@ impl Service {
         background.spawn(self.backups.run());
         background.spawn(sweep_after_restore(&self.store));
         background.spawn(self.upload_expiry);
+        background.spawn(self.rewrite_cache);
         background.spawn(lakeport_gateway::fold_metrics());
         if let Some(tls) = tls {
             background.spawn(tls.watch());
@@ -394,6 +398,18 @@ fn upload_expiry(engine: &Engine, duties: &Arc<dyn Duties>) -> BoxFuture<'static
     Box::pin(lakeport_s3::expire_uploads(engine.clone(), move |group| {
         duties.tends(group)
     }))
+}
+
+/// Lets `tables` filter and rewrite shared tables. Returns the task that evicts from their cache.
+fn rewrite_cache(
+    tables: &lakeport_tables::TableReader,
+    engine: &Engine,
+    gateway: &Arc<Gateway>,
+    duties: &Arc<dyn Duties>,
+) -> BoxFuture<'static, ()> {
+    let duties = Arc::clone(duties);
+    let rewriter = lakeport_rewrite::Rewriter::install(tables, engine.clone(), Arc::clone(gateway));
+    rewriter.run(move || duties.tends_cluster())
 }
 
 /// The jobs of all nodes.

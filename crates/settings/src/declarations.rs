@@ -38,6 +38,16 @@ settings! {
         parse: parse::url_mode,
     }
 
+    SHARING_REWRITE_CACHE: u64 {
+        name: "delta_sharing.rewrite_cache_size",
+        default: "100GiB",
+        help: "Size of the cluster's cache of rewritten files of shared tables, before erasure coding; at least 64KiB",
+        parse: |text| {
+            let size = parse::bytes(text).filter(|size| *size >= 64 << 10);
+            size.ok_or_else(|| "expected a size of at least 64KiB, such as 100GiB".to_owned())
+        },
+    }
+
     ICEBERG_OAUTH: bool {
         name: "iceberg.oauth",
         default: "on",

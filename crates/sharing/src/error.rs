@@ -219,6 +219,13 @@ impl From<lakeport_tables::Error> for Error {
             Table::Unsupported { .. } | Table::UnreadableColumns { .. } => {
                 Self::unsupported(error.to_string())
             }
+            Table::InvalidView { .. } => {
+                tracing::warn!(%error, "a shared table is closed");
+                Self::unsupported(
+                    "the shared table is closed at this version: its schema no longer matches the columns or \
+                     filters that it is shared with; ask its provider to set them again",
+                )
+            }
             Table::InvalidLog { .. } => {
                 tracing::warn!(%error, "a shared table has invalid metadata");
                 Self::unsupported(

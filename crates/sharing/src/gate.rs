@@ -4,6 +4,9 @@ use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
 use lakeport_tables::{Feature, TableProtocol};
 
+const REWRITE_REMEDY: &str =
+    "or ask the provider to share the table with `--rewrite on`, which makes it plain Parquet";
+
 /// Chooses the response format. `needed` are the features that the response uses, and `possible` those that other
 /// versions of the table may use: clients ask once and keep the format for time travel and for later commits.
 ///
@@ -23,7 +26,7 @@ pub(crate) fn choose(
     if let Some(feature) = needed.iter().find(|f| !capabilities.reads(**f)) {
         return Err(Error::unsupported(format!(
             "the table uses {feature}, which is not among the client's reader features: use a \
-             client that supports it, such as a current Delta connector for Spark"
+             client that supports it, such as a current Delta connector for Spark; {REWRITE_REMEDY}"
         )));
     }
     let mut features = needed.iter().chain(possible);
@@ -65,7 +68,7 @@ pub(crate) fn needs_delta_format(needed: &[Feature]) -> Error {
     };
     Error::unsupported(format!(
         "the table uses {}, which needs a client that requests responseformat=delta: in Spark \
-         load the table again with the option responseFormat=delta{python}",
+         load the table again with the option responseFormat=delta{python}; {REWRITE_REMEDY}",
         names.join(", ")
     ))
 }

@@ -1,5 +1,5 @@
-//! Virtual deletion vectors: the deletes of an Iceberg table, as recipients of a Delta table expect
-//! them.
+//! Virtual files: deletion vectors that are cut out of a file or made of an Iceberg table's deletes, and the files of the
+//! rewrite cache.
 
 use crate::door::SharingDoor;
 use async_trait::async_trait;
@@ -8,8 +8,8 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::SharedTable;
-use lakeport_tables::{At, TableReader, VectorObject, VirtualVector};
+use lakeport_metadata::control::{SharedTable, TableSource};
+use lakeport_tables::{At, RewrittenFile, TableReader, VectorObject, VirtualVector};
 use lakeport_types::{ByteRange, ErrorClass, HasClass};
 use std::io;
 use std::sync::Arc;
@@ -27,9 +27,16 @@ impl VirtualFiles for SharingDoor {
             tracing::warn!(%error, "a deletion vector can't be served");
             class
         };
-        let state = self.state_of(&table, at).await;
-        let state = state.map_err(|error| noted(error.class(), &error))?;
-        let object = self.tables.open_vector(&state, &vector).await;
+        let is_delta = matches!(table.source, TableSource::Delta { .. });
+        let object = match is_delta {
+            true if table.is_restricted() => self.tables.open_delta_vector(&vector).await,
+            true => return Err(ErrorClass::NotFound),
+            false => {
+                let state = self.state_of(&table, at).await;
+                let state = state.map_err(|error| noted(error.class(), &error))?;
+                self.tables.open_vector(&state, &vector).await
+            }
+        };
         let object = object.map_err(|error| noted(error.class(), &error))?;
         // Written after the query: another file than the one that was listed.
         if grant.commit_order != 0 && object.identity > grant.commit_order {
@@ -37,6 +44,39 @@ impl VirtualFiles for SharingDoor {
         }
         let tables = Arc::clone(&self.tables);
         Ok(Box::new(Vector { tables, object }))
+    }
+
+    async fn find_rewritten(
+        &self,
+        grant: &Grant,
+        path: &str,
+    ) -> Result<Box<dyn VirtualFile>, ErrorClass> {
+        let table = self.granted_table(grant).await?;
+        let file = self.tables.rewritten_file(&table, path).await;
+        Ok(Box::new(Rewritten(file.map_err(|e| unserved(&e))?)))
+    }
+}
+
+fn unserved(error: &lakeport_tables::Error) -> ErrorClass {
+    tracing::warn!(%error, "a rewritten file can't be served");
+    error.class()
+}
+
+struct Rewritten(Box<dyn RewrittenFile>);
+
+#[async_trait]
+impl VirtualFile for Rewritten {
+    fn size(&self) -> u64 {
+        self.0.size()
+    }
+
+    async fn read(
+        &self,
+        range: ByteRange,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass> {
+        let body = self.0.read(range.start..range.end).await;
+        let body = body.map_err(|error| unserved(&error))?;
+        Ok(body.map(|piece| piece.map_err(io::Error::other)).boxed())
     }
 }
 

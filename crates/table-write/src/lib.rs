@@ -25,6 +25,6 @@ pub use delta_maintenance::{
     TableWriter, Upkeep, UpkeepError, WrittenNew,
 };
 pub use iceberg_rewrite::{
-    NewFileStore, RewriteMode, RewriteOptions, Rewritten, Selection, SkipReason, Skipped, Survey,
-    SurveyedFile, rewrite_files, survey_files,
+    IcebergReader, NewFileStore, ParquetReader, RewriteMode, RewriteOptions, Rewritten, Selection,
+    SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
 };

@@ -76,6 +76,32 @@ impl TableReader {
         })
     }
 
+    /// The same for a snapshot of either format that is shared through a view. `is_plain` says whether that gives
+    /// recipients plain Parquet. The totals are those of the source.
+    ///
+    /// # Errors
+    /// Why nobody can read it.
+    pub fn check_view<'a>(
+        self: &'a Arc<Self>,
+        snapshot: &'a Arc<TableSnapshot>,
+        is_plain: bool,
+    ) -> BoxFuture<'a, Result<TableReport, Error>> {
+        Box::pin(async move {
+            let mut report = self.check_first(snapshot, FILES_MAX).await?;
+            if snapshot.log().is_err() {
+                report.format = "iceberg";
+            }
+            if is_plain {
+                // The first warning is about them.
+                if !std::mem::take(&mut report.features).is_empty() {
+                    report.warnings.remove(0);
+                }
+                report.readable_as_parquet = true;
+            }
+            Ok(report)
+        })
+    }
+
     async fn check_first(
         self: &Arc<Self>,
         snapshot: &Arc<TableSnapshot>,
@@ -157,7 +183,7 @@ impl Seen {
             let names: Vec<String> = features.iter().map(ToString::to_string).collect();
             warnings.push(format!(
                 "it uses {}: only clients that ask for the delta format can read it (Spark with \
-                 responseFormat=delta, pandas, Databricks)",
+                 responseFormat=delta, pandas, Databricks); with --rewrite on, all clients can",
                 names.join(", ")
             ));
         }

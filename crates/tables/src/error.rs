@@ -70,6 +70,12 @@ pub enum Error {
         /// Which, and why.
         columns: String,
     },
+    /// The columns or a filter of a shared table don't fit its schema. The text is for the owner only.
+    #[error("{what}")]
+    InvalidView {
+        /// The cause and the remedy.
+        what: String,
+    },
     /// The log breaks the rules of its format.
     #[error("the table's log is invalid: {what}")]
     InvalidLog {
@@ -127,6 +133,7 @@ impl HasClass for Error {
             | Self::NoSuchTimestamp { .. }
             | Self::Unsupported { .. }
             | Self::UnreadableColumns { .. }
+            | Self::InvalidView { .. }
             | Self::InvalidLog { .. }
             | Self::InvalidMetadata { .. }
             | Self::OutsidePath { .. } => ErrorClass::InvalidInput,

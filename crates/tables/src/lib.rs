@@ -37,13 +37,16 @@ mod table_ref;
 mod timestamps;
 mod totals;
 mod turns;
+mod view;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
 pub use check::TableReport;
 pub use error::Error;
 pub use features::Feature;
 pub use file_stream::FileStream;
-pub use iceberg::{CatalogTable, GatheredFor, IcebergState, VectorObject, VirtualVector};
+pub use iceberg::{
+    CatalogTable, GatheredFor, IcebergState, IcebergUse, VectorObject, VirtualVector,
+};
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use predicate::Pruning;
@@ -57,3 +60,4 @@ pub use store::{
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorPlace};
 pub use totals::Totals;
+pub use view::{ChangesView, RewrittenFile, TableView, View, Views, needs_view, rewrites_files};

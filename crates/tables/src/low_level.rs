@@ -15,8 +15,10 @@ pub use crate::iceberg::files::{
     FileBody, Files, ParquetFile, PartReader, Windows, explain, explain_store,
 };
 pub use crate::iceberg::footers::{NameMapping, any_id};
+pub use crate::iceberg::for_view::{IcebergFacts, IcebergOrigin};
 pub use crate::iceberg::state::{key_columns, manifests_of, without_partitions};
 pub use crate::kernel::{Cancel, CheckpointError, CheckpointFile, FileShape, NewFile, RemovedFile};
+pub use crate::kernel::{FileStats, VectorContent, ViewFile, ViewVector};
 pub use crate::predicate::{Kind as ValueKind, Value as ParsedValue};
 pub use crate::snapshot::Log;
 pub use crate::timestamps::{

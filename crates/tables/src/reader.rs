@@ -13,11 +13,12 @@ use crate::snapshot::{Log, Name, TableSnapshot};
 use crate::store::{StoreError, TableStore};
 use crate::table_ref::TableRef;
 use crate::turns::{Slots, Turns};
+use crate::view::Views;
 use futures::future::BoxFuture;
 use lakeport_env::Mutant;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -59,6 +60,7 @@ impl Default for Settings {
 /// Reads tables. One per process.
 pub struct TableReader {
     pub(crate) store: Arc<dyn TableStore>,
+    pub(crate) views: OnceLock<Arc<dyn Views>>,
     pub(crate) pool: KernelPool,
     pub(crate) turns: Turns,
     /// Scans that run again after a suspension.
@@ -108,6 +110,7 @@ impl TableReader {
             listings: Listings::new(settings.cache_bytes / 2),
             handle,
             store,
+            views: OnceLock::new(),
         }))
     }
 

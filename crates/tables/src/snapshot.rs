@@ -95,6 +95,8 @@ pub struct TableSnapshot {
     pub(crate) uses_vectors: OnceLock<bool>,
     /// Set by the first complete scan.
     pub(crate) totals: Arc<OnceCell<Totals>>,
+    /// Whether it only describes a [`crate::TableView`].
+    pub(crate) is_view: bool,
 }
 
 impl TableSnapshot {
@@ -118,6 +120,7 @@ impl TableSnapshot {
             }),
             files: None,
             uses_vectors: OnceLock::new(),
+            is_view: false,
             table,
             schema,
         })
@@ -143,6 +146,7 @@ impl TableSnapshot {
             source: Source::Iceberg(Arc::new(loaded.iceberg), state),
             files: None,
             uses_vectors: OnceLock::new(),
+            is_view: false,
             table,
         }
     }
@@ -160,7 +164,37 @@ impl TableSnapshot {
             files: Some(files),
             uses_vectors: self.uses_vectors.clone(),
             totals: Arc::clone(&self.totals),
+            is_view: self.is_view,
         }
+    }
+
+    /// The same version as a [`crate::TableView`] describes it to recipients. It lists no files.
+    ///
+    /// # Errors
+    /// [`Error::InvalidLog`] for a schema that can't be read.
+    pub fn as_view(
+        &self,
+        protocol: TableProtocol,
+        metadata: TableMetadata,
+        uses_vectors: bool,
+    ) -> Result<Self, Error> {
+        let parsed = TableSchema::parse(&metadata)?;
+        Ok(Self {
+            table: self.table.clone(),
+            version: self.version,
+            timestamp: self.timestamp,
+            schema: TableSchema {
+                is_mapping_identity: self.schema.is_mapping_identity,
+                ..parsed
+            },
+            protocol,
+            metadata,
+            source: self.source.clone(),
+            files: Some(Arc::new([])),
+            uses_vectors: OnceLock::from(uses_vectors),
+            totals: Arc::default(),
+            is_view: true,
+        })
     }
 
     /// Its log, which only tables of Delta have.

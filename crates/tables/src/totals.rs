@@ -20,6 +20,17 @@ pub struct Totals {
 }
 
 impl Totals {
+    /// For a table that was not counted. Spark needs a size, and takes this one for "unknown".
+    pub const UNKNOWN: Self = Self {
+        n_files: 0,
+        bytes: BYTES_MAX,
+    };
+
+    /// Whether these are [`Self::UNKNOWN`].
+    pub fn is_unknown(self) -> bool {
+        self == Self::UNKNOWN
+    }
+
     pub(crate) fn add(&mut self, batch: &FileBatch) {
         self.n_files += batch.len() as u64;
         let sizes = batch.rows().map(|row| row.size());
@@ -35,6 +46,7 @@ impl TableSnapshot {
             bytes: bytes.min(BYTES_MAX),
             n_files,
         });
+        let of_iceberg = of_iceberg.filter(|_| !self.is_view);
         of_iceberg.or_else(|| self.totals.get().copied())
     }
 }
@@ -51,6 +63,9 @@ impl TableReader {
         Box::pin(async move {
             if let Some(known) = snapshot.known_totals() {
                 return Ok(known);
+            }
+            if snapshot.is_view {
+                return Ok(Totals::UNKNOWN);
             }
             let count = || async {
                 let mut totals = Totals::default();

@@ -46,6 +46,23 @@ impl BucketName {
         Ok(Self(name))
     }
 
+    /// The store's own bucket for rewritten files of shared tables. [`Self::new`] refuses its name, so no request can
+    /// address it.
+    pub const REWRITE_CACHE: &str = "_rewrite-cache";
+
+    /// As [`Self::new`], but also accepts the store's own buckets. Never for a name that a client sent.
+    pub fn stored(name: impl Into<String>) -> Result<Self, NameError> {
+        match name.into() {
+            name if Self::is_internal(&name) => Ok(Self(name)),
+            name => Self::new(name),
+        }
+    }
+
+    /// Whether a bucket is the store's own, and hidden from all users.
+    pub fn is_internal(name: &str) -> bool {
+        name == Self::REWRITE_CACHE
+    }
+
     /// The name.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -228,6 +228,11 @@ impl Refusal {
         }
     }
 
+    /// The same with a message that has none of XML's special characters.
+    pub(crate) fn saying(self, message: &'static str) -> Self {
+        Self { message, ..self }
+    }
+
     fn into_response(self) -> Response<Body> {
         let (code, message) = (self.code, self.message);
         let text = format!(

@@ -45,6 +45,9 @@ impl Gateway {
         table: &'a SharedTable,
     ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
         Box::pin(async move {
+            if is_filtered(table) {
+                return counted(Err(VendError::Denied));
+            }
             let grant = Grant {
                 token_id: recipient.token_id,
                 share_id: share,
@@ -152,7 +155,8 @@ fn is_file_of(
     key: &str,
     names: &FileNames,
 ) -> Result<bool, ReadError> {
-    let source = match source_of(view, grant)? {
+    let table = table_of(view, grant)?.filter(|table| !is_filtered(table));
+    let source = match table.map(|table| table.source) {
         Some(TableSource::Uniform(source)) => source,
         Some(TableSource::Delta {
             bucket: own,
@@ -166,14 +170,22 @@ fn is_file_of(
     Ok(facts.is_some_and(|facts| path != facts.metadata_location) && !is_metadata_file(key))
 }
 
+/// Whether the table's own files have anything that its recipients must not get.
+fn is_filtered(table: &SharedTable) -> bool {
+    table.is_restricted() || table.options.rewrite
+}
+
 /// Where the table comes from that a grant is for.
 fn source_of(view: &ControlView, grant: &Grant) -> Result<Option<TableSource>, ReadError> {
+    Ok(table_of(view, grant)?.map(|table| table.source))
+}
+
+fn table_of(view: &ControlView, grant: &Grant) -> Result<Option<SharedTable>, ReadError> {
     let place = view.table_by_id(grant.table_id)?;
     let Some(place) = place.filter(|place| place.generation == grant.table_generation) else {
         return Ok(None);
     };
-    let shared = view.table(place.share, &place.schema, &place.name)?;
-    Ok(shared.map(|shared| shared.source))
+    view.table(place.share, &place.schema, &place.name)
 }
 
 /// The table behind a shared one, if an object is in one of its locations.

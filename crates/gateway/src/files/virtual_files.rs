@@ -20,6 +20,12 @@ use std::sync::Arc;
 /// Where deletion vectors are that belong to a table and are no objects.
 pub const VIRTUAL_VECTORS: &str = "/_lakeport/dv/";
 
+/// Where the rewritten files of shared tables are.
+pub const REWRITTEN_FILES: &str = "/_lakeport/rewritten/";
+
+const EVICTED: &str = "This rewritten file of the shared table was evicted from the cache and cannot be recreated. Query \
+                       the table again.";
+
 /// Makes virtual files.
 #[async_trait]
 pub trait VirtualFiles: Send + Sync {
@@ -28,6 +34,16 @@ pub trait VirtualFiles: Send + Sync {
     /// # Errors
     /// Why there is none; the reason itself is logged by who knows it.
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass>;
+
+    /// The same below [`REWRITTEN_FILES`].
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    async fn find_rewritten(
+        &self,
+        grant: &Grant,
+        path: &str,
+    ) -> Result<Box<dyn VirtualFile>, ErrorClass>;
 }
 
 /// A virtual file.
@@ -48,7 +64,7 @@ pub trait VirtualFile: Send + Sync {
 
 /// Whether a path is that of a virtual file.
 pub(crate) fn is_virtual(path: &str) -> bool {
-    path.starts_with(VIRTUAL_VECTORS)
+    path.starts_with(VIRTUAL_VECTORS) || path.starts_with(REWRITTEN_FILES)
 }
 
 /// Answers a request whose grant is proven. `at` is what metrics call this node.
@@ -62,8 +78,19 @@ pub(crate) async fn answer(
     let absent = || Refusal::new(StatusCode::NOT_FOUND, "NoSuchKey");
     let path = percent_decode_str(parts.uri.path()).decode_utf8();
     let path = path.map_err(|_| absent())?;
-    let path = path.strip_prefix(VIRTUAL_VECTORS).ok_or_else(absent)?;
-    let file = files.find(&grant, path).await?;
+    let rewritten = path.strip_prefix(REWRITTEN_FILES);
+    let refuse = |class: ErrorClass| match class {
+        ErrorClass::NotFound | ErrorClass::InvalidInput if rewritten.is_some() => {
+            absent().saying(EVICTED)
+        }
+        class => Refusal::from(class),
+    };
+    let file = match (rewritten, path.strip_prefix(VIRTUAL_VECTORS)) {
+        (Some(path), _) => files.find_rewritten(&grant, path).await,
+        (_, Some(path)) => files.find(&grant, path).await,
+        (None, None) => Err(ErrorClass::NotFound),
+    };
+    let file = file.map_err(refuse)?;
     let size = file.size();
     let wanted = range_of(&parts.headers);
     let range = match wanted {
@@ -75,7 +102,8 @@ pub(crate) async fn answer(
         _ => {
             metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
                 .increment(range.len());
-            Body::from_stream(gateway.watch_grant(file.read(range).await?, grant))
+            let bytes = file.read(range).await.map_err(refuse)?;
+            Body::from_stream(gateway.watch_grant(bytes, grant))
         }
     };
     let mut response = Response::new(body);

@@ -55,7 +55,7 @@ pub(crate) async fn list(
     let page = match asker.principal {
         _ if region.is_some_and(|region| *region != door.region) => BucketPage::default(),
         Principal::Root => {
-            let all = door.engine.list_buckets(&prefix, after, max, |_| true);
+            let all = door.engine.list_buckets(&prefix, after, max, is_listed);
             all.await.map_err(from_engine)?
         }
         _ => visible(door, &asker, &prefix, after, max).await?,
@@ -75,6 +75,10 @@ pub(crate) async fn list(
         owner: Some(owner(&asker.principal.name())),
         prefix: input.prefix,
     }))
+}
+
+fn is_listed(bucket: &BucketEntry) -> bool {
+    !lakeport_types::BucketName::is_internal(&bucket.name)
 }
 
 /// The buckets a user may see: their own, and those that they may list or ask the place of.
@@ -104,7 +108,7 @@ async fn visible(
     for _ in 0..SLICES_MAX {
         let slice = door
             .engine
-            .list_buckets(prefix, after.as_deref(), SLICE, |_| true)
+            .list_buckets(prefix, after.as_deref(), SLICE, is_listed)
             .await
             .map_err(from_engine)?;
         for bucket in slice.buckets.into_iter().filter(&sees) {

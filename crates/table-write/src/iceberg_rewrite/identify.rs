@@ -34,8 +34,20 @@ struct Level<'a> {
     is_dropped: bool,
 }
 
+/// What becomes of a file with a column that can't be accounted for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnknownColumns {
+    Refused,
+    /// It is read without the column.
+    Ignored {
+        /// Whether the table knows all earlier names, so that a name can't be that of a dropped column.
+        has_all_schemas: bool,
+    },
+}
+
 struct Identifier<'a> {
     columns: &'a TableColumns,
+    unknown: UnknownColumns,
     mode: RewriteMode,
     by_name: HashSet<i32>,
 }
@@ -46,10 +58,11 @@ pub(super) fn identify(
     fields: &Fields,
     columns: &TableColumns,
     mapping: Option<&NameMapping>,
-    mode: RewriteMode,
+    (mode, unknown): (RewriteMode, UnknownColumns),
 ) -> Result<Identified, Error> {
     let mut identifier = Identifier {
         columns,
+        unknown,
         mode,
         by_name: HashSet::new(),
     };
@@ -116,7 +129,8 @@ impl Identifier<'_> {
             Some((id, _)) => id,
             None => self.columns.only_named(level.parent, name),
         };
-        if level.is_dropped || similar.is_some() && likely.is_none() {
+        let may_be_unknown = similar.is_some() || self.unknown != UnknownColumns::Refused;
+        if level.is_dropped || may_be_unknown && likely.is_none() {
             return Ok(likely);
         }
         let problem = format!(
@@ -128,19 +142,30 @@ impl Identifier<'_> {
                  field-id to discard them"
             ));
         };
+        let may_be_reused = matches!(
+            self.unknown,
+            UnknownColumns::Ignored {
+                has_all_schemas: false
+            }
+        );
         match self.columns.path(id) {
             // Engines disagree on whether such a column is the table's, so it takes an explicit request.
-            Some(column) if self.mode == RewriteMode::Compact => unsupported(format!(
-                "{problem}; to keep its values as column '{column}', add the name to field-id {id} there, or run \
+            Some(column) if self.mode == RewriteMode::Compact || may_be_reused => {
+                unsupported(format!(
+                    "{problem}; to keep its values as column '{column}', add the name to field-id {id} there, or run \
                  `lakeport table maintenance run` with --rewrite-all"
-            )),
+                ))
+            }
             _ => Ok(Some(id)),
         }
     }
 
     fn check(&self, id: i32, path: &str, parent: Option<i32>) -> Result<(), Error> {
         let remedy = "replace the file with one that an engine writes through the table";
-        if id <= TABLE_ID_MAX && !self.columns.is_assigned(id) {
+        if self.unknown == UnknownColumns::Refused
+            && id <= TABLE_ID_MAX
+            && !self.columns.is_assigned(id)
+        {
             return unsupported(format!(
                 "column '{path}' has field id {id}, which the table has never assigned; {remedy}"
             ));

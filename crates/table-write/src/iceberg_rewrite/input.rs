@@ -1,6 +1,6 @@
 //! The rows that are left of a data file, as the table has them now.
 
-use super::identify::{Identified, identify};
+use super::identify::{Identified, UnknownColumns, identify};
 use super::projection::{Lacking, Projection, loses_nanos};
 use super::survey::{Survey, SurveyedFile};
 use super::table_columns::TableColumns;
@@ -9,9 +9,9 @@ use super::values::of_partition;
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter_record_batch;
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::datatypes::{DataType, Fields, Int64Type};
 use arrow::error::ArrowError;
-use lakeport_iceberg::{DeletedRows, Json, PartitionKey, PartitionSpec};
+use lakeport_iceberg::{DeletedRows, Json, PartitionKey, PartitionSpec, Schema};
 use lakeport_tables::Error;
 use lakeport_tables::low_level::{
     DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type, is_int96, precision,
@@ -22,7 +22,7 @@ use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
 };
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 #[cfg(test)]
@@ -44,7 +44,7 @@ const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
 const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
 
 /// For reading a footer alone.
-const FOOTER: Windows = Windows {
+pub(super) const FOOTER: Windows = Windows {
     bytes: 64 * 1024,
     number: 1,
 };
@@ -57,6 +57,7 @@ pub(super) struct Inputs<'a> {
     pub(super) columns: TableColumns,
     /// Of the table's columns.
     defaults: HashMap<i32, Json>,
+    unknown: UnknownColumns,
 }
 
 /// A data file whose columns are known.
@@ -85,17 +86,39 @@ impl<'a> Inputs<'a> {
     /// [`Error::Unsupported`] when new files can't have the columns of the table.
     pub(super) fn new(files: &'a Files, survey: &'a Survey) -> Result<Self, Error> {
         let schema = survey.table.current_schema();
+        let target = Target::new(schema, survey.table.format_version() >= 3, &survey.names)?;
+        Ok(Self::with_target(files, survey, schema, target))
+    }
+
+    /// For copies of some columns, by their field ids. The files stay, so what is unknown in them is not lost.
+    pub(super) fn for_sharing(
+        files: &'a Files,
+        survey: &'a Survey,
+        schema: &Schema,
+        ids: &HashSet<i32>,
+    ) -> Result<Self, Error> {
+        let target = Target::of_columns(schema, ids)?;
+        Ok(Self {
+            unknown: UnknownColumns::Ignored {
+                has_all_schemas: survey.table.has_all_schemas(),
+            },
+            ..Self::with_target(files, survey, schema, target)
+        })
+    }
+
+    fn with_target(files: &'a Files, survey: &'a Survey, schema: &Schema, target: Target) -> Self {
         let columns = schema.columns();
         let defaults = columns
             .iter()
             .filter_map(|c| Some((c.id, c.initial_default?.clone())));
-        Ok(Self {
+        Self {
             files,
             survey,
-            target: Target::new(schema, survey.table.format_version() >= 3, &survey.names)?,
-            columns: TableColumns::new(&survey.table),
+            target,
+            columns: TableColumns::new(&survey.table, schema),
             defaults: defaults.collect(),
-        })
+            unknown: UnknownColumns::Refused,
+        }
     }
 
     /// Reads the end of a file, which is named by its place in the survey; of a small one all, so that its rows are
@@ -128,9 +151,23 @@ impl<'a> Inputs<'a> {
         Ok(self.project(file, &metadata)?.is_outdated)
     }
 
+    /// Reads a file's footer for its columns with their field ids; `None` if it is outdated.
+    pub(super) fn complete_columns(&self, file: &SurveyedFile) -> Result<Option<Fields>, Error> {
+        let metadata = read_footer(&self.files.parquet_in(&file.uri, file.size, FOOTER)?)?;
+        match self.project(file, &metadata)?.is_outdated {
+            true => Ok(None),
+            false => Ok(Some(self.identify(&metadata)?.fields)),
+        }
+    }
+
     fn identify(&self, metadata: &ArrowReaderMetadata) -> Result<Identified, Error> {
         let (mapping, mode) = (self.survey.mapping.as_ref(), self.survey.mode);
-        identify(metadata.schema().fields(), &self.columns, mapping, mode)
+        identify(
+            metadata.schema().fields(),
+            &self.columns,
+            mapping,
+            (mode, self.unknown),
+        )
     }
 
     fn project(
@@ -240,11 +277,11 @@ fn check_comparable(
 }
 
 /// The Arrow types that a writer has recorded say nothing about the table's.
-fn reader_options() -> ArrowReaderOptions {
+pub(super) fn reader_options() -> ArrowReaderOptions {
     ArrowReaderOptions::new().with_skip_arrow_metadata(true)
 }
 
-fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, Error> {
+pub(super) fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, Error> {
     ArrowReaderMetadata::load(parquet, reader_options()).map_err(|error| parquet.explain(&error))
 }
 
@@ -255,16 +292,11 @@ impl<'a> Input<'a> {
         files: &Files,
         deleted: &'a DeletedRows,
     ) -> Result<InputRows<'a>, Error> {
-        let groups = self.metadata.metadata().row_groups().iter();
-        let bytes = groups.fold(0_u64, |sum, group| {
-            sum.saturating_add(u64::try_from(group.total_byte_size()).unwrap_or(0))
-        });
-        let bytes_per_row = bytes / self.file.n_records.max(1);
-        let n_rows = (BATCH_BYTES / bytes_per_row.max(1)).clamp(1, BATCH_ROWS);
+        let n_rows = batch_rows(&self.metadata);
         let parquet = match self.file.size <= WHOLE_BYTES {
             true => self.parquet,
             false => {
-                let windows = column_windows(self.metadata.parquet_schema().num_columns());
+                let windows = file_windows(self.file.size, &self.metadata);
                 files.parquet_in(&self.file.uri, self.file.size, windows)?
             }
         };
@@ -276,7 +308,7 @@ impl<'a> Input<'a> {
             ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
         let batches = builder
             .with_projection(mask)
-            .with_batch_size(usize::try_from(n_rows).unwrap_or(1))
+            .with_batch_size(n_rows)
             .build();
         Ok(InputRows {
             file: self.file,
@@ -289,8 +321,27 @@ impl<'a> Input<'a> {
     }
 }
 
-/// A reader goes through all columns side by side, each in pieces of its own.
-fn column_windows(n_columns: usize) -> Windows {
+/// How many rows of a file are decoded at once.
+pub(super) fn batch_rows(metadata: &ArrowReaderMetadata) -> usize {
+    let groups = metadata.metadata().row_groups().iter();
+    let bytes = groups.fold(0_u64, |sum, group| {
+        sum.saturating_add(u64::try_from(group.total_byte_size()).unwrap_or(0))
+    });
+    let n_records = metadata.metadata().file_metadata().num_rows();
+    let bytes_per_row = bytes / n_records.max(1).unsigned_abs();
+    let n_rows = (BATCH_BYTES / bytes_per_row.max(1)).clamp(1, BATCH_ROWS);
+    usize::try_from(n_rows).unwrap_or(1)
+}
+
+/// A small file is read whole. In a larger one a reader goes through all columns side by side, each in pieces of its own.
+pub(super) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows {
+    if size <= WHOLE_BYTES {
+        return Windows {
+            bytes: size,
+            number: 1,
+        };
+    }
+    let n_columns = metadata.parquet_schema().num_columns();
     Windows {
         bytes: (AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN),
         number: 2 * n_columns,
@@ -360,7 +411,7 @@ fn or_inherited(
 }
 
 /// The columns whose values a partition is made of, with these values; `None` when they don't fit together.
-fn identities<'a>(
+pub(super) fn identities<'a>(
     spec: &PartitionSpec,
     partition: &'a PartitionKey,
 ) -> Option<HashMap<i32, Option<&'a [u8]>>> {

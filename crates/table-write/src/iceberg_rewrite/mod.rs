@@ -24,6 +24,7 @@ mod mode;
 mod new_files;
 mod output;
 mod projection;
+mod readers;
 mod settings;
 mod sort;
 mod survey;
@@ -36,6 +37,7 @@ mod values;
 pub use group::{RewriteOptions, Rewritten};
 pub use mode::{RewriteMode, Selection};
 pub use output::NewFileStore;
+pub use readers::{IcebergReader, ParquetReader, StoredFile};
 pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
 
 use futures::future::BoxFuture;

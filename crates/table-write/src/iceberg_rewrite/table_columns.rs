@@ -1,6 +1,6 @@
 //! The columns of a table, indexed by field id and by name.
 
-use lakeport_iceberg::{Column, ColumnType, TableMetadata};
+use lakeport_iceberg::{Column, ColumnType, Schema, TableMetadata};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The id of the enclosing column (`None` at the top level), and a name in it.
@@ -23,7 +23,8 @@ struct Current {
 }
 
 impl TableColumns {
-    pub(super) fn new(table: &TableMetadata) -> Self {
+    /// `schema` is the one that counts as current.
+    pub(super) fn new(table: &TableMetadata, schema: &Schema) -> Self {
         let mut history: HashMap<Scoped, BTreeSet<i32>> = HashMap::new();
         for schema in table.schemas() {
             let columns = schema.columns();
@@ -34,7 +35,7 @@ impl TableColumns {
             }
         }
         let (mut current, mut ids) = (HashMap::new(), HashMap::new());
-        let columns = table.current_schema().columns();
+        let columns = schema.columns();
         for column in &columns {
             let parent = column.parent.map(|at| &columns[at]);
             let outer = parent.and_then(|parent| current.get(&parent.id));

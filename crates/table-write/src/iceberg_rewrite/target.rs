@@ -39,9 +39,23 @@ impl Target {
         has_lineage: bool,
         names: &HashMap<i32, String>,
     ) -> Result<Self, Error> {
+        Self::build(schema, has_lineage, names, &|_| true)
+    }
+
+    /// For the columns with these field ids alone.
+    pub(super) fn of_columns(schema: &Schema, ids: &HashSet<i32>) -> Result<Self, Error> {
+        Self::build(schema, false, &HashMap::new(), &|id| ids.contains(&id))
+    }
+
+    fn build(
+        schema: &Schema,
+        has_lineage: bool,
+        names: &HashMap<i32, String>,
+        is_wanted: &dyn Fn(i32) -> bool,
+    ) -> Result<Self, Error> {
         let columns = schema.columns();
         let mut children = vec![Vec::new(); columns.len() + 1];
-        for (at, column) in columns.iter().enumerate() {
+        for (at, column) in columns.iter().enumerate().filter(|(_, c)| is_wanted(c.id)) {
             children[column.parent.unwrap_or(columns.len())].push(at);
         }
         let walk = Walk {

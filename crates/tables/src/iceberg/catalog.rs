@@ -1,10 +1,13 @@
 //! Finds a table of this store's own catalog, and its versions, in control state.
 
+use super::for_view::IcebergUse;
 use super::state::IcebergState;
 use crate::error::Error;
 use crate::reader::At;
+use crate::view::{needs_view, rewrites_files};
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, ReadError, TableLocations, table_path,
+    ControlView, IcebergSource, ReadError, SHARING_OPTIONS, TableLocations, TableOptions,
+    table_path,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
 use uuid::Uuid;
@@ -16,6 +19,8 @@ pub struct CatalogTable<'a> {
     uuid: Uuid,
     entry: EntryRow,
     leaves_out_columns: bool,
+    used: IcebergUse,
+    has_column_list: bool,
 }
 
 impl<'a> CatalogTable<'a> {
@@ -33,7 +38,33 @@ impl<'a> CatalogTable<'a> {
             view,
             entry,
             leaves_out_columns: shared.leave_out_columns,
+            used: IcebergUse::AsItIs,
+            has_column_list: false,
         }))
+    }
+
+    /// Makes its states fit for [`crate::TableReader::view`] with these options. They must not be listed without one.
+    #[must_use]
+    pub fn for_view(mut self, options: &TableOptions) -> Self {
+        let cluster = self.view.cluster().ok().flatten();
+        self.has_column_list = !options.columns.is_empty();
+        self.used = match needs_view(options) {
+            true if rewrites_files(options) => IcebergUse::Rewritten,
+            true => IcebergUse::Filtered,
+            // Older nodes could not serve rewritten files.
+            false if cluster.is_some_and(|c| c.feature_level >= SHARING_OPTIONS) => {
+                IcebergUse::Readable
+            }
+            false => IcebergUse::AsItIs,
+        };
+        self
+    }
+
+    /// Makes its states fit for rewriting, whatever their files are.
+    #[must_use]
+    pub fn for_rewrite(mut self) -> Self {
+        self.used = IcebergUse::Rewritten;
+        self
     }
 
     /// The last version.
@@ -79,6 +110,8 @@ impl<'a> CatalogTable<'a> {
             snapshot_id: row.snapshot_id,
             schema_id: row.schema_id,
             leaves_out_columns: self.leaves_out_columns,
+            used: self.used,
+            has_column_list: self.has_column_list,
         })
     }
 

@@ -344,7 +344,8 @@ impl Reader<'_> {
     }
 }
 
-fn check(file: &DataFile<'_>) -> Result<(), Error> {
+/// Refuses a file that can't be shared whatever its columns are.
+pub(super) fn check(file: &DataFile<'_>) -> Result<(), Error> {
     let (path, format) = (file.path, file.format);
     if file.content != FileContent::Data {
         let what = "a data manifest lists a delete file".to_owned();

@@ -19,6 +19,7 @@ pub(crate) mod fallbacks;
 mod file_schema;
 pub(crate) mod files;
 pub(crate) mod footers;
+pub(crate) mod for_view;
 mod gather;
 mod inventory;
 mod layout;
@@ -34,6 +35,7 @@ mod virtual_vector;
 
 pub use catalog::CatalogTable;
 pub(crate) use changes::IcebergChanges;
+pub use for_view::IcebergUse;
 pub(crate) use gather::DeleteCaches;
 pub use open::VectorObject;
 pub(crate) use scan::scan;

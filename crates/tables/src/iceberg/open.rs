@@ -123,6 +123,41 @@ impl TableReader {
         })
     }
 
+    /// Finds a vector that [`VirtualVector::of_delta`] named. Its path must come from a URL that this store signed.
+    ///
+    /// # Errors
+    /// [`StoreError::NotFound`] for one that is not there.
+    pub fn open_delta_vector<'a>(
+        &'a self,
+        vector: &'a VirtualVector,
+    ) -> BoxFuture<'a, Result<VectorObject, Error>> {
+        Box::pin(async move {
+            let unknown = || StoreError::NotFound {
+                key: vector.to_string(),
+            };
+            let VirtualVector::Stored { key, offset, len } = vector else {
+                return Err(unknown().into());
+            };
+            let place = hex::decode(key).ok().map(String::from_utf8);
+            let place = place.and_then(Result::ok).ok_or_else(unknown)?;
+            let (bucket, key) = place.split_once('/').ok_or_else(unknown)?;
+            let facts = self.store.head(bucket, key).await?;
+            if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
+                return Err(StoreError::Range { size: facts.size }.into());
+            }
+            Ok(VectorObject {
+                size: len + 1,
+                // A grant's commit order is that of the table's bucket, and this may be another.
+                identity: 0,
+                record: Record::Stored {
+                    bucket: bucket.to_owned(),
+                    key: key.to_owned(),
+                    offset: *offset,
+                },
+            })
+        })
+    }
+
     /// Some bytes of a virtual deletion vector; the range must lie in it.
     ///
     /// # Errors

@@ -3,6 +3,8 @@
 use crate::error::Error;
 use lakeport_metadata::control::location_remedy_for;
 
+const BY_OPTION: &str = "or share the table with --rewrite on, which serves rewritten copies";
+
 /// Words the remedies for one version of a table.
 #[derive(Default)]
 pub(super) struct Remedies {
@@ -18,10 +20,12 @@ impl Remedies {
         let table = shell_word(&format!("ALIAS/{}", self.table));
         let command = format!("`lakeport table maintenance run {table} --rewrite-all`");
         match self.is_past {
-            false => format!("{problem}; rewrite the table's data files with {command}"),
+            false => {
+                format!("{problem}; rewrite the table's data files with {command}, {BY_OPTION}")
+            }
             true => format!(
                 "{problem}; the files of a past version can't be changed, so read the latest one, \
-                 which {command} makes readable"
+                 which {command} makes readable, {BY_OPTION}"
             ),
         }
     }

@@ -2,8 +2,9 @@
 
 use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget};
 use super::files::{Files, explain};
+use super::for_view::{IcebergOrigin, ORIGIN_TAG};
 use super::gather::{DeleteCaches, Gathered, Gatherer};
-use super::inventory::is_listed;
+use super::inventory::{check, is_listed};
 use super::state::IcebergSnapshot;
 use super::virtual_vector::{GatheredFor, VirtualVector};
 use crate::error::Error;
@@ -102,6 +103,13 @@ pub(super) fn scan_part(
                 if has_stale_metrics {
                     remove_metrics(&mut entry.file, &snapshot.layout.stale_metrics);
                 }
+                if snapshot.facts.is_some() {
+                    let file = &entry.file;
+                    check(file)?;
+                    let partition = file.partition().map_err(explain)?;
+                    let origin = IcebergOrigin::to_tag(spec_id, &partition, file.n_records);
+                    batch.origins.push(origin);
+                }
                 let values = scan.partition_values(&entry.file, spec_id)?;
                 batch.push(scan.file(entry, spec_id)?, values);
                 if batch.is_full() && !give(std::mem::take(&mut batch).finish(snapshot)?) {
@@ -121,6 +129,8 @@ struct Batch {
     files: Vec<OwnFile>,
     /// For each file.
     partition_values: Vec<Vec<Option<String>>>,
+    /// For each file, if the snapshot was opened for a view.
+    origins: Vec<String>,
     bytes: usize,
 }
 
@@ -136,7 +146,10 @@ impl Batch {
     }
 
     fn finish(self, snapshot: &IcebergSnapshot) -> Result<FileBatch, Error> {
-        let batch = FileBatch::of_own(&self.files);
+        let mut batch = FileBatch::of_own(&self.files);
+        if !self.origins.is_empty() {
+            batch = batch.with_tag(ORIGIN_TAG, &self.origins)?;
+        }
         match &snapshot.partition_keys[..] {
             [] => Ok(batch),
             keys => batch.with_partition_values(keys, &self.partition_values),

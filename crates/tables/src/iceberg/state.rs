@@ -4,6 +4,7 @@ use super::deletes::DeleteIndex;
 use super::equality::{KeyColumn, KeyColumns, common_type};
 use super::fallbacks::{Fallbacks, NAME_MAPPING};
 use super::files::{Files, explain, split_uri};
+use super::for_view::{IcebergFacts, IcebergUse};
 use super::gather::DeleteCaches;
 use super::inventory::Inventory;
 use super::layout::{Context, Layout, Naming};
@@ -21,7 +22,7 @@ use lakeport_iceberg::{
 };
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io::Read;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
 /// One version of an Iceberg table, as its catalog knows it. What files say of themselves counts only as
@@ -49,6 +50,10 @@ pub struct IcebergState {
     pub schema_id: i32,
     /// Whether columns that recipients can't read are left out, instead of refusing the table.
     pub leaves_out_columns: bool,
+    /// What it is opened for.
+    pub used: IcebergUse,
+    /// Whether only named columns are shared, so that unreadable ones don't matter.
+    pub has_column_list: bool,
 }
 
 /// What is known of a snapshot before its files are looked at.
@@ -73,6 +78,8 @@ pub(crate) struct IcebergSnapshot {
     /// Whether other versions of the table may need the delta format, even if this one does not.
     pub(super) may_need_delta_format: bool,
     pub(super) remedies: Remedies,
+    /// If it was opened for a view.
+    pub(super) facts: Option<IcebergFacts>,
     /// Why its files can't be shared, once that was seen: the next client is told so at once.
     pub(crate) refusal: OnceLock<Error>,
 }
@@ -81,7 +88,8 @@ impl IcebergSnapshot {
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
         let manifests = self.manifests.iter().map(|m| m.path.len() + 128);
-        manifests.sum::<usize>() + self.deletes.memory() + 512 * self.columns.len()
+        let facts = self.facts.as_ref().map_or(0, IcebergFacts::memory);
+        facts + manifests.sum::<usize>() + self.deletes.memory() + 512 * self.columns.len()
     }
 }
 
@@ -161,22 +169,26 @@ pub(super) fn load_with(
         schema,
         names: &NameHistory::new(&table),
         layout: &Layout::default(),
-        leaves_out: state.leaves_out_columns,
+        leaves_out: state.leaves_out_columns || state.has_column_list,
         has_deletes: other.has_deletes || !deletes.is_empty(),
+        converts: state.used == IcebergUse::Rewritten && !state.leaves_out_columns,
     };
-    let (inventory, layout) = lay_out(
-        files,
-        &other.with(&manifests),
-        caches,
-        translation,
-        &fallbacks,
-        &remedies,
-    )?;
+    let all = other.with(&manifests);
+    let described = (&fallbacks, &remedies);
+    let (inventory, layout, is_for_rewrite) =
+        lay_out_for(state.used, files, &all, caches, translation, described)?;
     let translated = Translation {
         layout: &layout,
         ..translation
     }
     .run()?;
+    // Without footers it is not known which files have ids, and whose metrics follow an earlier name mapping.
+    let stats = match is_for_rewrite && fallbacks.mapping.is_some() {
+        true => Vec::new(),
+        false => translated.stats,
+    };
+    let may_need_delta_format = state.used != IcebergUse::Rewritten
+        && (!deletes.is_empty() || may_need_delta_format(&table));
     Ok(LoadedIceberg {
         schema: TableSchema::parse(&translated.metadata)?,
         protocol: translated.protocol,
@@ -184,13 +196,18 @@ pub(super) fn load_with(
         iceberg: IcebergSnapshot {
             version: state.version,
             timestamp: state.timestamp,
-            stats: StatsWriter::new(translated.stats, &partition_sources(&table)),
+            stats: StatsWriter::new(stats, &partition_sources(&table)),
             columns: key_columns_of(&table, schema),
             partition_keys: translated.partition_keys,
             manifests_without_ids: inventory.manifests_without_ids,
             totals: (inventory.n_files, inventory.bytes),
-            may_need_delta_format: !deletes.is_empty() || may_need_delta_format(&table),
+            facts: (is_for_rewrite || state.used == IcebergUse::Filtered).then(|| IcebergFacts {
+                table: Arc::new(table),
+                schema_id: state.schema_id,
+                is_for_rewrite,
+            }),
             refusal: OnceLock::new(),
+            may_need_delta_format,
             manifests,
             deletes,
             fallbacks,
@@ -198,6 +215,32 @@ pub(super) fn load_with(
             remedies,
         },
     })
+}
+
+/// As [`lay_out`], unless the files are rewritten, which the last part of the result says. Then there is no layout.
+fn lay_out_for(
+    used: IcebergUse,
+    files: &Files,
+    manifests: &[ManifestFile],
+    caches: &DeleteCaches,
+    translation: Translation<'_>,
+    (fallbacks, remedies): (&Fallbacks, &Remedies),
+) -> Result<(Inventory, Layout, bool), Error> {
+    if used != IcebergUse::Rewritten {
+        let (inventory, layout) =
+            lay_out(files, manifests, caches, translation, fallbacks, remedies)?;
+        let needs_delta_format = || {
+            let laid_out = Translation {
+                layout: &layout,
+                ..translation
+            };
+            laid_out.run().map(|t| t.protocol.min_reader_version > 1)
+        };
+        if !(used == IcebergUse::Readable && layout.fails_in_kernel && needs_delta_format()?) {
+            return Ok((inventory, layout, false));
+        }
+    }
+    Ok((Inventory::default(), Layout::default(), true))
 }
 
 /// Looks at the data files, once `translation` has shown which columns can be shared at all.
@@ -239,6 +282,7 @@ pub(super) fn shared_names(
             layout: &Layout::default(),
             leaves_out: true,
             has_deletes: false,
+            converts: false,
         };
         let (fallbacks, remedies) = (Fallbacks::new(table, schema)?, Remedies::default());
         lay_out(

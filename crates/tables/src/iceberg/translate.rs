@@ -31,6 +31,8 @@ pub(super) struct Translation<'a> {
     /// Whether columns that recipients can't read are left out instead of refused.
     pub(crate) leaves_out: bool,
     pub(crate) has_deletes: bool,
+    /// Whether files are rewritten so that UUIDs and times become strings, and fixed-length bytes binary.
+    pub(crate) converts: bool,
 }
 
 impl Translation<'_> {
@@ -184,7 +186,9 @@ impl<'a> Walk<'a> {
                 "nullable": self.of.is_nullable(column.id),
                 "metadata": self.metadata(column, physical),
             }));
-            if has_stats && !self.of.layout.partitions.contains(column.id) {
+            let is_converted = matches!(column.kind, ColumnType::Simple(name)
+                if converted_type(SimpleType::parse(name)).is_some());
+            if has_stats && !is_converted && !self.of.layout.partitions.contains(column.id) {
                 stats.extend(StatsColumn::new(physical, column, inner));
             }
         }
@@ -215,7 +219,8 @@ impl<'a> Walk<'a> {
             ColumnType::Simple(name) => {
                 let simple = SimpleType::parse(name);
                 self.has_local_times |= simple == SimpleType::Timestamp;
-                match delta_type(simple) {
+                let converted = converted_type(simple).filter(|_| self.of.converts);
+                match delta_type(simple).or(converted) {
                     Some(kind) => kind.into(),
                     None => return Ok(self.note(at, name)),
                 }
@@ -298,4 +303,13 @@ fn delta_type(kind: SimpleType) -> Option<String> {
         | SimpleType::Other => return None,
     };
     Some(name.to_owned())
+}
+
+/// What a rewrite makes of a type that Delta does not have.
+fn converted_type(kind: SimpleType) -> Option<String> {
+    match kind {
+        SimpleType::Time | SimpleType::Uuid => Some("string".to_owned()),
+        SimpleType::Fixed => Some("binary".to_owned()),
+        _ => None,
+    }
 }

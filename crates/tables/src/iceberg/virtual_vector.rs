@@ -3,7 +3,8 @@
 //! A path says all that any node needs to serve the same bytes again, since the one that listed it may be
 //! gone. Below the door's own folder stands one of
 //!
-//! - `stored/OFFSET/LENGTH/KEY`: a part of a Puffin file;
+//! - `stored/OFFSET/LENGTH/KEY`: a part of a Puffin file. For a Delta table with a partition filter it is a part of a
+//!   file of vectors, and the key is `BUCKET/KEY` in hexadecimal;
 //! - `gathered/VERSION/SEQUENCE/SPEC/PARTITION/ROWS/SIZE/SCHEME/KEY`: what a version of the table
 //!   deletes of a data file. The partition is in hexadecimal, behind a `p`.
 //!
@@ -56,6 +57,12 @@ pub struct GatheredFor {
 }
 
 impl VirtualVector {
+    /// One record of a Delta table's file of vectors, whose other records may be of withheld files.
+    pub fn of_delta(bucket: &str, key: &str, offset: u64, len: u64) -> Self {
+        let key = hex::encode(format!("{bucket}/{key}"));
+        Self::Stored { key, offset, len }
+    }
+
     /// Reads a path; `None` unless it is exactly what is written for some vector.
     pub fn parse(path: &str) -> Option<Self> {
         let (kind, rest) = path.split_once('/')?;

@@ -16,6 +16,7 @@ mod read;
 mod records;
 mod removed;
 mod scoped_store;
+mod view_files;
 
 pub use cancel::Cancel;
 pub(crate) use cancel::CancelOnDrop;
@@ -32,4 +33,5 @@ pub(crate) use read::{
     version_from,
 };
 pub use removed::RemovedFile;
+pub use view_files::{FileStats, VectorContent, ViewFile, ViewVector};
 pub(crate) type KernelSnapshot = delta_kernel::SnapshotRef;

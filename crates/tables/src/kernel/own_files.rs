@@ -121,6 +121,17 @@ impl FileBatch {
     }
 }
 
+impl FileBatch {
+    /// The same files, each with one tag.
+    pub(crate) fn with_tag(mut self, name: &str, values: &[String]) -> Result<Self, Error> {
+        let files: Vec<_> = values.iter().map(|tag| vec![Some(tag.clone())]).collect();
+        let partition_values = self.partition_values.take();
+        let mut batch = self.with_partition_values(&[name.to_owned()], &files)?;
+        batch.tags = std::mem::replace(&mut batch.partition_values, partition_values);
+        Ok(batch)
+    }
+}
+
 impl Vectors {
     fn of_own(files: &[OwnFile]) -> Self {
         let vectors = || files.iter().map(|file| file.vector.as_ref());

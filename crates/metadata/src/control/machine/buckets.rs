@@ -174,7 +174,7 @@ fn put(change: &mut Change<'_>, mut row: BucketRow, state: BucketState) -> Outco
 }
 
 fn check_name(name: String) -> Result<String, Stop> {
-    match BucketName::new(name) {
+    match BucketName::stored(name) {
         Ok(name) => Ok(name.as_str().to_owned()),
         Err(e @ NameError::ReservedBucket) => Err(refuse(Reason::ReservedName, e.to_string())),
         Err(e) => Err(refuse(Reason::InvalidName, e.to_string())),

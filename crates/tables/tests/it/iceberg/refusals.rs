@@ -12,6 +12,8 @@ async fn columns_that_nobody_reads_are_named() {
     let lake = Lake::new();
     let state = IcebergState {
         leaves_out_columns: false,
+        used: Default::default(),
+        has_column_list: false,
         ..lake.story("unreadable").last()
     };
     let message = refusal(&lake, &state).await.to_string();

@@ -100,6 +100,8 @@ impl Story {
             snapshot_id: at.snapshot,
             schema_id: at.schema,
             leaves_out_columns: self.leaves_out,
+            used: Default::default(),
+            has_column_list: false,
         }
     }
 

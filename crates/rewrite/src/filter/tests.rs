@@ -1,0 +1,107 @@
+//! Filters against hand-checked rows. The comparison with DuckDB is in `crates/interop`.
+
+use super::parse;
+use crate::schema::Field;
+use arrow::array::{ArrayRef, Float64Array, Int64Array, StringArray};
+use proptest::prelude::*;
+use std::sync::Arc;
+
+fn fields() -> Vec<Field> {
+    let columns = [
+        ("n", "long"),
+        ("s", "string"),
+        ("x", "double"),
+        ("f", "float"),
+        ("at", "timestamp_ntz"),
+        ("b", "binary"),
+    ];
+    columns
+        .map(|(name, kind)| Field::primitive(name, kind))
+        .into()
+}
+
+fn passing(filter: &str) -> Vec<usize> {
+    let columns: [ArrayRef; 3] = [
+        Arc::new(Int64Array::from(vec![Some(-3), Some(2), Some(3), None])),
+        Arc::new(StringArray::from(vec![
+            Some("o'é"),
+            None,
+            Some("abab"),
+            Some(""),
+        ])),
+        Arc::new(Float64Array::from(vec![f64::NAN, -0.0, 0.1, 7.0])),
+    ];
+    let (columns, mut passes) = (columns.map(Some), [true; 4]);
+    for condition in parse(filter, &fields()).unwrap() {
+        condition.apply(&columns, &mut passes).unwrap();
+    }
+    (0..4).filter(|row| passes[*row]).collect()
+}
+
+#[test]
+fn null_is_neither_true_nor_false() {
+    assert_eq!(passing("NOT n = 2"), [0, 2]);
+    assert_eq!(passing("n NOT IN (2, NULL)"), [0; 0]);
+    assert_eq!(passing("n IN (3, NULL, -3)"), [0, 2]);
+    assert_eq!(passing("NOT (n = 9 AND s = 'z')"), [0, 1, 2, 3]);
+    assert_eq!(passing("NOT (n = 9 OR s = 'z')"), [0, 2]);
+    assert_eq!(passing("n = 2 OR n = 3 AND s IS NULL"), [1]);
+    assert_eq!(passing("NOT n <> NULL"), [0; 0]);
+}
+
+#[test]
+fn numbers_are_compared_exactly() {
+    assert_eq!(passing("n > 2.5"), [2]);
+    assert_eq!(passing("-2.5 >= n"), [0]);
+    assert_eq!(passing("n = 2.5 OR n IN (3.1)"), [0; 0]);
+    assert_eq!(passing("n BETWEEN 2.0 AND 99999999999999999999"), [1, 2]);
+    assert_eq!(passing("x > 1e0"), [0, 3]);
+    assert_eq!(passing("x IN (0, 0.1)"), [1, 2]);
+}
+
+#[test]
+fn strings() {
+    assert_eq!(passing("S = 'o''é'"), [0]);
+    assert_eq!(passing("`s` LIKE '%ab'"), [2]);
+    assert_eq!(passing("\"s\" LIKE 'o__'"), [0]);
+    assert_eq!(passing("s NOT LIKE '%_'"), [3]);
+}
+
+#[test]
+fn what_is_not_exact_is_refused() {
+    let deep = format!("{}n = 1{}", "(".repeat(60), ")".repeat(60));
+    for filter in [
+        " ",
+        "n",
+        "n = '1'",
+        "n = 1e2",
+        "n = 1 -- or",
+        "n + 1 = 2",
+        "n <=> 1",
+        "n = 1; x",
+        "n = s",
+        "1 = 1",
+        "s = \"eu\"",
+        "s = 'a\\'",
+        "s = 'a' 'b'",
+        "lower(s) = 'a'",
+        "f > 0.1",
+        "at > '2026-01-01T00:00:00+01:00'",
+        "at > '2026-01-01 00:00:00.0000001'",
+        "b = 'a'",
+        "n.m = 1",
+        "n IN ()",
+        &deep,
+    ] {
+        assert!(parse(filter, &fields()).is_err(), "{filter}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn never_panics(text in "([nsx(),.'`\"=<>é1e+-]| |NOT |IN |AND |IS |NULL |LIKE ){0,24}") {
+        if let Ok(conditions) = parse(&text, &fields()) {
+            prop_assert!(conditions.iter().all(|c| !c.to_hint(&fields()).is_empty()));
+        }
+    }
+}

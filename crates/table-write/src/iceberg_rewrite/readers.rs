@@ -1,0 +1,252 @@
+//! Reads single data files for `lakeport-rewrite`. Deleted rows are not left out. All reads block.
+
+use super::input::{
+    FOOTER, Inputs, batch_rows, file_windows, identities, read_footer, reader_options,
+};
+use super::mode::RewriteMode;
+use super::survey::{Oldest, Survey, SurveyedFile};
+use super::target::{Target, find_field, unsupported};
+use super::values::of_partition;
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::datatypes::Fields;
+use lakeport_iceberg::{DeletedRows, TableMetadata};
+use lakeport_tables::Error;
+use lakeport_tables::low_level::{
+    DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING, NameMapping,
+    is_int96, read_as_micros,
+};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
+use parquet::file::metadata::KeyValue;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
+
+/// An object in the bucket of some [`Files`].
+#[derive(Clone, Debug)]
+pub struct StoredFile {
+    /// Its key.
+    pub key: String,
+    /// Bytes.
+    pub size: u64,
+}
+
+impl StoredFile {
+    fn uri(&self, files: &Files) -> String {
+        format!("s3://{}/{}", files.table.bucket, self.key)
+    }
+}
+
+/// A Parquet file with the columns that it stores. INT96 timestamps are read as microseconds.
+pub struct ParquetReader<'a> {
+    files: &'a Files,
+    file: &'a StoredFile,
+    metadata: ArrowReaderMetadata,
+}
+
+impl<'a> ParquetReader<'a> {
+    /// Reads the footer.
+    ///
+    /// # Errors
+    /// The file can't be read, or is not Parquet.
+    pub fn open(files: &'a Files, file: &'a StoredFile) -> Result<Self, Error> {
+        let parquet = files.parquet_in(&file.uri(files), file.size, FOOTER)?;
+        let metadata = read_footer(&parquet)?;
+        let leaves = metadata.parquet_schema().columns().iter();
+        let are_int96: Vec<bool> = leaves.map(|leaf| is_int96(leaf)).collect();
+        let metadata = read_as_micros(metadata, reader_options(), &are_int96);
+        Ok(Self {
+            metadata: metadata.map_err(|error| parquet.explain(&error))?,
+            files,
+            file,
+        })
+    }
+
+    /// Its top-level columns.
+    pub fn columns(&self) -> &Fields {
+        self.metadata.schema().fields()
+    }
+
+    /// The key-value metadata of its footer.
+    pub fn notes(&self) -> Vec<KeyValue> {
+        let footer = self.metadata.metadata().file_metadata();
+        footer.key_value_metadata().cloned().unwrap_or_default()
+    }
+
+    /// Passes on all rows, with the top-level columns at these positions.
+    ///
+    /// # Errors
+    /// The file can't be read, or the first error of `each`.
+    pub fn read(
+        self,
+        roots: &[usize],
+        each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        let windows = file_windows(size, &self.metadata);
+        let parquet = self.files.parquet_in(&uri, size, windows)?;
+        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.iter().copied());
+        let n_rows = batch_rows(&self.metadata);
+        let builder =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
+        let batches = builder
+            .with_projection(mask)
+            .with_batch_size(n_rows)
+            .build();
+        for batch in batches.map_err(|error| parquet.explain(&error))? {
+            each(batch.map_err(|error| parquet.explain(&error))?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads some columns of an Iceberg table's files as one of its schemas has them.
+pub struct IcebergReader {
+    table: Arc<TableMetadata>,
+    schema_id: i32,
+    /// The field ids of the columns, and of all that is read in them.
+    ids: HashSet<i32>,
+    /// The columns with their types.
+    columns: OnceLock<Fields>,
+}
+
+impl IcebergReader {
+    /// A reader of the columns with these field ids.
+    pub fn new(facts: &IcebergFacts, ids: HashSet<i32>) -> Self {
+        Self {
+            table: Arc::clone(&facts.table),
+            schema_id: facts.schema_id,
+            columns: OnceLock::new(),
+            ids,
+        }
+    }
+
+    /// Changes with whatever gives values to columns that a file lacks, apart from its partition.
+    pub fn fallbacks(&self) -> String {
+        let schema = self.table.schema(self.schema_id);
+        let columns = schema.into_iter().flat_map(|schema| schema.columns());
+        let columns = columns.filter(|column| self.ids.contains(&column.id));
+        let defaults = columns.filter_map(|column| Some((column.id, column.initial_default?)));
+        let defaults: Vec<_> = defaults.collect();
+        format!(
+            "{defaults:?} {:?}",
+            self.table.properties().get(NAME_MAPPING)
+        )
+    }
+
+    /// Whether new files are partitioned by the value of a column itself.
+    pub fn is_partitioned_by(&self, id: i32) -> bool {
+        let mut fields = self.table.default_partition_spec().fields().iter();
+        fields.any(|f| f.transform.eq_ignore_ascii_case("identity") && f.source_ids[..] == [id])
+    }
+
+    /// Whether files may be partitioned in different ways.
+    pub fn has_several_specs(&self) -> bool {
+        self.table.partition_specs().len() > 1
+    }
+
+    /// The identity partition values of a file among the columns, by field id, as arrays of one row.
+    ///
+    /// # Errors
+    /// The partition does not fit its spec.
+    pub fn partition_values(&self, origin: &IcebergOrigin) -> Result<Vec<(i32, ArrayRef)>, Error> {
+        let unfit = || Error::invalid_metadata("a partition does not fit its spec".to_owned());
+        let columns = match self.columns.get() {
+            Some(columns) => columns,
+            None => {
+                let target = Target::of_columns(self.schema()?, &self.ids)?;
+                self.columns.get_or_init(|| target.schema.fields().clone())
+            }
+        };
+        let mut specs = self.table.partition_specs().iter();
+        let spec = specs.find(|spec| spec.id() == origin.spec_id);
+        let (spec, partition) = spec.zip(origin.partition()).ok_or_else(unfit)?;
+        let values = identities(spec, &partition).ok_or_else(unfit)?;
+        let values = values.into_iter().filter_map(|(id, value)| {
+            let (_, field) = find_field(columns, id)?;
+            let value = of_partition(value, field.data_type());
+            Some(value.map(|value| (id, value)).ok_or_else(unfit))
+        });
+        values.collect()
+    }
+
+    /// The columns that a file stores, with their field ids. `None` if it lacks a value that only metadata has.
+    ///
+    /// # Errors
+    /// The file can't be read as the table's.
+    pub fn complete_columns(
+        &self,
+        files: &Files,
+        file: &StoredFile,
+        origin: &IcebergOrigin,
+    ) -> Result<Option<Fields>, Error> {
+        let survey = self.survey(files, file, origin)?;
+        let inputs = Inputs::for_sharing(files, &survey, self.schema()?, &self.ids)?;
+        inputs.complete_columns(&survey.files[0])
+    }
+
+    /// Passes on all rows of a file.
+    ///
+    /// # Errors
+    /// The file can't be read as the table's, or the first error of `each`.
+    pub fn read(
+        &self,
+        files: &Files,
+        file: &StoredFile,
+        origin: &IcebergOrigin,
+        each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (survey, none) = (self.survey(files, file, origin)?, DeletedRows::default());
+        let inputs = Inputs::for_sharing(files, &survey, self.schema()?, &self.ids)?;
+        let mut rows = inputs.open(0)?.rows(files, &none)?;
+        while let Some(batch) = rows.next(&inputs.target)? {
+            each(batch)?;
+        }
+        Ok(())
+    }
+
+    fn schema(&self) -> Result<&lakeport_iceberg::Schema, Error> {
+        let missing = || Error::invalid_metadata("a schema is missing".to_owned());
+        self.table.schema(self.schema_id).ok_or_else(missing)
+    }
+
+    /// A survey of this one file.
+    fn survey(
+        &self,
+        files: &Files,
+        file: &StoredFile,
+        origin: &IcebergOrigin,
+    ) -> Result<Survey, Error> {
+        let Some(partition) = origin.partition() else {
+            return unsupported("a file has an invalid partition".to_owned());
+        };
+        let file = SurveyedFile {
+            uri: file.uri(files).into(),
+            size: file.size,
+            n_records: origin.n_records,
+            sequence_number: 0,
+            spec_id: origin.spec_id,
+            partition,
+            manifest: "".into(),
+            is_due: true,
+            first_row_id: None,
+            sort_order_id: None,
+        };
+        Ok(Survey {
+            snapshot_id: 0,
+            sequence_number: 0,
+            manifests: HashSet::new(),
+            files: vec![file],
+            has_more: false,
+            skipped: BTreeMap::new(),
+            mode: RewriteMode::All {
+                truncates_timestamps: true,
+            },
+            table: Arc::clone(&self.table),
+            deletes: DeleteIndex::default(),
+            columns: KeyColumns::new(),
+            mapping: NameMapping::of(&self.table)?,
+            names: HashMap::new(),
+            others: Oldest::default(),
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! The files of a [`crate::TableView`]. They have no tags or row ids, which could describe withheld rows.
+
+use super::columns::{FileBatch, FileRow, StringMap};
+use super::own_files::{OwnFile, OwnVector};
+use crate::error::Error;
+use crate::iceberg::VirtualVector;
+use arrow::array::{AsArray, MapBuilder, RecordBatch, StringBuilder};
+use arrow::datatypes::{DataType, Fields, Schema};
+use delta_kernel::engine::arrow_expression::evaluate_expression::to_json;
+use delta_kernel::expressions::ColumnName;
+use delta_kernel::schema::{StructField, StructType};
+use delta_kernel_default_engine::stats::FileStatsAccumulator;
+
+/// Begins the paths of rewritten files. No table's location has this scheme.
+const REWRITTEN: &str = "lakeport-rewritten:";
+
+/// Columns of a rewritten file that get statistics, as Delta's writers have it by default.
+const STATS_COLUMNS: usize = 32;
+
+/// A file as recipients get it.
+#[derive(Clone, Debug, Default)]
+pub struct ViewFile {
+    /// As in the source's log, or from [`Self::rewritten_path`].
+    pub path: String,
+    /// Bytes.
+    pub size: u64,
+    /// Milliseconds since the epoch.
+    pub modified: i64,
+    /// JSON; empty if there are none.
+    pub stats: String,
+    /// By physical name.
+    pub partition_values: Vec<(String, Option<String>)>,
+    /// Its deletion vector.
+    pub vector: Option<ViewVector>,
+}
+
+/// The deletion vector of a [`ViewFile`].
+#[derive(Clone, Debug)]
+pub struct ViewVector {
+    /// Where it is.
+    pub content: VectorContent,
+    /// Bytes of the vector alone.
+    pub size: u64,
+    /// Deleted rows.
+    pub cardinality: u64,
+}
+
+/// Where a [`ViewVector`] is.
+#[derive(Clone, Debug)]
+pub enum VectorContent {
+    /// In the line of its file, as this text.
+    Inline(String),
+    /// Behind a URL.
+    Virtual(VirtualVector),
+}
+
+impl ViewFile {
+    /// The path of the file of the rewrite cache that has this name.
+    pub fn rewritten_path(name: &str) -> String {
+        format!("{REWRITTEN}{name}")
+    }
+}
+
+impl<'a> FileRow<'a> {
+    /// Its name in the rewrite cache, if it is a rewritten file.
+    pub fn rewritten_path(&self) -> Option<&'a str> {
+        self.path().strip_prefix(REWRITTEN)
+    }
+}
+
+impl FileBatch {
+    /// A batch of these files.
+    ///
+    /// # Errors
+    /// A deletion vector is too large for Delta.
+    pub fn of_view(files: Vec<ViewFile>) -> Result<Self, Error> {
+        let mut values = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
+        let mut own = Vec::with_capacity(files.len());
+        for file in files {
+            for (key, value) in file.partition_values {
+                values.keys().append_value(key);
+                values.values().append_option(value);
+            }
+            values.append(true).map_err(internal)?;
+            let vector = file.vector.map(|vector| match vector.content {
+                VectorContent::Virtual(place) => {
+                    OwnVector::virtual_one(&place, vector.size, vector.cardinality)
+                }
+                VectorContent::Inline(text) => {
+                    OwnVector::inline(text, vector.size, vector.cardinality)
+                }
+            });
+            own.push(OwnFile {
+                path: file.path,
+                size: i64::try_from(file.size).unwrap_or(i64::MAX),
+                modified: file.modified,
+                stats: file.stats,
+                vector: vector.transpose()?,
+            });
+        }
+        let mut batch = Self::of_own(&own);
+        batch.partition_values = StringMap::new(&values.finish());
+        Ok(batch)
+    }
+}
+
+/// Collects the statistics of a file that is being written.
+pub struct FileStats(FileStatsAccumulator);
+
+impl FileStats {
+    /// For a file with these columns.
+    ///
+    /// # Errors
+    /// Only internal ones, here and below.
+    pub fn new(schema: &Schema) -> Result<Self, Error> {
+        let mut columns = Vec::new();
+        leaves(schema.fields(), &[], &mut columns);
+        columns.truncate(STATS_COLUMNS);
+        // The kernel only looks for intervals in it, which rewritten files don't have.
+        let no_intervals = StructType::try_new(Vec::<StructField>::new()).map_err(internal)?;
+        Ok(Self(FileStatsAccumulator::new(&columns, &no_intervals)))
+    }
+
+    /// Adds some of its rows.
+    pub fn add(&mut self, rows: &RecordBatch) -> Result<(), Error> {
+        self.0.merge(rows).map_err(internal)
+    }
+
+    /// The statistics as JSON; empty if there was no row.
+    pub fn finish(self) -> Result<String, Error> {
+        let Some(stats) = self.0.finish().map_err(internal)? else {
+            return Ok(String::new());
+        };
+        let stats = to_json(&stats).map_err(internal)?;
+        Ok(stats.as_string::<i32>().value(0).to_owned())
+    }
+}
+
+/// The columns that have bounds. Floats have none: NaN and infinity have no place in JSON.
+fn leaves(fields: &Fields, outer: &[&str], columns: &mut Vec<ColumnName>) {
+    for field in fields {
+        let path = [outer, &[field.name().as_str()]].concat();
+        match field.data_type() {
+            DataType::Struct(inner) => leaves(inner, &path, columns),
+            DataType::Binary | DataType::Null | DataType::Float32 | DataType::Float64 => {}
+            kind if kind.is_nested() => {}
+            _ => columns.push(path.iter().map(|name| (*name).to_owned()).collect()),
+        }
+    }
+}
+
+fn internal(error: impl std::fmt::Display) -> Error {
+    let what = error.to_string();
+    Error::Internal { what }
+}
