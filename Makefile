@@ -13,7 +13,7 @@ export CCACHE_COMPILERCHECK := content
 PACKAGES := ccache clang g++ libclang-dev jq openssl rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
+.PHONY: help soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -28,7 +28,7 @@ venv: ## Make the Python environment with the foreign clients
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
 
-clients: ## Install the MinIO client, mc, for the interop tests
+clients: ## Install the MinIO client, mc, and an OpenID Connect provider for the interop tests
 	@deploy/clients.sh "$(CLIENTS)"
 
 build: setup ## Build the release binary (the first time 40 to 50 minutes on 2 cores)
@@ -180,6 +180,9 @@ SCENARIO ?= mixed
 chaos: build venv ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables libfaketime
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
+
+soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
 
 mutants: build venv ## Deliberate faults, each of which the chaos checks must find (as root; half an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables libfaketime
