@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the MinIO client as $1/bin/mc. Where that is not possible it says so, and the tests of mc are skipped.
+# Installs the MinIO client and an OpenID Connect provider under $1. Where that is not possible it says so, and their tests are skipped.
 set -euo pipefail
 to=$1
 cd "$(dirname "$0")/.."
@@ -16,5 +16,15 @@ if [ ! -x "$to/bin/mc" ]; then
     ln -sf "$own" "$to/bin/mc"
   else
     echo "the tests of mc will be skipped: install micromamba or conda, or put the MinIO client at $to/bin/mc" >&2
+  fi
+fi
+
+# An OpenID Connect provider, for the tests of recipients that bring their own.
+OIDC_PROVIDER_VERSION=9.13.3
+if [ ! -d "$to/oidc/node_modules/oidc-provider" ]; then
+  if command -v npm >/dev/null; then
+    npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$to/oidc" "oidc-provider@$OIDC_PROVIDER_VERSION"
+  else
+    echo "the tests of OIDC federation will be skipped: install Node.js and npm" >&2
   fi
 fi
