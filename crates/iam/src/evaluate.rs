@@ -63,6 +63,20 @@ pub fn evaluate_prefix<'p>(
     })
 }
 
+/// Evaluates an action on at least one of the shares or recipients whose ARNs begin with `prefix`. It only admits a
+/// request for a list, whose items must each be evaluated.
+pub fn evaluate_some<'p>(
+    policies: impl IntoIterator<Item = &'p Policy>,
+    action: &str,
+    prefix: &str,
+    context: &EvalContext,
+) -> Decision {
+    let action = Names::of(action);
+    decide(numbered(policies), |s| {
+        s.applies_to_some(action, prefix, context)
+    })
+}
+
 fn numbered<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
 ) -> impl Iterator<Item = (usize, usize, &'p Statement)> {

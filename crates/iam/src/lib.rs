@@ -26,6 +26,6 @@ pub use context::EvalContext;
 pub use error::Error;
 pub use evaluate::{
     Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_bucket_policy,
-    evaluate_prefix,
+    evaluate_prefix, evaluate_some,
 };
 pub use policy::{BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, Requester, STATEMENTS_MAX};

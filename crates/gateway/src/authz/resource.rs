@@ -1,9 +1,15 @@
 //! What an action is done to, and under which circumstances.
 
 use crate::authn::principal::Principal;
-use lakeport_iam::{Action, Decision, EvalContext, Policy, evaluate, evaluate_prefix};
+use lakeport_iam::{
+    Action, Decision, EvalContext, Policy, evaluate, evaluate_prefix, evaluate_some,
+};
+use lakeport_metadata::control::fold_name;
 use std::net::IpAddr;
 use uuid::Uuid;
+
+const SHARE_ARN: &str = "arn:lakeport:sharing:::share/";
+const RECIPIENT_ARN: &str = "arn:lakeport:sharing:::recipient/";
 
 /// What an action is done to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +35,14 @@ pub enum Resource {
     },
     /// A share, by its immutable id.
     Share(Uuid),
+    /// A share as administrators name it, whether or not it exists.
+    NamedShare(String),
+    /// At least one share. It admits a request for a list, which must then be filtered by [`Self::NamedShare`].
+    SomeShare,
+    /// A recipient, whether or not it exists.
+    NamedRecipient(String),
+    /// At least one recipient; as [`Self::SomeShare`].
+    SomeRecipient,
     /// The list of warehouses.
     Warehouses,
     /// A warehouse, its namespaces, and the making and listing of what is in them. The context says
@@ -77,6 +91,8 @@ impl Resource {
                 let prefix = format!("arn:aws:s3:::{bucket}/{prefix}");
                 evaluate_prefix(policies, action.as_str(), &prefix, context)
             }
+            Self::SomeShare => evaluate_some(policies, action.as_str(), SHARE_ARN, context),
+            Self::SomeRecipient => evaluate_some(policies, action.as_str(), RECIPIENT_ARN, context),
             _ => evaluate(policies, action.as_str(), &self.arn(), context),
         }
     }
@@ -89,6 +105,10 @@ impl Resource {
             Self::Object { bucket, key } => format!("arn:aws:s3:::{bucket}/{key}"),
             Self::Folder { bucket, prefix } => format!("arn:aws:s3:::{bucket}/{prefix}*"),
             Self::Share(id) => format!("arn:lakeport:sharing:::{id}"),
+            Self::NamedShare(name) => format!("{SHARE_ARN}{}", fold_name(name)),
+            Self::SomeShare => format!("{SHARE_ARN}*"),
+            Self::NamedRecipient(name) => format!("{RECIPIENT_ARN}{}", fold_name(name)),
+            Self::SomeRecipient => format!("{RECIPIENT_ARN}*"),
             Self::Warehouses => "arn:aws:s3tables:::bucket/*".to_owned(),
             Self::Warehouse(name) => format!("arn:aws:s3tables:::bucket/{name}"),
             Self::Table { warehouse, uuid } => {
@@ -106,11 +126,17 @@ impl Resource {
         match self {
             Self::Server => "this store".to_owned(),
             Self::Share(_) => "this share".to_owned(),
+            Self::SomeShare => "any share".to_owned(),
+            Self::SomeRecipient => "any recipient".to_owned(),
             Self::Object { bucket, .. } if !context.over_s3 => {
                 format!("objects in arn:aws:s3:::{bucket}")
             }
             Self::Folder { bucket, .. } => format!("objects in arn:aws:s3:::{bucket}"),
-            Self::Bucket(_) | Self::Object { .. } | Self::Warehouses => self.arn(),
+            Self::Bucket(_)
+            | Self::Object { .. }
+            | Self::Warehouses
+            | Self::NamedShare(_)
+            | Self::NamedRecipient(_) => self.arn(),
             Self::Warehouse(warehouse)
             | Self::Table { warehouse, .. }
             | Self::View { warehouse, .. } => {

@@ -20,6 +20,11 @@ const WITHOUT_RESOURCE: [&str; 4] = ["admin", "sharing", "kms", "sts"];
 /// Beginnings that a resource may have, besides `*` alone.
 const RESOURCE_PREFIXES: [&str; 3] = ["arn:aws:s3:", "arn:aws:s3tables:", "arn:lakeport:sharing:"];
 
+/// The prefix of the ARNs of shares and recipients, whose names are case-insensitive.
+const SHARING_ARN: &str = "arn:lakeport:sharing:::";
+/// The ARN of the whole store. A pattern that matches it also matches every share and recipient.
+const STORE_ARN: &str = "arn:aws:s3:::*";
+
 /// Whether a statement allows or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
@@ -155,6 +160,33 @@ impl Statement {
         }
     }
 
+    /// Whether it decides a request to list the shares or recipients whose ARNs begin with `prefix`: an Allow must apply
+    /// to any of them, a Deny to all.
+    pub(crate) fn applies_to_some(
+        &self,
+        action: Names<'_>,
+        prefix: &str,
+        context: &EvalContext,
+    ) -> bool {
+        if !self.concerns(action) {
+            return false;
+        }
+        let conditions = Verdict::all(self.conditions.iter().map(|c| c.verdict(context)));
+        let selects = self.resource.as_ref().is_none_or(|resource| {
+            let of_store = resource.verdict(std::iter::once(STORE_ARN), context);
+            match (resource, of_store, self.effect) {
+                (Matcher::AnyOf(_), Verdict::Yes, _) => true,
+                (Matcher::NoneOf(_), Verdict::No, _) => false,
+                (_, _, Effect::Allow) => resource.may_select_some(prefix, context),
+                (_, _, Effect::Deny) => resource.selects_every(prefix, context),
+            }
+        });
+        match self.effect {
+            Effect::Allow => selects && conditions == Verdict::Yes,
+            Effect::Deny => selects && conditions != Verdict::No,
+        }
+    }
+
     /// Whether it is about an action, be it on one resource or under one condition.
     pub(crate) fn concerns(&self, action: Names<'_>) -> bool {
         // Patterns of actions have no variables: nothing of a request matters to them.
@@ -172,11 +204,17 @@ impl Statement {
 
     fn verdict(&self, action: Names<'_>, resource: &str, context: &EvalContext) -> Verdict {
         let of_action = std::iter::once_with(|| self.action.verdict(action.iter(), context));
-        let named = || std::iter::once(resource);
+        let named = || std::iter::once(resource).chain(store_if_managed(resource));
         let of_resource = self.resource.iter().map(|r| r.verdict(named(), context));
         let of_conditions = self.conditions.iter().map(|c| c.verdict(context));
         Verdict::all(of_action.chain(of_resource).chain(of_conditions))
     }
+}
+
+/// The second name of a share or recipient.
+fn store_if_managed<'a>(resource: &str) -> Option<&'a str> {
+    let rest = resource.strip_prefix(SHARING_ARN)?;
+    rest.contains('/').then_some(STORE_ARN)
 }
 
 /// The texts of `Name` or `NotName`, and whether it was the latter.
@@ -246,5 +284,5 @@ fn resource_pattern(text: &str) -> Result<Pattern, String> {
             "{text:?} is not a valid resource: use an ARN such as \"arn:aws:s3:::bucket/key\""
         ));
     }
-    Pattern::with_variables(text, true, false)
+    Pattern::with_variables(text, true, text.starts_with("arn:lakeport:sharing:"))
 }

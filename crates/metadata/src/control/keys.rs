@@ -40,6 +40,7 @@ pub(crate) const GRANTEE: u8 = 0x63;
 pub(crate) const TOKEN: u8 = 0x64;
 pub(crate) const TOKEN_HASH: u8 = 0x65;
 pub(crate) const TOKEN_OF_RECIPIENT: u8 = 0x66;
+pub(crate) const TOKEN_OF_ISSUER: u8 = 0x67;
 pub(crate) const WAREHOUSE: u8 = 0x70;
 pub(crate) const WAREHOUSE_NAME: u8 = 0x71;
 pub(crate) const NAMESPACE: u8 = 0x72;
@@ -124,6 +125,17 @@ pub(crate) fn volumes_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
         VOLUME,
         &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]],
     )
+}
+
+pub(crate) fn token_of_issuer(issuer: &str, token: Uuid) -> Vec<u8> {
+    let mut key = tokens_of_issuer(issuer);
+    key.extend_from_slice(token.as_bytes());
+    key
+}
+
+/// The key prefix of all federation policies of an issuer.
+pub(crate) fn tokens_of_issuer(issuer: &str) -> Vec<u8> {
+    hash(TOKEN_OF_ISSUER, blake3::hash(issuer.as_bytes()).as_bytes())
 }
 
 pub(crate) fn key_of_user(user: &str, access_key_id: &str) -> Vec<u8> {

@@ -30,6 +30,8 @@ pub const SMALL_CELLS: u32 = 9;
 pub const PLACEMENT_FENCES: u32 = 9;
 /// From this level on the sealing key can be rotated.
 pub const SEALING_KEY_ROTATED: u32 = 9;
+/// From this level on recipients and tokens have settings, and the last use of a token is recorded.
+pub const RECIPIENT_SETTINGS: u32 = 9;
 /// From this level on nodes report their metadata copies, rejoin after losing them, and take over drives of others.
 pub const NODES_REJOIN: u32 = 9;
 /// From this level on shared tables have options, and shares have volumes and schemas with a source.
@@ -51,6 +53,11 @@ pub fn level_of(command: &Kind) -> u32 {
             2
         }
         Kind::ResealSecrets(_) => SEALING_KEY_ROTATED,
+        Kind::PutRecipient(_)
+        | Kind::IssueToken(_)
+        | Kind::UpdateToken(_)
+        | Kind::ActivateToken(_)
+        | Kind::RecordTokenUses(_) => RECIPIENT_SETTINGS,
         Kind::AddIndexGroups(_) => INDEX_GROUPS_ADDED,
         Kind::RejoinNode(_) | Kind::AttachDrive(_) | Kind::SetMetadataCopies(_) => NODES_REJOIN,
         Kind::CreateWarehouse(create) if create.once.is_some() => 4,

@@ -104,6 +104,12 @@ pub const GRANTS_PER_SHARE_MAX: u32 = 10_000;
 pub const GRANTS_PER_RECIPIENT_MAX: u32 = 1_000;
 /// Tokens of one recipient: enough for overlapping rotation.
 pub const TOKENS_PER_RECIPIENT_MAX: u32 = 32;
+/// Address ranges of one recipient: each is compared at each of its requests.
+pub const ADDRESSES_PER_RECIPIENT_MAX: usize = 100;
+/// Federation policies of one issuer, over all recipients: each is compared with each JWT of that issuer.
+pub const TOKENS_PER_ISSUER_MAX: usize = 1_000;
+/// Uses of tokens that one command records: each rewrites two rows of up to 64 KiB, in one batch of the store.
+pub const TOKEN_USES_MAX: usize = 200;
 
 /// Characters in a level of an Iceberg namespace, and in the name of a table or view.
 pub const CATALOG_NAME_CHARS_MAX: usize = 255;

@@ -28,16 +28,17 @@ pub use basis::{basis_absent, basis_revision};
 pub use lakeport_proto::control::{SchemaSource, TableOptions};
 pub use level::{
     CLOSED_STAND_CLOSER, FEATURE_LEVEL, INDEX_GROUPS_ADDED, MOST_READ_FILLS, NODES_REJOIN,
-    OBJECTS_RESTRIPED, PLACEMENT_FENCES, SEALING_KEY_ROTATED, SHARED_BY_UUID,
+    OBJECTS_RESTRIPED, PLACEMENT_FENCES, RECIPIENT_SETTINGS, SEALING_KEY_ROTATED, SHARED_BY_UUID,
     SHARES_END_WITH_TABLE, SHARING_OPTIONS, SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::ControlMachine;
 pub use model::{
-    AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Group, IcebergSource, IdentityProvider,
-    IndexGroup, MetadataCopies, Node, PlacementGroup, PolicyDocument, Pool, Position, Recipient,
-    RowShapeError, Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SigningKey,
-    TablePlace, TableSource, Token, User, Volume,
+    AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Federation, Group, IcebergSource,
+    IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
+    Pool, Position, RateLimits, Recipient, RowShapeError, Schema, SealedSecret, Setting,
+    SettingEntry, Share, SharedTable, SigningKey, TablePlace, TableSource, Token, TokenKind, User,
+    Volume,
 };
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,

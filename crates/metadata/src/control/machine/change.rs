@@ -86,13 +86,19 @@ impl<'a> Change<'a> {
         self.stamp.0
     }
 
-    /// The revision that this command makes, noted for an area. The same at each call.
-    pub(super) fn revise(&mut self, area: Area) -> u64 {
+    /// The revision that this command makes, for a change that no reader caches.
+    pub(super) fn revise_no_area(&mut self) -> u64 {
         let counters = &mut self.counters;
-        let revision = *self.revision.get_or_insert_with(|| {
+        *self.revision.get_or_insert_with(|| {
             counters.revision += 1;
             counters.revision
-        });
+        })
+    }
+
+    /// The revision that this command makes, noted for an area. The same at each call.
+    pub(super) fn revise(&mut self, area: Area) -> u64 {
+        let revision = self.revise_no_area();
+        let counters = &mut self.counters;
         let of_area = match area {
             Area::Map => &mut counters.map_revision,
             Area::Iam => &mut counters.iam_revision,

@@ -29,6 +29,7 @@ mod secrets;
 mod settings;
 mod share_edit;
 mod shares;
+mod token_lifecycle;
 mod tokens;
 mod users;
 mod votes;
@@ -206,6 +207,11 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::RevokeShare(c) => recipients::revoke_share(change, &c),
         Kind::CreateToken(c) => tokens::create_token(change, c),
         Kind::RemoveToken(c) => tokens::remove_token(change, &c),
+        Kind::PutRecipient(c) => recipients::put_recipient(change, c),
+        Kind::IssueToken(c) => token_lifecycle::issue_token(change, c),
+        Kind::UpdateToken(c) => token_lifecycle::update_token(change, c),
+        Kind::ActivateToken(c) => token_lifecycle::activate_token(change, c),
+        Kind::RecordTokenUses(c) => token_lifecycle::record_uses(change, c),
         Kind::CreateWarehouse(c) => warehouses::create_warehouse(change, c),
         Kind::UpdateWarehouse(c) => warehouses::update_warehouse(change, c),
         Kind::RemoveWarehouse(c) => warehouses::remove_warehouse(change, &c),

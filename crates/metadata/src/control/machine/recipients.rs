@@ -2,14 +2,18 @@ use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::shares::get_share;
 use super::tokens::delete_token;
+use crate::control::basis::basis_revision;
 use crate::control::keys as key;
-use crate::control::limits::{GRANTS_PER_RECIPIENT_MAX, GRANTS_PER_SHARE_MAX, RECIPIENTS_MAX};
+use crate::control::limits::{
+    ADDRESSES_PER_RECIPIENT_MAX, GRANTS_PER_RECIPIENT_MAX, GRANTS_PER_SHARE_MAX, RECIPIENTS_MAX,
+};
 use crate::control::names::{check_share_name, fold_name};
 use crate::control::rows::scan_uuids;
 use bytes::Bytes;
+use lakeport_iam::Network;
 use lakeport_proto::control::{
-    CreateRecipient, GrantRow, GrantShare, Reason, RecipientRow, RemoveRecipient, RevokeShare,
-    ShareRow,
+    CreateRecipient, GrantRow, GrantShare, PutRecipient, Reason, RecipientRow, RecipientSettings,
+    RemoveRecipient, RevokeShare, ShareRow,
 };
 use uuid::Uuid;
 
@@ -39,6 +43,66 @@ pub(super) fn create_recipient(change: &mut Change<'_>, command: CreateRecipient
     change.put_raw(&name_key, id.as_bytes());
     let revision = put_new_recipient(change, id, name, command.description)?;
     Ok(done(revision))
+}
+
+/// Creates or changes a named recipient, with its settings and grants.
+pub(super) fn put_recipient(change: &mut Change<'_>, command: PutRecipient) -> Applied {
+    let id = check::id("recipient", &command.recipient_id)?;
+    let row_key = key::uuid(key::RECIPIENT, id);
+    let settings = command.settings.unwrap_or_default();
+    check::description(&command.description)?;
+    check_settings(&settings)?;
+    if !command.name.is_empty() {
+        let is_retry = change.exists(&row_key)?;
+        let create = CreateRecipient {
+            recipient_id: command.recipient_id.clone(),
+            name: command.name,
+            description: String::new(),
+        };
+        let created = create_recipient(change, create)?;
+        if is_retry {
+            return Ok(created);
+        }
+    }
+    let mut row = get_recipient(change, id)?;
+    check_named(&row)?;
+    let basis = basis_revision(command.based_on_revision);
+    check_basis(basis.as_ref(), Some(row.revision), "the recipient")?;
+    row.description = command.description;
+    row.settings = Some(settings);
+    row.revision = change.revise(Area::Sharing);
+    change.put(&row_key, &row);
+    for share_id in command.revoke {
+        let recipient_id = command.recipient_id.clone();
+        revoke_share(
+            change,
+            &RevokeShare {
+                recipient_id,
+                share_id,
+            },
+        )?;
+    }
+    for share_id in command.grant {
+        let recipient_id = command.recipient_id.clone();
+        grant_share(
+            change,
+            &GrantShare {
+                recipient_id,
+                share_id,
+            },
+        )?;
+    }
+    Ok(done(row.revision))
+}
+
+fn check_settings(settings: &RecipientSettings) -> Result<(), Stop> {
+    check::label("the endpoint", &settings.endpoint)?;
+    let ranges = &settings.allowed_addresses;
+    check::distinct("address ranges", ranges, ADDRESSES_PER_RECIPIENT_MAX)?;
+    match ranges.iter().all(|range| Network::parse(range).is_some()) {
+        true => Ok(()),
+        false => Err(check::invalid("an address range is malformed")),
+    }
 }
 
 /// Removes a recipient with its grants and tokens.

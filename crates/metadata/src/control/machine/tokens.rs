@@ -14,8 +14,15 @@ use uuid::Uuid;
 /// Bytes of a token's hash.
 const HASH_BYTES: usize = 32;
 
-fn get_token(change: &Change<'_>, id: Uuid) -> Result<TokenRow, Stop> {
+pub(super) fn get_token(change: &Change<'_>, id: Uuid) -> Result<TokenRow, Stop> {
     change.get("token", &key::uuid(key::TOKEN, id), Reason::NoSuchToken, id)
+}
+
+pub(super) fn check_hash(hash: &[u8]) -> Result<(), Stop> {
+    match hash.len() {
+        HASH_BYTES => Ok(()),
+        _ => Err(check::invalid("the hash of a token must have 32 bytes")),
+    }
 }
 
 /// Makes a token: of one share, with a recipient of its own, or of a named recipient. A retry,
@@ -25,9 +32,7 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
     let recipient_id = check::id("recipient", &command.recipient_id)?;
     check::description(&command.description)?;
     check::label("the creator", &command.created_by)?;
-    if command.secret_hash.len() != HASH_BYTES {
-        return Err(check::invalid("the hash of a token must have 32 bytes"));
-    }
+    check_hash(&command.secret_hash)?;
     let there: Option<TokenRow> = change.lookup("token", &key::uuid(key::TOKEN, id))?;
     if let Some(there) = there {
         return match there.secret_hash == command.secret_hash {
@@ -61,6 +66,7 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
         created_ms: change.now_ms(),
         expires_ms: command.expires_ms,
         revision: change.revise(Area::Sharing),
+        ..TokenRow::default()
     };
     change.put(&key::uuid(key::RECIPIENT, recipient_id), &recipient);
     change.put(&key::uuid(key::TOKEN, id), &row);
@@ -95,6 +101,9 @@ pub(super) fn delete_token(change: &mut Change<'_>, id: Uuid) -> Result<(), Stop
     let row = get_token(change, id)?;
     let recipient_id = check::id("recipient", &row.recipient_id)?;
     change.shrink(|c| &mut c.n_tokens);
+    if let Some(policy) = row.settings.and_then(|settings| settings.federation) {
+        change.delete(&key::token_of_issuer(&policy.issuer, id));
+    }
     change.delete(&key::uuid_pair(key::TOKEN_OF_RECIPIENT, recipient_id, id));
     change.delete(&key::hash(key::TOKEN_HASH, &row.secret_hash));
     change.delete(&key::uuid(key::TOKEN, id));

@@ -51,7 +51,7 @@ impl IdentityProvider {
     }
 }
 
-fn fits_any(patterns: &[String], text: &str) -> bool {
+pub(super) fn fits_any(patterns: &[String], text: &str) -> bool {
     patterns.iter().any(|pattern| fits(pattern, text))
 }
 

@@ -19,4 +19,4 @@ pub use map::{
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
 pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource, Volume};
-pub use token::{Recipient, Token};
+pub use token::{Federation, LastUse, RateLimits, Recipient, Token, TokenKind};

@@ -1,6 +1,11 @@
+//! Recipients and their tokens.
+
+use super::identity_provider::fits_any;
 use super::shape::{RowShapeError, time_or_none, uuid, uuid_or_none};
-use lakeport_proto::control::{RecipientRow, TokenRow};
+use lakeport_iam::Network;
+use lakeport_proto::control::{self as row, RecipientRow, TokenRow};
 use lakeport_types::TimestampMs;
+use std::net::IpAddr;
 use uuid::Uuid;
 
 /// Who may read shares.
@@ -20,9 +25,19 @@ pub struct Recipient {
     pub n_grants: u32,
     /// Tokens it has.
     pub n_tokens: u32,
+    /// Whether all its tokens are refused.
+    pub is_suspended: bool,
+    /// IP addresses and CIDR ranges that its requests must come from; empty: any.
+    pub allowed_addresses: Vec<String>,
+    /// `scheme://host[:port]` in its profiles and file URLs; `None`: the store's.
+    pub endpoint: Option<String>,
+    /// Limits of all its tokens together.
+    pub limits: RateLimits,
+    /// The last recorded use of any of its tokens, removed ones included.
+    pub last_use: Option<LastUse>,
 }
 
-/// A bearer token. The secret itself is nowhere.
+/// A credential of a recipient. The secret itself is nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The id, for life.
@@ -39,8 +54,73 @@ pub struct Token {
     pub created: TimestampMs,
     /// When it ends; `None`: never.
     pub expires: Option<TimestampMs>,
-    /// Revision of its creation.
+    /// Revision of the last change.
     pub revision: u64,
+    /// How it is presented.
+    pub kind: TokenKind,
+    /// Its own limits.
+    pub limits: RateLimits,
+    /// The policy of a [`TokenKind::Oidc`].
+    pub federation: Option<Federation>,
+    /// When its activation link expires, for as long as that is unused. The token has no secret until then.
+    pub link_expires: Option<TimestampMs>,
+    /// The token that a rotation replaced it with.
+    pub replaced_by: Option<Uuid>,
+    /// Its last recorded use.
+    pub last_use: Option<LastUse>,
+}
+
+/// How a recipient authenticates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenKind {
+    /// The secret is sent with every request.
+    Bearer,
+    /// The secret is an OAuth2 client secret, exchanged for short-lived access tokens.
+    Oauth,
+    /// JWTs of the recipient's own identity provider.
+    Oidc,
+}
+
+/// Rate limits. Each is `None` for the store's default, and 0 for unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RateLimits {
+    /// Requests per second.
+    pub requests_per_second: Option<u64>,
+    /// Requests in progress.
+    pub concurrency: Option<u64>,
+    /// Response bytes per second.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Which JWTs of a recipient's identity provider are accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Federation {
+    /// Their `iss`.
+    pub issuer: String,
+    /// Their `aud` must have one of these.
+    pub audiences: Vec<String>,
+    /// The claim that identifies the caller.
+    pub subject_claim: String,
+    /// Patterns, of which a value of that claim must match one.
+    pub subjects: Vec<String>,
+}
+
+/// When and from where a token was used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastUse {
+    /// When.
+    pub at: TimestampMs,
+    /// The client's address.
+    pub address: IpAddr,
+}
+
+impl Recipient {
+    /// Whether its requests may come from an address.
+    pub fn allows_address(&self, address: IpAddr) -> bool {
+        let ranges = self.allowed_addresses.iter();
+        let mut ranges = ranges.filter_map(|range| Network::parse(range));
+        self.allowed_addresses.is_empty() || ranges.any(|range| range.contains(address))
+    }
 }
 
 impl Token {
@@ -50,10 +130,66 @@ impl Token {
     }
 }
 
+impl TokenKind {
+    /// Its name in the API and in logs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Bearer => "bearer",
+            Self::Oauth => "oauth",
+            Self::Oidc => "oidc",
+        }
+    }
+}
+
+impl Federation {
+    /// Whether a value of the subject claim is accepted.
+    pub fn allows_subject(&self, subject: &str) -> bool {
+        fits_any(&self.subjects, subject)
+    }
+}
+
+impl From<TokenKind> for row::TokenKind {
+    fn from(kind: TokenKind) -> Self {
+        match kind {
+            TokenKind::Bearer => Self::TokenBearer,
+            TokenKind::Oauth => Self::TokenOauth,
+            TokenKind::Oidc => Self::TokenOidc,
+        }
+    }
+}
+
+impl From<RateLimits> for row::RateLimits {
+    fn from(limits: RateLimits) -> Self {
+        Self {
+            requests_per_second: limits.requests_per_second,
+            concurrency: limits.concurrency,
+            bytes_per_second: limits.bytes_per_second,
+        }
+    }
+}
+
+fn limits(row: Option<row::RateLimits>) -> RateLimits {
+    let row = row.unwrap_or_default();
+    RateLimits {
+        requests_per_second: row.requests_per_second,
+        concurrency: row.concurrency,
+        bytes_per_second: row.bytes_per_second,
+    }
+}
+
+fn last_use(row: Option<row::LastUse>) -> Option<LastUse> {
+    let row = row?;
+    Some(LastUse {
+        at: TimestampMs(row.at_ms),
+        address: row.address.parse().ok()?,
+    })
+}
+
 impl TryFrom<RecipientRow> for Recipient {
     type Error = RowShapeError;
 
     fn try_from(row: RecipientRow) -> Result<Self, RowShapeError> {
+        let settings = row.settings.unwrap_or_default();
         Ok(Self {
             id: uuid("recipient", &row.recipient_id)?,
             name: (!row.name.is_empty()).then_some(row.name),
@@ -62,6 +198,11 @@ impl TryFrom<RecipientRow> for Recipient {
             revision: row.revision,
             n_grants: row.n_grants,
             n_tokens: row.n_tokens,
+            is_suspended: settings.suspended,
+            allowed_addresses: settings.allowed_addresses,
+            endpoint: (!settings.endpoint.is_empty()).then_some(settings.endpoint),
+            limits: limits(settings.limits),
+            last_use: last_use(row.last_use),
         })
     }
 }
@@ -70,6 +211,13 @@ impl TryFrom<TokenRow> for Token {
     type Error = RowShapeError;
 
     fn try_from(row: TokenRow) -> Result<Self, RowShapeError> {
+        let settings = row.settings.unwrap_or_default();
+        let kind = match row::TokenKind::try_from(settings.kind) {
+            Ok(row::TokenKind::TokenBearer) => TokenKind::Bearer,
+            Ok(row::TokenKind::TokenOauth) => TokenKind::Oauth,
+            Ok(row::TokenKind::TokenOidc) => TokenKind::Oidc,
+            Err(_) => return Err(RowShapeError { what: "token" }),
+        };
         Ok(Self {
             id: uuid("token", &row.token_id)?,
             recipient: uuid("token", &row.recipient_id)?,
@@ -79,6 +227,17 @@ impl TryFrom<TokenRow> for Token {
             created: TimestampMs(row.created_ms),
             expires: time_or_none(row.expires_ms),
             revision: row.revision,
+            kind,
+            limits: limits(settings.limits),
+            federation: settings.federation.map(|policy| Federation {
+                issuer: policy.issuer,
+                audiences: policy.audiences,
+                subject_claim: policy.subject_claim,
+                subjects: policy.subjects,
+            }),
+            link_expires: time_or_none(settings.link_expires_ms),
+            replaced_by: uuid_or_none("token", &row.replaced_by)?,
+            last_use: last_use(row.last_use),
         })
     }
 }

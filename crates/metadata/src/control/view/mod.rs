@@ -9,6 +9,7 @@ mod keys;
 mod map;
 mod sealing;
 mod sharing;
+mod tokens;
 mod volumes;
 
 pub use cache::ControlCache;

@@ -1,0 +1,34 @@
+//! Tokens across recipients.
+
+use super::ControlView;
+use crate::control::keys as key;
+use crate::control::model::Token;
+use crate::control::read_error::ReadError;
+use crate::control::rows::{corrupt, scan_uuids};
+use lakeport_proto::control::TokenRow;
+use uuid::Uuid;
+
+impl ControlView {
+    /// All tokens in order of ids, from behind `after`.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn tokens(&self, after: Option<Uuid>, max: usize) -> Result<Vec<Token>, ReadError> {
+        let after = after.as_ref().map(|id| id.as_bytes().as_slice());
+        self.list::<TokenRow, _>("token", &key::single(key::TOKEN), after, max)
+    }
+
+    /// The federation policies of an issuer, oldest first.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn tokens_of_issuer(&self, issuer: &str) -> Result<Vec<Token>, ReadError> {
+        let (what, prefix) = ("token of an issuer", key::tokens_of_issuer(issuer));
+        let mut tokens = Vec::new();
+        for id in scan_uuids(self.rows(), what, &prefix, None, usize::MAX)? {
+            tokens.push(self.token(id)?.ok_or_else(|| corrupt(what, &prefix))?);
+        }
+        tokens.sort_by_key(|token| (token.created, token.id));
+        Ok(tokens)
+    }
+}
