@@ -21,6 +21,7 @@ mod jobs;
 mod json;
 mod nodes;
 mod policies;
+mod recipients;
 mod router;
 mod routes;
 mod settings;

@@ -131,6 +131,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(jobs::routes)
         .with(nodes::routes)
         .with(policies::routes)
+        .with(crate::recipients::routes)
         .with(settings::routes)
         .with(shares::routes)
         .with(signing_key::routes)
@@ -152,5 +153,6 @@ pub fn router(settings: AdminSettings) -> Router {
         backups: settings.backups,
         sealing_key: settings.sealing_key,
     };
-    routes.finish(admin)
+    let activation = crate::recipients::activation::routes(Arc::clone(&admin.gateway));
+    routes.finish(admin).merge(activation)
 }

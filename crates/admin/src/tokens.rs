@@ -1,7 +1,10 @@
-//! Tokens of shares: made once, seen once, ended at once.
+//! Tokens of single shares, and what can be done to any token by its ID.
 
 use crate::error::AdminError;
-use crate::json::{Body, print_profile_time, print_time};
+use crate::json::{Body, print_time};
+use crate::recipients::access::{authorize_shares, granted_shares, require_level};
+use crate::recipients::bytes_of;
+use crate::recipients::views::{limits_row, profile};
 use crate::router::Admin;
 use crate::routes::Routes;
 use crate::share_access::may_read_share;
@@ -9,18 +12,23 @@ use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
 use http::StatusCode;
-use lakeport_admin_api::{self as api, TokenIssued, TokenList, TokenView};
-use lakeport_catalog::SHARES_BASE;
-use lakeport_gateway::{Caller, Resource, issue_token};
+use lakeport_admin_api::{self as api, TokenChange, TokenIssued, TokenList, TokenView};
+use lakeport_gateway::{Caller, Resource, audit, issue_token};
 use lakeport_metadata::Freshness;
-use lakeport_proto::control::{CreateToken, RemoveToken, command};
-use lakeport_types::{TimestampMs, parse_duration};
+use lakeport_metadata::control::{ControlView, Token};
+use lakeport_proto::control::{
+    CreateToken, IssueToken, RemoveToken, TokenSettings, UpdateToken, command, outcome,
+};
+use lakeport_types::{ErrorClass, parse_duration};
+use std::time::Duration;
 use uuid::Uuid;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::CREATE_TOKEN, create)
         .on(&api::LIST_TOKENS, list)
+        .on(&api::GET_TOKEN, get)
+        .on(&api::UPDATE_TOKEN, update)
         .on(&api::DELETE_TOKEN, remove)
 }
 
@@ -30,56 +38,53 @@ async fn create(
     Path(name): Path<String>,
     body: Body<api::TokenRequest>,
 ) -> Result<(StatusCode, Json<TokenIssued>), AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     let request = body.parse_or_default()?;
-    let expires = match request.expires.as_deref() {
-        None | Some("") => None,
-        Some(text) => {
-            let life = parse_duration(text).map_err(|e| AdminError::invalid(e.to_string()))?;
-            Some(admin.gateway.clock().wall().plus(life))
-        }
-    };
+    let life = lifetime("expires", request.expires.as_deref())?;
     let share = admin.share(&name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
     let issued = issue_token(admin.gateway.random().as_ref());
-    let token_id = admin.new_uuid();
-    let command = command::Kind::CreateToken(CreateToken {
-        token_id: Bytes::copy_from_slice(token_id.as_bytes()),
-        recipient_id: Bytes::copy_from_slice(admin.new_uuid().as_bytes()),
-        share_id: Bytes::copy_from_slice(share.id.as_bytes()),
+    let id = admin.new_uuid();
+    audit::detail(&format_args!("token={id}"));
+    let token = CreateToken {
+        token_id: bytes_of(id),
+        recipient_id: bytes_of(admin.new_uuid()),
+        share_id: bytes_of(share.id),
         secret_hash: Bytes::copy_from_slice(&issued.hash),
-        description: request.description.clone(),
+        description: request.description,
         created_by: caller.principal.name(),
-        expires_ms: expires.map_or(0, |at| at.0),
-    });
-    admin.propose(command, &name).await?;
+        expires_ms: life.map_or(0, |life| admin.gateway.clock().wall().plus(life).0),
+    };
+    let command = if request.limits.is_empty() {
+        command::Kind::CreateToken(token)
+    } else {
+        require_level(&view)?;
+        command::Kind::IssueToken(IssueToken {
+            token: Some(token),
+            settings: Some(TokenSettings {
+                limits: Some(limits_row(request.limits)),
+                ..TokenSettings::default()
+            }),
+            ..IssueToken::default()
+        })
+    };
+    let token = created_token(admin.propose(command, &name).await?)?;
     let view = admin.control(Freshness::Confirmed).await?;
     let endpoint = caller.endpoint(&view);
     let is_guessed = admin.gateway.named_endpoint(&view).is_none();
-    let token = issued.token.expose().clone();
+    let secret = issued.token.expose();
     let answer = TokenIssued {
-        token_id: token_id.to_string(),
-        profile: profile(&endpoint, &token, expires),
-        token,
-        expires_at: expires.map(print_time),
-        description: request.description,
+        token_id: id.to_string(),
+        profile: profile(&endpoint, &token, secret),
+        token: secret.clone(),
+        expires_at: token.expires.map(print_time),
+        description: token.description,
         guessed_endpoint: is_guessed.then_some(endpoint),
     };
     Ok((StatusCode::CREATED, Json(answer)))
-}
-
-/// The file a recipient's client is given.
-fn profile(endpoint: &str, token: &str, expires: Option<TimestampMs>) -> api::Profile {
-    api::Profile {
-        share_credentials_version: 1,
-        endpoint: format!("{endpoint}/_delta-sharing/v1"),
-        bearer_token: token.to_owned(),
-        expiration_time: expires.map(print_profile_time),
-        // For clients that know Iceberg and not Delta Sharing. They add the version themselves.
-        iceberg_endpoint: Some(format!("{endpoint}{SHARES_BASE}")),
-        ..api::Profile::default()
-    }
 }
 
 async fn list(
@@ -87,24 +92,48 @@ async fn list(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<TokenList>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     let share = admin.share(&name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let now = view.now(admin.gateway.clock().wall());
-    let tokens = view
-        .tokens_of_share(share.id)?
-        .into_iter()
-        .map(|token| TokenView {
-            token_id: token.id.to_string(),
-            expired: token.is_expired(now),
-            description: token.description,
+    let mut tokens = Vec::new();
+    for token in view.tokens_of_share(share.id)? {
+        tokens.push(TokenView {
             share_id: share.id.to_string(),
             share_name: share.name.clone(),
-            created_at: print_time(token.created),
-            expires_at: token.expires.map(print_time),
-        })
-        .collect();
+            ..admin.token_view(&view, token)?
+        });
+    }
     Ok(Json(TokenList { tokens }))
+}
+
+async fn get(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<TokenView>, AdminError> {
+    let (view, token) = admin.managed_token(&caller, &id).await?;
+    admin.token_view(&view, token).map(Json)
+}
+
+async fn update(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(id): Path<String>,
+    body: Body<TokenChange>,
+) -> Result<Json<TokenView>, AdminError> {
+    let (view, token) = admin.managed_token(&caller, &id).await?;
+    let change = body.parse()?;
+    require_level(&view)?;
+    let command = command::Kind::UpdateToken(UpdateToken {
+        token_id: bytes_of(token.id),
+        based_on_revision: change.based_on.unwrap_or(token.revision),
+        description: change.description.unwrap_or(token.description),
+        limits: Some(change.limits.map_or(token.limits.into(), limits_row)),
+    });
+    let token = created_token(admin.propose(command, &id).await?)?;
+    admin.token_view(&view, token).map(Json)
 }
 
 async fn remove(
@@ -112,13 +141,59 @@ async fn remove(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
-    let token_id: Uuid = id
-        .parse()
-        .map_err(|_| AdminError::invalid(format!("'{id}' is not a token ID: expected a UUID")))?;
-    let command = command::Kind::RemoveToken(RemoveToken {
-        token_id: Bytes::copy_from_slice(token_id.as_bytes()),
-    });
+    let (_, token) = admin.managed_token(&caller, &id).await?;
+    let token_id = bytes_of(token.id);
+    let command = command::Kind::RemoveToken(RemoveToken { token_id });
     admin.propose(command, &id).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+impl Admin {
+    /// A token, if the caller has the route's permission on its recipient and on every share that it opens.
+    async fn managed_token(
+        &self,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<(ControlView, Token), AdminError> {
+        if !caller.allows(&Resource::SomeRecipient) {
+            caller.authorize(&Resource::SomeShare).await?;
+        }
+        let view = self.control(Freshness::Linearizable).await?;
+        let token = view.token(token_id(id)?)?;
+        let token = token.ok_or_else(|| AdminError::no_such("NoSuchToken", "token", id))?;
+        if let Some(name) = view.recipient(token.recipient)?.and_then(|r| r.name) {
+            audit::detail(&format_args!("recipient={name} token={id}"));
+            caller.authorize(&Resource::NamedRecipient(name)).await?;
+        }
+        let shares = granted_shares(&view, token.recipient)?;
+        if let [only] = shares.as_slice() {
+            audit::share(&only.name);
+        }
+        authorize_shares(caller, caller.action(), &shares).await?;
+        Ok((view, token))
+    }
+}
+
+pub(crate) fn token_id(text: &str) -> Result<Uuid, AdminError> {
+    text.parse()
+        .map_err(|_| AdminError::invalid(format!("'{text}' is not a token ID: expected a UUID")))
+}
+
+/// Reads the duration in a field that may be omitted or empty.
+pub(crate) fn lifetime(field: &str, text: Option<&str>) -> Result<Option<Duration>, AdminError> {
+    let life = text.filter(|text| !text.is_empty()).map(parse_duration);
+    life.transpose()
+        .map_err(|e| AdminError::invalid(format!("{field}: {e}")))
+}
+
+/// The token that a command has stored.
+pub(crate) fn created_token(outcome: outcome::Kind) -> Result<Token, AdminError> {
+    let token = match outcome {
+        outcome::Kind::Token(row) => Token::try_from(row).ok(),
+        _ => None,
+    };
+    token.ok_or_else(|| {
+        let message = "the control plane did not return the token";
+        AdminError::new(ErrorClass::Internal, "Internal", message)
+    })
 }

@@ -202,6 +202,9 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
     if let AuthError::TooLarge { max } = error {
         return Error::too_large(*max).response(true);
     }
+    if let AuthError::Restricted { .. } = error {
+        return Error::new(Kind::Forbidden, error.to_string()).response(false);
+    }
     if let AuthError::TooMany { retry_after } = error {
         // 429 to reads too: it is not the server that can't answer.
         let mut response = Error::new(Kind::NotNow, error.to_string()).response(true);

@@ -14,6 +14,7 @@ mod error;
 mod import;
 mod local_time;
 mod output;
+pub mod recipient;
 mod s3;
 mod share;
 mod share_text;

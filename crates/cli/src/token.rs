@@ -1,10 +1,12 @@
 //! `lakeport table share token`: tokens of a share, whose secret is shown once.
 
 use crate::local_time::local;
+use crate::recipient::limits::LimitArgs;
+use crate::recipient::token::{ChangeArgs, update, warn_of_expiry};
 use crate::target::{check_word, parse_alias, parse_share};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
-use lakeport_admin_api::{self as api, TokenIssued, TokenRequest};
+use lakeport_admin_api::{self as api, Limits, TokenIssued, TokenRequest};
 use lakeport_types::parse_duration;
 use serde_json::json;
 
@@ -24,7 +26,7 @@ pub(crate) struct TokenArgs {
 enum Verb {
     /// Create a token and print the recipient's profile, which is shown only once
     #[command(
-        override_usage = "lakeport table share token create ALIAS/SHARE [--expires LIFE] [--description TEXT]",
+        override_usage = "lakeport table share token create ALIAS/SHARE [OPTIONS]",
         before_help = "Examples:
   lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
   lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share"
@@ -40,6 +42,18 @@ enum Verb {
         /// ALIAS/SHARE
         #[arg(required = true, num_args = 1..=2, value_name = "ALIAS/SHARE")]
         words: Vec<String>,
+    },
+    /// Change the description or limits of a token
+    #[command(
+        before_help = "Examples:\n  lakeport table share token update here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --max-concurrency 8"
+    )]
+    Update {
+        /// Alias of the store
+        alias: String,
+        /// Token ID as printed by `create` and `list` (not the secret)
+        token_id: String,
+        #[command(flatten)]
+        change: ChangeArgs,
     },
     /// Revoke a token and its URLs immediately
     #[command(
@@ -65,6 +79,8 @@ struct CreateArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    #[command(flatten)]
+    limits: LimitArgs,
 }
 
 pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), ClientError> {
@@ -76,7 +92,15 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                 .api(&name.alias)?
                 .get(&api::LIST_TOKENS, [&name.share])
                 .await?;
-            let headings = ["TOKEN ID", "CREATED", "EXPIRES", "DESCRIPTION"];
+            let headings = [
+                "TOKEN ID",
+                "CREATED",
+                "EXPIRES",
+                "DESCRIPTION",
+                "LAST USED",
+                "RECIPIENT",
+            ];
+            warn_of_expiry(&list.tokens, context);
             context.out.list("Token", &list.tokens, &headings, |token| {
                 let expires = token
                     .expires_at
@@ -88,8 +112,21 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                     local(&token.created_at),
                     format!("{expires}{mark}"),
                     token.description.clone(),
+                    token
+                        .last_used_at
+                        .as_deref()
+                        .map_or_else(|| "never".to_owned(), local),
+                    token.recipient.clone().unwrap_or_default(),
                 ]
             })
+        }
+        Verb::Update {
+            alias,
+            token_id,
+            change,
+        } => {
+            let api = context.api(&parse_alias(&alias)?)?;
+            update(&api, &token_id, change, context).await
         }
         Verb::Remove { alias, token_id } => {
             let alias = parse_alias(&alias)?;
@@ -125,6 +162,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     let request = TokenRequest {
         description: args.description.unwrap_or_default(),
         expires: args.expires,
+        limits: args.limits.over(Limits::default()),
     };
     let issued = context
         .api(&name.alias)?

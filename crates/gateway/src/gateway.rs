@@ -1,11 +1,11 @@
 //! The gateway itself: who is asking, and may they.
 
-use crate::authn::bearer::{bearer_token, token_hash};
 use crate::authn::credentials::RootCredentials;
 use crate::authn::error::AuthError;
 use crate::authn::issue_rate::IssueRate;
-use crate::authn::openid::ProviderKeys;
-use crate::authn::principal::{Principal, RecipientInfo};
+use crate::authn::openid::{Federations, ProviderKeys};
+use crate::authn::principal::Principal;
+use crate::authn::recipients::TokenUses;
 use crate::authn::sealing::Sealer;
 use crate::authn::sessions::Sessions;
 use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
@@ -15,11 +15,10 @@ use crate::http::request::RequestInfo;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac::Key;
 use futures::future::BoxFuture;
-use http::HeaderMap;
 use http::request::Parts;
 use lakeport_env::{Clock, Randomness};
 use lakeport_iam::Policy;
-use lakeport_metadata::{Freshness, MetadataClient};
+use lakeport_metadata::MetadataClient;
 use quick_cache::sync::Cache;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -70,6 +69,8 @@ pub struct Gateway {
     /// behind its address from getting credentials.
     pub(crate) token_rate: IssueRate,
     pub(crate) openid: ProviderKeys,
+    pub(crate) federations: Federations,
+    pub(crate) token_uses: TokenUses,
     pub(crate) file_names: Arc<FileNames>,
 }
 
@@ -105,6 +106,8 @@ impl Gateway {
             issue_rate: IssueRate::new(Arc::clone(&deps.clock)),
             token_rate: IssueRate::new(Arc::clone(&deps.clock)),
             openid: ProviderKeys::new(settings.ca_file.clone(), Arc::clone(&deps.clock)),
+            federations: Federations::new(),
+            token_uses: TokenUses::default(),
             clock: deps.clock,
             random: deps.random,
             sessions: Sessions::new(&deps.sealer),
@@ -214,50 +217,6 @@ impl Gateway {
             key,
             principal: credential.principal,
         })
-    }
-
-    /// The recipient of a bearer token.
-    ///
-    /// # Errors
-    /// `Missing` without a token, `Expired`, and `InvalidToken` for one that does not exist (any
-    /// more), all after the same lookups.
-    pub fn bearer<'a>(
-        &'a self,
-        headers: &'a HeaderMap,
-    ) -> BoxFuture<'a, Result<Principal, AuthError>> {
-        Box::pin(async move {
-            let result = self.bearer_inner(headers).await;
-            if let Err(error) = &result {
-                let reason = match error {
-                    AuthError::Expired => "expired",
-                    AuthError::Missing => "missing",
-                    AuthError::Unavailable(_) => "unavailable",
-                    _ => "unknown",
-                };
-                metrics::counter!("lakeport_sharing_auth_failures_total", "reason" => reason)
-                    .increment(1);
-            }
-            result
-        })
-    }
-
-    async fn bearer_inner(&self, headers: &HeaderMap) -> Result<Principal, AuthError> {
-        let hash = token_hash(bearer_token(headers)?);
-        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
-            let view = self.metadata.control(freshness).await?;
-            let Some(token) = view.token_by_hash(&hash)? else {
-                continue;
-            };
-            if token.is_expired(view.now(self.clock.wall())) {
-                return Err(AuthError::Expired);
-            }
-            return Ok(Principal::Recipient(RecipientInfo {
-                token_id: token.id,
-                recipient_id: token.recipient,
-                expires: token.expires,
-            }));
-        }
-        Err(AuthError::InvalidToken)
     }
 
     /// What conditions may know about a request.

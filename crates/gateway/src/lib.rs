@@ -27,12 +27,13 @@ pub use self::http::tls::{TlsFiles, TlsReloader};
 pub use self::http::trusted_proxies::TrustedProxies;
 pub use authn::bearer::{IssuedToken, TOKEN_PREFIX, has_bearer_token, issue_token, token_hash};
 pub use authn::credentials::{Credential, RootCredentials, access_key_purpose};
-pub use authn::error::AuthError;
+pub use authn::error::{AuthError, Restriction};
 pub use authn::issue_rate::IssueRate;
 pub use authn::oauth::{OauthError, OauthToken};
 pub use authn::openid::may_connect_to;
 pub use authn::openid::{ProviderFound, WebIdentity, WebIdentityError, role_arn};
 pub use authn::principal::{Principal, RecipientInfo, Session};
+pub use authn::recipients::{OAUTH_TOKEN_PATH, SecretKind, expires_soon};
 pub use authn::sealing::{SealError, Sealer};
 pub use authn::sessions::{
     SESSION_LIFE, SESSION_LIFE_MAX, SESSION_LIFE_MIN, SESSION_POLICY_MAX, SessionError,

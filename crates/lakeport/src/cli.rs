@@ -65,6 +65,8 @@ enum Command {
     Alias(client::alias::AliasArgs),
     /// Manage tables and shares
     Table(client::table::TableArgs),
+    /// Manage recipients of shares: their grants, tokens and address ranges
+    Recipient(client::recipient::RecipientArgs),
     /// Administer the cluster, users, keys, policies, settings and drives
     Admin(client::admin::AdminArgs),
     /// Print a shell completion script
@@ -102,6 +104,9 @@ pub(crate) fn run() -> ExitCode {
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, Box::pin(client::alias::run(args, &context))),
         Command::Table(args) => client::run(out, Box::pin(client::table::run(args, &context))),
+        Command::Recipient(args) => {
+            client::run(out, Box::pin(client::recipient::run(args, &context)))
+        }
         Command::Admin(args) => client::run(
             out,
             Box::pin(client::admin::run(args, &context, &server::LocalRestorer)),

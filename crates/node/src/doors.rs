@@ -33,8 +33,9 @@ pub(crate) fn sharing(
     node: NodeId,
 ) -> (Arc<SharingDoor>, Router) {
     let settings = lakeport_sharing::Settings::new(node);
+    let oauth = gateway.recipient_oauth_routes();
     let door = SharingDoor::new(gateway, tables, engine, settings);
-    let routes = lakeport_sharing::routes(&door);
+    let routes = lakeport_sharing::routes(&door).merge(oauth);
     (door, routes)
 }
 

@@ -255,6 +255,8 @@ impl Service {
                 "the catalog vends no credentials over plain HTTP: engines need their own S3 access keys"
             );
         }
+        background.spawn(Arc::clone(&self.gateway).record_token_uses());
+        background.spawn(Arc::clone(&self.gateway).watch_token_expiry());
         background.spawn(say_when_ready(Arc::clone(&self.health)));
         let mut signals = Signals::new()?;
         signals.next().await;

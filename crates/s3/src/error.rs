@@ -32,6 +32,9 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
             InvalidToken,
             "The provided token is malformed or otherwise invalid."
         ),
+        AuthError::Restricted { .. } | AuthError::Rejected(_) => {
+            S3Error::with_message(S3ErrorCode::AccessDenied, error.to_string())
+        }
         AuthError::Missing | AuthError::Withdrawn => s3_error!(AccessDenied),
     }
 }

@@ -31,6 +31,35 @@ settings! {
         parse: |text| parse::duration(text, "1m", "7d"),
     }
 
+    SHARING_DEFAULT_HISTORY: bool {
+        name: "delta_sharing.default_history",
+        default: "on",
+        help: "Whether `table share create` and `update --add` share a table's history unless --history is given: on or off",
+        parse: parse::switch,
+    }
+
+    SHARING_DISCOVERY_INTERVAL: Duration {
+        name: "delta_sharing.discovery_interval",
+        default: "5s",
+        help: "How often a shared prefix is listed for new and deleted Delta tables, 1s to 1d",
+        parse: |text| parse::duration(text, "1s", "1d"),
+    }
+
+    // Clients renew an access token ten minutes before it expires, so with less they fetch one for each request.
+    SHARING_OAUTH_TOKEN_EXPIRY: Duration {
+        name: "delta_sharing.oauth_token_expiry",
+        default: "1h",
+        help: "Lifetime of recipients' OAuth2 access tokens, 1m to 1d",
+        parse: |text| parse::duration(text, "1m", "1d"),
+    }
+
+    SHARING_EXPIRY_WARNING: Option<Duration> {
+        name: "delta_sharing.token_expiry_warning",
+        default: "14d",
+        help: "How long before a recipient's token expires to warn about it, 1m to 365d, or off",
+        parse: |text| parse::duration_or_off(text, "1m", "365d"),
+    }
+
     SHARING_URLS: UrlMode {
         name: "delta_sharing.urls",
         default: "balanced",

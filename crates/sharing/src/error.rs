@@ -153,6 +153,16 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
 /// A failed proof of identity.
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     let answer = match error.class() {
+        _ if matches!(error, AuthError::Restricted { .. }) => Error::new(
+            StatusCode::FORBIDDEN,
+            "PERMISSION_DENIED",
+            error.to_string(),
+        ),
+        _ if matches!(error, AuthError::Rejected(_)) => Error::new(
+            StatusCode::UNAUTHORIZED,
+            "UNAUTHENTICATED",
+            error.to_string(),
+        ),
         ErrorClass::Unauthenticated | ErrorClass::InvalidInput | ErrorClass::Forbidden => {
             let message = match error {
                 AuthError::Missing => "a bearer token is required",

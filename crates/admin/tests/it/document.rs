@@ -266,6 +266,7 @@ async fn bodies_are_as_the_document_says() {
     for (method, route, path, body) in requests
         .chain(membership())
         .chain(crate::backups::requests())
+        .chain(crate::recipients::requests(&world, &issuer).await)
     {
         let at = format!("{method} {route}");
         let operation = &document["paths"][route][method.to_lowercase()];

@@ -8,6 +8,7 @@ mod expansion;
 mod leaving;
 mod nodes;
 mod providers;
+mod recipients;
 mod rights;
 mod shares;
 mod signing_key;

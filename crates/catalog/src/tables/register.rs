@@ -17,7 +17,7 @@ use crate::table_files::{Fate, Target};
 use async_trait::async_trait;
 use axum::response::Response;
 use bytes::Bytes;
-use lakeport_gateway::Resource;
+use lakeport_gateway::{Principal, Resource};
 use lakeport_iam::Action as A;
 use lakeport_iceberg::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
@@ -229,12 +229,13 @@ impl Registration<'_> {
         };
         let (gateway, caller) = (&self.asked.door.gateway, &self.asked.caller);
         let action = A::DeltaSharingUpdateShare;
-        let may_share = gateway.allows(
-            &caller.principal,
-            action,
-            &Resource::Server,
-            &caller.context(),
-        );
+        let allows =
+            |resource| gateway.allows(&caller.principal, action, &resource, &caller.context());
+        // A policy may allow it on the store, and deny it on some shares.
+        let may_share = matches!(caller.principal, Principal::Root)
+            || (allows(Resource::Server)
+                && (view.shares(None, usize::MAX)?.into_iter())
+                    .all(|share| allows(Resource::NamedShare(share.name))));
         let is_known = view
             .cluster()?
             .is_some_and(|c| c.feature_level >= SHARES_END_WITH_TABLE);

@@ -88,6 +88,9 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         Kind::UpdateShare(update) => {
             !update.add_schemas.is_empty() || !update.add_tables.is_empty()
         }
+        Kind::PutRecipient(put) => !put.name.is_empty() || !put.grant.is_empty(),
+        // A rotation ends a token that may have leaked.
+        Kind::IssueToken(issue) => issue.replaces.is_empty(),
         Kind::UpdateWarehouse(update) => !update.set.is_empty(),
         Kind::UpdateNamespace(update) => !update.set.is_empty(),
         // A commit adds to what is known of its table, and its files were refused anyway.
@@ -144,6 +147,9 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::RemoveRecipient(_)
         | Kind::RevokeShare(_)
         | Kind::RemoveToken(_)
+        | Kind::UpdateToken(_)
+        | Kind::ActivateToken(_)
+        | Kind::RecordTokenUses(_)
         | Kind::RemoveWarehouse(_)
         | Kind::RemoveNamespace(_) => false,
     }

@@ -1,5 +1,6 @@
 //! Why an identity was not proven.
 
+use crate::authn::principal::RecipientInfo;
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::ReadError;
 use lakeport_types::{ErrorClass, HasClass};
@@ -29,6 +30,17 @@ pub enum AuthError {
     /// Not a token of this store, or one that was removed.
     #[error("the bearer token is not valid")]
     InvalidToken,
+    /// A JWT that is not accepted, with the reason.
+    #[error("the bearer token is not valid: {0}")]
+    Rejected(&'static str),
+    /// A valid credential of a recipient that may not use it now, or from there.
+    #[error("{}", why.message(recipient))]
+    Restricted {
+        /// Whose it is.
+        recipient: Box<RecipientInfo>,
+        /// What keeps it out.
+        why: Restriction,
+    },
     /// What they were allowed when their request came was taken back since.
     #[error("the permission for this request was revoked")]
     Withdrawn,
@@ -59,6 +71,29 @@ pub enum AuthError {
     Sealed(#[from] crate::SealError),
 }
 
+/// Why a recipient with a valid credential is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restriction {
+    /// It is suspended.
+    Suspended,
+    /// The client is outside its address ranges.
+    Address,
+}
+
+impl Restriction {
+    fn message(self, recipient: &RecipientInfo) -> String {
+        match self {
+            Self::Suspended => {
+                "this recipient is suspended: ask the data provider to resume it".to_owned()
+            }
+            Self::Address => format!(
+                "this recipient may not connect from {}: ask the data provider to allow the address",
+                recipient.address
+            ),
+        }
+    }
+}
+
 impl HasClass for AuthError {
     fn class(&self) -> ErrorClass {
         match self {
@@ -67,7 +102,7 @@ impl HasClass for AuthError {
             Self::TooMany { .. } => ErrorClass::Throttled,
             Self::Unreadable(error) => error.class(),
             Self::Sealed(_) => ErrorClass::Internal,
-            Self::TimeSkewed | Self::Withdrawn => ErrorClass::Forbidden,
+            Self::TimeSkewed | Self::Withdrawn | Self::Restricted { .. } => ErrorClass::Forbidden,
             _ => ErrorClass::Unauthenticated,
         }
     }

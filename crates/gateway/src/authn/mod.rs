@@ -8,6 +8,7 @@ pub(crate) mod oauth;
 pub(crate) mod openid;
 pub(crate) mod own_requests;
 pub(crate) mod principal;
+pub(crate) mod recipients;
 pub(crate) mod sealing;
 pub(crate) mod sessions;
 pub mod sigv4;

@@ -4,7 +4,9 @@ use crate::authn::openid::WebIdentity;
 use crate::authz::table_rights::StagedTable;
 use crate::files::grant::Grant;
 use lakeport_iam::Policy;
+use lakeport_metadata::control::TokenKind;
 use lakeport_types::TimestampMs;
+use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -26,7 +28,7 @@ pub enum Principal {
     WebIdentity(WebIdentity),
     /// One of the above, through temporary credentials.
     Session(Session),
-    /// A recipient of a share, by bearer token.
+    /// A recipient of a share, by one of its tokens.
     Recipient(RecipientInfo),
     /// A recipient of a share, through temporary credentials for the files of one shared table. They end
     /// with what this grant stands for.
@@ -50,7 +52,7 @@ pub struct Session {
     pub(crate) staged: Option<StagedTable>,
 }
 
-/// What a valid bearer token says.
+/// An authenticated recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecipientInfo {
     /// The token, by id; never its secret.
@@ -59,6 +61,16 @@ pub struct RecipientInfo {
     pub recipient_id: Uuid,
     /// When it ends; `None` never.
     pub expires: Option<TimestampMs>,
+    /// `None` for the token of a single share.
+    pub recipient_name: Option<String>,
+    /// How it authenticated.
+    pub kind: TokenKind,
+    /// The subject of its JWT, if it used its own identity provider.
+    pub subject: Option<String>,
+    /// The client's address.
+    pub address: IpAddr,
+    /// Its own endpoint, if it has one.
+    pub endpoint: Option<String>,
 }
 
 impl Principal {

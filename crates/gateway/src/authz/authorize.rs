@@ -160,6 +160,7 @@ impl Gateway {
                 return self.is_granted(recipient, *share).await;
             }
             if let Principal::TableReader(grant) = principal {
+                self.check_reader_address(grant, context).await?;
                 return self.may_read_shared(grant, action, resource).await;
             }
             if let Ok(decided) = decide(principal, action, resource, context, Holder::Unasked) {

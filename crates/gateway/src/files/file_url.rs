@@ -183,7 +183,9 @@ impl Gateway {
             let secret = self.open_signing_key(&key)?;
             let signing = self.keys.get(&claim.access_key, &secret, &claim.scope);
             claim.check_signature(parts, "GET", &signing)?;
+            let grant = grant.presented_in(parts.extensions.get());
             self.check_grant(&grant).await?;
+            self.note_use_of(&grant);
             Ok(grant)
         })
     }
@@ -195,8 +197,11 @@ impl Gateway {
             crate::audit::grant(grant);
             for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
                 let view = self.metadata.control(freshness).await?;
-                if self.grant_holds(&view, grant)? {
-                    return Ok(());
+                match self.grant_holds(&view, grant) {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => {}
+                    Err(AuthError::Restricted { .. }) if freshness == Freshness::Confirmed => {}
+                    Err(error) => return Err(error),
                 }
             }
             metrics::counter!("lakeport_sharing_url_revoked_total").increment(1);
@@ -211,10 +216,16 @@ impl Gateway {
         if token.is_expired(view.now(self.clock.wall())) {
             return Err(AuthError::Expired);
         }
+        if token.share.is_none() {
+            self.admit(view, &token, grant.client)?;
+        }
         if !view.is_granted(token.recipient, grant.share_id)? {
             return Ok(false);
         }
-        let table = view.table_by_id(grant.table_id)?;
+        let table = match view.table_by_id(grant.table_id)? {
+            None => view.volume_by_id(grant.table_id)?,
+            table => table,
+        };
         let is_shared = table.is_some_and(|table| {
             table.generation == grant.table_generation && table.share == grant.share_id
         });

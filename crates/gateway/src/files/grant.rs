@@ -18,6 +18,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use std::net::IpAddr;
 use uuid::Uuid;
 
 const VERSION: u8 = 1;
@@ -39,6 +40,8 @@ pub struct Grant {
     pub commit_order: u64,
     /// The query that made the URL: ties downloads to it.
     pub query_id: Uuid,
+    /// The client that presents it, for the recipient's address ranges. It is not encoded: any allowed address may use a URL.
+    pub client: Option<IpAddr>,
 }
 
 impl Grant {
@@ -71,6 +74,7 @@ impl Grant {
             table_generation: number(49)?,
             commit_order: number(57)?,
             query_id: uuid(65)?,
+            client: None,
         })
     }
 }
@@ -85,7 +89,7 @@ mod tests {
         fn survives_the_trip(ids in any::<[u128; 4]>(), table_generation: u64, commit_order: u64) {
             let [token_id, share_id, table_id, query_id] = ids.map(Uuid::from_u128);
             let grant =
-                Grant { token_id, share_id, table_id, table_generation, commit_order, query_id };
+                Grant { token_id, share_id, table_id, table_generation, commit_order, query_id, client: None };
             prop_assert_eq!(Grant::decode(&grant.encode()), Some(grant));
         }
 

@@ -113,6 +113,7 @@ mod tests {
                 table_generation: 4,
                 commit_order: 5,
                 query_id: Uuid::from_u128(6),
+                client: None,
             };
             let endpoint = "https://lake.example:9000";
             let url = FileUrl { endpoint, path: &path, grant, expires_s, holder: NodeId(3) };

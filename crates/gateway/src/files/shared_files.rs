@@ -56,6 +56,7 @@ impl Gateway {
                 // They are for what is written to the table later, too.
                 commit_order: 0,
                 query_id: self.query_id(None),
+                client: Some(recipient.address),
             };
             let is_delta = matches!(table.source, TableSource::Delta { .. });
             counted(self.vend_for(&grant, recipient, context, is_delta).await)

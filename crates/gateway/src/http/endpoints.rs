@@ -1,6 +1,7 @@
 //! What clients are told to reach the store by: in profiles of recipients, in the URLs of data files, and by the
 //! catalog.
 
+use crate::authn::principal::RecipientInfo;
 use crate::files::file_url::MAX_URL_LIFE_S;
 use crate::gateway::Gateway;
 use lakeport_metadata::control::{ClusterMap, ControlView};
@@ -19,6 +20,18 @@ pub struct FileEndpoints {
 }
 
 impl FileEndpoints {
+    /// The same for a recipient: its own endpoint, if it has one, is the only address that it is known to reach.
+    #[must_use]
+    pub fn for_recipient(self, recipient: &RecipientInfo) -> Self {
+        match recipient.endpoint.clone() {
+            Some(shared) => Self {
+                shared,
+                nodes: None,
+            },
+            None => self,
+        }
+    }
+
     /// The endpoint in the URL of a file that is held by this node.
     pub fn of(&self, holder: NodeId) -> String {
         let node = self.nodes.as_ref().and_then(|map| map.nodes.get(&holder));
@@ -64,6 +77,13 @@ impl Gateway {
         let named = self.named_endpoint(view);
         let endpoint = named.or_else(|| written(host?, secure));
         endpoint.unwrap_or_else(|| self.detected_endpoint.load().as_ref().clone())
+    }
+
+    /// The endpoint for the client of a request that has no [`crate::Caller`].
+    pub fn endpoint_of<B>(&self, view: &ControlView, request: &http::Request<B>) -> String {
+        let info = request.extensions().get::<crate::RequestInfo>();
+        let host = crate::http::request::host(request);
+        self.endpoint(view, host, info.is_some_and(|info| info.secure))
     }
 
     /// What data-file URLs made now name, in a store of these nodes: nodes, or what the client was told to

@@ -111,6 +111,12 @@ impl Caller {
             .refuse_if_denied(&self.principal, action, resource, context)
     }
 
+    /// Whether this caller may perform this route's action on `resource`, for lists that leave out the rest.
+    pub fn allows(&self, resource: &Resource) -> bool {
+        self.gateway
+            .allows(&self.principal, self.action, resource, &self.context())
+    }
+
     /// The action of this route.
     pub fn action(&self) -> Action {
         self.action
@@ -125,6 +131,11 @@ impl Caller {
     /// ([`Gateway::named_endpoint`]), or else what the client has come to. Where the node was started is for those
     /// that don't say.
     pub fn endpoint(&self, view: &ControlView) -> String {
+        if let Principal::Recipient(recipient) = &self.principal
+            && let Some(endpoint) = &recipient.endpoint
+        {
+            return endpoint.clone();
+        }
         self.gateway
             .endpoint(view, self.host.as_deref(), self.info.secure)
     }
@@ -246,7 +257,7 @@ fn prove<'a>(
     Box::pin(async move {
         match proof {
             Proof::Bearer => {
-                let principal = gateway.bearer(request.headers()).await?;
+                let principal = gateway.bearer(request.headers(), info.remote).await?;
                 Ok((principal, request))
             }
             Proof::Signed => {

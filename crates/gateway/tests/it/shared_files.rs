@@ -91,7 +91,7 @@ async fn recipient(world: &World) -> RecipientInfo {
     let mut headers = HeaderMap::new();
     let bearer = format!("Bearer {TOKEN}").parse().unwrap();
     headers.insert("authorization", bearer);
-    match world.gateway.bearer(&headers).await {
+    match world.gateway.bearer(&headers, [127, 0, 0, 1].into()).await {
         Ok(Principal::Recipient(recipient)) => recipient,
         other => panic!("{other:?}"),
     }

@@ -243,6 +243,22 @@ actions! {
     DeltaSharingListTokens = "admin:DeltaSharingListTokens",
     /// Removing tokens.
     DeltaSharingDeleteToken = "admin:DeltaSharingDeleteToken",
+    /// Changing the description and limits of tokens.
+    DeltaSharingUpdateToken = "admin:DeltaSharingUpdateToken",
+    /// Creating recipients.
+    DeltaSharingCreateRecipient = "admin:DeltaSharingCreateRecipient",
+    /// Reading one recipient.
+    DeltaSharingGetRecipient = "admin:DeltaSharingGetRecipient",
+    /// Listing recipients.
+    DeltaSharingListRecipients = "admin:DeltaSharingListRecipients",
+    /// Changing, suspending and resuming recipients.
+    DeltaSharingUpdateRecipient = "admin:DeltaSharingUpdateRecipient",
+    /// Removing recipients.
+    DeltaSharingDeleteRecipient = "admin:DeltaSharingDeleteRecipient",
+    /// Granting shares to recipients.
+    DeltaSharingGrantShare = "admin:DeltaSharingGrantShare",
+    /// Revoking shares from recipients.
+    DeltaSharingRevokeShare = "admin:DeltaSharingRevokeShare",
 
     // Shares, as their recipients see them.
     /// Listing the shares one may read.

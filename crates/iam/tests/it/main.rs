@@ -7,5 +7,6 @@ mod concerns;
 mod conditions;
 mod documents;
 mod naive;
+mod named_shares;
 mod prefixes;
 mod refusals;

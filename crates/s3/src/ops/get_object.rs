@@ -133,8 +133,10 @@ fn body_for(
     body: ObjectBody,
 ) -> StreamingBlob {
     if let Principal::TableReader(grant) = &asker.principal {
+        let mut grant = *grant;
+        grant.client = asker.context.source_ip;
         return StreamingBlob::wrap(Exclusive::new(
-            door.gateway.watch_shared_file(body, *grant, bucket, key),
+            door.gateway.watch_shared_file(body, grant, bucket, key),
         ));
     }
     // The root's key lives as long as the process.

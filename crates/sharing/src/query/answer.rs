@@ -269,6 +269,7 @@ impl SharingDoor {
             table_generation: found.table.generation,
             commit_order,
             query_id: Uuid::from_bytes(query_id),
+            client: Some(recipient.address),
         };
         let view = &found.view;
         let map = view
@@ -280,7 +281,10 @@ impl SharingDoor {
         };
         let signing = Signing {
             signer: self.gateway.url_signer(view)?,
-            endpoints: self.gateway.file_endpoints(view, &map, endpoint),
+            endpoints: self
+                .gateway
+                .file_endpoints(view, &map, endpoint)
+                .for_recipient(recipient),
             expires_s: self.gateway.sharing_url_life(view).as_secs(),
             node: self.settings.node,
             bucket: bucket.to_owned(),

@@ -9,6 +9,7 @@
 //! comes of it lives no longer than they do.
 
 mod answer;
+mod recipients;
 mod request;
 
 pub use answer::{OauthError, OauthToken};

@@ -2,6 +2,7 @@
 
 use super::error::WebIdentityError;
 use super::jwt::Jwt;
+use super::remembered::KeySource;
 use crate::authn::error::AuthError;
 use crate::gateway::Gateway;
 use lakeport_iam::Policy;
@@ -103,7 +104,12 @@ impl Gateway {
         let role = role_arn.and_then(|arn| arn.strip_prefix(ROLE_ARN));
         let provider = choose(view.identity_providers()?, jwt, role)?;
         let expires = jwt.check_times(view.now(self.clock.wall()))?;
-        self.openid.check_signature(jwt, &provider).await?;
+        let keys = KeySource {
+            id: provider.id,
+            config_url: &provider.config_url,
+            issuer: &provider.issuer,
+        };
+        self.openid.check_signature(jwt, keys).await?;
         // Not before: whoever forges tokens must not learn whom we let in.
         let subject = jwt.subject()?;
         if !provider.allows_subject(subject) {

@@ -20,7 +20,7 @@ const TOKEN_MAX: usize = 20_000;
 /// token, and those of one that is over would be over too.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 /// Longest subject in bytes, as OpenID Connect has it; names are held to the same.
-const SUBJECT_MAX: usize = 255;
+pub(super) const SUBJECT_MAX: usize = 255;
 
 /// A token, read.
 #[derive(Debug)]
@@ -123,15 +123,19 @@ impl<'a> Jwt<'a> {
         Ok(ends)
     }
 
-    /// The names in a claim: a list, or a text with commas between them. Dots lead into objects, unless a
-    /// claim has them in its name.
-    pub(super) fn names(&self, claim: &str) -> Vec<&str> {
+    /// The strings in a claim, which is one or a list. Dots lead into objects, unless a claim has them in its name.
+    pub(super) fn values(&self, claim: &str) -> Vec<&str> {
         let found = self.claims.get(claim).or_else(|| {
             let (first, rest) = claim.split_once('.')?;
             let first = self.claims.get(first)?;
             rest.split('.').try_fold(first, |at, name| at.get(name))
         });
-        let texts = texts(found).into_iter();
+        texts(found)
+    }
+
+    /// The names in a claim: its values, split at commas.
+    pub(super) fn names(&self, claim: &str) -> Vec<&str> {
+        let texts = self.values(claim).into_iter();
         let names = texts.flat_map(|text| text.split(',')).map(str::trim);
         names.filter(|name| !name.is_empty()).collect()
     }

@@ -11,6 +11,7 @@
 
 mod address;
 mod error;
+mod federation;
 mod fetch;
 mod fuzz;
 mod identity;
@@ -25,6 +26,7 @@ pub use error::WebIdentityError;
 pub use fuzz::fuzz_jwt;
 pub use identity::{WebIdentity, role_arn};
 
+pub(crate) use federation::Federations;
 pub(crate) use identity::ClaimedIdentity;
 pub(crate) use remembered::ProviderKeys;
 

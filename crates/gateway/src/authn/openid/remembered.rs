@@ -11,8 +11,6 @@ use super::signature::SignedTokens;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use lakeport_env::Clock;
-use lakeport_metadata::control::IdentityProvider;
-use lakeport_metadata::control::limits::IDENTITY_PROVIDERS_MAX;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::convert::Infallible;
@@ -33,6 +31,18 @@ const GOOD_FOR: Duration = Duration::from_secs(600);
 const BELIEVED_MAX: Duration = Duration::from_secs(3_600);
 /// Between two questions to a provider, whatever tokens come: forged ones must not make us a nuisance.
 const PAUSE: Duration = Duration::from_secs(5);
+
+/// Providers whose keys are cached: the store's own and those of recipients.
+const PROVIDERS: usize = 4_096;
+
+/// Whose keys are wanted, and where they are published.
+#[derive(Clone, Copy)]
+pub(super) struct KeySource<'a> {
+    /// The ID of an identity provider of the store; nil for one of recipients.
+    pub(super) id: Uuid,
+    pub(super) config_url: &'a str,
+    pub(super) issuer: &'a str,
+}
 
 /// A question under way, or one that is over.
 #[derive(Clone)]
@@ -111,8 +121,7 @@ impl ProviderKeys {
         Self {
             fetcher: Fetcher { ca_file },
             clock,
-            // The cache may forget some before it is full.
-            providers: Cache::new(4 * IDENTITY_PROVIDERS_MAX),
+            providers: Cache::new(PROVIDERS),
             signed: SignedTokens::new(),
         }
     }
@@ -121,10 +130,10 @@ impl ProviderKeys {
     /// there are any. `None` while there are none.
     pub(super) async fn get(
         &self,
-        provider: &IdentityProvider,
+        provider: KeySource<'_>,
         useless: Option<&Arc<KeySet>>,
     ) -> Option<Arc<KeySet>> {
-        let place = (provider.id, provider.config_url.clone());
+        let place = (provider.id, provider.config_url.to_owned());
         let known = self
             .providers
             .get_or_insert_with(&place, || Ok::<_, Infallible>(Arc::default()));
@@ -149,9 +158,9 @@ impl ProviderKeys {
     }
 
     /// Asks a provider, on a task of its own.
-    fn ask(&self, provider: &IdentityProvider, known: Arc<Mutex<Known>>) -> Question {
+    fn ask(&self, provider: KeySource<'_>, known: Arc<Mutex<Known>>) -> Question {
         let (fetcher, clock) = (self.fetcher.clone(), Arc::clone(&self.clock));
-        let (config_url, issuer) = (provider.config_url.clone(), provider.issuer.clone());
+        let (config_url, issuer) = (provider.config_url.to_owned(), provider.issuer.to_owned());
         let task = tokio::spawn(async move {
             let answer = fetcher.keys(&config_url, &issuer).await;
             let result = if answer.is_ok() { "ok" } else { "failed" };

@@ -6,8 +6,7 @@
 use super::error::WebIdentityError;
 use super::jwt::Jwt;
 use super::keys::{KeySet, Verdict};
-use super::remembered::ProviderKeys;
-use lakeport_metadata::control::IdentityProvider;
+use super::remembered::{KeySource, ProviderKeys};
 use quick_cache::sync::Cache;
 use std::sync::{Arc, Weak};
 
@@ -34,7 +33,7 @@ impl ProviderKeys {
     pub(super) async fn check_signature(
         &self,
         jwt: &Jwt<'_>,
-        provider: &IdentityProvider,
+        provider: KeySource<'_>,
     ) -> Result<(), WebIdentityError> {
         let mut keys = None;
         // The key may be one that the provider has only now.

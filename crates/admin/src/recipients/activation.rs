@@ -1,0 +1,198 @@
+//! One-time activation links. A GET only shows a page, so link previews and mail scanners consume nothing. The first POST
+//! creates the token's secret and returns the profile; the control plane decides which one is first.
+
+use super::bytes_of;
+use super::views::{is_over, profile};
+use crate::json::print_time;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use bytes::Bytes;
+use http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+use http::{Method, Request, StatusCode};
+use lakeport_gateway::{AuthError, Gateway, RecipientInfo, RequestInfo, SecretKind, audit};
+use lakeport_metadata::control::{ReadError, Token, TokenKind};
+use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_proto::control::{ActivateToken, command, outcome};
+use lakeport_types::{ErrorClass, HasClass};
+use serde_json::json;
+use std::sync::Arc;
+
+const PATH: &str = "/_delta-sharing/activate";
+/// How often the command is proposed while its outcome is unknown. A repeat is recognised by its hash.
+const ATTEMPTS: usize = 3;
+
+/// The code is in the query, which is never logged.
+pub(super) fn activation_url(endpoint: &str, code: &str) -> String {
+    format!("{endpoint}{PATH}?code={code}")
+}
+
+pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
+    let router = Router::new().route(PATH, get(serve).post(serve));
+    router.with_state(gateway)
+}
+
+/// Why a link does not work.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("This link is not valid, or was already used. Ask the data provider for a new one.")]
+    Unknown,
+    #[error("This link has expired. Ask the data provider for a new one.")]
+    Expired,
+    #[error("{0}")]
+    Restricted(AuthError),
+    #[error(
+        "The service is temporarily unavailable. Try again, and if the link no longer works then, ask the data \
+         provider for a new one."
+    )]
+    Unavailable,
+}
+
+impl From<AuthError> for Refusal {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::Restricted { .. } => Self::Restricted(error),
+            AuthError::Expired => Self::Expired,
+            AuthError::InvalidToken => Self::Unknown,
+            _ => {
+                tracing::warn!(%error, "failed to serve an activation link");
+                Self::Unavailable
+            }
+        }
+    }
+}
+
+impl From<MetadataError> for Refusal {
+    fn from(error: MetadataError) -> Self {
+        AuthError::from(error).into()
+    }
+}
+
+impl From<ReadError> for Refusal {
+    fn from(error: ReadError) -> Self {
+        AuthError::from(error).into()
+    }
+}
+
+impl Refusal {
+    fn response(&self, is_browser: bool) -> Response {
+        let (status, code) = match self {
+            Self::Unknown => (StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST"),
+            Self::Expired => (StatusCode::GONE, "RESOURCE_DOES_NOT_EXIST"),
+            Self::Restricted(_) => (StatusCode::FORBIDDEN, "PERMISSION_DENIED"),
+            Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "INTERNAL_ERROR"),
+        };
+        let message = self.to_string();
+        match is_browser {
+            true => (status, page(&format!("<p>{}</p>", escape(&message)))).into_response(),
+            false => (status, Json(json!({"errorCode": code, "message": message}))).into_response(),
+        }
+    }
+}
+
+async fn serve(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> Response {
+    let request = request.map(drop);
+    audit::login(match *request.method() {
+        Method::POST => "sharing:Activate",
+        _ => "sharing:ViewActivation",
+    });
+    let accept = request.headers().get(ACCEPT).and_then(|v| v.to_str().ok());
+    let is_browser = accept.is_some_and(|accept| accept.contains("text/html"));
+    let response = respond(&gateway, &request).await.unwrap_or_else(|refusal| {
+        audit::reason(&refusal);
+        refusal.response(is_browser)
+    });
+    let policy =
+        "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'";
+    let headers = [
+        (CACHE_CONTROL, "no-store"),
+        (REFERRER_POLICY, "no-referrer"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CONTENT_SECURITY_POLICY, policy),
+    ];
+    (headers, response).into_response()
+}
+
+async fn respond(gateway: &Gateway, request: &Request<()>) -> Result<Response, Refusal> {
+    let info = request.extensions().get::<RequestInfo>();
+    let address = info.ok_or(Refusal::Unavailable)?.remote;
+    let mut pairs = request.uri().query().unwrap_or_default().split('&');
+    let code = pairs.find_map(|pair| pair.strip_prefix("code="));
+    let code_hash = SecretKind::Activation.hash(code.ok_or(Refusal::Unknown)?);
+    let view = gateway.metadata().control(Freshness::Linearizable).await?;
+    let token = view.token_by_hash(&code_hash)?;
+    let token = token.filter(|token| token.link_expires.is_some());
+    let token = token.ok_or(Refusal::Unknown)?;
+    let recipient = gateway.admit(&view, &token, Some(address))?;
+    if is_over(&token, view.now(gateway.clock().wall())) {
+        return Err(Refusal::Expired);
+    }
+    if request.method() != Method::POST {
+        return Ok(invitation(&recipient, &token).into_response());
+    }
+    let secret = match token.kind {
+        TokenKind::Bearer => SecretKind::Bearer,
+        TokenKind::Oauth | TokenKind::Oidc => SecretKind::Client,
+    };
+    let secret = secret.issue(gateway.random().as_ref());
+    let command = ActivateToken {
+        token_id: bytes_of(token.id),
+        code_hash: Bytes::copy_from_slice(&code_hash),
+        secret_hash: Bytes::copy_from_slice(&secret.hash),
+    };
+    activate(gateway, command).await?;
+    let endpoint = recipient.endpoint;
+    let endpoint = endpoint.unwrap_or_else(|| gateway.endpoint_of(&view, request));
+    let profile = profile(&endpoint, &token, secret.token.expose());
+    let headers = [
+        (CONTENT_TYPE, "application/json"),
+        (CONTENT_DISPOSITION, "attachment; filename=\"config.share\""),
+    ];
+    let file = serde_json::to_string_pretty(&profile).unwrap_or_default();
+    Ok((headers, file + "\n").into_response())
+}
+
+async fn activate(gateway: &Gateway, command: ActivateToken) -> Result<(), Refusal> {
+    for _ in 0..ATTEMPTS {
+        let command = command::Kind::ActivateToken(command.clone());
+        match gateway.metadata().propose_control(command).await {
+            Ok(outcome::Kind::Token(_)) => return Ok(()),
+            Ok(_) => return Err(Refusal::Unknown),
+            Err(error) if error.class() == ErrorClass::OutcomeUnknown => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Refusal::Unavailable)
+}
+
+fn invitation(recipient: &RecipientInfo, token: &Token) -> Html<String> {
+    let name = escape(recipient.recipient_name.as_deref().unwrap_or_default());
+    let expires = token.link_expires.map(print_time).unwrap_or_default();
+    page(&format!(
+        "<p>Data was shared with <strong>{name}</strong>. The profile file lets a Delta Sharing client read it.</p>\n\
+         <p>You can download the file <strong>once</strong>, until {expires}. It contains a secret: store it like a \
+         password.</p>\n\
+         <form method=\"post\"><button type=\"submit\">Download config.share</button></form>"
+    ))
+}
+
+fn page(html: &str) -> Html<String> {
+    Html(format!(
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width\">\n<meta name=\"robots\" content=\"noindex\">\n\
+         <title>Delta Sharing profile</title>\n\
+         <style>body{{font-family:sans-serif;max-width:36em;margin:4em auto;padding:0 1em}}button{{font:inherit;padding:.5em 1em}}</style>\n\
+         <h1>Delta Sharing profile</h1>\n{html}\n</html>\n"
+    ))
+}
+
+/// Text as the content of an element.
+fn escape(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('<', "&lt;");
+    text.replace('>', "&gt;").replace('"', "&quot;")
+}

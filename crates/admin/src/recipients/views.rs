@@ -1,0 +1,180 @@
+//! Recipients, tokens and profiles as the API returns them.
+
+use super::access::granted_shares;
+use crate::error::AdminError;
+use crate::json::{print_profile_time, print_time};
+use crate::router::Admin;
+use lakeport_admin_api::{Federation, Limits, Profile, RecipientView, TokenType, TokenView};
+use lakeport_catalog::SHARES_BASE;
+use lakeport_gateway::{Caller, OAUTH_TOKEN_PATH, Resource, expires_soon};
+use lakeport_iam::Action;
+use lakeport_metadata::control::{ControlView, RateLimits, Recipient, Token, TokenKind};
+use lakeport_proto::control as row;
+use lakeport_types::TimestampMs;
+
+impl Admin {
+    pub(crate) fn recipient_view(
+        &self,
+        caller: &Caller,
+        view: &ControlView,
+        recipient: Recipient,
+    ) -> Result<RecipientView, AdminError> {
+        let name = recipient.name.unwrap_or_default();
+        let granted = granted_shares(view, recipient.id)?;
+        let n_granted = granted.len();
+        let mut shares: Vec<String> = granted.into_iter().map(|share| share.name).collect();
+        shares.retain(|share| caller.allows(&Resource::NamedShare(share.clone())));
+        shares.sort();
+        let mut tokens = view.tokens_of_recipient(recipient.id)?;
+        tokens.sort_by_key(|token| (token.created, token.id));
+        let uses = tokens.iter().filter_map(|t| self.gateway.last_use(t));
+        let last_use = uses.chain(recipient.last_use).max_by_key(|used| used.at);
+        let (action, resource) = (
+            Action::DeltaSharingListTokens,
+            Resource::NamedRecipient(name.clone()),
+        );
+        let context = caller.context();
+        if !self
+            .gateway
+            .allows(&caller.principal, action, &resource, &context)
+        {
+            tokens.clear();
+        }
+        let now = view.now(self.gateway.clock().wall());
+        let warnings = tokens.iter().filter_map(|token| warning(view, token, now));
+        let warnings = warnings.collect();
+        let tokens = tokens.into_iter().map(|token| self.token_view(view, token));
+        Ok(RecipientView {
+            id: recipient.id.to_string(),
+            name,
+            description: recipient.description,
+            hidden_shares: n_granted - shares.len(),
+            shares,
+            allowed_addresses: recipient.allowed_addresses,
+            endpoint: recipient.endpoint,
+            suspended: recipient.is_suspended,
+            limits: limits_view(recipient.limits),
+            token_count: recipient.n_tokens,
+            tokens: tokens.collect::<Result<_, _>>()?,
+            created_at: print_time(recipient.created),
+            last_used_at: last_use.map(|used| print_time(used.at)),
+            last_used_from: last_use.map(|used| used.address.to_string()),
+            revision: recipient.revision,
+            warnings,
+        })
+    }
+
+    pub(crate) fn token_view(
+        &self,
+        view: &ControlView,
+        token: Token,
+    ) -> Result<TokenView, AdminError> {
+        let now = view.now(self.gateway.clock().wall());
+        let last_use = self.gateway.last_use(&token);
+        let share = token.share.map(|id| view.share_by_id(id)).transpose()?;
+        let share = share.flatten().map(|s| (s.id.to_string(), s.name));
+        let (share_id, share_name) = share.unwrap_or_default();
+        Ok(TokenView {
+            token_id: token.id.to_string(),
+            expired: is_over(&token, now),
+            expires_soon: expires_soon(view, &token, now),
+            description: token.description,
+            share_id,
+            share_name,
+            created_at: print_time(token.created),
+            expires_at: token.expires.map(print_time),
+            token_type: token_type(token.kind),
+            recipient: view.recipient(token.recipient)?.and_then(|r| r.name),
+            created_by: token.created_by,
+            last_used_at: last_use.map(|used| print_time(used.at)),
+            last_used_from: last_use.map(|used| used.address.to_string()),
+            link_expires_at: token.link_expires.map(print_time),
+            replaced_by: token.replaced_by.map(|id| id.to_string()),
+            limits: limits_view(token.limits),
+            federation: token.federation.map(|policy| Federation {
+                issuer: policy.issuer,
+                audiences: policy.audiences,
+                subject_claim: Some(policy.subject_claim),
+                subjects: policy.subjects,
+            }),
+            revision: token.revision,
+        })
+    }
+}
+
+/// Whether a token has expired, or its activation link did so unused.
+pub(super) fn is_over(token: &Token, now: TimestampMs) -> bool {
+    token.is_expired(now) || token.link_expires.is_some_and(|end| end <= now)
+}
+
+fn warning(view: &ControlView, token: &Token, now: TimestampMs) -> Option<String> {
+    let id = token.id;
+    if token.replaced_by.is_some() {
+        None
+    } else if token.is_expired(now) {
+        Some(format!("token {id} has expired"))
+    } else if is_over(token, now) {
+        Some(format!("the activation link of token {id} expired unused"))
+    } else {
+        let end = token.expires.filter(|_| expires_soon(view, token, now))?;
+        Some(format!("token {id} expires at {}", print_time(end)))
+    }
+}
+
+pub(super) fn token_type(kind: TokenKind) -> TokenType {
+    kind.as_str().to_owned().into()
+}
+
+fn limits_view(limits: RateLimits) -> Limits {
+    Limits {
+        requests_per_second: limits.requests_per_second,
+        concurrency: limits.concurrency,
+        bytes_per_second: limits.bytes_per_second,
+    }
+}
+
+pub(crate) fn limits_row(limits: Limits) -> row::RateLimits {
+    row::RateLimits {
+        requests_per_second: limits.requests_per_second,
+        concurrency: limits.concurrency,
+        bytes_per_second: limits.bytes_per_second,
+    }
+}
+
+/// The file that a recipient's client is given. With federation the recipient fills in its own provider.
+pub(crate) fn profile(endpoint: &str, token: &Token, secret: &str) -> Profile {
+    let common = Profile {
+        share_credentials_version: 1,
+        endpoint: format!("{endpoint}/_delta-sharing/v1"),
+        expiration_time: token.expires.map(print_profile_time),
+        // For clients that know Iceberg and not Delta Sharing. They add the version themselves.
+        iceberg_endpoint: Some(format!("{endpoint}{SHARES_BASE}")),
+        ..Profile::default()
+    };
+    let (token_endpoint, client_id, client_secret) = match token.kind {
+        TokenKind::Bearer => {
+            return Profile {
+                bearer_token: secret.to_owned(),
+                ..common
+            };
+        }
+        TokenKind::Oauth => (
+            format!("{endpoint}{OAUTH_TOKEN_PATH}"),
+            token.recipient.to_string(),
+            secret,
+        ),
+        TokenKind::Oidc => (
+            "YOUR_TOKEN_ENDPOINT".to_owned(),
+            "YOUR_CLIENT_ID".to_owned(),
+            "YOUR_CLIENT_SECRET",
+        ),
+    };
+    Profile {
+        share_credentials_version: 2,
+        profile_type: Some("oauth_client_credentials".to_owned()),
+        token_endpoint: Some(token_endpoint),
+        client_id: Some(client_id),
+        client_secret: Some(client_secret.to_owned()),
+        ..common
+    }
+}

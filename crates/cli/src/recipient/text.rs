@@ -1,0 +1,172 @@
+//! Recipients and their tokens as text for people.
+
+use super::limits::limits_text;
+use crate::local_time::local;
+use crate::output::table;
+use lakeport_admin_api::{RecipientToken, RecipientView, TokenType, TokenView};
+
+pub(super) const HEADINGS: [&str; 6] = [
+    "NAME",
+    "STATE",
+    "SHARES",
+    "TOKENS",
+    "LAST USED",
+    "DESCRIPTION",
+];
+pub(super) const TOKEN_HEADINGS: [&str; 7] = [
+    "TOKEN ID",
+    "TYPE",
+    "STATE",
+    "EXPIRES",
+    "LAST USED",
+    "LIMITS",
+    "DESCRIPTION",
+];
+
+pub(super) fn row(recipient: &RecipientView) -> Vec<String> {
+    vec![
+        recipient.name.clone(),
+        state(recipient).to_owned(),
+        shares(recipient),
+        recipient.token_count.to_string(),
+        or_never(recipient.last_used_at.as_deref()),
+        recipient.description.clone(),
+    ]
+}
+
+pub(super) fn token_row(token: &TokenView) -> Vec<String> {
+    let state = match token {
+        TokenView { expired: true, .. } => "expired",
+        TokenView {
+            replaced_by: Some(_),
+            ..
+        } => "rotated",
+        TokenView {
+            link_expires_at: Some(_),
+            ..
+        } => "not activated",
+        TokenView {
+            expires_soon: true, ..
+        } => "expires soon",
+        _ => "active",
+    };
+    vec![
+        token.token_id.clone(),
+        token.token_type.to_string(),
+        state.to_owned(),
+        or_never(token.expires_at.as_deref()),
+        last_use(
+            token.last_used_at.as_deref(),
+            token.last_used_from.as_deref(),
+        ),
+        limits_text(token.limits),
+        token.description.clone(),
+    ]
+}
+
+pub(super) fn info(recipient: &RecipientView) -> String {
+    let addresses = match recipient.allowed_addresses.as_slice() {
+        [] => "any".to_owned(),
+        ranges => ranges.join(", "),
+    };
+    let used = last_use(
+        recipient.last_used_at.as_deref(),
+        recipient.last_used_from.as_deref(),
+    );
+    let mut lines = vec![
+        format!("Recipient: {}", recipient.name),
+        format!("ID: {}", recipient.id),
+        format!("State: {}", state(recipient)),
+        format!("Shares: {}", shares(recipient)),
+        format!("Allowed addresses: {addresses}"),
+        format!(
+            "Endpoint: {}",
+            recipient.endpoint.as_deref().unwrap_or("default")
+        ),
+        format!("Limits: {}", limits_text(recipient.limits)),
+        format!("Created: {}", local(&recipient.created_at)),
+        format!("Last used: {used}"),
+    ];
+    if !recipient.description.is_empty() {
+        lines.push(format!("Description: {}", recipient.description));
+    }
+    lines.push(format!("Tokens: {}", recipient.token_count));
+    if !recipient.tokens.is_empty() {
+        lines.push(table(
+            &TOKEN_HEADINGS,
+            recipient.tokens.iter().map(token_row),
+        ));
+    }
+    for token in &recipient.tokens {
+        if let Some(policy) = &token.federation {
+            lines.push(format!(
+                "Token {} accepts issuer {}, audience {}, {} {}",
+                token.token_id,
+                policy.issuer,
+                policy.audiences.join(" or "),
+                policy.subject_claim.as_deref().unwrap_or("sub"),
+                policy.subjects.join(" or "),
+            ));
+        }
+    }
+    lines.join("\n")
+}
+
+pub(super) fn issued(token: &RecipientToken) -> String {
+    let mut lines = vec![
+        format!("Token created for recipient '{}'.", token.recipient),
+        format!("Token ID: {}", token.token_id),
+        format!("Type: {}", token.token_type),
+        format!("Expires: {}", or_never(token.expires_at.as_deref())),
+    ];
+    if let Some(old) = &token.replaced {
+        let end = or_never(old.expires_at.as_deref());
+        lines.push(format!("Replaces: {}, valid until {end}", old.token_id));
+    }
+    if let Some(url) = &token.activation_url {
+        let end = or_never(token.link_expires_at.as_deref());
+        lines.push(format!(
+            "Send this link to the recipient. It works once, until {end}, and won't be shown again."
+        ));
+        lines.push(url.clone());
+    }
+    if let Some(profile) = &token.profile {
+        lines.push(String::from(match token.token_type {
+            TokenType::Oidc => {
+                "The recipient completes this profile with the values of its own identity provider."
+            }
+            _ => "Save this profile securely. It won't be shown again.",
+        }));
+        lines.push(serde_json::to_string_pretty(profile).unwrap_or_default());
+    }
+    lines.join("\n")
+}
+
+fn state(recipient: &RecipientView) -> &'static str {
+    match recipient.suspended {
+        true => "suspended",
+        false => "active",
+    }
+}
+
+fn shares(recipient: &RecipientView) -> String {
+    let mut names = recipient.shares.clone();
+    if recipient.hidden_shares > 0 {
+        names.push(format!("({} hidden)", recipient.hidden_shares));
+    }
+    match names.is_empty() {
+        true => "none".to_owned(),
+        false => names.join(", "),
+    }
+}
+
+fn or_never(time: Option<&str>) -> String {
+    time.map_or_else(|| "never".to_owned(), local)
+}
+
+fn last_use(at: Option<&str>, from: Option<&str>) -> String {
+    match from {
+        Some(address) => format!("{} from {address}", or_never(at)),
+        None => or_never(at),
+    }
+}

@@ -1,0 +1,301 @@
+//! `lakeport recipient token`: the credentials of a recipient.
+
+// Doc comments here are help text.
+#![allow(clippy::doc_markdown)]
+
+use super::limits::LimitArgs;
+use super::{Named, text};
+use crate::api::Api;
+use crate::local_time::local;
+use crate::target::{check_word, parse_alias};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use lakeport_admin_api::{
+    self as api, Federation, Limits, RecipientToken, RecipientTokenRequest, TokenChange,
+    TokenRotation, TokenType, TokenView,
+};
+use serde_json::json;
+
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport recipient token create here/acme --expires 90d --activation-link
+  lakeport recipient token rotate here/acme --overlap 7d
+  lakeport recipient token list here/acme")]
+pub(super) struct TokenArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a token, and print its profile or a one-time link to it
+    #[command(before_help = "Examples:
+  lakeport recipient token create here/acme --expires 90d --json | jq '.profile' > acme.share
+  lakeport recipient token create here/acme --expires 90d --activation-link
+  lakeport recipient token create here/acme --type oauth --expires 365d
+  lakeport recipient token create here/acme --type oidc --issuer https://login.acme.example --audience lakeport --subject etl-job")]
+    Create(Box<CreateArgs>),
+    /// List a recipient's tokens with their last use, without secrets
+    #[command(
+        visible_alias = "ls",
+        before_help = "Examples:\n  lakeport recipient token list here/acme"
+    )]
+    List(Named),
+    /// Replace a bearer token or client secret; the old one stays valid during an overlap
+    #[command(before_help = "Examples:
+  lakeport recipient token rotate here/acme --overlap 7d --activation-link
+  lakeport recipient token rotate here/acme 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --overlap 0")]
+    Rotate(RotateArgs),
+    /// Change the description or limits of a token
+    #[command(before_help = "Examples:
+  lakeport recipient token update here/acme 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --max-concurrency 8")]
+    Update {
+        #[command(flatten)]
+        token: NamedToken,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Revoke a token, with its URLs and access tokens
+    #[command(
+        visible_alias = "rm",
+        before_help = "Examples:\n  lakeport recipient token remove here/acme 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+    )]
+    Remove(NamedToken),
+}
+
+#[derive(Args)]
+struct CreateArgs {
+    #[command(flatten)]
+    named: Named,
+    /// A bearer token, OAuth2 client credentials, or federation with the recipient's OIDC provider (default: bearer,
+    /// or oidc with --issuer)
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["bearer", "oauth", "oidc"])]
+    token_type: Option<String>,
+    /// Lifetime, such as 90d, 24h or 30m (default: never expires)
+    #[arg(long, value_name = "LIFE")]
+    expires: Option<String>,
+    /// Free-text description
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    #[command(flatten)]
+    link: LinkArgs,
+    /// OIDC: URL of the recipient's identity provider, as in the iss claim
+    #[arg(long, value_name = "URL", requires_all = ["audience", "subject"], required_if_eq("token_type", "oidc"))]
+    issuer: Option<String>,
+    /// OIDC: accepted value of the aud claim; may be repeated
+    #[arg(long, value_name = "TEXT", requires = "issuer")]
+    audience: Vec<String>,
+    /// OIDC: accepted value of the subject claim, where * matches any text; may be repeated
+    #[arg(long, value_name = "PATTERN", requires = "issuer")]
+    subject: Vec<String>,
+    /// OIDC: the claim that --subject is compared with, such as azp, oid or groups (default: sub)
+    #[arg(long, value_name = "CLAIM", requires = "issuer")]
+    subject_claim: Option<String>,
+    #[command(flatten)]
+    limits: LimitArgs,
+}
+
+#[derive(Args)]
+struct LinkArgs {
+    /// Print a link from which the recipient downloads the profile once, instead of the profile
+    #[arg(long)]
+    activation_link: bool,
+    /// Lifetime of the link, at most 30d (default: 72h)
+    #[arg(long, value_name = "LIFE", requires = "activation_link")]
+    link_expires: Option<String>,
+}
+
+#[derive(Args)]
+struct RotateArgs {
+    #[command(flatten)]
+    named: Named,
+    /// The token to replace (default: the recipient's only current one)
+    token_id: Option<String>,
+    /// How long the old token stays valid, such as 7d; 0 ends it now (default: 24h)
+    #[arg(long, value_name = "LIFE")]
+    overlap: Option<String>,
+    /// Lifetime of the new token (default: that of the old one)
+    #[arg(long, value_name = "LIFE")]
+    expires: Option<String>,
+    #[command(flatten)]
+    link: LinkArgs,
+}
+
+#[derive(Args)]
+struct NamedToken {
+    #[command(flatten)]
+    named: Named,
+    /// Token ID as printed by `create` and `list` (not the secret)
+    token_id: String,
+}
+
+/// What can be changed of any token.
+#[derive(Args)]
+pub(crate) struct ChangeArgs {
+    /// Free-text description
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    #[command(flatten)]
+    limits: LimitArgs,
+}
+
+pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), ClientError> {
+    match args.verb {
+        Verb::Create(args) => create(*args, context).await,
+        Verb::List(named) => {
+            let (alias, name) = named.parts()?;
+            let api = context.api(alias)?;
+            let tokens = api.get(&api::LIST_RECIPIENT_TOKENS, [name]).await?.tokens;
+            context
+                .out
+                .list("Token", &tokens, &text::TOKEN_HEADINGS, text::token_row)?;
+            warn_of_expiry(&tokens, context);
+            Ok(())
+        }
+        Verb::Rotate(args) => {
+            let (alias, name) = args.named.parts()?;
+            args.token_id.as_deref().map(check_id).transpose()?;
+            let rotation = TokenRotation {
+                token_id: args.token_id,
+                overlap: args.overlap,
+                expires: args.expires,
+                activation_link: args.link.activation_link,
+                link_expires: args.link.link_expires,
+            };
+            let issued = context
+                .api(alias)?
+                .call(&api::ROTATE_TOKEN, [name], &rotation)
+                .await?;
+            print_issued(alias, &issued, context)
+        }
+        Verb::Update { token, change } => {
+            let api = token.checked(context).await?;
+            update(&api, &token.token_id, change, context).await
+        }
+        Verb::Remove(token) => {
+            let (api, id) = (token.checked(context).await?, &token.token_id);
+            api.call(&api::DELETE_TOKEN, [id], &()).await?;
+            let text = format!("Token '{id}' removed.");
+            context
+                .out
+                .done("TokenRemoved", &json!({ "tokenId": id }), &text)
+        }
+    }
+}
+
+impl NamedToken {
+    /// The store, once the token is known to be the named recipient's. An alias alone names any token.
+    async fn checked(&self, context: &Context) -> Result<Api, ClientError> {
+        check_id(&self.token_id)?;
+        if !self.named.target.trim_end_matches('/').contains('/') {
+            return context.api(&parse_alias(&self.named.target)?);
+        }
+        let (alias, name) = self.named.parts()?;
+        let api = context.api(alias)?;
+        let token = api.get(&api::GET_TOKEN, [&self.token_id]).await?;
+        if token
+            .recipient
+            .is_some_and(|own| own.to_lowercase() == name.to_lowercase())
+        {
+            return Ok(api);
+        }
+        Err(ClientError::usage(
+            format!(
+                "token '{}' does not belong to recipient '{name}'",
+                self.token_id
+            ),
+            format!("`lakeport recipient token list {alias}/{name}` lists its tokens"),
+        ))
+    }
+}
+
+async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
+    let (alias, name) = args.named.parts()?;
+    let implied = args.issuer.is_some().then_some(TokenType::Oidc);
+    let request = RecipientTokenRequest {
+        token_type: args.token_type.map(TokenType::from).or(implied),
+        description: args.description.unwrap_or_default(),
+        expires: args.expires,
+        activation_link: args.link.activation_link,
+        link_expires: args.link.link_expires,
+        federation: args.issuer.map(|issuer| Federation {
+            issuer,
+            audiences: args.audience,
+            subject_claim: args.subject_claim,
+            subjects: args.subject,
+        }),
+        limits: args.limits.over(Limits::default()),
+    };
+    let api = context.api(alias)?;
+    let issued = api
+        .call(&api::CREATE_RECIPIENT_TOKEN, [name], &request)
+        .await?;
+    print_issued(alias, &issued, context)
+}
+
+/// Changes any token.
+pub(crate) async fn update(
+    api: &Api,
+    id: &str,
+    args: ChangeArgs,
+    context: &Context,
+) -> Result<(), ClientError> {
+    check_id(id)?;
+    let mut change = TokenChange {
+        description: args.description,
+        ..TokenChange::default()
+    };
+    if args.limits.is_given() {
+        let current = api.get(&api::GET_TOKEN, [id]).await?;
+        change.limits = Some(args.limits.over(current.limits));
+        change.based_on = Some(current.revision);
+    }
+    if change == TokenChange::default() {
+        let remedy = "pass --description or one of the --max-… flags";
+        return Err(ClientError::usage("nothing to change", remedy));
+    }
+    let token = api.call(&api::UPDATE_TOKEN, [id], &change).await?;
+    context
+        .out
+        .done("Token", &token, &format!("Token '{id}' updated."))
+}
+
+pub(crate) fn warn_of_expiry(tokens: &[TokenView], context: &Context) {
+    for token in tokens.iter().filter(|token| token.expires_soon) {
+        let end = token.expires_at.as_deref().map(local).unwrap_or_default();
+        context
+            .out
+            .warning(&format!("token {} expires at {end}", token.token_id));
+    }
+}
+
+/// A secret must not get into a request's path, which is logged.
+fn check_id(id: &str) -> Result<(), ClientError> {
+    if id.starts_with("dapi") || id.starts_with("lp") {
+        return Err(ClientError::usage(
+            "that is the token's secret, not its ID",
+            "`lakeport recipient token list ALIAS/RECIPIENT` lists the IDs",
+        ));
+    }
+    check_word("token", id)
+}
+
+fn print_issued(
+    alias: &str,
+    issued: &RecipientToken,
+    context: &Context,
+) -> Result<(), ClientError> {
+    if issued.expires_at.is_none() && issued.token_type != TokenType::Oidc {
+        context
+            .out
+            .note("this token never expires; pass --expires 90d to limit its lifetime");
+    }
+    if let Some(endpoint) = &issued.guessed_endpoint {
+        context.out.note(&format!(
+            "the endpoint is {endpoint} (from your alias). If the recipient needs another address, set it and create a \
+             new token: lakeport recipient update {alias}/{} --endpoint https://HOST",
+            issued.recipient
+        ));
+    }
+    context.out.result("Token", issued, || text::issued(issued))
+}

@@ -1,0 +1,102 @@
+//! Warnings about tokens that expire soon: a log line a day for each, and gauges.
+
+use crate::gateway::Gateway;
+use futures::future::BoxFuture;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, ReadError, Token};
+use lakeport_settings::SHARING_EXPIRY_WARNING;
+use lakeport_types::TimestampMs;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+/// How often to look for changed tokens or settings.
+const POLL: Duration = Duration::from_secs(1);
+/// How often to scan the tokens although nothing changed.
+const RESCAN: Duration = Duration::from_secs(60);
+/// After a scan the task pauses for this multiple of its duration, which bounds its share of a core.
+const PAUSE_FACTOR: u32 = 100;
+/// Tokens read at once.
+const PAGE: usize = 256;
+/// How often a token is logged.
+const REMIND: Duration = Duration::from_secs(86_400);
+/// Tokens logged in that time. The gauge counts all.
+const LOGGED_MAX: usize = 1_000;
+
+/// Whether a token is within the warning period before its expiry, and no rotation has replaced it.
+pub fn expires_soon(view: &ControlView, token: &Token, now: TimestampMs) -> bool {
+    let is_near = |end: TimestampMs| {
+        let period = SHARING_EXPIRY_WARNING.get(view);
+        now < end && period.is_some_and(|period| end <= now.plus(period))
+    };
+    token.replaced_by.is_none() && token.expires.is_some_and(is_near)
+}
+
+impl Gateway {
+    /// Warns about expiring tokens until it is dropped.
+    pub fn watch_token_expiry(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut logged, mut logged_since) = (HashSet::new(), Instant::now());
+            let mut scanned: Option<((u64, u64), Instant)> = None;
+            loop {
+                tokio::time::sleep(POLL).await;
+                let Ok(view) = self.metadata.control(Freshness::Confirmed).await else {
+                    continue;
+                };
+                let revisions = (view.sharing_revision(), view.settings_revision());
+                if scanned.is_some_and(|(seen, at)| seen == revisions && at.elapsed() < RESCAN) {
+                    continue;
+                }
+                if logged_since.elapsed() >= REMIND {
+                    (logged, logged_since) = (HashSet::new(), Instant::now());
+                }
+                let (now, started) = (view.now(self.clock.wall()), Instant::now());
+                let task = tokio::task::spawn_blocking(move || {
+                    let started = Instant::now();
+                    if let Err(error) = scan(&view, now, &mut logged) {
+                        tracing::warn!(%error, "failed to check tokens for expiry");
+                    }
+                    (logged, started.elapsed())
+                });
+                let took;
+                (logged, took) = task.await.unwrap_or_default();
+                scanned = Some((revisions, started));
+                tokio::time::sleep((took * PAUSE_FACTOR).min(RESCAN)).await;
+            }
+        })
+    }
+}
+
+fn scan(view: &ControlView, now: TimestampMs, logged: &mut HashSet<Uuid>) -> Result<(), ReadError> {
+    let (mut expiring, mut after) = (0_u32, None);
+    loop {
+        let page = view.tokens(after, PAGE)?;
+        for token in page.iter().filter(|token| expires_soon(view, token, now)) {
+            expiring += 1;
+            if logged.len() < LOGGED_MAX && logged.insert(token.id) {
+                warn(view, token, now)?;
+            }
+        }
+        match page.last() {
+            Some(last) => after = Some(last.id),
+            None => break,
+        }
+    }
+    metrics::gauge!("lakeport_sharing_tokens_expiring").set(expiring);
+    Ok(())
+}
+
+fn warn(view: &ControlView, token: &Token, now: TimestampMs) -> Result<(), ReadError> {
+    let recipient = view.recipient(token.recipient)?.and_then(|r| r.name);
+    let share = token.share.map(|id| view.share_by_id(id)).transpose()?;
+    let share = share.flatten().map(|share| share.name);
+    tracing::warn!(
+        token_id = %token.id,
+        recipient,
+        share,
+        hours_left = token.expires.map(|end| end.secs().saturating_sub(now.secs()) / 3_600),
+        "a recipient's token expires soon: rotate or replace it"
+    );
+    Ok(())
+}

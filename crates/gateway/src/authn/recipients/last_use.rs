@@ -1,0 +1,121 @@
+//! When tokens were last used. Requests only update a map in memory; each node records its entries in batches.
+
+use crate::files::grant::Grant;
+use crate::gateway::Gateway;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::limits::TOKEN_USES_MAX;
+use lakeport_metadata::control::{ControlView, LastUse, RECIPIENT_SETTINGS, Token};
+use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_proto::control::{self as row, RecordTokenUses, TokenUse, command, outcome};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// A node proposes at most one command in this time.
+const RECORD_EVERY: Duration = Duration::from_secs(1);
+/// A use waits until the recorded one is this old, so a busy token costs about one write a minute.
+const RESOLUTION: Duration = Duration::from_secs(60);
+/// Tokens with an unrecorded use, in about a megabyte. Uses of further ones are dropped until there is room.
+const PENDING_MAX: usize = 16_384;
+
+/// Uses that this node has seen and not recorded yet.
+#[derive(Default)]
+pub(crate) struct TokenUses(Mutex<HashMap<Uuid, LastUse>>);
+
+impl TokenUses {
+    /// Forgets a use, unless a later one has replaced it.
+    fn forget(&self, token: Uuid, used: LastUse) {
+        let mut pending = self.0.lock();
+        if pending.get(&token) == Some(&used) {
+            pending.remove(&token);
+        }
+    }
+}
+
+impl Gateway {
+    pub(crate) fn note_use(&self, token: Uuid, address: IpAddr) {
+        let (at, address) = (self.clock.wall(), address.to_canonical());
+        let mut pending = self.token_uses.0.lock();
+        if pending.len() < PENDING_MAX || pending.contains_key(&token) {
+            pending.insert(token, LastUse { at, address });
+        }
+    }
+
+    pub(crate) fn note_use_of(&self, grant: &Grant) {
+        if let Some(client) = grant.client {
+            self.note_use(grant.token_id, client);
+        }
+    }
+
+    /// The last use of a token: the recorded one, or a later one on this node.
+    pub fn last_use(&self, token: &Token) -> Option<LastUse> {
+        let here = self.token_uses.0.lock().get(&token.id).copied();
+        let uses = here.into_iter().chain(token.last_use);
+        uses.max_by_key(|used| used.at)
+    }
+
+    /// Records uses in control state until it is dropped.
+    pub fn record_token_uses(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(RECORD_EVERY).await;
+                if let Err(error) = self.record_due_uses().await {
+                    tracing::debug!(%error, "failed to record the last use of tokens; retrying");
+                }
+            }
+        })
+    }
+
+    async fn record_due_uses(&self) -> Result<(), MetadataError> {
+        if self.token_uses.0.lock().is_empty() {
+            return Ok(());
+        }
+        let view = self.metadata.control(Freshness::Confirmed).await?;
+        let cluster = view.cluster()?;
+        if cluster.is_none_or(|cluster| cluster.feature_level < RECIPIENT_SETTINGS) {
+            return Ok(());
+        }
+        let due = self.due_uses(&view)?;
+        if due.is_empty() {
+            return Ok(());
+        }
+        let uses = due.iter().map(|(token, used)| TokenUse {
+            token_id: Bytes::copy_from_slice(token.as_bytes()),
+            last_use: Some(row::LastUse {
+                at_ms: used.at.0,
+                address: used.address.to_string(),
+            }),
+        });
+        let uses = uses.collect();
+        let command = command::Kind::RecordTokenUses(RecordTokenUses { uses });
+        if let outcome::Kind::Refused(refused) = self.metadata.propose_control(command).await? {
+            tracing::warn!(detail = %refused.detail, "the last use of tokens was not recorded");
+        }
+        for (token, used) in due {
+            self.token_uses.forget(token, used);
+        }
+        Ok(())
+    }
+
+    fn due_uses(&self, view: &ControlView) -> Result<Vec<(Uuid, LastUse)>, MetadataError> {
+        let now = view.now(self.clock.wall());
+        let pending = self.token_uses.0.lock().clone();
+        let mut due = Vec::new();
+        for (id, used) in pending {
+            match view.token(id)?.map(|token| token.last_use) {
+                None => self.token_uses.forget(id, used),
+                Some(Some(recorded)) if recorded.at >= used.at => self.token_uses.forget(id, used),
+                Some(Some(recorded)) if now < recorded.at.plus(RESOLUTION) => {}
+                Some(_) => due.push((id, used)),
+            }
+            if due.len() == TOKEN_USES_MAX {
+                break;
+            }
+        }
+        Ok(due)
+    }
+}
