@@ -8,7 +8,9 @@ use lakeport_metadata::control::{
     ControlView, IcebergSource, SHARED_BY_UUID, TableOptions, TableSource,
 };
 use lakeport_proto::control::{DeltaSource, NewTable, new_table};
-use lakeport_tables::{At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place};
+use lakeport_tables::{
+    At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place, needs_view,
+};
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -102,13 +104,15 @@ impl Source {
         options: &mut TableOptions,
     ) -> Result<TableCheckView, AdminError> {
         let report = if needs_view(options) {
-            return Err(AdminError::invalid(
-                "filters and rewriting are not supported yet",
-            ));
+            let bound = reader.bind_view(&self.table, options).await;
+            bound.map(|(binding, report)| {
+                options.schema_binding = binding;
+                report
+            })
         } else if let Some(state) = &self.state {
             reader.check_iceberg(state).await
         } else {
-            let place = self.place.clone();
+            let place = self.place.clone().allowing(&options.allowed_locations);
             reader.check(&place).await
         };
         let iceberg = match &self.table {
@@ -190,8 +194,4 @@ fn unreadable(
             }
         }
     }
-}
-
-pub(crate) fn needs_view(o: &TableOptions) -> bool {
-    o.rewrite || !o.columns.is_empty() || !o.row_filter.is_empty() || !o.partition_filter.is_empty()
 }

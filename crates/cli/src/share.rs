@@ -2,7 +2,7 @@
 
 mod options;
 
-use crate::share_text::{check_lines, info_text, removed_lines};
+use crate::share_text::{check_lines, history_note, info_text, removed_lines};
 use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{parse_alias, parse_share};
 use crate::{ClientError, Context, token};
@@ -164,6 +164,9 @@ pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), Client
                 .get(&api::GET_SHARE, [&name.share])
                 .await?;
             context.out.result("Share", &share, || info_text(&share))?;
+            if let Some(note) = history_note(&share) {
+                context.out.note(note);
+            }
             for line in removed_lines(&name.alias, &share) {
                 context.out.warning(&line);
             }

@@ -65,7 +65,9 @@ fn entries(schema: &SchemaView) -> Vec<(String, Fields)> {
     for table in &schema.tables {
         let (kind, fields) = described(table);
         let mut fields: Fields = fields.into_iter().map(|(k, v)| (k, v.to_owned())).collect();
-        fields.extend(option_fields(&table.options));
+        if !is_plain(table) {
+            fields.extend(option_fields(&table.options));
+        }
         if table.discovered {
             fields.push(("Discovered", "yes".to_owned()));
         }
@@ -83,6 +85,23 @@ fn entries(schema: &SchemaView) -> Vec<(String, Fields)> {
         entries.push((format!("{} [Volume]", volume.name), fields));
     }
     entries
+}
+
+/// Whether a table is shared in full, without options. It is printed as before there were any, for scripts that parse it.
+fn is_plain(table: &TableView) -> bool {
+    let plain = TableOptionsView {
+        history: Some(true),
+        ..TableOptionsView::default()
+    };
+    table.options.without(&plain).is_empty()
+}
+
+/// What [`info_text`] does not say about tables without options.
+pub(crate) fn history_note(share: &ShareView) -> Option<&'static str> {
+    let mut tables = share.schemas.iter().flat_map(|schema| &schema.tables);
+    tables.any(is_plain).then_some(
+        "History: on for the tables without a History line. Recipients can read their deleted rows and dropped columns.",
+    )
 }
 
 fn option_fields(options: &TableOptionsView) -> Fields {
@@ -163,11 +182,7 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
     });
     let line = |(schema, table): (&String, &TableView)| {
         let (name, spec) = (&table.name, table.spec());
-        let plain = TableOptionsView {
-            history: Some(true),
-            ..TableOptionsView::default()
-        };
-        let repeat = match table.options.without(&plain).is_empty() {
+        let repeat = match is_plain(table) {
             true => "",
             false => " With --add, also pass its options again: they are not kept.",
         };

@@ -1,5 +1,5 @@
 use lakeport_types::TimestampMs;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What conditions and policy variables may ask about a request.
 ///
@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 pub struct EvalContext {
     /// By lower-case key.
     values: BTreeMap<String, Vec<String>>,
+    /// Lower-case keys that may have any value.
+    unknown: BTreeSet<String>,
 }
 
 impl EvalContext {
@@ -31,6 +33,16 @@ impl EvalContext {
         let values = values.into_iter().collect();
         self.values.insert(canonical_key(key), values);
         self
+    }
+
+    /// Asks about every value of a key at once. A condition on it then keeps an Allow from applying, and not a Deny.
+    pub fn set_unknown(&mut self, key: &'static str) -> &mut Self {
+        self.unknown.insert(canonical_key(key));
+        self
+    }
+
+    pub(crate) fn is_unknown(&self, canonical_key: &str) -> bool {
+        self.unknown.contains(canonical_key)
     }
 
     /// Sets the time of the request, for `aws:CurrentTime` and `aws:EpochTime`.

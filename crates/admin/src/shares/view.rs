@@ -104,10 +104,8 @@ pub(super) async fn mark_closed(
             let Some(table) = table.filter(SharedTable::is_restricted) else {
                 continue;
             };
-            match tokio::time::timeout_at(deadline, async {
-                Ok::<_, lakeport_tables::Error>((reader, &table))
-            })
-            .await
+            match tokio::time::timeout_at(deadline, reader.bind_view(&table.source, &table.options))
+                .await
             {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {
                     shown.closed = Some(error.to_string())

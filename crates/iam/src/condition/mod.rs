@@ -66,6 +66,9 @@ impl Condition {
     /// values in the request mean any of them too, unless a quantifier says otherwise. The
     /// negated operators say the exact opposite of the plain ones.
     pub(crate) fn verdict(&self, context: &EvalContext) -> Verdict {
+        if context.is_unknown(&self.key) {
+            return Verdict::Unknown;
+        }
         let values = context.values(&self.key).unwrap_or_default();
         if let Test::Missing(expected) = &self.test {
             return Verdict::of(expected.contains(&values.is_empty()));
