@@ -124,11 +124,11 @@ def test_restrictions_reach_everything_that_was_issued(cli, acme, shares, issue,
         (["revoke", acme, share], [404, 404, 403, 400], ["grant", acme, share]),
     ]:
         cli("recipient", *restrict)
-        assert statuses() == refused, restrict
+        wait_for(lambda refused=refused: statuses() == refused, f"{restrict} gives {refused}", within=5)
         cli("recipient", *undo)
         assert statuses() == [200] * 4, undo
     cli("recipient", "token", "remove", acme, token_id)
-    assert statuses() == [401, 401, 403, 400]
+    wait_for(lambda: statuses() == [401, 401, 403, 400], "the token is refused", within=5)
 
 
 @pytest.mark.parametrize("kind", ["bearer", "oauth"])

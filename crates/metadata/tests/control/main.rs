@@ -23,6 +23,7 @@ mod limits;
 mod map;
 mod namespaces;
 mod once;
+mod recipients;
 mod sealing;
 mod secrets;
 mod shares;
