@@ -68,11 +68,14 @@ impl TableReader {
     ) -> BoxFuture<'a, Result<TableReport, Error>> {
         Box::pin(async move {
             let snapshot = self.open_iceberg(state).await?;
-            let report = self.check_first(&snapshot, FILES_MAX).await?;
-            Ok(TableReport {
-                format: "iceberg",
-                ..report
-            })
+            let is_rewritten = snapshot.fails_in_both_formats();
+            let is_plain = is_rewritten && !snapshot.schema.has_type("timestamp_ntz");
+            let mut report = self.check_view(&snapshot, is_plain).await?;
+            if is_rewritten {
+                let warning = "to avoid that failure, recipients get rewritten copies of such files, from feature level 9 on";
+                report.warnings.push(warning.to_owned());
+            }
+            Ok(report)
         })
     }
 

@@ -9,6 +9,7 @@ use crate::tables::answer::{empty, json};
 use axum::response::Response;
 use http::StatusCode;
 use lakeport_metadata::control::Share;
+use lakeport_tables::needs_view;
 use serde_json::json as object;
 
 /// `GET /config`
@@ -93,7 +94,22 @@ pub(super) async fn list_tables(asked: Asked) -> Result<Response, Error> {
     page.answer(
         "identifiers",
         Box::new(move |after, n_max| {
-            let tables = view.tables_of_schema(share.id, &schema.name, after, n_max)?;
+            // Tables that can't be loaded here are left out: engines load all that they list.
+            let (mut tables, mut after) = (Vec::new(), after.map(str::to_owned));
+            while tables.len() < n_max {
+                let wanted = n_max - tables.len();
+                let found =
+                    view.tables_of_schema(share.id, &schema.name, after.as_deref(), wanted)?;
+                let Some(last) = found.last() else {
+                    break;
+                };
+                after = Some(last.name.clone());
+                tables.extend(
+                    found
+                        .into_iter()
+                        .filter(|table| !needs_view(&table.options)),
+                );
+            }
             let named = tables.into_iter().map(|table| {
                 let item = object!({"namespace": [table.schema], "name": table.name});
                 (table.name, item)

@@ -57,7 +57,13 @@ impl TableSnapshot {
     /// The id of a listing of this snapshot. `part` tells apart several listings that are derived from it.
     pub fn listing_id(&self, part: &str) -> ListingId {
         let (table, protocol, metadata) = (&self.table, &self.protocol, &self.metadata);
-        let state = (self.version, self.timestamp, protocol, metadata);
+        let state = (
+            self.version,
+            self.timestamp,
+            protocol,
+            metadata,
+            self.is_for_rewrite(),
+        );
         let mut id = ListingId::default();
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{:?}", (table, state, part)).as_bytes());
