@@ -3,6 +3,7 @@ use crate::claim::Claims;
 use crate::error::{Error, Kind};
 use crate::files::{MetadataFiles, Written};
 use crate::place::Place;
+use crate::shares::current::{ServedCache, new_cache};
 use crate::table_files::{RemovalCheck, SelfContained};
 use crate::turns::{Neighbours, TurnService, Turns};
 use lakeport_env::Mutant;
@@ -57,6 +58,8 @@ pub struct CatalogDoor {
     pub(crate) self_contained: SelfContained,
     /// Delta tables that are written down for clients of Iceberg, at a time.
     pub(crate) shown: Semaphore,
+    /// The files of snapshots of tables that are shared without their history.
+    pub(crate) served: ServedCache,
 }
 
 /// A warehouse that is there.
@@ -78,7 +81,8 @@ impl CatalogDoor {
         neighbours: Option<Neighbours>,
         removal: Arc<dyn RemovalCheck>,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let door = Arc::new(Self {
+            served: new_cache(),
             body_bytes: usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
             removal,
@@ -90,7 +94,10 @@ impl CatalogDoor {
             reader,
             engine,
             gateway,
-        })
+        });
+        let files = Arc::downgrade(&door);
+        door.gateway.set_current_files(files);
+        door
     }
 
     /// What gives turns to other nodes.

@@ -72,6 +72,7 @@ pub struct Gateway {
     pub(crate) federations: Federations,
     pub(crate) token_uses: TokenUses,
     pub(crate) file_names: Arc<FileNames>,
+    pub(crate) current_files: parking_lot::RwLock<Option<std::sync::Weak<dyn crate::CurrentFiles>>>,
 }
 
 /// A signature that was not checked yet, and whom it would prove.
@@ -108,6 +109,7 @@ impl Gateway {
             openid: ProviderKeys::new(settings.ca_file.clone(), Arc::clone(&deps.clock)),
             federations: Federations::new(),
             token_uses: TokenUses::default(),
+            current_files: parking_lot::RwLock::default(),
             clock: deps.clock,
             random: deps.random,
             sessions: Sessions::new(&deps.sealer),

@@ -1,5 +1,6 @@
 //! Tables of a share.
 
+use super::current;
 use super::delta::{DeltaTable, State, is_duckdb};
 use super::found::{FoundTable, Source};
 use crate::access::{Access, config, mark_with_credentials, renewal};
@@ -14,6 +15,7 @@ use http::StatusCode;
 use lakeport_gateway::Principal;
 use lakeport_iceberg::TableMetadata;
 use lakeport_metadata::control::ControlView;
+use lakeport_proto::control::EntryRow;
 use std::sync::Arc;
 
 /// `GET …/tables/{table}`
@@ -41,7 +43,7 @@ async fn load(asked: &Asked) -> Result<Response, Error> {
     if let Some(answer) = unchanged(asked, &tag) {
         return Ok(answer);
     }
-    let access = access(asked, &view, &found).await?;
+    let access = access(asked, &view, &found, pin_of(row)).await?;
     let loaded = asked.door.table(warehouse, row).await;
     let loaded = loaded.map_err(unnamed)?;
     if is_encrypted(&loaded.metadata) {
@@ -58,7 +60,20 @@ async fn load(asked: &Asked) -> Result<Response, Error> {
         }
     };
     let workers = asked.door.files.workers();
-    let json = workers.run(loaded.json.len(), show).await?;
+    let mut json = workers.run(loaded.json.len(), show).await?;
+    if !has_history {
+        let served = Box::pin(current::metadata(
+            &asked.door,
+            warehouse,
+            &loaded.metadata,
+            &json,
+        ))
+        .await;
+        json = served.map_err(|error| match error.kind {
+            Kind::Forbidden => error,
+            _ => unnamed(error),
+        })?;
+    }
     Ok(answer::table(&Shown {
         file: Some(file),
         json: json.as_bytes(),
@@ -83,7 +98,7 @@ async fn load_delta(
     if let Some(answer) = unchanged(asked, &tag) {
         return Ok(answer);
     }
-    let access = access(asked, view, found).await?;
+    let access = access(asked, view, found, state.version()).await?;
     let record = state.record(&asked.door).await?;
     let json = record.metadata_for(is_duckdb)?.to_string();
     Ok(answer::table(&Shown {
@@ -105,7 +120,14 @@ pub(super) async fn table_exists(asked: Asked) -> Result<Response, Error> {
 pub(super) async fn load_credentials(asked: Asked) -> Result<Response, Error> {
     let view = asked.door.view().await?;
     let found = asked.shared_table(&view).await?;
-    let access = access(&asked, &view, &found).await?;
+    let pin = match &found.source {
+        _ if found.has_history() => 0,
+        Source::Iceberg { row, .. } => pin_of(row),
+        Source::Delta(table) => State::of(&asked.door, table, found.table.start_version)
+            .await?
+            .version(),
+    };
+    let access = access(&asked, &view, &found, pin).await?;
     Ok(answer::json(&access.alone()))
 }
 
@@ -117,18 +139,34 @@ pub(super) async fn report_metrics(asked: Asked) -> Result<Response, Error> {
 }
 
 /// Credentials for the table's files. Recipients have no others: so they come whether or not a client asks
-/// for them, and without them the table is refused, with the reason.
-async fn access(asked: &Asked, view: &ControlView, found: &FoundTable) -> Result<Access, Error> {
+/// for them, and without them the table is refused, with the reason. `pin` is the table's current snapshot or version.
+async fn access(
+    asked: &Asked,
+    view: &ControlView,
+    found: &FoundTable,
+    pin: u64,
+) -> Result<Access, Error> {
     let Principal::Recipient(recipient) = &asked.caller.principal else {
         let message = "a share can only be read with a recipient's bearer token";
         return Err(Error::new(Kind::Forbidden, message));
     };
     let gateway = &asked.door.gateway;
     let context = asked.caller.context();
-    let made = gateway.vend_shared(recipient, &context, found.share, &found.table);
+    let made = match found.has_history() {
+        true => gateway.vend_shared(recipient, &context, found.share, &found.table),
+        false => gateway.vend_pinned(recipient, &context, found.share, &found.table, pin),
+    };
     let renewal = renewal(asked, "shares/", asked.param("table"));
     let config = config(asked, view, &made.await?, &renewal);
     Ok(Access::with(asked, config, &found.locations()?))
+}
+
+fn pin_of(row: &EntryRow) -> u64 {
+    let current = row
+        .facts
+        .as_ref()
+        .and_then(|facts| facts.current_snapshot_id);
+    current.unwrap_or_default().cast_unsigned()
 }
 
 /// Recipients of Delta Sharing are refused such a table too.

@@ -10,6 +10,7 @@
 //!
 //! **Invariant:** what is not there and what is not granted look the same.
 
+pub(crate) mod current;
 mod delta;
 mod found;
 mod lists;

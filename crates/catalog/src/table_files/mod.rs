@@ -16,7 +16,7 @@ pub(crate) use borrowed::SelfContained;
 pub(crate) use fate::Fate;
 pub use fate::{RemovalCheck, Target};
 pub use folders::Folders;
-pub(crate) use needed::FILES_MAX;
+pub(crate) use needed::{FILES_MAX, name_of};
 pub use needed::{MANIFESTS_MAX, Needed, on_own_thread};
 pub use other_tables::OtherTables;
 pub use site::{MARKS, Mark, Site};

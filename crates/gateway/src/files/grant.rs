@@ -36,7 +36,8 @@ pub struct Grant {
     /// Its generation: a table taken out and put back is another.
     pub table_generation: u64,
     /// The last commit order of the bucket's group when the query was made: what was written to the
-    /// same key behind it is another file, and refused. 0 binds nothing.
+    /// same key behind it is another file, and refused. 0 binds nothing. In credentials for the Iceberg endpoint it is
+    /// the pin of [`crate::CurrentFiles`] instead.
     pub commit_order: u64,
     /// The query that made the URL: ties downloads to it.
     pub query_id: Uuid,

@@ -1,5 +1,6 @@
 //! Data files of shared tables: presigned URLs, their grants, and serving them.
 
+pub(crate) mod current_files;
 pub(crate) mod data_files;
 pub(crate) mod file_url;
 pub(crate) mod grant;

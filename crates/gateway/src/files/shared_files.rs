@@ -44,6 +44,21 @@ impl Gateway {
         share: Uuid,
         table: &'a SharedTable,
     ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
+        self.vend_pinned(recipient, context, share, table, 0)
+    }
+
+    /// As [`Self::vend_shared`], for a table whose history is withheld: see [`crate::CurrentFiles`] for `pin`.
+    ///
+    /// # Errors
+    /// See [`VendError`]; each is counted.
+    pub fn vend_pinned<'a>(
+        &'a self,
+        recipient: &'a RecipientInfo,
+        context: &'a Context,
+        share: Uuid,
+        table: &'a SharedTable,
+        pin: u64,
+    ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
         Box::pin(async move {
             if is_filtered(table) {
                 return counted(Err(VendError::Denied));
@@ -53,8 +68,8 @@ impl Gateway {
                 share_id: share,
                 table_id: table.id,
                 table_generation: table.generation,
-                // They are for what is written to the table later, too.
-                commit_order: 0,
+                // They are for what is written to the table later, too, so the field is free for the pin.
+                commit_order: pin,
                 query_id: self.query_id(None),
                 client: Some(recipient.address),
             };
@@ -140,7 +155,14 @@ impl Gateway {
             let view =
                 view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
             let is_file = is_file_of(&view, grant, bucket, key, &self.file_names);
-            if is_file.map_err(|_| Denied::unavailable("failed to read table metadata"))? {
+            let unknown = || Denied::unavailable("failed to read table metadata");
+            if is_file.map_err(|_| unknown())?
+                && let Some(table) = table_of(&view, grant).map_err(|_| unknown())?
+                && self
+                    .is_in_shared_history(&view, &table, grant.commit_order, key)
+                    .await
+                    .ok_or_else(unknown)?
+            {
                 return Ok(());
             }
         }

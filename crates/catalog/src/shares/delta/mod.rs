@@ -46,7 +46,7 @@ impl DeltaTable {
     ///
     /// # Errors
     /// [`Kind::NoSuchTable`] when it is gone.
-    async fn handle(&self, door: &CatalogDoor) -> Result<BucketHandle, Error> {
+    pub(super) async fn handle(&self, door: &CatalogDoor) -> Result<BucketHandle, Error> {
         let gone = || Error::new(Kind::NoSuchTable, NO_DATA);
         let name = BucketName::new(&self.bucket).map_err(|_| gone())?;
         door.engine.bucket(&name).await.map_err(|error| {

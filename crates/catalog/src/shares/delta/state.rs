@@ -43,9 +43,33 @@ impl State {
         table: &DeltaTable,
         start_version: u64,
     ) -> Result<Self, Error> {
+        Self::at(door, table, At::Latest, start_version).await
+    }
+
+    /// The manifest list of a version, if a client has loaded that.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub(in crate::shares) async fn written_list(
+        door: &CatalogDoor,
+        table: &DeltaTable,
+        at: At,
+        start_version: u64,
+    ) -> Result<Option<String>, Error> {
+        let state = Self::at(door, table, at, start_version).await?;
+        let record = Record::read(door, &table.handle(door).await?, &state.file).await?;
+        Ok(record.and_then(|record| record.manifest_list().map(str::to_owned)))
+    }
+
+    async fn at(
+        door: &CatalogDoor,
+        table: &DeltaTable,
+        at: At,
+        start_version: u64,
+    ) -> Result<Self, Error> {
         let place = table.place()?;
         let source = TableRef::new(table.bucket.as_str(), &table.location);
-        let snapshot = door.reader.open(&source, At::Latest).await;
+        let snapshot = door.reader.open(&source, at).await;
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         if snapshot.version < start_version {
             return Err(refused(&format!(
@@ -66,6 +90,10 @@ impl State {
             shown,
             place,
         })
+    }
+
+    pub(in crate::shares) fn version(&self) -> u64 {
+        self.snapshot.version
     }
 
     /// Names what clients get: another version has another one.

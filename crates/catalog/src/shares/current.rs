@@ -1,0 +1,452 @@
+//! Tables whose history is withheld, for Iceberg clients.
+//!
+//! Hiding earlier snapshots in the metadata is not enough. The current manifests still have entries for deleted files, with
+//! their paths and column bounds, and credentials for the table's location would open those files. So recipients get copies
+//! of such manifests without the deleted entries, and their credentials open only the files of the snapshot that they were
+//! issued for and of the latest ones. Format: `docs/formats/current-snapshots.md`.
+
+use super::delta::{DeltaTable, State};
+use crate::door::{CatalogDoor, Warehouse};
+use crate::error::{Error, Kind};
+use crate::files::Eraser;
+use crate::place::{Place, key_in};
+use crate::table_files::{MANIFESTS_MAX, Site, fingerprint, if_readable, name_of, on_own_thread};
+use async_trait::async_trait;
+use lakeport_gateway::{CurrentFiles, SESSION_LIFE};
+use lakeport_iceberg::{
+    Entry, EntryStatus, FileError, Json, ListedManifest, ManifestFile, ManifestHead, ManifestList,
+    ManifestReader, ManifestWriter, Snapshot, TableMetadata, read_listed_manifests,
+};
+use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_object::{
+    BodyChecks, BucketHandle, ListObjects, ObjectInfo, ObjectMeta, Precondition, PutRequest,
+    body_of,
+};
+use lakeport_tables::At;
+use lakeport_types::ObjectKey;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The folder of the copies, in the table's location.
+const FOLDER: &str = ".lakeport-current";
+/// The name of a copied manifest list.
+const LIST: &str = "list.avro";
+/// Files of one snapshot, at 8 bytes each: a quarter of the cache.
+const FILES_MAX: usize = 2_000_000;
+const CACHE_BYTES: u64 = 64 * 1024 * 1024;
+/// Recent snapshots that older credentials open too: an engine may load the table again and keep its credentials.
+const RECENT_SNAPSHOTS: usize = 4;
+/// How long copies stay after those of a newer snapshot were written: the life of credentials, and a margin for clocks.
+const KEPT: Duration = SESSION_LIFE.saturating_add(Duration::from_hours(2));
+
+/// What recipients may read of one snapshot.
+pub(crate) struct Served {
+    /// The folder of its copies, and their names; none if no manifest has deleted entries.
+    folder: Place,
+    copies: Vec<String>,
+    /// Fingerprints of all keys, sorted.
+    files: Vec<u64>,
+}
+
+#[derive(Clone)]
+pub(crate) struct ByFiles;
+
+impl Weighter<String, Arc<Served>> for ByFiles {
+    fn weight(&self, _: &String, served: &Arc<Served>) -> u64 {
+        (1024 + 8 * served.files.len() + 40 * served.copies.len()) as u64
+    }
+}
+
+/// By the folder of the copies, which names the manifest list.
+pub(crate) type ServedCache = Cache<String, Arc<Served>, ByFiles>;
+
+pub(crate) fn new_cache() -> ServedCache {
+    // Few expected items give a single shard, which has room for the largest.
+    Cache::with_weighter(32, CACHE_BYTES, ByFiles)
+}
+
+fn site<'a>(door: &'a CatalogDoor, bucket: &'a BucketHandle, place: &'a Place) -> Site<'a> {
+    Site {
+        engine: &door.engine,
+        bucket,
+        place,
+        owner: &bucket.owner,
+    }
+}
+
+/// A list without counts does not say whether a manifest has deleted entries.
+fn needs_copy(listed: &ListedManifest) -> bool {
+    listed.counts.is_none_or(|counts| counts.files[2] != 0)
+}
+
+fn copy_name(index: usize) -> String {
+    format!("{index}.avro")
+}
+
+async fn manifests(site: Site<'_>, list: &str) -> Result<Vec<ListedManifest>, Error> {
+    let bytes = site.read_manifest(list).await?;
+    on_own_thread(list, move || read_listed_manifests(&*bytes, MANIFESTS_MAX)).await
+}
+
+/// The files that a manifest list leads to, as recipients get it.
+async fn served(door: &CatalogDoor, site: Site<'_>, list: &str) -> Result<Arc<Served>, Error> {
+    let folder = site
+        .place
+        .join(&format!("{FOLDER}/{:016x}", fingerprint(list.as_bytes())))?;
+    let key = folder.url();
+    let read = async move {
+        let turn = door.shown.acquire().await;
+        let _turn = turn.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
+        let bucket = site.place.bucket();
+        let (mut copies, mut files) = (Vec::new(), Vec::new());
+        for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
+            match needs_copy(&listed) {
+                true => copies.push(copy_name(index)),
+                false => files.extend(key_in(bucket, &listed.manifest.path).map(name_of)),
+            }
+            let bucket = bucket.to_owned();
+            let live = move |entry: &Entry<'_>| {
+                let key = key_in(&bucket, entry.file.path);
+                key.filter(|_| entry.status != EntryStatus::Deleted)
+                    .map(name_of)
+            };
+            files.extend(site.pick_entries(listed.manifest, live).await?);
+            if files.len() > FILES_MAX {
+                return Err(Error::new(
+                    Kind::Forbidden,
+                    format!(
+                        "Iceberg clients can't read a table of more than {FILES_MAX} files while its history is withheld. \
+                     Use Delta Sharing, with the endpoint in the same profile"
+                    ),
+                ));
+            }
+        }
+        match copies.is_empty() {
+            true => files.extend(key_in(bucket, list).map(name_of)),
+            false => copies.push(LIST.to_owned()),
+        }
+        files.extend(
+            copies
+                .iter()
+                .map(|name| name_of(&format!("{}/{name}", folder.key()))),
+        );
+        files.sort_unstable();
+        files.shrink_to_fit();
+        Ok(Arc::new(Served {
+            folder,
+            copies,
+            files,
+        }))
+    };
+    door.served.get_or_insert_async(&key, Box::pin(read)).await
+}
+
+/// The metadata of an Iceberg table for recipients of its current snapshot. `json` is what
+/// [`TableMetadata::for_readers`] left of it.
+pub(super) async fn metadata(
+    door: &CatalogDoor,
+    warehouse: &Warehouse,
+    table: &TableMetadata,
+    json: &str,
+) -> Result<String, Error> {
+    let mut json: Value = serde_json::from_str(json)
+        .map_err(|error| Error::new(Kind::Internal, error.to_string()))?;
+    if let Some(fields) = json.as_object_mut() {
+        // Engines merge earlier statistics into these files.
+        fields.retain(|name, _| !matches!(name.as_str(), "statistics" | "partition-statistics"));
+    }
+    let Some(snapshot) = table.current_snapshot() else {
+        return Ok(json.to_string());
+    };
+    let Some(list) = snapshot.manifest_list() else {
+        let message = "Iceberg clients can't read a snapshot without a manifest list while the table's history is withheld. \
+                       Use Delta Sharing, with the endpoint in the same profile";
+        return Err(Error::new(Kind::Forbidden, message));
+    };
+    let (bucket, place) = (
+        door.bucket(warehouse).await?,
+        Place::parse(table.location())?,
+    );
+    let site = site(door, &bucket, &place);
+    let served = match served(door, site, list).await {
+        Err(error) if error.kind == Kind::Forbidden => return Err(error),
+        // The credentials of a damaged snapshot open nothing.
+        read => if_readable(read)?,
+    };
+    if let Some(served) = served.filter(|served| !served.copies.is_empty()) {
+        if objects(site, &served.folder).await?.len() < served.copies.len() {
+            write_copies(site, table, (snapshot, list), &served.folder).await?;
+            if let Err(error) = delete_old_copies(site, door.now().0).await {
+                tracing::warn!(%error, "failed to delete old manifest copies of a shared table");
+            }
+        }
+        json["snapshots"][0]["manifest-list"] = format!("{}/{LIST}", served.folder.url()).into();
+    }
+    Ok(json.to_string())
+}
+
+/// Every node writes the same bytes, so several can do it at once.
+async fn write_copies(
+    site: Site<'_>,
+    table: &TableMetadata,
+    (snapshot, list): (&Snapshot, &str),
+    folder: &Place,
+) -> Result<(), Error> {
+    let mut sync = [0; 16];
+    sync.copy_from_slice(&blake3::hash(list.as_bytes()).as_bytes()[..16]);
+    let mut all = manifests(site, list).await?;
+    for (index, listed) in all.iter_mut().enumerate() {
+        if !needs_copy(listed) {
+            continue;
+        }
+        let place = folder.join(&copy_name(index))?;
+        let (manifest, path) = (listed.manifest.clone(), place.url());
+        let (bytes, head) = (
+            site.read_manifest(&manifest.path).await?,
+            Head::of(table, snapshot),
+        );
+        let copy = move || head.without_deleted(&bytes, &manifest, path, sync);
+        let (bytes, copied) = on_own_thread(&listed.manifest.path, copy).await?;
+        put(site, &place, bytes).await?;
+        *listed = copied;
+    }
+    let head = ManifestList {
+        format_version: table.format_version(),
+        snapshot_id: snapshot.id,
+        parent_id: snapshot.parent_id,
+        sequence_number: snapshot.sequence_number,
+    };
+    let bytes = on_own_thread(list, move || head.write(&all, sync)).await?;
+    put(site, &folder.join(LIST)?, bytes).await
+}
+
+/// What the header of a manifest needs of its table.
+struct Head {
+    format_version: u8,
+    snapshot_id: i64,
+    schema_id: i32,
+    schema: String,
+    /// The fields of each partition spec.
+    specs: BTreeMap<i32, String>,
+}
+
+impl Head {
+    fn of(table: &TableMetadata, snapshot: &Snapshot) -> Self {
+        let specs = table.partition_specs().iter().map(|spec| {
+            let fields = spec.json().get("fields");
+            (
+                spec.id(),
+                fields.map_or_else(|| "[]".to_owned(), Json::to_string),
+            )
+        });
+        Self {
+            format_version: table.format_version(),
+            snapshot_id: snapshot.id,
+            schema_id: table.current_schema().id(),
+            schema: Json::Object(table.current_schema().json().clone()).to_string(),
+            specs: specs.collect(),
+        }
+    }
+
+    fn without_deleted(
+        &self,
+        bytes: &[u8],
+        manifest: &ManifestFile,
+        path: String,
+        sync: [u8; 16],
+    ) -> Result<(Vec<u8>, ListedManifest), FileError> {
+        let mut reader = ManifestReader::open(bytes, manifest)?;
+        let spec_id = reader.spec_id();
+        let spec_fields = self.specs.get(&spec_id).ok_or_else(|| FileError::Invalid {
+            what: format!("the table has no partition spec {spec_id}"),
+        })?;
+        let head = ManifestHead {
+            format_version: self.format_version,
+            has_deletes: manifest.has_deletes,
+            schema: &self.schema,
+            schema_id: self.schema_id,
+            spec_fields,
+            spec_id,
+            partition_type: &reader.partition_type()?,
+            snapshot_id: manifest.added_snapshot_id.unwrap_or(self.snapshot_id),
+        };
+        let mut writer = ManifestWriter::new(&head, sync)?;
+        while let Some(entries) = reader.next_block()? {
+            for entry in entries {
+                let entry = entry?;
+                if entry.status != EntryStatus::Deleted {
+                    writer.keep(&entry);
+                }
+            }
+        }
+        let (bytes, mut listed) = writer.finish(path, manifest.sequence_number);
+        listed.manifest.first_row_id = manifest.first_row_id;
+        Ok((bytes, listed))
+    }
+}
+
+async fn put(site: Site<'_>, place: &Place, bytes: Vec<u8>) -> Result<(), Error> {
+    let request = PutRequest {
+        bucket: site.bucket,
+        key: ObjectKey::new(place.key()).map_err(|error| Error::invalid(error.to_string()))?,
+        meta: ObjectMeta {
+            owner: site.owner.to_owned(),
+            ..ObjectMeta::default()
+        },
+        size: Some(bytes.len() as u64),
+        precondition: Precondition::default(),
+        retry: None,
+        checks: BodyChecks::default(),
+    };
+    let written = site.engine.put(request, body_of(bytes)).await;
+    written
+        .map(drop)
+        .map_err(|error| Error::of_file(&error, &place.url()))
+}
+
+/// The objects in a folder, up to one more than a snapshot has manifests.
+async fn objects(site: Site<'_>, folder: &Place) -> Result<Vec<ObjectInfo>, Error> {
+    let mut request = ListObjects {
+        bucket: site.bucket,
+        prefix: format!("{}/", folder.key()),
+        delimiter: String::new(),
+        after: String::new(),
+        max_keys: 1_000,
+    };
+    let mut found = Vec::new();
+    loop {
+        let page = site.engine.list_objects(&request).await;
+        let page = page.map_err(|error| Error::of_file(&error, &folder.url()))?;
+        found.extend(page.objects);
+        match page.next_after {
+            Some(next) if found.len() <= MANIFESTS_MAX => request.after = next,
+            _ => return Ok(found),
+        }
+    }
+}
+
+/// Deletes the copies that newer ones replaced longer ago than any credentials live.
+async fn delete_old_copies(site: Site<'_>, now_ms: u64) -> Result<(), Error> {
+    let root = site.place.join(FOLDER)?;
+    let mut written = BTreeMap::<String, u64>::new();
+    for object in objects(site, &root).await? {
+        let folder = object.key.rsplit_once('/').map_or("", |(folder, _)| folder);
+        if folder.len() > root.key().len() {
+            let last_ms = written.entry(folder.to_owned()).or_default();
+            *last_ms = object.modified.0.max(*last_ms);
+        }
+    }
+    let is_old = |ms: &u64| Duration::from_millis(now_ms.saturating_sub(*ms)) > KEPT;
+    let replaced_before = written.values().copied().filter(is_old).max().unwrap_or(0);
+    let eraser = Eraser {
+        engine: site.engine,
+        bucket: site.bucket,
+        owner: site.owner,
+    };
+    for (folder, _) in written.iter().filter(|(_, ms)| **ms < replaced_before) {
+        let erased = eraser.folder(folder, 0..=u64::MAX).await;
+        erased.map_err(|error| Error::of_file(&error, &root.url()))?;
+    }
+    Ok(())
+}
+
+/// The manifest lists that credentials for the snapshot `pin` may read: its own, the current one, and a few between.
+fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
+    let log = table.snapshot_log();
+    let since = log.iter().rposition(|entry| entry.snapshot_id == pin);
+    let since = since.map_or(&[][..], |at| &log[at..]);
+    let recent = since.iter().rev().take(RECENT_SNAPSHOTS);
+    let ids = since
+        .first()
+        .into_iter()
+        .chain(recent)
+        .map(|entry| entry.snapshot_id);
+    let ids = ids.chain(table.current_snapshot_id());
+    ids.filter_map(|id| table.snapshot(id)?.manifest_list())
+        .collect()
+}
+
+async fn has_file(
+    door: &CatalogDoor,
+    site: Site<'_>,
+    list: &str,
+    key: &str,
+) -> Result<bool, Error> {
+    let served = if_readable(served(door, site, list).await)?;
+    Ok(served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()))
+}
+
+impl CatalogDoor {
+    async fn is_current(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        pin: u64,
+        key: &str,
+    ) -> Result<bool, Error> {
+        match &table.source {
+            TableSource::Uniform(source) => {
+                let Some((warehouse, row)) = view.shared_entry(source)? else {
+                    return Ok(false);
+                };
+                let warehouse = Warehouse::of(warehouse)?;
+                let loaded = self.table(&warehouse, &row).await?;
+                let (bucket, place) = (
+                    self.bucket(&warehouse).await?,
+                    Place::parse(loaded.metadata.location())?,
+                );
+                for list in lists_since(&loaded.metadata, pin.cast_signed()) {
+                    if has_file(self, site(self, &bucket, &place), list, key).await? {
+                        return Ok(true);
+                    }
+                }
+            }
+            TableSource::Delta { bucket, location } => {
+                let delta = DeltaTable {
+                    bucket: bucket.clone(),
+                    location: location.clone(),
+                };
+                let (bucket, place) = (delta.handle(self).await?, delta.place()?);
+                let site = site(self, &bucket, &place);
+                let has = |at| State::written_list(self, &delta, at, table.start_version);
+                if let Some(list) = if_readable(has(At::Version(pin)).await)?.flatten()
+                    && has_file(self, site, &list, key).await?
+                {
+                    return Ok(true);
+                }
+                let latest = State::of(self, &delta, table.start_version)
+                    .await?
+                    .version();
+                for version in (pin.saturating_add(1)..=latest)
+                    .rev()
+                    .take(RECENT_SNAPSHOTS)
+                {
+                    if let Some(list) = if_readable(has(At::Version(version)).await)?.flatten()
+                        && has_file(self, site, &list, key).await?
+                    {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+#[async_trait]
+impl CurrentFiles for CatalogDoor {
+    async fn contains(
+        &self,
+        view: &ControlView,
+        table: &SharedTable,
+        pin: u64,
+        key: &str,
+    ) -> Option<bool> {
+        let found = if_readable(Box::pin(self.is_current(view, table, pin, key)).await);
+        found.ok().map(|found| found == Some(true))
+    }
+}
