@@ -9,6 +9,7 @@
 //! hashes, and never logged.
 
 mod access_keys;
+mod apply;
 mod authority;
 mod backups;
 mod cluster;
@@ -45,3 +46,4 @@ pub use lakeport_admin_api::ErrorBody;
 pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,
 };
+pub use shares::discovery::ShareDiscovery;

@@ -6,6 +6,7 @@ use crate::cluster::{self, DriveSpace, GroupBoard};
 use crate::error::AdminError;
 use crate::jobs::JobBoard;
 use crate::routes::Routes;
+use crate::shares::discovery::ShareDiscovery;
 use crate::{
     access_keys, drives, identity_providers, info, jobs, nodes, policies, settings, shares,
     signing_key, tokens, upkeep, users,
@@ -61,6 +62,8 @@ pub struct AdminSettings {
     pub gateway: Arc<Gateway>,
     /// Reads tables before they are shared.
     pub tables: Arc<TableReader>,
+    /// Finds the tables of shared namespaces and prefixes.
+    pub discovery: Arc<ShareDiscovery>,
     /// What health routes say.
     pub health: Arc<dyn Health>,
     /// Looks after the drives.
@@ -90,6 +93,7 @@ pub struct AdminSettings {
 pub struct Admin {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) tables: Arc<TableReader>,
+    pub(crate) discovery: Arc<ShareDiscovery>,
     pub(crate) health: Arc<dyn Health>,
     pub(crate) upkeep: Upkeep,
     pub(crate) jobs: Arc<dyn JobBoard>,
@@ -122,6 +126,7 @@ impl Admin {
 pub fn router(settings: AdminSettings) -> Router {
     let routes = Routes::new(Arc::clone(&settings.gateway))
         .with(access_keys::routes)
+        .with(crate::apply::routes)
         .with(authority::routes)
         .with(backups::routes)
         .with(cluster::routes)
@@ -141,6 +146,7 @@ pub fn router(settings: AdminSettings) -> Router {
     let admin = Admin {
         gateway: settings.gateway,
         tables: settings.tables,
+        discovery: settings.discovery,
         health: settings.health,
         upkeep: settings.upkeep,
         jobs: settings.jobs,

@@ -95,10 +95,7 @@ pub(crate) async fn may_read_source(
     let refuse = |denied| forbidden(denied, &why, remedy);
     // A table of the namespace can have files anywhere in the warehouse.
     let (tables, files) = (
-        Resource::Table {
-            warehouse: source.bucket.clone(),
-            uuid: Uuid::nil(),
-        },
+        Resource::Tables(source.bucket.clone()),
         Resource::folder(&source.bucket, ""),
     );
     let context = Context {

@@ -30,7 +30,7 @@ Append :readable to share an Iceberg table without the columns whose types recip
   lakeport table share update here/analytics-share --add \"HR:sales:delta:analytics:sales/\"
   lakeport table share info here/analytics-share
   lakeport table share token create here/analytics-share --expires 90d")]
-pub(crate) struct ShareArgs {
+pub struct ShareArgs {
     #[command(subcommand)]
     verb: Verb,
 }
@@ -139,7 +139,8 @@ struct NameArgs {
     words: Vec<String>,
 }
 
-pub(crate) async fn run(args: ShareArgs, context: &Context) -> Result<(), ClientError> {
+/// Runs a `lakeport share` command.
+pub async fn run(args: ShareArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::Create(args) => create(*args, context).await,
         Verb::Update(args) => update(*args, context).await,

@@ -65,8 +65,12 @@ enum Command {
     Alias(client::alias::AliasArgs),
     /// Manage tables and shares
     Table(client::table::TableArgs),
+    /// Share tables through Delta Sharing; short for `table share`
+    Share(client::share::ShareArgs),
     /// Manage recipients of shares: their grants, tokens and address ranges
     Recipient(client::recipient::RecipientArgs),
+    /// Make shares and recipients match a YAML file, or export them as one
+    Apply(client::apply::ApplyArgs),
     /// Administer the cluster, users, keys, policies, settings and drives
     Admin(client::admin::AdminArgs),
     /// Print a shell completion script
@@ -107,6 +111,8 @@ pub(crate) fn run() -> ExitCode {
         Command::Recipient(args) => {
             client::run(out, Box::pin(client::recipient::run(args, &context)))
         }
+        Command::Apply(args) => client::run(out, Box::pin(client::apply::run(args, &context))),
+        Command::Share(args) => client::run(out, Box::pin(client::share::run(args, &context))),
         Command::Admin(args) => client::run(
             out,
             Box::pin(client::admin::run(args, &context, &server::LocalRestorer)),

@@ -46,6 +46,7 @@ pub(crate) struct Service {
     maintenance: Maintenance,
     backups: Backups,
     key_rotation: Arc<KeyRotation>,
+    share_discovery: BoxFuture<'static, ()>,
     upload_expiry: BoxFuture<'static, ()>,
     rewrite_cache: BoxFuture<'static, ()>,
     doors: Doors,
@@ -116,6 +117,7 @@ impl Service {
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
+        let (discovery, share_discovery) = share_discovery(&gateway, &tables, &engine, &duties);
         let cluster = (links.as_deref(), &store.node);
         let (maintenance, catalog) =
             super::doors::catalog(&gateway, &engine, &tables, duties, cluster, &budgets);
@@ -132,6 +134,7 @@ impl Service {
             gateway: Arc::clone(&gateway),
             tables,
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
+            discovery,
             upkeep: upkeep.clone(),
             jobs: jobs(links.as_deref(), &store, &upkeep),
             drives: replacer,
@@ -168,6 +171,7 @@ impl Service {
             maintenance,
             backups,
             key_rotation,
+            share_discovery,
             upload_expiry,
             rewrite_cache,
             doors,
@@ -215,6 +219,7 @@ impl Service {
             .await?;
         background.spawn(self.maintenance.run());
         background.spawn(self.key_rotation.run());
+        background.spawn(self.share_discovery);
         background.spawn(self.backups.run());
         background.spawn(sweep_after_restore(&self.store));
         background.spawn(self.upload_expiry);
@@ -393,6 +398,23 @@ fn upkeep(setup: &Setup<'_>, store: &Store, engine: &Engine, duties: Arc<dyn Dut
         duties,
     )
     .in_life(store.node.incarnation())
+}
+
+/// Finds the tables of shared namespaces and prefixes, on request and in the task that is returned.
+fn share_discovery(
+    gateway: &Arc<Gateway>,
+    tables: &Arc<lakeport_tables::TableReader>,
+    engine: &Engine,
+    duties: &Arc<dyn Duties>,
+) -> (Arc<lakeport_admin::ShareDiscovery>, BoxFuture<'static, ()>) {
+    let discovery = lakeport_admin::ShareDiscovery::new(
+        Arc::clone(gateway),
+        Arc::clone(tables),
+        engine.clone(),
+    );
+    let duties = Arc::clone(duties);
+    let task = Arc::clone(&discovery).run(move || duties.tends_cluster());
+    (discovery, Box::pin(task))
 }
 
 fn upload_expiry(engine: &Engine, duties: &Arc<dyn Duties>) -> BoxFuture<'static, ()> {

@@ -5,6 +5,7 @@ use super::source::{self, name_in};
 use crate::error::AdminError;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
 use lakeport_metadata::control::{SchemaSource, fold_name};
+use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use lakeport_types::ErrorClass;
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         edit.describe(description)?;
     }
     let exclusions = remove(edit, &change.remove)?;
-    let default_history = true;
+    let default_history = SHARING_DEFAULT_HISTORY.try_get(view)?;
     for added in &change.add {
         let (schema, table) = (added.schema.as_str(), &added.table);
         let options = alterations.of_table(schema, &table.name).or(&table.options);

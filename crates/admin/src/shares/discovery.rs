@@ -21,6 +21,7 @@ use lakeport_proto::control::{
     EntryKind, NewTable, Reason, SetSchemaSource, SkippedTable, TableName, UpdateShare, command,
     outcome,
 };
+use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
 use lakeport_tables::TableReader;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 use prost::Message;
@@ -32,6 +33,8 @@ use uuid::Uuid;
 
 /// How often due sources are looked for, and a namespace is compared with its schema.
 const TICK: Duration = Duration::from_secs(1);
+/// How often a namespace is compared while the catalog does not change, for tables that could not be read before.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// A source rests this many times as long as its last round took, so a large one takes a twentieth of a thread.
 const REST_FACTOR: u32 = 20;
 /// Longest rest, however slow that round was.
@@ -52,7 +55,7 @@ const REASON_CHARS_MAX: usize = 400;
 pub struct ShareDiscovery {
     gateway: Arc<Gateway>,
     tables: Arc<TableReader>,
-    engine: Option<Engine>,
+    engine: Engine,
 }
 
 /// Tables of a source by name, or why they can't be shared.
@@ -62,15 +65,13 @@ type Candidates = BTreeMap<String, Result<TableSource, String>>;
 struct Watched {
     due: Instant,
     is_delta: bool,
+    /// The revisions of the catalog and the shares at its last round that succeeded.
+    revisions: Option<(u64, u64)>,
 }
 
 impl ShareDiscovery {
     /// It does nothing until it is run or asked.
-    pub fn new(
-        gateway: Arc<Gateway>,
-        tables: Arc<TableReader>,
-        engine: Option<Engine>,
-    ) -> Arc<Self> {
+    pub fn new(gateway: Arc<Gateway>, tables: Arc<TableReader>, engine: Engine) -> Arc<Self> {
         Arc::new(Self {
             gateway,
             tables,
@@ -97,26 +98,33 @@ impl ShareDiscovery {
                     }
                 }
             }
-            let prefix_interval = Duration::from_secs(5);
+            let prefix_interval = SHARING_DISCOVERY_INTERVAL.get(&view);
+            let revisions = Some((view.catalog_revision(), revision));
             drop(view);
             for ((share, schema), source) in &mut watched {
                 let began = Instant::now();
-                if source.due > began {
+                let is_idle = !source.is_delta && source.revisions == revisions;
+                if began < source.due || (is_idle && began < source.due + IDLE_INTERVAL) {
                     continue;
                 }
-                let is_done = self.round(*share, schema).await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, %share, schema, "failed to discover the tables of a shared schema");
-                    true
-                });
-                if is_done {
-                    let interval = if source.is_delta {
-                        prefix_interval
+                source.revisions = match self.round(*share, schema).await {
+                    Ok(true) => revisions,
+                    Ok(false) => {
+                        source.revisions = None;
+                        continue;
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, %share, schema, "failed to discover the tables of a shared schema");
+                        None
+                    }
+                };
+                let rest = (began.elapsed() * REST_FACTOR).min(REST_MAX);
+                source.due = began
+                    + if source.is_delta {
+                        rest.max(prefix_interval)
                     } else {
-                        Duration::ZERO
+                        rest
                     };
-                    source.due =
-                        began + interval.max((began.elapsed() * REST_FACTOR).min(REST_MAX));
-                }
             }
         }
     }
@@ -359,8 +367,6 @@ impl ShareDiscovery {
             max_keys,
         };
         self.engine
-            .as_ref()
-            .ok_or_else(|| AdminError::invalid("prefixes are not supported yet"))?
             .list_objects(&request)
             .await
             .map_err(|error| unlisted(&error))
@@ -369,8 +375,6 @@ impl ShareDiscovery {
     async fn bucket(&self, name: &str) -> Result<BucketHandle, AdminError> {
         let name = BucketName::new(name).map_err(|error| AdminError::invalid(error.to_string()))?;
         self.engine
-            .as_ref()
-            .ok_or_else(|| AdminError::invalid("prefixes are not supported yet"))?
             .bucket(&name)
             .await
             .map_err(|error| unlisted(&error))
@@ -400,6 +404,18 @@ impl Round<'_> {
         tables.sort_by_key(|table| table.discovered);
         for table in tables {
             let name = name_in(view, self.source, &table.source)?;
+            if let TableSource::Uniform(dropped) = &table.source
+                && !table.discovered
+                && (&dropped.warehouse, &dropped.namespace)
+                    == (&self.source.bucket, &self.source.namespace)
+                && view.shared_entry(dropped)?.is_none()
+                && let Some(successor) = candidates.get_mut(&dropped.table)
+            {
+                *successor = Err(format!(
+                    "it replaces the dropped table that was shared by name as '{}': remove that from the share first",
+                    table.name
+                ));
+            }
             let name = name.filter(|name| !table.discovered || *name == table.name);
             let is_there = name
                 .is_some_and(|name| candidates.remove(&name).is_some_and(|found| found.is_ok()));
@@ -479,6 +495,7 @@ fn sources(
                 Watched {
                     due,
                     is_delta: is_delta(&source),
+                    revisions: None,
                 },
             );
         }

@@ -367,13 +367,7 @@ impl<'a> Edit<'a> {
                 &terms.options,
             )
             .await?;
-            super::discovery::ShareDiscovery::new(
-                self.admin.gateway.clone(),
-                self.admin.tables.clone(),
-                None,
-            )
-            .check_prefix(&new)
-            .await?;
+            self.admin.discovery.check_prefix(&new).await?;
         }
         self.remove_discovered(schema)?;
         self.expose(format!("{schema}.*"), &terms);

@@ -21,6 +21,7 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Share, fold_name};
 use lakeport_proto::control::{RemoveShare, command, outcome};
+use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -47,10 +48,13 @@ async fn create(
     caller: Caller,
     body: Body<ShareView>,
 ) -> Result<(StatusCode, Json<ShareView>), AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller.authorize(&Resource::SomeShare).await?;
     let asked = body.parse()?;
+    caller
+        .authorize(&Resource::NamedShare(asked.name.clone()))
+        .await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let default_history = true;
+    let default_history = SHARING_DEFAULT_HISTORY.try_get(&view)?;
     let mut edit = Edit::create(&admin, &caller, &view, &asked.name)?;
     edit.describe(&asked.description)?;
     let mut with_source = BTreeSet::new();
@@ -92,11 +96,13 @@ async fn create(
 }
 
 async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareList>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller.authorize(&Resource::SomeShare).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut shares = Vec::new();
     for share in view.shares(None, usize::MAX)? {
-        shares.push(share_view(&view, &share)?);
+        if caller.allows(&Resource::NamedShare(share.name.clone())) {
+            shares.push(share_view(&view, &share)?);
+        }
     }
     Ok(Json(ShareList { shares }))
 }
@@ -106,7 +112,9 @@ async fn get(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<ShareView>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
     let mut shown = share_view(&view, &share)?;
@@ -120,7 +128,9 @@ async fn update(
     Path(name): Path<String>,
     body: Body<ShareChange>,
 ) -> Result<Json<ShareView>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     let change = body.parse()?;
     let mut attempts = 1;
     loop {
@@ -158,7 +168,9 @@ async fn sync(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<ShareView>, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
     let mut report = Report::default();
@@ -177,7 +189,9 @@ async fn remove(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
-    caller.authorize(&Resource::Server).await?;
+    caller
+        .authorize(&Resource::NamedShare(name.clone()))
+        .await?;
     admin.remove_share(&admin.share(&name).await?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -220,12 +234,7 @@ impl Admin {
     /// Brings a schema in step with its source. Returns a note if that is not finished.
     async fn discover(&self, share: Uuid, schema: &str) -> Result<Option<String>, AdminError> {
         let began = Instant::now();
-        while !Box::pin(
-            discovery::ShareDiscovery::new(self.gateway.clone(), self.tables.clone(), None)
-                .round(share, schema),
-        )
-        .await?
-        {
+        while !Box::pin(self.discovery.round(share, schema)).await? {
             if began.elapsed() > DISCOVERING_MAX {
                 return Ok(Some(format!(
                     "{schema}.*: more tables are being added in the background"

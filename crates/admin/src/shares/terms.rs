@@ -61,6 +61,7 @@ impl Terms {
         let options = &mut new.options;
         new.history = change.history.unwrap_or(self.history);
         if let Some(start) = change.start_version {
+            options.start_was_current = start == StartVersion::Current;
             if let StartVersion::Number(number) = start {
                 new.start_version = number;
             }

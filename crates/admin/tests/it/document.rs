@@ -264,6 +264,7 @@ async fn bodies_are_as_the_document_says() {
     let requests =
         requests.map(|(method, route, path, body)| (method, route, path.to_owned(), body));
     for (method, route, path, body) in requests
+        .chain(crate::shares::requests())
         .chain(membership())
         .chain(crate::backups::requests())
         .chain(crate::recipients::requests(&world, &issuer).await)

@@ -165,3 +165,20 @@ async fn a_profile_leads_where_its_maker_has_come_to() {
         )
     );
 }
+
+/// Method, route, path and body of requests for the share `sales`, which exists.
+pub(crate) fn requests() -> Vec<(&'static str, &'static str, String, serde_json::Value)> {
+    let options = json!({"history": true, "startVersion": "current", "maintenance": "6h"});
+    let table = json!({"name": "t", "delta": "s3://lake/orders", "options": options});
+    let share = json!({"name": "applied", "schemas": [{"name": "s", "tables": [table]}]});
+    let apply = json!({"config": {"shares": [share]}, "dryRun": true, "prune": true});
+    let requests = [
+        ("POST", "/shares/{share}/sync", json!(null)),
+        ("POST", "/sharing/apply", apply),
+        ("GET", "/sharing/config", json!(null)),
+    ];
+    let with_path = |(method, route, body): (_, &'static str, _)| {
+        (method, route, route.replace("{share}", "sales"), body)
+    };
+    requests.into_iter().map(with_path).collect()
+}

@@ -170,15 +170,21 @@ impl World {
         let handle = tokio::runtime::Handle::current();
         let upkeep = Upkeep::new(
             pace,
-            engine,
+            engine.clone(),
             metadata.clone(),
             Arc::clone(&clock),
             Arc::new(lakeport_heal::Everything),
         );
         let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
+        let tables = TableReader::new(Arc::new(orders()), threads, handle).unwrap();
         let router = router(AdminSettings {
+            discovery: lakeport_admin::ShareDiscovery::new(
+                Arc::clone(&gateway),
+                Arc::clone(&tables),
+                engine,
+            ),
             gateway,
-            tables: TableReader::new(Arc::new(orders()), threads, handle).unwrap(),
+            tables,
             health: Arc::new(Well),
             upkeep: upkeep.clone(),
             jobs: Arc::new(upkeep),

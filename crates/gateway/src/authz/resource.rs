@@ -57,6 +57,9 @@ pub enum Resource {
         /// The table's id, which it keeps when it is renamed.
         uuid: Uuid,
     },
+    /// Every table that the context's namespace of a warehouse has or may get, whatever its name. It is allowed only if all
+    /// of them are, and a Deny that may apply to one of them wins.
+    Tables(String),
     /// A view; as for tables.
     View {
         /// Warehouse, by name.
@@ -93,6 +96,17 @@ impl Resource {
             }
             Self::SomeShare => evaluate_some(policies, action.as_str(), SHARE_ARN, context),
             Self::SomeRecipient => evaluate_some(policies, action.as_str(), RECIPIENT_ARN, context),
+            Self::Tables(_) => {
+                let mut context = context.clone();
+                context.set_unknown("s3tables:tableName");
+                let arn = self.arn();
+                evaluate_prefix(
+                    policies,
+                    action.as_str(),
+                    arn.trim_end_matches('*'),
+                    &context,
+                )
+            }
             _ => evaluate(policies, action.as_str(), &self.arn(), context),
         }
     }
@@ -114,6 +128,7 @@ impl Resource {
             Self::Table { warehouse, uuid } => {
                 format!("arn:aws:s3tables:::bucket/{warehouse}/table/{uuid}")
             }
+            Self::Tables(warehouse) => format!("arn:aws:s3tables:::bucket/{warehouse}/table/*"),
             Self::View { warehouse, uuid } => {
                 format!("arn:aws:s3tables:::bucket/{warehouse}/view/{uuid}")
             }
@@ -138,6 +153,7 @@ impl Resource {
             | Self::NamedShare(_)
             | Self::NamedRecipient(_) => self.arn(),
             Self::Warehouse(warehouse)
+            | Self::Tables(warehouse)
             | Self::Table { warehouse, .. }
             | Self::View { warehouse, .. } => {
                 let warehouse = format!("arn:aws:s3tables:::bucket/{warehouse}");

@@ -26,6 +26,7 @@ mod once;
 mod recipients;
 mod sealing;
 mod secrets;
+mod share_options;
 mod shares;
 mod table_locations;
 mod table_versions;

@@ -1,0 +1,260 @@
+//! Compares recipients with their configuration, and exports them.
+
+use super::{Names, Plan};
+use crate::error::AdminError;
+use crate::recipients::access::{authorize_shares, granted_shares, require_level};
+use crate::recipients::{Edit, checked_spec};
+use crate::router::Admin;
+use crate::share_access::may_read_share;
+use lakeport_admin_api::{RecipientChange, RecipientSpec};
+use lakeport_gateway::{Caller, Resource};
+use lakeport_iam::Action;
+use lakeport_metadata::control::limits::{DESCRIPTION_BYTES_MAX, GRANTS_PER_RECIPIENT_MAX};
+use lakeport_metadata::control::{ControlView, Recipient, fold_name};
+use serde_json::json;
+
+/// One change of a recipient.
+pub(super) enum Step {
+    Create(RecipientSpec),
+    Change(String, RecipientChange),
+    Grant(String, Vec<String>),
+    Revoke(String, Vec<String>),
+    Remove(String),
+}
+
+impl Step {
+    pub(super) async fn run(self, admin: &Admin, caller: &Caller) -> Result<(), AdminError> {
+        let (name, edit) = match &self {
+            Self::Create(spec) => return admin.create_recipient(caller, spec.clone()).await,
+            Self::Change(name, change) => (name, Edit::Change(change)),
+            Self::Grant(name, shares) => (name, Edit::Grant(shares)),
+            Self::Revoke(name, shares) => (name, Edit::Revoke(shares)),
+            Self::Remove(name) => (name, Edit::Remove),
+        };
+        admin.edit_recipient(caller, name, &edit).await
+    }
+}
+
+/// `None` if the caller may not list recipients.
+pub(super) fn export(
+    admin: &Admin,
+    caller: &Caller,
+    view: &ControlView,
+) -> Result<Option<Vec<RecipientSpec>>, AdminError> {
+    if !may_list(admin, caller, &Resource::SomeRecipient) {
+        return Ok(None);
+    }
+    let recipients = visible(admin, caller, view)?.into_iter();
+    recipients
+        .map(|recipient| spec_of(admin, caller, view, recipient))
+        .collect::<Result<_, _>>()
+        .map(Some)
+}
+
+fn may_list(admin: &Admin, caller: &Caller, resource: &Resource) -> bool {
+    let action = Action::DeltaSharingListRecipients;
+    admin
+        .gateway
+        .allows(&caller.principal, action, resource, &caller.context())
+}
+
+fn visible(
+    admin: &Admin,
+    caller: &Caller,
+    view: &ControlView,
+) -> Result<Vec<Recipient>, AdminError> {
+    let mut recipients = view.recipients(None, usize::MAX)?;
+    recipients.retain(|one| {
+        may_list(
+            admin,
+            caller,
+            &Resource::NamedRecipient(one.name.clone().unwrap_or_default()),
+        )
+    });
+    Ok(recipients)
+}
+
+/// It has only the shares that the caller may see, so the other grants are never revoked.
+fn spec_of(
+    admin: &Admin,
+    caller: &Caller,
+    view: &ControlView,
+    recipient: Recipient,
+) -> Result<RecipientSpec, AdminError> {
+    let shown = admin.recipient_view(caller, view, recipient)?;
+    Ok(RecipientSpec {
+        name: shown.name,
+        description: shown.description,
+        shares: shown.shares,
+        allowed_addresses: shown.allowed_addresses,
+        endpoint: shown.endpoint,
+        suspended: shown.suspended,
+        limits: shown.limits,
+    })
+}
+
+/// The names of `a` that `b` does not have.
+fn missing(a: &[String], b: &[String]) -> Vec<String> {
+    let b: Vec<String> = b.iter().map(|name| fold_name(name)).collect();
+    a.iter()
+        .filter(|name| !b.contains(&fold_name(name)))
+        .cloned()
+        .collect()
+}
+
+impl Plan<'_> {
+    /// `shares` are those of the configuration.
+    pub(super) async fn recipients(
+        &mut self,
+        wanted: &[RecipientSpec],
+        shares: &Names,
+        prune: bool,
+    ) -> Result<(), AdminError> {
+        let mut names = Names::default();
+        for (i, spec) in wanted.iter().enumerate() {
+            let path = format!("recipients[{i}]");
+            names.add("recipient", &spec.name, &path)?;
+            self.check_grants(spec, shares, &path)?;
+            self.recipient(spec)
+                .await
+                .map_err(|error| error.about(&path))?;
+        }
+        let mut unlisted = visible(self.admin, self.caller, self.view)?;
+        unlisted.retain(|one| !names.has(one.name.as_deref().unwrap_or_default()));
+        if !prune {
+            self.note_unlisted("recipients", unlisted.len());
+            return Ok(());
+        }
+        for recipient in unlisted {
+            self.authorize_on(Action::DeltaSharingDeleteRecipient, &recipient)
+                .await?;
+            let name = recipient.name.unwrap_or_default();
+            self.diff.remove("recipient", &name);
+            self.before.push(Step::Remove(name));
+        }
+        Ok(())
+    }
+
+    /// Each granted share must exist once the configuration is applied.
+    fn check_grants(
+        &self,
+        spec: &RecipientSpec,
+        shares: &Names,
+        path: &str,
+    ) -> Result<(), AdminError> {
+        if spec.shares.len() > GRANTS_PER_RECIPIENT_MAX as usize
+            || spec.description.len() > DESCRIPTION_BYTES_MAX
+        {
+            let message = format!(
+                "a recipient can have at most {GRANTS_PER_RECIPIENT_MAX} shares, and a description of {DESCRIPTION_BYTES_MAX} bytes"
+            );
+            return Err(AdminError::invalid(message).about(path));
+        }
+        let mut granted = Names::default();
+        for (i, name) in spec.shares.iter().enumerate() {
+            let path = format!("{path}.shares[{i}]");
+            granted.add("share", name, &path)?;
+            let share = self.view.share(name)?;
+            let stays =
+                share.is_some_and(|share| self.pruned.iter().all(|pruned| pruned.id != share.id));
+            if !shares.has(name)
+                && !(stays && self.caller.allows(&Resource::NamedShare(name.clone())))
+            {
+                let error = AdminError::no_such("NoSuchShare", "share", name).about(&path);
+                return Err(error.with_remedy("list it under `shares`, or correct its name"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn recipient(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
+        let new = checked_spec(wanted.clone())?;
+        let (name, resource) = (new.name.clone(), Resource::NamedRecipient(new.name.clone()));
+        self.authorize(Action::DeltaSharingListRecipients, resource.clone())
+            .await?;
+        require_level(self.view)?;
+        let settings = |spec: &RecipientSpec| RecipientSpec {
+            name: String::new(),
+            shares: Vec::new(),
+            ..spec.clone()
+        };
+        let Some(existing) = self.view.recipient_by_name(&name)? else {
+            self.authorize(Action::DeltaSharingCreateRecipient, resource)
+                .await?;
+            self.diff.create("recipient", &name, &settings(&new));
+            self.grants(&name, &new.shares).await?;
+            self.after.push(Step::Create(new));
+            return Ok(());
+        };
+        let old = spec_of(self.admin, self.caller, self.view, existing.clone())?;
+        let revoked = missing(&old.shares, &new.shares);
+        for share in &revoked {
+            self.authorize(
+                Action::DeltaSharingRevokeShare,
+                Resource::NamedShare(share.clone()),
+            )
+            .await?;
+            self.diff.remove("grant", &format!("{share} to {name}"));
+        }
+        if !revoked.is_empty() {
+            self.before.push(Step::Revoke(name.clone(), revoked));
+        }
+        if settings(&old) != settings(&new) {
+            self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing)
+                .await?;
+            self.diff
+                .update("recipient", &name, &settings(&old), &settings(&new));
+            let change = RecipientChange {
+                description: Some(new.description),
+                allowed_addresses: Some(new.allowed_addresses),
+                endpoint: Some(new.endpoint.unwrap_or_default()),
+                suspended: Some(new.suspended),
+                limits: Some(new.limits),
+                based_on: None,
+            };
+            let steps = if old.suspended {
+                &mut self.after
+            } else {
+                &mut self.before
+            };
+            steps.push(Step::Change(name.clone(), change));
+        }
+        let granted = missing(&new.shares, &old.shares);
+        if !granted.is_empty() {
+            self.grants(&name, &granted).await?;
+            self.after.push(Step::Grant(name, granted));
+        }
+        Ok(())
+    }
+
+    async fn grants(&mut self, recipient: &str, shares: &[String]) -> Result<(), AdminError> {
+        let action = Action::DeltaSharingGrantShare;
+        for name in shares {
+            self.authorize(action, Resource::NamedRecipient(recipient.to_owned()))
+                .await?;
+            self.authorize(action, Resource::NamedShare(name.clone()))
+                .await?;
+            if let Some(share) = self.view.share(name)? {
+                may_read_share(self.caller, self.view, &share).await?;
+            }
+            self.diff
+                .create("grant", &format!("{name} to {recipient}"), &json!({}));
+        }
+        Ok(())
+    }
+
+    /// Checks a permission on a recipient and on each of its shares.
+    async fn authorize_on(&self, action: Action, recipient: &Recipient) -> Result<(), AdminError> {
+        self.authorize(
+            action,
+            Resource::NamedRecipient(recipient.name.clone().unwrap_or_default()),
+        )
+        .await?;
+        authorize_shares(
+            self.caller,
+            action,
+            &granted_shares(self.view, recipient.id)?,
+        )
+        .await
+    }
+}

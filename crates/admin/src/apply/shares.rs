@@ -1,0 +1,408 @@
+//! Compares a share with its configuration, and exports it.
+
+use super::Names;
+use super::diff::Diff;
+use crate::error::AdminError;
+use crate::shares::edit::Edit;
+use crate::shares::source;
+use crate::shares::terms::{Terms, folder_url, parse_folder};
+use crate::shares::view::table_view;
+use lakeport_admin_api::{
+    IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
+    TableOptionsView, TableRef, TableView, VolumeConfig,
+};
+use lakeport_metadata::control::limits::{
+    SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
+};
+use lakeport_metadata::control::{SchemaSource, Share, SharedTable, fold_name};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+pub(super) fn export(share: ShareView) -> ShareConfig {
+    let schemas = share.schemas.into_iter().map(|schema| {
+        let tables = schema.tables.iter().filter(|table| !table.discovered);
+        let volumes = schema.volumes.into_iter().map(|volume| VolumeConfig {
+            location: folder_url(&volume.bucket, &volume.location),
+            name: volume.name,
+        });
+        SchemaConfig {
+            name: schema.name,
+            description: schema.description,
+            source: schema.source,
+            tables: tables.map(table_config).collect(),
+            volumes: volumes.collect(),
+        }
+    });
+    ShareConfig {
+        name: share.name,
+        description: share.description,
+        schemas: schemas.collect(),
+    }
+}
+
+fn table_config(table: &TableView) -> TableConfig {
+    let mut config = TableConfig {
+        name: table.name.clone(),
+        options: table.options.clone(),
+        ..TableConfig::default()
+    };
+    match table.source.clone() {
+        TableRef::Delta { bucket, location } => config.delta = Some(folder_url(&bucket, &location)),
+        TableRef::Uniform {
+            warehouse,
+            namespace,
+            table,
+            leave_out_columns,
+        } => {
+            config.iceberg = Some(IcebergTableRef {
+                warehouse,
+                namespace,
+                table,
+                leave_out_columns,
+            });
+        }
+        TableRef::Other(_) => {}
+    }
+    config
+}
+
+fn table_ref(table: &TableConfig) -> Result<TableRef, AdminError> {
+    match (&table.delta, table.iceberg.clone()) {
+        (Some(url), None) => {
+            let (bucket, location) = parse_folder(url)?;
+            Ok(TableRef::Delta {
+                bucket: bucket.to_owned(),
+                location: location.to_owned(),
+            })
+        }
+        (
+            None,
+            Some(IcebergTableRef {
+                warehouse,
+                namespace,
+                table,
+                leave_out_columns,
+            }),
+        ) => Ok(TableRef::Uniform {
+            warehouse,
+            namespace,
+            table,
+            leave_out_columns,
+        }),
+        _ => Err(AdminError::invalid(
+            "a table needs exactly one of `delta` and `iceberg`",
+        )),
+    }
+}
+
+/// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
+fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError> {
+    for (name, is_empty) in [
+        (
+            "columns",
+            options.columns.as_ref().is_some_and(Vec::is_empty),
+        ),
+        ("rowFilter", options.row_filter.as_deref() == Some("")),
+        (
+            "partitionFilter",
+            options.partition_filter.as_deref() == Some(""),
+        ),
+    ] {
+        if is_empty {
+            let error = AdminError::invalid(format!("`{name}` is empty"));
+            return Err(error.with_remedy("give it a value, or omit it to share everything"));
+        }
+    }
+    Ok(())
+}
+
+/// Adds the steps that make a share match its configuration, which is at `path`.
+pub(super) async fn plan(
+    edit: &mut Edit<'_>,
+    diff: &mut Diff,
+    (existing, wanted): (Option<&Share>, &ShareConfig),
+    path: &str,
+) -> Result<(), AdminError> {
+    check_sizes(wanted).map_err(|error| error.about(path))?;
+    let description = json!({ "description": wanted.description });
+    match existing {
+        None => diff.create("share", &wanted.name, &description),
+        Some(share) if share.description != wanted.description => {
+            diff.update(
+                "share",
+                &wanted.name,
+                &json!({ "description": share.description }),
+                &description,
+            );
+        }
+        Some(_) => {}
+    }
+    edit.describe(&wanted.description)
+        .map_err(|error| error.about(path))?;
+    let mut names = Names::default();
+    for (i, schema) in wanted.schemas.iter().enumerate() {
+        let path = format!("{path}.schemas[{i}]");
+        names.add("schema", &schema.name, &path)?;
+        let mut plan = SchemaPlan {
+            edit: &mut *edit,
+            diff: &mut *diff,
+            name: format!("{}.{}", wanted.name, schema.name),
+            wanted: schema,
+        };
+        plan.all(&path).await?;
+    }
+    let view = edit.view;
+    for schema in view.schemas(edit.id, None, usize::MAX)? {
+        if !names.has(&schema.name) {
+            let name = format!("{}.{}", wanted.name, schema.name);
+            for table in view.tables_of_schema(edit.id, &schema.name, None, usize::MAX)? {
+                diff.remove("table", &format!("{name}.{}", table.name));
+            }
+            for volume in view.volumes_of_schema(edit.id, &schema.name, None, usize::MAX)? {
+                diff.remove("volume", &format!("{name}.{}", volume.name));
+            }
+            diff.remove("schema", &name);
+            edit.remove_schema(&schema.name);
+        }
+    }
+    Ok(())
+}
+
+fn check_sizes(share: &ShareConfig) -> Result<(), AdminError> {
+    let sum = |count: fn(&SchemaConfig) -> usize| share.schemas.iter().map(count).sum::<usize>();
+    for (what, n, max) in [
+        ("schemas", share.schemas.len(), SCHEMAS_PER_SHARE_MAX),
+        (
+            "tables",
+            sum(|schema| schema.tables.len()),
+            TABLES_PER_SHARE_MAX,
+        ),
+        (
+            "volumes",
+            sum(|schema| schema.volumes.len()),
+            VOLUMES_PER_SHARE_MAX,
+        ),
+    ] {
+        if n > max as usize {
+            return Err(AdminError::invalid(format!(
+                "the share has {n} {what}; the limit is {max}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+struct SchemaPlan<'p, 'a> {
+    edit: &'p mut Edit<'a>,
+    diff: &'p mut Diff,
+    /// `SHARE.SCHEMA`
+    name: String,
+    wanted: &'p SchemaConfig,
+}
+
+impl SchemaPlan<'_, '_> {
+    async fn all(&mut self, path: &str) -> Result<(), AdminError> {
+        let (view, share, wanted) = (self.edit.view, self.edit.id, self.wanted);
+        let existing = view.schema(share, &wanted.name)?;
+        let description = json!({ "description": wanted.description });
+        match &existing {
+            None => self.diff.create("schema", &self.name, &description),
+            Some(schema) if schema.description != wanted.description => {
+                self.diff.update(
+                    "schema",
+                    &self.name,
+                    &json!({ "description": schema.description }),
+                    &description,
+                );
+            }
+            Some(_) => {}
+        }
+        self.edit
+            .put_schema(&wanted.name, &wanted.description)
+            .map_err(|error| error.about(path))?;
+        let tables = view
+            .tables_of_schema(share, &wanted.name, None, usize::MAX)?
+            .into_iter();
+        let mut tables: BTreeMap<_, _> = tables
+            .filter(|t| !t.discovered)
+            .map(|t| (fold_name(&t.name), t))
+            .collect();
+        let volumes = view
+            .volumes_of_schema(share, &wanted.name, None, usize::MAX)?
+            .into_iter();
+        let mut volumes: BTreeMap<_, _> = volumes
+            .map(|v| {
+                (
+                    fold_name(&v.name),
+                    VolumeConfig {
+                        location: folder_url(&v.bucket, &v.location),
+                        name: v.name,
+                    },
+                )
+            })
+            .collect();
+        let mut names = Names::default();
+        for (i, table) in wanted.tables.iter().enumerate() {
+            let path = format!("{path}.tables[{i}]");
+            names.add("table", &table.name, &path)?;
+            let old = tables.remove(&fold_name(&table.name));
+            self.table(old.as_ref(), table)
+                .await
+                .map_err(|error| error.about(&path))?;
+        }
+        for (i, volume) in wanted.volumes.iter().enumerate() {
+            let path = format!("{path}.volumes[{i}]");
+            names.add("table or volume", &volume.name, &path)?;
+            let old = volumes.remove(&fold_name(&volume.name));
+            self.volume(old.as_ref(), volume)
+                .await
+                .map_err(|error| error.about(&path))?;
+        }
+        for table in tables.values() {
+            self.edit.remove_table(&wanted.name, &table.name);
+            self.diff
+                .remove("table", &format!("{}.{}", self.name, table.name));
+            self.warn_if_discovered(table)?;
+        }
+        for volume in volumes.values() {
+            self.edit.remove_volume(&wanted.name, &volume.name);
+            self.diff
+                .remove("volume", &format!("{}.{}", self.name, volume.name));
+        }
+        let old = existing.and_then(|schema| schema.source);
+        self.source(old.as_ref(), wanted.source.as_ref())
+            .await
+            .map_err(|error| error.about(&format!("{path}.source")))
+    }
+
+    /// A table that is no longer listed stays shared if the schema's source has it.
+    fn warn_if_discovered(&mut self, table: &SharedTable) -> Result<(), AdminError> {
+        if let Some(whole) = self
+            .wanted
+            .source
+            .as_ref()
+            .and_then(|given| source::parse(given).ok())
+            && let Some(name) = source::name_in(self.edit.view, &whole, &table.source)?
+            && !source::is_excluded(&whole, &name)
+        {
+            self.diff.warnings.push(format!(
+                "{}.{name} stays shared, with the options of the schema's source: add it to `exclude` to withhold it",
+                self.name
+            ));
+        }
+        Ok(())
+    }
+
+    async fn table(
+        &mut self,
+        old: Option<&SharedTable>,
+        wanted: &TableConfig,
+    ) -> Result<(), AdminError> {
+        let (schema, name) = (
+            self.wanted.name.as_str(),
+            format!("{}.{}", self.name, wanted.name),
+        );
+        let source = table_ref(wanted)?;
+        refuse_empty(&wanted.options)?;
+        let config = |terms: Terms| TableConfig {
+            options: terms.view(),
+            ..wanted.clone()
+        };
+        let Some(old) = old else {
+            let terms = self
+                .edit
+                .add_table((schema, &wanted.name), &source, &wanted.options, false)
+                .await?;
+            self.diff.create("table", &name, &config(terms));
+            return Ok(());
+        };
+        let shown = table_view(self.edit.view, old)?;
+        let terms = if shown.source == source {
+            if shown.removed {
+                self.diff.warnings.push(format!(
+                    "{name} was dropped from the catalog: to share a new table of that name, apply once without it"
+                ));
+            }
+            let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
+            let mut change = terms.all().without(&Terms::of_table(old).all());
+            if wanted.options.start_version == Some(StartVersion::Current) {
+                change.start_version =
+                    (!old.options.start_was_current).then_some(StartVersion::Current);
+            }
+            if change.is_empty() {
+                return Ok(());
+            }
+            change.history = Some(terms.history);
+            self.edit.alter_table(old, &change).await?
+        } else {
+            self.edit.remove_table(schema, &old.name);
+            self.edit
+                .add_table((schema, &wanted.name), &source, &wanted.options, false)
+                .await?
+        };
+        self.diff
+            .update("table", &name, &table_config(&shown), &config(terms));
+        Ok(())
+    }
+
+    async fn volume(
+        &mut self,
+        old: Option<&VolumeConfig>,
+        wanted: &VolumeConfig,
+    ) -> Result<(), AdminError> {
+        let (schema, name) = (
+            self.wanted.name.as_str(),
+            format!("{}.{}", self.name, wanted.name),
+        );
+        let (bucket, location) = parse_folder(&wanted.location)?;
+        match old {
+            Some(old) if old.location == folder_url(bucket, location) => return Ok(()),
+            Some(old) => {
+                self.edit.remove_volume(schema, &old.name);
+                self.diff.update("volume", &name, old, wanted);
+            }
+            None => self.diff.create("volume", &name, wanted),
+        }
+        self.edit
+            .add_volume((schema, &wanted.name), bucket, location)
+            .await
+    }
+
+    async fn source(
+        &mut self,
+        old: Option<&SchemaSource>,
+        wanted: Option<&SourceView>,
+    ) -> Result<(), AdminError> {
+        let (schema, name) = (self.wanted.name.as_str(), format!("{}.*", self.name));
+        let Some(wanted) = wanted else {
+            if old.is_some() {
+                self.diff.remove("source", &name);
+                self.edit.remove_source(schema)?;
+            }
+            return Ok(());
+        };
+        refuse_empty(&wanted.options)?;
+        let new = source::parse(wanted)?;
+        let shown = source::view_of(&new);
+        let Some(old) = old else {
+            self.diff.create("source", &name, &shown);
+            return self.edit.add_source(schema, new).await;
+        };
+        if source::view_of(old) == shown {
+            return Ok(());
+        }
+        self.diff
+            .update("source", &name, &source::view_of(old), &shown);
+        if source::place(old) != source::place(&new) {
+            return self.edit.add_source(schema, new).await;
+        }
+        let change = Terms::of_source(&new)
+            .all()
+            .without(&Terms::of_source(old).all());
+        let new = SchemaSource {
+            bucket_id: old.bucket_id,
+            ..new
+        };
+        self.edit.alter_source(schema, (old, new), &change).await
+    }
+}

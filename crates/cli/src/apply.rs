@@ -1,0 +1,323 @@
+//! `lakeport apply`: makes shares and recipients match a YAML file, or exports them as one.
+
+use crate::alias_file::AliasFile;
+use crate::target::parse_alias;
+use crate::{ClientError, Context};
+use clap::Args;
+use lakeport_admin_api::{self as api, ApplyRequest, ApplyResult, SharingConfig};
+use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use std::fmt;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The largest file, which is also the largest request that a server takes.
+const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+const SAMPLE: &str = "The file:
+  shares:
+    - name: sales
+      schemas:
+        - name: emea
+          tables:
+            - name: orders
+              delta: s3://analytics/orders
+              options: {history: true, startVersion: current}
+            - name: customer
+              iceberg: {warehouse: lake, namespace: tpch, table: customer}
+              options: {columns: [id, name], rowFilter: \"region = 'EMEA'\"}
+          volumes:
+            - {name: docs, location: s3://analytics/docs}
+        - name: tpch
+          source:
+            iceberg: {warehouse: lake, namespace: tpch}
+            exclude: [customer, \"tmp_*\"]
+  recipients:
+    - name: acme
+      shares: [sales]
+      limits: {requestsPerSecond: 50}
+
+A listed share or recipient gets exactly the listed tables, options and grants. History is off unless it is set.
+Tokens are not part of the file.";
+
+/// Make shares and recipients match a YAML file, or export them as one
+#[derive(Args)]
+#[command(
+    before_help = "Examples:
+  lakeport apply here --export > shares.yaml
+  lakeport apply here -f shares.yaml --dry-run
+  lakeport apply here -f shares.yaml --prune",
+    after_help = SAMPLE
+)]
+pub struct ApplyArgs {
+    /// Alias of the store (default: the only alias)
+    alias: Option<String>,
+    /// The YAML or JSON file; - for standard input
+    #[arg(long, short, required_unless_present = "export")]
+    file: Option<PathBuf>,
+    /// Validate the file and print the differences, without changing anything
+    #[arg(long, visible_alias = "diff")]
+    dry_run: bool,
+    /// Also remove shares and recipients that the file does not list, with their tokens
+    #[arg(long)]
+    prune: bool,
+    /// Print the store's shares and recipients as a file for this command
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "prune"])]
+    export: bool,
+}
+
+/// Runs `lakeport apply`.
+pub async fn run(args: ApplyArgs, context: &Context) -> Result<(), ClientError> {
+    let alias = match &args.alias {
+        Some(alias) => parse_alias(alias)?,
+        None => only_alias()?,
+    };
+    let store = context.api(&alias)?;
+    let Some(path) = &args.file else {
+        let config = store.get(&api::EXPORT_SHARING, []).await?;
+        let yaml = serde_norway::to_string(&config)
+            .map_err(|e| ClientError::local("the export", std::io::Error::other(e)))?;
+        return context.out.result("SharingConfig", &config, || {
+            yaml.strip_suffix('\n').unwrap_or(&yaml).to_owned()
+        });
+    };
+    let file = File::read(path)?;
+    let request = ApplyRequest {
+        config: file.parse()?,
+        dry_run: args.dry_run,
+        prune: args.prune,
+    };
+    let result = store.call(&api::APPLY_SHARING, [], &request).await;
+    let result = result.map_err(|error| file.locate(error))?;
+    context
+        .out
+        .result("Apply", &result, || result_text(&result))?;
+    result.notes.iter().for_each(|note| context.out.note(note));
+    result
+        .warnings
+        .iter()
+        .for_each(|warning| context.out.warning(warning));
+    Ok(())
+}
+
+fn only_alias() -> Result<String, ClientError> {
+    let names: Vec<String> = AliasFile::of_this_user()?.read()?.into_keys().collect();
+    match &names[..] {
+        [only] => Ok(only.clone()),
+        names => Err(ClientError::usage(
+            format!(
+                "the store is not named, and there are {} aliases",
+                names.len()
+            ),
+            "write `lakeport apply ALIAS -f FILE`; `lakeport alias list` lists the aliases",
+        )),
+    }
+}
+
+fn result_text(result: &ApplyResult) -> String {
+    let mut lines = Vec::new();
+    for change in &result.changes {
+        let sign = match change.action.as_str() {
+            "create" => '+',
+            "remove" => '-',
+            _ => '~',
+        };
+        lines.push(format!("{sign} {} {}", change.object, change.name));
+        lines.extend(change.details.iter().map(|detail| format!("    {detail}")));
+    }
+    let count = |action: &str| {
+        result
+            .changes
+            .iter()
+            .filter(|change| change.action == action)
+            .count()
+    };
+    let (created, updated, removed) = (count("create"), count("update"), count("remove"));
+    lines.push(match (result.changes.is_empty(), result.dry_run) {
+        (true, _) => "No changes.".to_owned(),
+        (false, true) => {
+            format!("Dry run: {created} to create, {updated} to update, {removed} to remove.")
+        }
+        (false, false) => {
+            format!("Applied: {created} created, {updated} updated, {removed} removed.")
+        }
+    });
+    lines.join("\n")
+}
+
+struct File {
+    name: String,
+    text: String,
+}
+
+impl File {
+    fn read(path: &Path) -> Result<Self, ClientError> {
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin {
+            "standard input".to_owned()
+        } else {
+            path.display().to_string()
+        };
+        let (mut bytes, max) = (Vec::new(), FILE_BYTES_MAX as u64 + 1);
+        let read = match is_stdin {
+            true => std::io::stdin().take(max).read_to_end(&mut bytes),
+            false => {
+                std::fs::File::open(path).and_then(|file| file.take(max).read_to_end(&mut bytes))
+            }
+        };
+        read.map_err(|error| ClientError::local(&name, error))?;
+        Self::decode(name, &bytes)
+    }
+
+    /// UTF-8, or UTF-16 with a byte order mark, as PowerShell redirects an export.
+    fn decode(name: String, bytes: &[u8]) -> Result<Self, ClientError> {
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(invalid(format!(
+                "{name}: the file has more than {FILE_BYTES_MAX} bytes"
+            )));
+        }
+        let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+        if has_errors || text.contains('\0') {
+            let before = text.split(['\u{fffd}', '\0']).next().unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            return Err(ClientError::usage(
+                format!("{name}:{line}: the text is not UTF-8"),
+                "save the file as UTF-8",
+            ));
+        }
+        Ok(Self {
+            name,
+            text: text.into_owned(),
+        })
+    }
+
+    fn parse(&self) -> Result<SharingConfig, ClientError> {
+        let syntax = |error: serde_norway::Error| match error.location() {
+            Some(at) => invalid(format!(
+                "{}:{}:{}: {error}",
+                self.name,
+                at.line(),
+                at.column()
+            )),
+            None => invalid(format!("{}: {error}", self.name)),
+        };
+        // Otherwise a syntax error is reported as whatever it makes of the lines before it.
+        serde_norway::from_str::<IgnoredAny>(&self.text).map_err(syntax)?;
+        let config: SharingConfig = serde_norway::from_str(&self.text).map_err(syntax)?;
+        if config == SharingConfig::default() {
+            return Err(invalid(format!(
+                "{}: the file lists neither `shares` nor `recipients`",
+                self.name
+            )));
+        }
+        Ok(config)
+    }
+
+    /// Adds the file and line to a server's error that begins with a path.
+    fn locate(&self, mut error: ClientError) -> ClientError {
+        if let ClientError::Refused { message, .. } = &mut error
+            && let Some(line) = message
+                .split_once(": ")
+                .and_then(|(path, _)| self.line_of(path))
+        {
+            *message = format!("{}:{line}: {message}", self.name);
+        }
+        error
+    }
+
+    /// The line of a path such as `shares[0].schemas[1]`.
+    fn line_of(&self, path: &str) -> Option<usize> {
+        let steps: Vec<&str> = path
+            .split(['.', '[', ']'])
+            .filter(|step| !step.is_empty())
+            .collect();
+        let found = Seek(&steps).deserialize(serde_norway::Deserializer::from_str(&self.text));
+        Some(found.err()?.location()?.line())
+    }
+}
+
+fn invalid(message: String) -> ClientError {
+    ClientError::usage(
+        message,
+        "nothing was changed; `lakeport apply --help` shows the format",
+    )
+}
+
+/// Follows keys and indexes, and fails where they end: the parser gives positions only with errors.
+struct Seek<'a>(&'a [&'a str]);
+
+impl<'de> DeserializeSeed<'de> for Seek<'_> {
+    type Value = ();
+
+    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Seek<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a mapping or sequence")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let (step, rest) = self
+            .0
+            .split_first()
+            .ok_or_else(|| de::Error::custom("found"))?;
+        while let Some(key) = map.next_key::<String>()? {
+            match key == *step {
+                true => map.next_value_seed(Seek(rest))?,
+                false => map.next_value::<IgnoredAny>().map(drop)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let (step, rest) = self
+            .0
+            .split_first()
+            .ok_or_else(|| de::Error::custom("found"))?;
+        for _ in 0..step.parse::<usize>().unwrap_or(0) {
+            items.next_element::<IgnoredAny>()?;
+        }
+        items.next_element_seed(Seek(rest)).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample() -> String {
+        let lines = SAMPLE.lines().skip(1).take_while(|line| !line.is_empty());
+        lines.map(|line| format!("{}\n", &line[2..])).collect()
+    }
+
+    fn file(bytes: &[u8]) -> File {
+        File::decode("f".to_owned(), bytes).unwrap()
+    }
+
+    #[test]
+    fn the_sample_reads_the_same_however_it_is_saved() {
+        let text = sample();
+        let config = file(text.as_bytes()).parse().unwrap();
+        assert_eq!(config.shares.as_ref().unwrap()[0].schemas.len(), 2);
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let exported = serde_norway::to_string(&config).unwrap();
+        let json = serde_json::to_vec(&config).unwrap();
+        for bytes in [windows.as_bytes(), &utf16, exported.as_bytes(), &json] {
+            assert_eq!(file(bytes).parse().unwrap(), config);
+        }
+    }
+
+    #[test]
+    fn paths_lead_to_lines() {
+        let file = file(sample().as_bytes());
+        assert_eq!(file.line_of("shares[0].schemas[0].tables[1]"), Some(9));
+        assert_eq!(file.line_of("recipients[0]"), Some(19));
+        assert_eq!(file.line_of("you are not allowed"), None);
+    }
+}
