@@ -222,7 +222,9 @@ class Cluster:
             if status != 200 or node.get("/_lakeport/health/ready")[0] != 200:
                 return f"{node.name}: {status} {text}"
             health, wanted = node.health(), self.topology
-            if health["reasons"] or health["can_lose_nodes"] < wanted.can_lose_nodes or health["can_lose_drives"] < wanted.can_lose_drives:
+            # With a single metadata drive, a node is lost with that drive.
+            n_drives = wanted.can_lose_nodes if self.metadata_apart else wanted.can_lose_drives
+            if health["reasons"] or health["can_lose_nodes"] < wanted.can_lose_nodes or health["can_lose_drives"] < n_drives:
                 return f"{node.name}: {text}"
         return None
 
