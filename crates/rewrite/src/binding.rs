@@ -3,12 +3,13 @@
 //! Names alone would expose data: after two columns swap names, a filter would test the wrong one. The binding records
 //! each named column's identity and type, and a version where one differs is closed.
 
+use crate::changes::plans_of;
 use crate::filter::{fields_on, name_of};
 use crate::internal;
 use crate::plan::Plan;
 use crate::schema::Field;
 use lakeport_metadata::control::TableOptions;
-use lakeport_tables::{Changed, ChangesOf, Error, TableReader, TableSnapshot};
+use lakeport_tables::{ChangesOf, Error, TableReader, TableSnapshot};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ const FORMAT: u32 = 1;
 /// Hexadecimal digits of a column's digest.
 const DIGEST_LEN: usize = 16;
 /// Commits that are checked in one step of [`History::verify`].
-const COMMITS_AT_ONCE: u64 = 500;
+const COMMITS_AT_ONCE: u64 = 100;
 /// Tables whose checked versions are remembered.
 const TABLES_REMEMBERED: usize = 16_384;
 
@@ -178,17 +179,7 @@ impl History {
             match commits.await {
                 Ok(commits) => {
                     Plan::of_delta(start, &commits.first.metadata, options)?;
-                    let mut changes = reader.changes_for(&commits, client).await?;
-                    while let Some(change) = changes.next().await.transpose()? {
-                        match change.what {
-                            Changed::Metadata(metadata) => {
-                                Plan::of_delta(change.version, &metadata, options)?;
-                            }
-                            Changed::Protocol(_) => {}
-                            // All metadata comes before the first files.
-                            Changed::Files(..) => break,
-                        }
-                    }
+                    plans_of(reader, &commits, client, options).await?;
                     (first, last) = (first.min(start), last.max(end));
                 }
                 Err(Error::CleanedUp { earliest, .. }) if is_later => last = earliest.max(last + 1),

@@ -4,15 +4,19 @@
 use crate::plan::Plan;
 use crate::rewriter::Context;
 use crate::source::Vector;
+use lakeport_metadata::control::TableOptions;
 use lakeport_tables::{
-    Changed, ChangesOf, ChangesView, Commits, Error, Feature, FileAction, FileBatch,
+    Changed, ChangesOf, ChangesView, Commits, Error, Feature, FileAction, FileBatch, TableReader,
 };
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// Memory for the files of one commit and for the pairs of all.
 const PAIRS_BYTES_MAX: usize = 64 << 20;
-/// Bytes of one such file apart from its texts.
+/// Bytes of all schemas of a range of commits, whose plans take about three times as much.
+const SCHEMA_BYTES_MAX: usize = 32 << 20;
+/// Bytes of one file of a pair apart from its texts.
 const FILE_BYTES: usize = 256;
 
 /// The vectors with which a commit added and removed one file.
@@ -95,38 +99,26 @@ pub(crate) async fn survey(
     request: ChangesView,
     head: &mut Plan,
 ) -> Result<(BTreeMap<u64, Arc<Plan>>, Pairs), Error> {
+    let (reader, start) = (&context.reader, commits.first.version);
     let (mut plans, mut pairs) = (BTreeMap::new(), Pairs::default());
-    let needs_pairs = head.is_plain
-        && request.wanted == ChangesOf::Rows
-        && commits.features.contains(&Feature::DeletionVectors);
-    let is_delta = head.iceberg.is_none();
-    if !is_delta && !needs_pairs {
-        return Ok((plans, pairs));
-    }
-    let start = commits.first.version;
-    if is_delta {
+    if head.iceberg.is_none() {
         let first = context.plan(&commits.first).await?;
+        plans = plans_of(reader, commits, request.client, &context.options).await?;
         plans.insert(start, Arc::new(first));
     }
-    let mut changes = context.reader.changes_for(commits, request.client).await?;
-    while let Some(change) = changes.next().await.transpose()? {
-        let end = change.version;
-        match change.what {
-            Changed::Metadata(metadata) if is_delta => {
-                let plan = Plan::of_delta(end, &metadata, &context.options)?;
-                plans.insert(end, Arc::new(plan));
-            }
-            Changed::Metadata(_) | Changed::Protocol(_) => {}
-            // All metadata comes before the first files.
-            Changed::Files(..) if !needs_pairs => break,
-            Changed::Files(action, batch) => {
-                if !pairs.add(end, action, &batch) {
-                    return Err(Error::TooManyVersions { start, end });
-                }
+    let has_vectors = commits.features.contains(&Feature::DeletionVectors);
+    if head.is_plain && has_vectors && request.wanted == ChangesOf::Rows {
+        let mut changes = reader.changes_for(commits, request.client).await?;
+        while let Some(change) = changes.next().await.transpose()? {
+            let end = change.version;
+            if let Changed::Files(action, batch) = change.what
+                && !pairs.add(end, action, &batch)
+            {
+                return Err(Error::TooManyVersions { start, end });
             }
         }
+        pairs.end_commit(0);
     }
-    pairs.end_commit(0);
     if !request.with_metadata {
         for plan in plans.values() {
             adopt(head, plan)?;
@@ -134,6 +126,31 @@ pub(crate) async fn survey(
         plans.clear();
     }
     Ok((plans, pairs))
+}
+
+/// The plans of the commits of a Delta table, after the first, that replaced its metadata.
+pub(crate) async fn plans_of(
+    reader: &Arc<TableReader>,
+    commits: &Arc<Commits>,
+    client: Uuid,
+    options: &TableOptions,
+) -> Result<BTreeMap<u64, Arc<Plan>>, Error> {
+    let Some(mut states) = reader.states_for(commits, client).await? else {
+        return Ok(BTreeMap::new());
+    };
+    let (mut plans, mut schema_bytes) = (Vec::new(), 0);
+    // Read to the end also past a closed version: the kernel logs a cancelled read as an error.
+    while let Some(change) = states.next().await.transpose()? {
+        if let Changed::Metadata(metadata) = change.what {
+            let (start, end) = (commits.first.version, change.version);
+            schema_bytes += metadata.schema_string.len();
+            if schema_bytes > SCHEMA_BYTES_MAX {
+                return Err(Error::TooManyVersions { start, end });
+            }
+            plans.push(Plan::of_delta(end, &metadata, options).map(|plan| (end, Arc::new(plan))));
+        }
+    }
+    plans.into_iter().collect()
 }
 
 /// Prepares `head` for reading the files of another version.

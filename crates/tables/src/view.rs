@@ -364,6 +364,9 @@ impl Error {
                 let what = WITHHELD.to_owned();
                 Self::Unsupported { what }
             }
+            Self::InvalidView { what } => Self::InvalidView {
+                what: format!("'{}.{}': {what}", table.schema, table.name),
+            },
             _ => self,
         }
     }

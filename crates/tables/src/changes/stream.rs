@@ -86,6 +86,26 @@ impl TableReader {
             Ok(ChangeStream(changes))
         })
     }
+
+    /// As [`Self::changes_for`] for a Delta table, but only the protocols and metadata. `None` if no commit has metadata.
+    ///
+    /// # Errors
+    /// As [`Self::changes_for`].
+    pub fn states_for<'a>(
+        self: &'a Arc<Self>,
+        commits: &'a Arc<Commits>,
+        client: Uuid,
+    ) -> BoxFuture<'a, Result<Option<ChangeStream>, Error>> {
+        Box::pin(async move {
+            if !commits.told.iter().any(|commit| commit.has_metadata) {
+                return Ok(None);
+            }
+            let commits = Arc::clone(commits);
+            let work = move |giver: &mut Giver<Change>| give_states(&commits, giver).map(drop);
+            let states = self.hand_out(Some(client), work).await?;
+            Ok(Some(ChangeStream(states)))
+        })
+    }
 }
 
 impl Commit {
