@@ -2,7 +2,7 @@
 //!
 //! Exit codes are an interface: scripts branch on them. 0 ok, 1 general, 2 usage, 3 network (the
 //! same command may be tried again), 4 authentication or permission, 5 not found, 6 conflict or
-//! precondition, 7 unsupported, 130 interrupted. An outcome that is not known is 1 and never 3,
+//! precondition, 7 unsupported, 9 a check failed, 130 interrupted. An outcome that is not known is 1 and never 3,
 //! since trying again could do it twice.
 
 use serde_json::{Value, json};
@@ -98,6 +98,9 @@ pub enum ClientError {
         /// Its own words.
         message: String,
     },
+    /// Checks whose findings were printed, with their counts.
+    #[error("{0}")]
+    ChecksFailed(String),
     /// Ctrl-C.
     #[error("interrupted")]
     Interrupted,
@@ -139,6 +142,7 @@ impl ClientError {
             Self::Network { .. } => 3,
             Self::Foreign { status, .. } => exit_code_of_status(*status, ""),
             Self::Refused { status, code, .. } => exit_code_of_status(*status, code),
+            Self::ChecksFailed(_) => 9,
             Self::Interrupted => 130,
         }
     }
@@ -157,6 +161,7 @@ impl ClientError {
             Self::Refused { code, .. } => code,
             Self::Foreign { .. } => "NotLakeport",
             Self::JobFailed { .. } => "JobFailed",
+            Self::ChecksFailed(_) => "ChecksFailed",
             Self::Interrupted => "Interrupted",
         }
     }
@@ -188,7 +193,7 @@ impl ClientError {
             Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
             Self::NotFound { .. } => "`list` shows the existing names".to_owned(),
             Self::Local { source, .. } => remedy_of_kind(source.kind()).to_owned(),
-            Self::JobFailed { .. } | Self::Interrupted => String::new(),
+            Self::JobFailed { .. } | Self::ChecksFailed(_) | Self::Interrupted => String::new(),
         }
     }
 

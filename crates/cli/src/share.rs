@@ -72,6 +72,8 @@ enum Verb {
     Remove(NameArgs),
     /// Manage recipients' bearer tokens
     Token(token::TokenArgs),
+    Doctor(crate::doctor::DoctorArgs),
+    Maintenance(crate::share_maintenance::MaintenanceArgs),
 }
 
 #[derive(Args)]
@@ -186,6 +188,8 @@ pub async fn run(args: ShareArgs, context: &Context) -> Result<(), ClientError> 
                 .done("ShareRemoved", &json!({ "name": name.share }), &text)
         }
         Verb::Token(args) => token::run(args, context).await,
+        Verb::Doctor(args) => Box::pin(crate::doctor::run(args, context)).await,
+        Verb::Maintenance(args) => crate::share_maintenance::run(args, context).await,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
 use crate::authz::resource::Context;
 use crate::files::shown_files::FileNames;
 use crate::http::request::RequestInfo;
+use crate::limits::Limiter;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac::Key;
 use futures::future::BoxFuture;
@@ -68,6 +69,7 @@ pub struct Gateway {
     /// Refused tokens of identity providers. They are counted apart: a client that sends them must not keep others
     /// behind its address from getting credentials.
     pub(crate) token_rate: IssueRate,
+    pub(crate) limiter: Limiter,
     pub(crate) openid: ProviderKeys,
     pub(crate) federations: Federations,
     pub(crate) token_uses: TokenUses,
@@ -106,6 +108,7 @@ impl Gateway {
             on_loopback: AtomicBool::new(false),
             issue_rate: IssueRate::new(Arc::clone(&deps.clock)),
             token_rate: IssueRate::new(Arc::clone(&deps.clock)),
+            limiter: Limiter::default(),
             openid: ProviderKeys::new(settings.ca_file.clone(), Arc::clone(&deps.clock)),
             federations: Federations::new(),
             token_uses: TokenUses::default(),

@@ -1,4 +1,5 @@
-//! Maintenance of Iceberg tables: compaction, snapshot expiry and removal of unreferenced files.
+//! Maintenance of Iceberg tables (compaction, snapshot expiry and removal of unreferenced files) and of shared Delta tables
+//! (compaction and checkpoints, in [`delta`]).
 //!
 //! [`MaintainedCatalog`] builds a catalog together with its maintenance. [`config`] resolves the settings of a job for a
 //! table, and [`Maintenance`] visits all tables and runs the jobs that are due. Results are stored in the table's
@@ -11,6 +12,8 @@
 mod board;
 mod compact;
 mod config;
+mod delta;
+mod delta_store;
 mod expire;
 mod observe;
 mod overview;

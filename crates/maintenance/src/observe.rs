@@ -52,3 +52,19 @@ pub(crate) fn swept(table: &str, n_files: u64, n_bytes: u64) {
         metrics::counter!("lakeport_catalog_bytes_swept_total").increment(n_bytes);
     }
 }
+
+/// Counts what a scheduled run did to a Delta table.
+pub(crate) fn delta_run(
+    table: &lakeport_tables::TableRef,
+    run: &lakeport_table_write::ScheduledRun,
+) {
+    let (files, new_files) = (run.removed_files, run.added_files);
+    match &run.error {
+        Some(error) => tracing::warn!(error, %table, "maintenance of a Delta table failed"),
+        None => {
+            tracing::info!(%table, files, new_files, checkpoint = run.checkpoint, "maintained a Delta table")
+        }
+    }
+    metrics::counter!("lakeport_delta_files_compacted_total").increment(files);
+    metrics::counter!("lakeport_delta_bytes_compacted_total").increment(run.removed_bytes);
+}

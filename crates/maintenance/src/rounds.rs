@@ -1,5 +1,6 @@
 use crate::board::Board;
 use crate::config::Config;
+use crate::delta::DeltaSchedule;
 use crate::exemption;
 use crate::observe;
 use crate::runs::{Run, Runs};
@@ -16,10 +17,14 @@ use lakeport_table_write::RewriteMode;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Between two rounds: shorter than any interval that makes sense for a job.
 const ROUND_EVERY: Duration = Duration::from_secs(300);
+
+/// Between two looks at the schedule of Delta tables, which is in memory.
+const TICK: Duration = Duration::from_secs(1);
 
 /// Rows that are read at a time.
 const PAGE: usize = 1_000;
@@ -32,6 +37,7 @@ pub struct Maintenance {
     is_on_duty: Box<dyn Fn() -> bool + Send + Sync>,
     next: HashMap<Uuid, Next>,
     shown: ShownUpkeep,
+    delta: DeltaSchedule,
 }
 
 /// When there is something to do to a table next.
@@ -54,6 +60,7 @@ impl Maintenance {
             is_on_duty: Box::new(is_on_duty),
             next: HashMap::new(),
             shown: ShownUpkeep::default(),
+            delta: DeltaSchedule::default(),
         }
     }
 
@@ -61,7 +68,11 @@ impl Maintenance {
     pub fn run(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
-                tokio::time::sleep(ROUND_EVERY).await;
+                let round_at = Instant::now() + ROUND_EVERY;
+                while Instant::now() < round_at {
+                    tokio::time::sleep(TICK).await;
+                    self.delta.round(&self.door, &*self.is_on_duty).await;
+                }
                 match (self.is_on_duty)() {
                     true => self.round().await,
                     false => self.next.clear(),

@@ -132,7 +132,7 @@ impl Service {
             backups: Arc::new(backups.clone()),
             sealing_key: key_rotation.clone(),
             gateway: Arc::clone(&gateway),
-            tables,
+            tables: Arc::clone(&tables),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
             discovery,
             upkeep: upkeep.clone(),
@@ -147,9 +147,10 @@ impl Service {
         let peer = links.as_ref().map(|links| peer_route(&links.address));
         let hosts = BucketHosts::new(&setup.args.domain).map_err(|e| anyhow::anyhow!("{e}"))?;
         let s3_settings = s3_settings(setup, hosts.clone());
-        let s3 = S3Door::new(engine.clone(), Arc::clone(&gateway), s3_settings);
+        let s3 = S3Door::new(engine.clone(), Arc::clone(&gateway), tables, s3_settings);
         let doors = Doors {
             routes: sharing
+                .merge(lakeport_gateway::stream_probe(Arc::clone(&gateway)))
                 .merge(catalog)
                 .merge(admin)
                 .merge(peer.unwrap_or_default()),

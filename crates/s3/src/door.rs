@@ -1,15 +1,17 @@
 //! The door: `s3s` as a service, with our identity, authorisation and operations in it.
 
 use crate::access::Access;
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, Signer};
+use crate::protection::DeleteProtection;
 use crate::sts::Sts;
 use crate::{answers, wire};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use lakeport_gateway::{BucketHosts, Gateway, RequestInfo};
+use lakeport_gateway::{BucketHosts, Gateway, Principal, RequestInfo};
 use lakeport_object::Engine;
+use lakeport_tables::TableReader;
 use s3s::auth::SimpleAuth;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::host::{S3Host, VirtualHost};
@@ -33,6 +35,7 @@ pub struct S3Settings {
 #[derive(Clone)]
 pub struct S3Door {
     service: S3Service,
+    gateway: Arc<Gateway>,
     sts: Sts,
     auth: Arc<Authenticator>,
     hosts: Arc<BucketHosts>,
@@ -42,14 +45,20 @@ pub struct S3Door {
 pub(crate) struct Operations {
     pub(crate) engine: Engine,
     pub(crate) gateway: Arc<Gateway>,
+    pub(crate) protection: DeleteProtection,
     pub(crate) region: String,
     /// Whether the operator chose the region.
     pub(crate) has_region: bool,
 }
 
 impl S3Door {
-    /// A door to `engine`.
-    pub fn new(engine: Engine, gateway: Arc<Gateway>, settings: S3Settings) -> Self {
+    /// A door to `engine`. `tables` reads the logs of tables with delete protection.
+    pub fn new(
+        engine: Engine,
+        gateway: Arc<Gateway>,
+        tables: Arc<TableReader>,
+        settings: S3Settings,
+    ) -> Self {
         let region = match settings.region.as_str() {
             "" => "us-east-1",
             region => region,
@@ -57,6 +66,11 @@ impl S3Door {
         let operations = Operations {
             engine: engine.clone(),
             gateway: Arc::clone(&gateway),
+            protection: DeleteProtection::new(
+                Arc::clone(gateway.metadata()),
+                engine.clone(),
+                tables,
+            ),
             region: region.to_owned(),
             has_region: !settings.region.is_empty(),
         };
@@ -66,11 +80,15 @@ impl S3Door {
         // requests reach it authenticated and without their signature.
         builder.set_auth(SimpleAuth::new());
         let auth = Authenticator::new(Arc::clone(&gateway), !settings.disable_sigv2);
-        builder.set_access(Access { gateway, engine });
+        builder.set_access(Access {
+            gateway: Arc::clone(&gateway),
+            engine,
+        });
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config()))));
         builder.set_host(Hosts(settings.hosts.clone()));
         Self {
             service: builder.build(),
+            gateway,
             sts,
             auth: Arc::new(auth),
             hosts: Arc::new(settings.hosts),
@@ -86,16 +104,36 @@ impl S3Door {
             if Sts::takes(&request) {
                 return self.sts.call(request).await;
             }
-            let is_head = request.method() == http::Method::HEAD;
-            let answer = match wire::prepare(&self.auth, &self.hosts, request).await {
-                Ok(request) => self.service.call(request).await.unwrap_or_else(|error| {
-                    tracing::warn!(error = ?error, "request could not be handled");
-                    answers::error_response(S3Error::new(S3ErrorCode::InternalError))
-                }),
-                Err(error) => answers::error_response(error),
-            };
+            let method = request.method().clone();
+            let is_head = method == http::Method::HEAD;
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
-            let answer = answers::finish(answer, is_head, &path, &id);
+            let prepared = wire::prepare(&self.auth, &self.hosts, request).await;
+            let signer = prepared
+                .as_ref()
+                .ok()
+                .and_then(|request| request.extensions().get::<Signer>());
+            let grant = signer.and_then(|signer| match signer.principal {
+                Principal::TableReader(grant) => Some(grant),
+                _ => None,
+            });
+            let handler = async {
+                let answer = match prepared {
+                    Ok(request) => self.service.call(request).await.unwrap_or_else(|error| {
+                        tracing::warn!(error = ?error, "request could not be handled");
+                        answers::error_response(S3Error::new(S3ErrorCode::InternalError))
+                    }),
+                    Err(error) => answers::error_response(error),
+                };
+                answers::finish(answer, is_head, &path, &id)
+            };
+            let answer = match grant {
+                Some(grant) => {
+                    self.gateway
+                        .limit_file_read(grant, &method, Box::pin(handler))
+                        .await
+                }
+                None => handler.await,
+            };
             if let Some(info) = info {
                 tracing::debug!(
                     path,

@@ -2,6 +2,7 @@
 
 use crate::convert::timestamp;
 use crate::headers::format_date;
+use crate::protection::Protected;
 use lakeport_env::Mutant;
 use lakeport_gateway::{AuthError, Denied};
 use lakeport_object::{BodyError, Error, PartsProblem};
@@ -52,6 +53,16 @@ pub(crate) fn from_denied(denied: Denied) -> S3Error {
     let hint = if denied.is_of_table { OF_TABLE } else { "" };
     // A key may have characters that no XML document can have.
     let message = format!("Access Denied: {denied}.{hint}").replace(char::is_control, "\u{fffd}");
+    S3Error::with_message(S3ErrorCode::AccessDenied, message)
+}
+
+/// An object that delete protection keeps.
+pub(crate) fn from_protected(protected: Protected) -> S3Error {
+    if protected == Protected::Unavailable {
+        return slow_down("delete protection can't be checked now, try again");
+    }
+    metrics::counter!("lakeport_s3_protected_objects_total").increment(1);
+    let message = protected.to_string().replace(char::is_control, "\u{fffd}");
     S3Error::with_message(S3ErrorCode::AccessDenied, message)
 }
 

@@ -18,6 +18,7 @@ mod framing;
 mod headers;
 mod ops;
 mod payload;
+mod protection;
 mod query;
 mod sts;
 mod supported;
@@ -26,4 +27,5 @@ mod wire;
 mod xml;
 
 pub use door::{S3Door, S3Settings};
+pub use protection::{DeleteProtection, Protected, SharedAs};
 pub use upload_expiry::expire_uploads;

@@ -77,6 +77,76 @@ settings! {
         },
     }
 
+    TOKEN_REQUESTS: u64 {
+        name: "delta_sharing.limit.token.requests",
+        default: "0",
+        help: "Requests per second of each token that has no limit of its own, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    TOKEN_CONCURRENCY: u64 {
+        name: "delta_sharing.limit.token.concurrency",
+        default: "0",
+        help: "Concurrent requests of each token that has no limit of its own, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    TOKEN_BYTES: u64 {
+        name: "delta_sharing.limit.token.bytes",
+        default: "0",
+        help: "Response bytes per second of each token that has no limit of its own, per node, such as 100MB; 0 is unlimited",
+        parse: parse::bandwidth,
+    }
+
+    RECIPIENT_REQUESTS: u64 {
+        name: "delta_sharing.limit.recipient.requests",
+        default: "0",
+        help: "Requests per second of each recipient that has no limit of its own, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    RECIPIENT_CONCURRENCY: u64 {
+        name: "delta_sharing.limit.recipient.concurrency",
+        default: "0",
+        help: "Concurrent requests of each recipient that has no limit of its own, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    RECIPIENT_BYTES: u64 {
+        name: "delta_sharing.limit.recipient.bytes",
+        default: "0",
+        help: "Response bytes per second of each recipient that has no limit of its own, per node, such as 100MB; 0 is unlimited",
+        parse: parse::bandwidth,
+    }
+
+    GLOBAL_REQUESTS: u64 {
+        name: "delta_sharing.limit.global.requests",
+        default: "0",
+        help: "Requests per second of all recipients together, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    GLOBAL_CONCURRENCY: u64 {
+        name: "delta_sharing.limit.global.concurrency",
+        default: "0",
+        help: "Concurrent requests of all recipients together, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    GLOBAL_BYTES: u64 {
+        name: "delta_sharing.limit.global.bytes",
+        default: "0",
+        help: "Response bytes per second of all recipients together, per node, such as 100MB; 0 is unlimited",
+        parse: parse::bandwidth,
+    }
+
+    SHARING_FAIR_SCHEDULING: bool {
+        name: "delta_sharing.fair_scheduling",
+        default: "on",
+        help: "Whether a recipient with many concurrent requests is slowed down while others are active: on or off",
+        parse: parse::switch,
+    }
+
     ICEBERG_OAUTH: bool {
         name: "iceberg.oauth",
         default: "on",

@@ -79,6 +79,18 @@ pub fn speed(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected 0 (no limit) or at least 1MB, such as 100MB".to_owned())
 }
 
+/// A limit on a number of things; `0` is unlimited.
+pub fn count(text: &str) -> Result<u64, String> {
+    let count = text.trim().parse::<u32>().map(u64::from);
+    count.map_err(|_| "expected a whole number, or 0 for no limit".to_owned())
+}
+
+/// A limit on bytes per second; `0` is unlimited.
+pub fn bandwidth(text: &str) -> Result<u64, String> {
+    bytes(text)
+        .ok_or_else(|| "expected bytes per second such as 100MB, or 0 for no limit".to_owned())
+}
+
 /// `http(s)://HOST[:PORT]`, normalised as clients write it in the signed `Host` header: in lower case, and without the
 /// default port.
 pub fn endpoint(text: &str) -> Result<String, String> {

@@ -21,8 +21,8 @@ pub use delta_as_iceberg::{
     NameOfFile, ShowOptions, ShownFiles, ShownTable, write_iceberg_metadata,
 };
 pub use delta_maintenance::{
-    COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, Garbage, GarbageFile, SkippedFile,
-    TableWriter, Upkeep, UpkeepError, WrittenNew,
+    COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, Garbage, GarbageFile, ScheduledRun,
+    SkippedFile, TableWriter, Upkeep, UpkeepError, WrittenNew,
 };
 pub use iceberg_rewrite::{
     IcebergReader, NewFileStore, ParquetReader, RewriteMode, RewriteOptions, Rewritten, Selection,

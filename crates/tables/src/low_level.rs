@@ -17,7 +17,9 @@ pub use crate::iceberg::files::{
 pub use crate::iceberg::footers::{NameMapping, any_id};
 pub use crate::iceberg::for_view::{IcebergFacts, IcebergOrigin};
 pub use crate::iceberg::state::{key_columns, manifests_of, without_partitions};
-pub use crate::kernel::{Cancel, CheckpointError, CheckpointFile, FileShape, NewFile, RemovedFile};
+pub use crate::kernel::{
+    Cancel, CheckpointError, CheckpointFile, FileShape, NeededFiles, NewFile, RemovedFile,
+};
 pub use crate::kernel::{FileStats, VectorContent, ViewFile, ViewVector};
 pub use crate::predicate::{Kind as ValueKind, Value as ParsedValue};
 pub use crate::snapshot::Log;
@@ -92,6 +94,11 @@ impl TableReader {
         work: impl FnOnce(&Cancel) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         self.pool.run(deadline, work).await
+    }
+
+    /// The store that it reads from.
+    pub fn table_store(&self) -> &dyn crate::TableStore {
+        &*self.store
     }
 
     /// The runtime on which blocking work waits for the store.

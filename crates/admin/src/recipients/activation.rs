@@ -42,6 +42,10 @@ pub(crate) fn routes(gateway: Arc<Gateway>) -> Router {
 enum Refusal {
     #[error("This link is not valid, or was already used. Ask the data provider for a new one.")]
     Unknown,
+    #[error(
+        "This link is not valid, and too many invalid ones came from this address. Try again later."
+    )]
+    Guessing(std::time::Duration),
     #[error("This link has expired. Ask the data provider for a new one.")]
     Expired,
     #[error("{0}")]
@@ -83,15 +87,22 @@ impl Refusal {
     fn response(&self, is_browser: bool) -> Response {
         let (status, code) = match self {
             Self::Unknown => (StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST"),
+            Self::Guessing(_) => (StatusCode::TOO_MANY_REQUESTS, "RESOURCE_EXHAUSTED"),
             Self::Expired => (StatusCode::GONE, "RESOURCE_DOES_NOT_EXIST"),
             Self::Restricted(_) => (StatusCode::FORBIDDEN, "PERMISSION_DENIED"),
             Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "INTERNAL_ERROR"),
         };
         let message = self.to_string();
-        match is_browser {
+        let mut response = match is_browser {
             true => (status, page(&format!("<p>{}</p>", escape(&message)))).into_response(),
             false => (status, Json(json!({"errorCode": code, "message": message}))).into_response(),
+        };
+        if let Self::Guessing(wait) = self {
+            response
+                .headers_mut()
+                .insert(http::header::RETRY_AFTER, wait.as_secs().into());
         }
+        response
     }
 }
 
@@ -127,7 +138,10 @@ async fn respond(gateway: &Gateway, request: &Request<()>) -> Result<Response, R
     let view = gateway.metadata().control(Freshness::Linearizable).await?;
     let token = view.token_by_hash(&code_hash)?;
     let token = token.filter(|token| token.link_expires.is_some());
-    let token = token.ok_or(Refusal::Unknown)?;
+    let token = token.ok_or_else(|| {
+        let guess = gateway.refused_guess(address, &code_hash);
+        guess.map_or_else(Refusal::Guessing, |()| Refusal::Unknown)
+    })?;
     let recipient = gateway.admit(&view, &token, Some(address))?;
     if is_over(&token, view.now(gateway.clock().wall())) {
         return Err(Refusal::Expired);

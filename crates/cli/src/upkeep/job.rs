@@ -297,7 +297,7 @@ impl Job {
 }
 
 /// A duration as users write it, in the largest unit that fits.
-fn shown(duration: Duration) -> String {
+pub(crate) fn shown(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
     let unit = units.iter().find(|(unit, _)| seconds.is_multiple_of(*unit));

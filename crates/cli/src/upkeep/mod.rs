@@ -6,6 +6,8 @@
 mod job;
 mod reading_time;
 
+pub(crate) use job::shown as shown_duration;
+
 use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;

@@ -110,7 +110,7 @@ fn until_filled(left: f64) -> Result<(), Duration> {
 }
 
 /// Whoever has an IPv6 address has the 64 bits behind their network too.
-fn network(address: IpAddr) -> IpAddr {
+pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & !u128::from(u64::MAX))),
         v4 => v4,

@@ -77,6 +77,17 @@ impl DataFiles {
 
     async fn answer(&self, parts: &Parts) -> Result<Response<Body>, Refusal> {
         let grant = self.gateway.verify_file_url(parts).await?;
+        let read = async move {
+            let response = self.read(grant, parts).await;
+            response.unwrap_or_else(Refusal::into_response)
+        };
+        Ok(self
+            .gateway
+            .limit_file_read(grant, &parts.method, Box::pin(read))
+            .await)
+    }
+
+    async fn read(&self, grant: Grant, parts: &Parts) -> Result<Response<Body>, Refusal> {
         if is_virtual(parts.uri.path()) {
             let files = self.virtual_files.as_ref();
             let at = self.at(parts);

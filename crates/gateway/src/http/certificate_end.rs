@@ -10,7 +10,7 @@ const GENERALIZED_TIME: u8 = 0x18;
 const VERSION: u8 = 0xa0;
 
 /// Seconds since 1970 at which a certificate in DER form ends; `None` when that can't be read.
-pub(crate) fn ends_at(der: &[u8]) -> Option<i64> {
+pub fn ends_at(der: &[u8]) -> Option<i64> {
     let (_, certificate, _) = element(der)?;
     let (_, mut fields, _) = element(certificate)?;
     if fields.first() == Some(&VERSION) {

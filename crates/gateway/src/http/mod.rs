@@ -16,6 +16,7 @@ pub(crate) mod request;
 pub(crate) mod request_span;
 pub(crate) mod routes;
 pub(crate) mod stalled_streams;
+pub(crate) mod stream_probe;
 pub(crate) mod timeouts;
 pub(crate) mod tls;
 pub(crate) mod trusted_proxies;

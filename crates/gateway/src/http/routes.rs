@@ -11,7 +11,9 @@ use crate::authn::principal::Principal;
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
+use crate::http::panics::ErrorFormat;
 use crate::http::request::{RequestInfo, host};
+use crate::limits::Refusal;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, State};
@@ -216,22 +218,38 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                     return StatusCode::INTERNAL_SERVER_ERROR.into_response();
                 };
                 let host = host(&request).map(str::to_owned);
+                let format = ErrorFormat::of(request.method(), Some(request.uri().path()));
+                let credential = request.headers().get(http::header::AUTHORIZATION).cloned();
                 match prove(&gateway, &info, proof, body_max, request).await {
                     Ok((principal, mut request)) => {
                         audit::principal(&principal);
                         audit::before_change().await;
+                        let token = match &principal {
+                            Principal::Recipient(recipient) => Some(recipient.token_id),
+                            _ => None,
+                        };
                         let caller = Caller {
                             principal,
                             info,
                             host,
                             action,
-                            gateway,
+                            gateway: Arc::clone(&gateway),
                         };
                         request.extensions_mut().insert(caller);
-                        next.run(request).await
+                        let handler = Box::pin(next.run(request));
+                        match token {
+                            Some(token) => gateway.limit_request(token, format, handler).await,
+                            None => handler.await,
+                        }
                     }
                     Err(error) => {
                         audit::reason(&error);
+                        if let (Proof::Bearer, AuthError::InvalidToken, Some(guess)) =
+                            (proof, &error, credential)
+                            && let Err(wait) = gateway.refused_guess(info.remote, guess.as_bytes())
+                        {
+                            return Refusal::Guessing(wait).response(format);
+                        }
                         on_error(&error, &info)
                     }
                 }

@@ -3,7 +3,7 @@
 use crate::access::Asker;
 use crate::convert::{conditions, from_timestamp, names};
 use crate::door::Operations;
-use crate::error::from_engine;
+use crate::error::{from_engine, from_protected};
 use crate::ops::buckets::handle;
 use crate::ops::put_object::retry_token;
 use lakeport_object::{DeleteItem, DeleteRequest};
@@ -37,6 +37,10 @@ pub(crate) async fn run(
         retry: retry_token(&req, &owner),
         owner,
     };
+    let object = [(&request.item.key, request.item.version_id.as_deref())];
+    for checked in door.protection.check_deletes(&bucket, &object).await {
+        checked.map_err(from_protected)?;
+    }
     let deleted = door.engine.delete(&request).await.map_err(from_engine)?;
     let output = DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),

@@ -3,7 +3,7 @@
 use crate::access::Asker;
 use crate::convert::{from_timestamp, names};
 use crate::door::Operations;
-use crate::error::{default_message, from_denied, from_engine};
+use crate::error::{default_message, from_denied, from_engine, from_protected};
 use crate::ops::buckets::{handle, object_resource};
 use lakeport_iam::Action;
 use lakeport_object::DeleteItem;
@@ -29,15 +29,26 @@ pub(crate) async fn run(
     }
     let bucket = handle(door, &input.bucket).await?;
     let mut errors = Vec::new();
-    let mut allowed = Vec::with_capacity(asked.len());
-    let mut items = Vec::with_capacity(asked.len());
+    let mut admitted = Vec::with_capacity(asked.len());
     for object in asked {
         match admit(door, &asker, &input.bucket, &object).await {
-            Ok(item) => {
+            Ok(item) => admitted.push((object, item)),
+            Err(error) => errors.push(entry_error(&object, &error)),
+        }
+    }
+    let objects: Vec<_> = admitted
+        .iter()
+        .map(|(_, item)| (&item.key, item.version_id.as_deref()))
+        .collect();
+    let checked = door.protection.check_deletes(&bucket, &objects).await;
+    let (mut allowed, mut items) = (Vec::new(), Vec::new());
+    for ((object, item), checked) in admitted.into_iter().zip(checked) {
+        match checked {
+            Ok(()) => {
                 items.push(item);
                 allowed.push(object);
             }
-            Err(error) => errors.push(entry_error(&object, &error)),
+            Err(protected) => errors.push(entry_error(&object, &from_protected(protected))),
         }
     }
     let owner = asker.principal.name();

@@ -4,12 +4,15 @@
 //! is judged when the write is committed, so that new files cost no look-up. Where one is, and has the content that is
 //! written, the write is made once more, over just that object: clients send a request again whose answer was lost, and
 //! some don't say so.
+//!
+//! The same holds for everybody at the keys that delete protection keeps.
 
 use crate::access::Asker;
 use crate::convert::names;
 use crate::door::Operations;
-use crate::error::{from_denied, from_engine, slow_down};
+use crate::error::{from_denied, from_engine, from_protected, slow_down};
 use crate::ops::buckets::object_resource;
+use crate::protection::Protected;
 use futures::TryStreamExt;
 use lakeport_checksum::s3::{Algorithm, Hasher, Md5, Md5Digest, multipart_etag};
 use lakeport_object::{
@@ -48,11 +51,13 @@ impl<'a> Overwriting<'a> {
             .must_keep(&asker.principal, &object, &asker.context)
             .await
             .map_err(from_denied)?;
+        let key = names::key(key)?;
+        let keeps = keeps || (!own.if_none_match_any && is_protected(door, bucket, &key).await?);
         Ok(Self {
             door,
             asker,
             bucket,
-            key: names::key(key)?,
+            key,
             own,
             keeps,
         })
@@ -198,10 +203,43 @@ impl<'a> Overwriting<'a> {
 
     /// That the object has to stay; unless its table has gone a moment ago.
     async fn refusal(&self) -> S3Error {
+        let protection = &self.door.protection;
+        if let Err(protected) = protection
+            .check_key(self.bucket.name.as_str(), self.key.as_str())
+            .await
+        {
+            return from_protected(protected);
+        }
         let (asker, gateway) = (self.asker, &self.door.gateway);
         let object = object_resource(self.bucket.name.as_str(), self.key.as_str());
         let asked = gateway.authorize_overwriting(&asker.principal, &object, &asker.context);
         asked.await.map_or_else(from_denied, |()| changed())
+    }
+}
+
+/// Whether delete protection forbids replacing the object at a key. A key without an object counts as protected: that needs no
+/// look at the log, and covers a file that is written and committed before this write ends.
+async fn is_protected(door: &Operations, bucket: &BucketHandle, key: &ObjectKey) -> S3Result<bool> {
+    let (protection, name) = (&door.protection, bucket.name.as_str());
+    if !protection
+        .covers(name, key.as_str())
+        .await
+        .map_err(from_protected)?
+    {
+        return Ok(false);
+    }
+    match door
+        .engine
+        .head(&GetRequest::new(bucket, key.clone()))
+        .await
+    {
+        Ok(_) => {}
+        Err(Error::NoSuchKey { .. }) => return Ok(true),
+        Err(error) => return Err(from_engine(error)),
+    }
+    match protection.check_key(name, key.as_str()).await {
+        Err(Protected::Unavailable) => Err(from_protected(Protected::Unavailable)),
+        checked => Ok(checked.is_err()),
     }
 }
 

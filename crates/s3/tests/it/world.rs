@@ -64,7 +64,15 @@ impl World {
             random: Arc::clone(&random),
         };
         let engine = Engine::new(lakeport_object::Settings::default(), deps);
-        let door = S3Door::new(engine, Arc::clone(&gateway), S3Settings::default());
+        let store = Arc::new(lakeport_tables::EngineTableStore::new(engine.clone()));
+        let settings = lakeport_tables::Settings {
+            threads: 1,
+            ..Default::default()
+        };
+        let tables =
+            lakeport_tables::TableReader::new(store, settings, tokio::runtime::Handle::current())
+                .unwrap();
+        let door = S3Door::new(engine, Arc::clone(&gateway), tables, S3Settings::default());
 
         let anywhere = ([127, 0, 0, 1], 0).into();
         let listener = Listener::bind(anywhere, ListenerSettings::default(), None, random).unwrap();

@@ -47,7 +47,12 @@ impl Upkeep {
             )),
             CheckpointError::Local(error) => UpkeepError::local(&path, error),
         })?;
-        self.store.write_file(bucket, &key, &path).await?;
+        if let Err(error) = self.store.write_file(bucket, &key, &path).await {
+            // Another writer may have been faster.
+            self.store.head(bucket, &key).await.map_err(|_| error)?;
+            let written = None;
+            return Ok(Checkpointed { version, written });
+        }
         // One that somebody else wrote of a later version must stay the last.
         if self.reader.hinted_checkpoint(&self.table).await? <= Some(version) {
             let hint = json!({

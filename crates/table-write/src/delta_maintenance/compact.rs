@@ -5,7 +5,7 @@ use super::entry::{NewDataFile, Replaced};
 use super::plan::{CompactionPlan, FILES_MAX, Group, Planner};
 use super::refusals::check_rewritable;
 use super::rewrite::Rewrite;
-use super::{FILES_AT_ONCE, STEP_DEADLINE, Upkeep, UpkeepError, new_id};
+use super::{STEP_DEADLINE, Upkeep, UpkeepError, new_id};
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_tables::low_level::FileShape;
 use lakeport_tables::{At, TableSnapshot};
@@ -93,7 +93,7 @@ impl Upkeep {
                 let done = self.replace(group, &plan.snapshot, shape.clone());
                 async move { Ok::<_, UpkeepError>((done.await?, bytes)) }
             });
-            let files = stream::iter(files).buffer_unordered(FILES_AT_ONCE);
+            let files = stream::iter(files).buffer_unordered(self.files_at_once);
             let files = files.inspect_ok(|(_, bytes)| seen(*bytes));
             let files: Vec<_> = files.map_ok(|(done, _)| done).try_collect().await?;
             let (mut replaced, skipped): (Vec<Replaced>, Vec<_>) = files.into_iter().unzip();

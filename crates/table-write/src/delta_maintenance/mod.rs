@@ -21,6 +21,7 @@ mod obstacles;
 mod plan;
 mod refusals;
 mod rewrite;
+mod scheduled;
 mod writer;
 
 pub use checkpoint::Checkpointed;
@@ -28,6 +29,7 @@ pub use compact::{Compacted, SkippedFile};
 pub use error::UpkeepError;
 pub use garbage::{COMMIT_TIME, Garbage, GarbageFile};
 pub use plan::CompactionPlan;
+pub use scheduled::ScheduledRun;
 pub use writer::{TableWriter, WrittenNew};
 
 use lakeport_env::{Clock, Randomness, SystemClock, SystemRandom};
@@ -53,6 +55,7 @@ pub struct Upkeep {
     store: Arc<dyn TableWriter>,
     table: TableRef,
     scratch: PathBuf,
+    files_at_once: usize,
 }
 
 impl Upkeep {
@@ -77,6 +80,7 @@ impl Upkeep {
             store,
             table,
             scratch,
+            files_at_once: FILES_AT_ONCE,
         })
     }
 }

@@ -13,6 +13,9 @@ const FILES_OF_ONE_MAX: usize = 10_000;
 /// nothing.
 const LARGE_PERCENT: u64 = 75;
 
+/// A smaller file is cheap enough to rewrite in every scheduled run.
+const DOMINANT_BYTES_MIN: u64 = 8 << 20;
+
 /// The values of the partition columns, by their physical names.
 pub(super) type Partition = BTreeMap<String, Option<String>>;
 
@@ -82,9 +85,28 @@ impl CompactionPlan {
     pub fn bytes(&self) -> u64 {
         self.groups.iter().map(Group::bytes).sum()
     }
+
+    /// Leaves out files that are larger than all others of their group together. Frequent runs would otherwise rewrite a
+    /// large file for each small one that arrives; this way a file is rewritten only when its size doubles.
+    pub(super) fn skip_dominant_files(&mut self) {
+        self.groups.retain_mut(Group::skip_dominant_files);
+    }
 }
 
 impl Group {
+    /// Returns whether the rest is still worth rewriting.
+    fn skip_dominant_files(&mut self) -> bool {
+        loop {
+            let (total, n_files) = (self.bytes(), self.files.len());
+            self.files.retain(|file| {
+                file.vector.is_some() || file.size < DOMINANT_BYTES_MIN || file.size <= total / 2
+            });
+            if self.files.len() == n_files {
+                return n_files > 1 || self.files.iter().any(|file| file.vector.is_some());
+            }
+        }
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.size).sum()
     }
@@ -204,6 +226,31 @@ pub(super) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_not_rewritten_for_much_smaller_ones() {
+        let kept = |mib: &[u64]| {
+            let file = |mib: &u64| OldFile {
+                size: mib << 20,
+                ..OldFile::default()
+            };
+            let mut group = Group {
+                partition: Partition::new(),
+                files: mib.iter().map(file).collect(),
+            };
+            let is_kept = group.skip_dominant_files();
+            is_kept.then(|| {
+                group
+                    .files
+                    .iter()
+                    .map(|file| file.size >> 20)
+                    .collect::<Vec<_>>()
+            })
+        };
+        assert_eq!(kept(&[100, 1]), None);
+        assert_eq!(kept(&[100, 20, 1, 2]), Some(vec![1, 2]));
+        assert_eq!(kept(&[100, 60, 50]), Some(vec![100, 60, 50]));
+    }
 
     /// Files as `NAME:SIZE`, with a `-` behind when rows of it are deleted; the first is the oldest.
     fn check(files: &str, expected: &str) {

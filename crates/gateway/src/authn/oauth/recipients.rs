@@ -49,7 +49,7 @@ impl Gateway {
         }
         let client = asked.client.ok_or_else(|| explained(Problem::NoClient))?;
         let found = self.recipient_client(&client, address).await;
-        let (view, found) = found.map_err(|error| self.client_refusal(error, address))?;
+        let (view, found) = found.map_err(|error| self.client_refusal(error, &client, address))?;
         let now = view.now(self.clock.wall());
         let expires = now.plus(SHARING_OAUTH_TOKEN_EXPIRY.get(&view));
         let expires = found.expires.map_or(expires, |end| end.min(expires));
@@ -90,7 +90,12 @@ impl Gateway {
         Err(refusal)
     }
 
-    fn client_refusal(&self, error: AuthError, address: IpAddr) -> OauthError {
+    fn client_refusal(
+        &self,
+        error: AuthError,
+        client: &ClientSecret,
+        address: IpAddr,
+    ) -> OauthError {
         match error {
             AuthError::Restricted { .. } => OauthError {
                 status: StatusCode::FORBIDDEN,
@@ -103,13 +108,16 @@ impl Gateway {
                     .to_owned(),
                 ..Problem::BadClient.into()
             },
-            AuthError::InvalidToken => match self.issue_rate.take(address) {
-                Ok(()) => {
-                    self.issue_rate.refused(address);
-                    explained(Problem::BadClient)
+            AuthError::InvalidToken => {
+                let mut attempt = String::new();
+                for (id, secret) in client.readings() {
+                    attempt.extend([&id[..], ":", secret.expose()]);
                 }
-                Err(retry_after) => Problem::TooMany { retry_after }.into(),
-            },
+                match self.refused_guess(address, attempt.as_bytes()) {
+                    Ok(()) => explained(Problem::BadClient),
+                    Err(retry_after) => Problem::TooMany { retry_after }.into(),
+                }
+            }
             other => Problem::from(other).into(),
         }
     }

@@ -1,5 +1,6 @@
 //! Typed, read-only access to the control rows of one consistent snapshot.
 
+mod all_tables;
 mod backup;
 mod buckets;
 mod cache;

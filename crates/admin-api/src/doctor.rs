@@ -1,0 +1,57 @@
+//! Checks of a recipient's path to a share.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// Check the configured endpoint and the share's tables from the server, with a token that is removed afterwards
+    RUN_DOCTOR: Post "/shares/{share}/doctor", DeltaSharingCreateToken, DoctorRequest => DoctorReport;
+}
+
+/// What to check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DoctorRequest {
+    /// Tables as `SCHEMA/TABLE` (default: all).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<String>,
+}
+
+/// The results of the checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DoctorReport {
+    /// In the order of a recipient's requests.
+    pub findings: Vec<Finding>,
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Finding {
+    /// `profile`, `dns`, `connect`, `tls`, `token`, `clock`, `buffering`, `table`, `file-sizes` or `range`.
+    pub check: String,
+    /// The host or table that was checked; may be empty.
+    pub subject: String,
+    /// How it went.
+    pub result: CheckResult,
+    /// What was seen.
+    pub message: String,
+    /// What to do about a warning or a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+}
+
+open_enum! {
+    /// How a check went.
+    CheckResult {
+        /// Nothing is wrong.
+        Ok = "ok",
+        /// It could not be run.
+        Skipped = "skipped",
+        /// Some recipients are affected, or all will be soon.
+        Warning = "warning",
+        /// Recipients can't read.
+        Failed = "failed",
+    }
+}

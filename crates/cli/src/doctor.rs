@@ -1,0 +1,295 @@
+//! `lakeport share doctor`: checks a recipient's path to a share, and prints each finding with its remedy.
+
+use crate::target::{ShareName, parse_share};
+use crate::{ClientError, Context, Output, Trust};
+use clap::Args;
+use lakeport_admin_api::{self as api, CheckResult, DoctorRequest, Finding};
+use lakeport_doctor::{
+    Options, Profile, TIME_MAX, TOKEN_DESCRIPTION, TOKEN_LIFE, examine, read_authorities,
+};
+use std::io::{IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+/// Profiles have a few hundred bytes.
+const PROFILE_BYTES_MAX: u64 = 64 * 1024;
+/// Columns of the result and of the check's name, after which messages and remedies begin.
+const INDENT: usize = 21;
+
+/// Check a recipient's path to a share: DNS, TLS, proxies, the clock, each table and its files
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport share doctor ALIAS/SHARE [OPTIONS]\n       lakeport share doctor PROFILE-FILE [OPTIONS]",
+    before_help = "Examples:
+  lakeport share doctor here/sales
+  lakeport share doctor here/sales --recipient acme --table emea/orders
+  lakeport share doctor profile.share --json",
+    after_help = "For a share it creates a token and removes it afterwards. A profile file needs no alias, so a recipient can run
+it from their own network. Exit codes: 0 no check failed, 9 a check failed (or, with --strict, gave a warning)."
+)]
+pub(crate) struct DoctorArgs {
+    /// ALIAS/SHARE, or a profile file
+    #[arg(required_unless_present = "profile", num_args = 1..=2, value_name = "ALIAS/SHARE|PROFILE-FILE")]
+    words: Vec<String>,
+    /// Profile file to check
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["words", "recipient", "from_server"])]
+    profile: Option<PathBuf>,
+    /// Check as this recipient, with its endpoint, address ranges and limits
+    #[arg(long, value_name = "NAME", conflicts_with = "from_server")]
+    recipient: Option<String>,
+    /// Check only this table (repeatable; default: all)
+    #[arg(long, value_name = "SCHEMA/TABLE")]
+    table: Vec<String>,
+    /// Run the checks on the server instead of this machine
+    #[arg(long)]
+    from_server: bool,
+    /// Exit with 9 on warnings too
+    #[arg(long)]
+    strict: bool,
+}
+
+pub(crate) async fn run(args: DoctorArgs, context: &Context) -> Result<(), ClientError> {
+    let file = match &args.words[..] {
+        [word] if Path::new(word).is_file() || word.ends_with(".share") && !word.contains('/') => {
+            Some(PathBuf::from(word))
+        }
+        _ => args.profile.clone(),
+    };
+    let mut printer = Printer {
+        out: context.out,
+        alias: None,
+        n_warnings: 0,
+        n_failed: 0,
+        error: None,
+    };
+    if let Some(file) = file {
+        if args.from_server || args.recipient.is_some() {
+            let message = "--from-server and --recipient don't apply to a profile file";
+            return Err(ClientError::usage(
+                message,
+                "write ALIAS/SHARE instead of the file",
+            ));
+        }
+        let (profile, options) = (read_profile(&file)?, options(&args, None, &context.trust)?);
+        examine(&profile, &options, &mut |finding| printer.print(finding)).await;
+    } else {
+        let (name, _) = parse_share(
+            &args.words,
+            0,
+            "share doctor ALIAS/SHARE, or share doctor PROFILE-FILE",
+        )?;
+        printer.alias = Some(name.alias.clone());
+        check_share(&args, &name, context, &mut printer).await?;
+    }
+    printer.finish(args.strict)
+}
+
+async fn check_share(
+    args: &DoctorArgs,
+    name: &ShareName,
+    context: &Context,
+    printer: &mut Printer,
+) -> Result<(), ClientError> {
+    let store = context.api(&name.alias)?;
+    if args.from_server {
+        let request = DoctorRequest {
+            tables: args.table.clone(),
+        };
+        let report = store
+            .call(&api::RUN_DOCTOR, [&name.share], &request)
+            .await?;
+        report
+            .findings
+            .into_iter()
+            .for_each(|finding| printer.print(finding));
+        return Ok(());
+    }
+    let options = options(args, Some(&name.share), &context.trust)?;
+    let (description, expires) = (
+        TOKEN_DESCRIPTION.to_owned(),
+        Some(format!("{}s", TOKEN_LIFE.as_secs())),
+    );
+    let (id, profile) = if let Some(recipient) = &args.recipient {
+        let request = api::RecipientTokenRequest {
+            description,
+            expires,
+            ..Default::default()
+        };
+        let issued = store
+            .call(&api::CREATE_RECIPIENT_TOKEN, [recipient], &request)
+            .await?;
+        (issued.token_id, issued.profile.unwrap_or_default())
+    } else {
+        let request = api::TokenRequest {
+            description,
+            expires,
+            ..Default::default()
+        };
+        let issued = store
+            .call(&api::CREATE_TOKEN, [&name.share], &request)
+            .await?;
+        (issued.token_id, issued.profile)
+    };
+    let _token = TemporaryToken {
+        id,
+        alias: &name.alias,
+        context,
+    };
+    let profile = serde_json::to_value(profile)
+        .map_err(|error| error.to_string())
+        .and_then(Profile::from_json);
+    let profile = profile.map_err(|message| ClientError::Malformed {
+        path: "the server's profile".to_owned(),
+        message,
+    })?;
+    examine(&profile.temporary(), &options, &mut |finding| {
+        printer.print(finding)
+    })
+    .await;
+    Ok(())
+}
+
+fn options(args: &DoctorArgs, share: Option<&str>, trust: &Trust) -> Result<Options, ClientError> {
+    let read = |path: &PathBuf| {
+        read_authorities(path).map_err(|message| ClientError::Malformed {
+            path: path.display().to_string(),
+            message,
+        })
+    };
+    Ok(Options {
+        authorities: trust
+            .ca_file
+            .as_ref()
+            .map(read)
+            .transpose()?
+            .unwrap_or_default(),
+        insecure: trust.insecure,
+        share: share.map(str::to_owned),
+        tables: args.table.clone(),
+        time_limit: TIME_MAX,
+    })
+}
+
+fn read_profile(file: &Path) -> Result<Profile, ClientError> {
+    let (path, mut content) = (file.display().to_string(), Vec::new());
+    let read = std::fs::File::open(file)
+        .and_then(|file| file.take(PROFILE_BYTES_MAX).read_to_end(&mut content));
+    read.map_err(|error| ClientError::local(path.clone(), error))?;
+    let json = serde_json::from_slice(&content).map_err(|error| format!("it is not JSON: {error}"));
+    json.and_then(Profile::from_json)
+        .map_err(|message| ClientError::Malformed { path, message })
+}
+
+/// Removes a token when it is dropped, which also happens on Ctrl-C.
+struct TemporaryToken<'a> {
+    id: String,
+    alias: &'a str,
+    context: &'a Context,
+}
+
+impl Drop for TemporaryToken<'_> {
+    fn drop(&mut self) {
+        let Self { id, alias, context } = &*self;
+        // The command's own runtime can't be waited on from within.
+        let remove = || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            let runtime = runtime.map_err(|error| ClientError::local("the runtime", error))?;
+            let removed = runtime.block_on(async {
+                context
+                    .api(alias)?
+                    .call(&api::DELETE_TOKEN, [id], &())
+                    .await
+            });
+            removed.or_else(|error| match error {
+                ClientError::Refused { status: 404, .. } => Ok(()),
+                error => Err(error),
+            })
+        };
+        if let Ok(Err(error)) = std::thread::scope(|scope| scope.spawn(remove).join()) {
+            context.out.warning(&format!(
+                "the temporary token was not removed ({error}). It expires within {} minutes; to remove it now, run \
+                 `lakeport table share token remove {alias} {id}`",
+                TOKEN_LIFE.as_secs() / 60
+            ));
+        }
+    }
+}
+
+struct Printer {
+    out: Output,
+    /// Fills the placeholder in remedies.
+    alias: Option<String>,
+    n_warnings: usize,
+    n_failed: usize,
+    error: Option<ClientError>,
+}
+
+impl Printer {
+    fn print(&mut self, mut finding: Finding) {
+        self.n_warnings += usize::from(finding.result == CheckResult::Warning);
+        self.n_failed += usize::from(finding.result == CheckResult::Failed);
+        if let (Some(remedy), Some(alias)) = (&mut finding.remedy, &self.alias) {
+            *remedy = remedy.replace("ALIAS", alias);
+        }
+        if self.out.quiet && !self.out.json && finding.remedy.is_none() {
+            return;
+        }
+        let is_colored = !self.out.no_color && std::io::stdout().is_terminal();
+        let printed = self
+            .out
+            .result("Finding", &finding, || text(&finding, is_colored));
+        self.error = self.error.take().or(printed.err());
+    }
+
+    fn finish(self, is_strict: bool) -> Result<(), ClientError> {
+        if let Some(error) = self.error {
+            return Err(error);
+        }
+        let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
+        let summary = format!(
+            "{}, {}",
+            count(self.n_failed, "failure"),
+            count(self.n_warnings, "warning")
+        );
+        if self.n_failed > 0 || (is_strict && self.n_warnings > 0) {
+            return Err(ClientError::ChecksFailed(summary));
+        }
+        self.out.note(&summary);
+        Ok(())
+    }
+}
+
+fn text(finding: &Finding, is_colored: bool) -> String {
+    let Finding {
+        check,
+        subject,
+        result,
+        message,
+        remedy,
+    } = finding;
+    let color = match result {
+        CheckResult::Ok => "32",
+        CheckResult::Warning => "33",
+        CheckResult::Failed => "1;31",
+        CheckResult::Skipped | CheckResult::Other(_) => "2",
+    };
+    let result = format!("{:<8}", result.as_str());
+    let result = if is_colored {
+        format!("\x1b[{color}m{result}\x1b[0m")
+    } else {
+        result
+    };
+    let subject = if subject.is_empty() {
+        String::new()
+    } else {
+        format!("{subject}: ")
+    };
+    let remedy = remedy
+        .as_ref()
+        .map(|remedy| format!("\n{:INDENT$}fix: {remedy}", ""));
+    format!(
+        "{result} {check:<11} {subject}{message}{}",
+        remedy.unwrap_or_default()
+    )
+}

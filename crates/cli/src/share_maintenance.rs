@@ -1,0 +1,74 @@
+//! `lakeport share maintenance`: the status of scheduled compaction and checkpoints.
+
+use crate::target::parse_share;
+use crate::{ClientError, Context};
+use clap::Args;
+use lakeport_admin_api as api;
+
+/// Show the scheduled compaction and checkpoints of a share's Delta tables
+#[derive(Args)]
+#[command(
+    override_usage = "lakeport share maintenance ALIAS/SHARE",
+    before_help = "Examples:
+  lakeport table share update here/sales --maintenance 6h
+  lakeport share maintenance here/sales"
+)]
+pub(crate) struct MaintenanceArgs {
+    /// ALIAS/SHARE
+    #[arg(required = true, num_args = 1..=2, value_name = "ALIAS/SHARE")]
+    words: Vec<String>,
+}
+
+pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), ClientError> {
+    let (name, _) = parse_share(&args.words, 0, "share maintenance ALIAS/SHARE")?;
+    let store = context.api(&name.alias)?;
+    let tables = store
+        .get(&api::GET_SHARE_MAINTENANCE, [&name.share])
+        .await?
+        .tables;
+    if tables.is_empty() {
+        context.out.note(&format!(
+            "no table has scheduled maintenance: `lakeport table share update {}/{} --maintenance 6h` turns it on",
+            name.alias, name.share
+        ));
+        return Ok(());
+    }
+    let headings = [
+        "TABLE",
+        "EVERY",
+        "STATE",
+        "STARTED",
+        "COMPACTED",
+        "CHECKPOINT",
+    ];
+    context
+        .out
+        .list("TableMaintenance", &tables, &headings, |table| {
+            let compacted = (table.removed_files > 0)
+                .then(|| format!("{} files into {}", table.removed_files, table.added_files));
+            let optional = [
+                table.started_at.clone(),
+                compacted,
+                table.checkpoint.map(|version| version.to_string()),
+            ];
+            let every = crate::upkeep::shown_duration(std::time::Duration::from_secs(
+                table.interval_seconds,
+            ));
+            let mut row = vec![
+                format!("{}/{}", table.schema, table.name),
+                every,
+                table.state.to_string(),
+            ];
+            row.extend(optional.map(|text| text.unwrap_or_else(|| "-".to_owned())));
+            row
+        })?;
+    for table in tables.iter().filter(|_| !context.out.json) {
+        if let Some(message) = &table.message {
+            let message = message.replace(char::is_control, " ");
+            context
+                .out
+                .warning(&format!("{}/{}: {message}", table.schema, table.name));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,226 @@
+//! The Delta Sharing API as a whole: signing in, the clock, and whether responses are streamed.
+
+use crate::http::{self, Failure, below, json, send};
+use crate::profile::{Credential, NEW_PROFILE, Profile};
+use crate::{Check, Run, network, now_s};
+use lakeport_admin_api::Finding;
+use lakeport_gateway::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
+use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
+use reqwest::{Client, RequestBuilder};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::Instant;
+use url::Url;
+
+/// Clients compare the expiry of URLs and tokens with their own clock.
+const SKEW_WARNING_S: u64 = 60;
+/// Signed S3 requests, which Iceberg clients make, are refused beyond this.
+const SKEW_MAX_S: u64 = 15 * 60;
+/// A busy machine can make one streamed response look buffered.
+const PROBES: usize = 2;
+/// Items of one listing that are read, and pages of it.
+const LISTED_MAX: usize = 10_000;
+const PAGES_MAX: usize = 1_000;
+
+/// A recipient who is signed in.
+pub(crate) struct Session<'a> {
+    pub(crate) profile: &'a Profile,
+    pub(crate) client: Client,
+    pub(crate) token: String,
+    pub(crate) shares: Vec<String>,
+}
+
+impl Session<'_> {
+    pub(crate) fn get(&self, url: Url) -> RequestBuilder {
+        self.client.get(url).bearer_auth(&self.token)
+    }
+
+    /// The items of a listing, and the headers of its last page.
+    pub(crate) async fn list(
+        &self,
+        path: &[&str],
+    ) -> Result<(Vec<serde_json::Value>, HeaderMap), Failure> {
+        let (mut items, mut page_token) = (Vec::new(), None::<String>);
+        for _ in 0..PAGES_MAX {
+            let mut url = below(&self.profile.endpoint, path);
+            if let Some(token) = &page_token {
+                url.query_pairs_mut().append_pair("pageToken", token);
+            }
+            let response = send(self.get(url)).await?;
+            let headers = response.headers().clone();
+            let page = json(response).await?;
+            items.extend(page["items"].as_array().into_iter().flatten().cloned());
+            page_token = page["nextPageToken"]
+                .as_str()
+                .filter(|token| !token.is_empty())
+                .map(str::to_owned);
+            if page_token.is_none() || items.len() >= LISTED_MAX {
+                return Ok((items, headers));
+            }
+        }
+        Err(Failure::Transport("the listing does not end".to_owned()))
+    }
+}
+
+/// Checks the way to the API, the credential and the clock.
+pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Option<Session<'a>> {
+    if !network::check_host(&profile.endpoint, run).await {
+        return None;
+    }
+    if let Credential::Client { token_endpoint, .. } = &profile.credential
+        && token_endpoint.origin() != profile.endpoint.origin()
+        && !network::check_host(token_endpoint, run).await
+    {
+        return None;
+    }
+    let endpoint = format!(
+        "{}{}",
+        profile.endpoint.origin().ascii_serialization(),
+        profile.endpoint.path()
+    );
+    let check = Check("token", &endpoint);
+    let options = run.options;
+    let signed_in = async {
+        let client = http::client(options)?;
+        let token = access_token(&client, &profile.credential).await?;
+        let mut session = Session {
+            profile,
+            client,
+            token,
+            shares: Vec::new(),
+        };
+        let (shares, headers) = session.list(&["shares"]).await?;
+        session.shares = shares
+            .iter()
+            .filter_map(|share| share["name"].as_str().map(str::to_owned))
+            .collect();
+        Ok::<_, Failure>((session, headers))
+    };
+    let (mut session, headers) = match signed_in.await {
+        Ok(signed_in) => signed_in,
+        Err(failure) => {
+            run.add(not_signed_in(check, &failure));
+            return None;
+        }
+    };
+    if let Some(wanted) = &options.share {
+        session
+            .shares
+            .retain(|share| share.to_lowercase() == wanted.to_lowercase());
+    }
+    let wanted = options.share.as_deref().unwrap_or("SHARE");
+    run.add(match session.shares.len() {
+        0 => check.failed(
+            "accepted, but it does not open the share",
+            format!("the provider grants it: lakeport recipient grant ALIAS/RECIPIENT {wanted}"),
+        ),
+        1 => check.ok("accepted, for 1 share"),
+        n => check.ok(format!("accepted, for {n} shares")),
+    });
+    run.add(check_clock(&headers));
+    Some(session)
+}
+
+async fn access_token(client: &Client, credential: &Credential) -> Result<String, Failure> {
+    let (url, id, secret, scope) = match credential {
+        Credential::Bearer(token) => return Ok(token.clone()),
+        Credential::Client {
+            token_endpoint,
+            id,
+            secret,
+            scope,
+        } => (token_endpoint, id, secret, scope),
+    };
+    let form = url::form_urlencoded::Serializer::new(String::new())
+        .append_pair("grant_type", "client_credentials")
+        .extend_pairs(scope.iter().map(|scope| ("scope", scope)))
+        .finish();
+    let request = client.post(url.clone()).basic_auth(id, Some(secret));
+    let request = request
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .body(form);
+    let response = json(send(request).await?).await?;
+    let token = response["access_token"].as_str().map(str::to_owned);
+    token
+        .ok_or_else(|| Failure::Transport("the token endpoint returned no access_token".to_owned()))
+}
+
+fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
+    let message = failure.to_string();
+    let remedy = match (failure.status(), failure.is_from_server()) {
+        (Some(401), true) if message.contains("is required") => {
+            "have the proxy forward the Authorization header"
+        }
+        (Some(400 | 401), true) => NEW_PROFILE,
+        (Some(429), true) if message.contains("invalid") => NEW_PROFILE,
+        (Some(403 | 404), true) if !check.1.trim_end_matches('/').ends_with("delta-sharing/v1") => {
+            "the profile's endpoint must end in /_delta-sharing/v1"
+        }
+        (Some(403), true) => {
+            "the provider resumes the recipient, or allows this address: lakeport recipient info ALIAS/RECIPIENT. Behind a \
+             load balancer the servers need --trusted-proxies to see the address"
+        }
+        _ => failure.remedy(),
+    };
+    check.failed(message, remedy)
+}
+
+fn check_clock(headers: &HeaderMap) -> Finding {
+    const REMEDY: &str = "synchronise the clocks of the nodes, the proxy and this machine with NTP: timedatectl set-ntp true";
+    let check = Check("clock", "");
+    let date = headers
+        .get(DATE)
+        .and_then(|value| httpdate::parse_http_date(value.to_str().ok()?).ok());
+    let Some(server) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) else {
+        return check.skipped("the response has no Date header");
+    };
+    let (server, here) = (server.as_secs(), now_s().unsigned_abs());
+    let side = if server > here { "ahead of" } else { "behind" };
+    let skew = server.abs_diff(here);
+    let message = format!("the server is {skew} s {side} this machine");
+    match skew {
+        0..=SKEW_WARNING_S => check.ok(format!("within {} s of the server's", skew + 1)),
+        _ if skew <= SKEW_MAX_S => check.warning(
+            format!("{message}, so clients renew URLs too early or too late"),
+            REMEDY,
+        ),
+        _ => check.failed(format!("{message}, so signed requests are refused"), REMEDY),
+    }
+}
+
+/// Checks that the first part of a response arrives before the server has sent the last.
+pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
+    let check = Check("buffering", "");
+    let mut finding = check.warning(
+        "a proxy holds responses back until they are complete, so queries of large tables start late or time out",
+        "nginx: set `proxy_buffering off;`. HAProxy: remove compression and `http-response wait-for-body`. \
+         `lakeport admin lb-config haproxy|nginx ALIAS` prints a working configuration",
+    );
+    for _ in 0..PROBES {
+        finding = match probe(session).await {
+            Ok(spread) if spread < STREAM_PROBE_PAUSE / 4 => continue,
+            Ok(_) => check.ok("responses are streamed"),
+            Err(failure) if failure.status() == Some(404) => {
+                check.skipped("this server has no probe for it")
+            }
+            Err(failure) => check.failed(
+                format!("a streamed response failed: {failure}"),
+                failure.remedy(),
+            ),
+        };
+        break;
+    }
+    run.add(finding);
+}
+
+/// The time between the first and the last bytes of the probe's body.
+async fn probe(session: &Session<'_>) -> Result<Duration, Failure> {
+    let url = below(
+        &session.profile.endpoint,
+        &[STREAM_PROBE_PATH.trim_start_matches('/')],
+    );
+    let mut response = send(session.get(url)).await?;
+    response.chunk().await?;
+    let first = Instant::now();
+    http::body(response).await?;
+    Ok(first.elapsed())
+}

@@ -1,0 +1,113 @@
+//! A data file, read as Parquet readers do: its size by HEAD, then its end by a range.
+
+use crate::api::Session;
+use crate::http::{self, Failure, send};
+use crate::{Check, Run, network};
+use lakeport_admin_api::Finding;
+use reqwest::StatusCode;
+use reqwest::header::{CONTENT_LENGTH, RANGE};
+use std::collections::HashMap;
+use url::{Origin, Url};
+
+/// The last bytes of a Parquet file, with a plain and with an encrypted footer.
+const MAGIC: [&[u8]; 2] = [b"PAR1", b"PARE"];
+const FORWARD_RANGES: &str = "have the proxy forward HEAD requests and the Range header, and turn its cache and compression off: \
+                              compare with `lakeport admin lb-config haproxy|nginx ALIAS`";
+
+/// The hosts that were checked, and whether each can be reached. File URLs may name other hosts than the endpoint.
+pub(crate) struct Hosts(HashMap<Origin, bool>);
+
+impl Hosts {
+    pub(crate) fn new(endpoint: &Url) -> Self {
+        Self([(endpoint.origin(), true)].into())
+    }
+}
+
+pub(crate) async fn check_read(
+    session: &Session<'_>,
+    check: Check<'_>,
+    (url, size): (&str, u64),
+    hosts: &mut Hosts,
+    run: &mut Run<'_>,
+) {
+    let url = Url::parse(url)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let Some(url) = url else {
+        run.add(check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT));
+        return;
+    };
+    let is_reachable = match hosts.0.get(&url.origin()) {
+        Some(known) => *known,
+        None => network::check_host(&url, run).await,
+    };
+    hosts.0.insert(url.origin(), is_reachable);
+    let origin = url.origin().ascii_serialization();
+    if !is_reachable {
+        run.add(check.failed(
+            format!("file URLs name {origin}, which can't be used"),
+            "make that host reachable, set delta_sharing.endpoint to the profile's address, or set delta_sharing.urls to \
+             balanced, with `lakeport admin config set ALIAS NAME VALUE`",
+        ));
+        return;
+    }
+    let finding = read(session, check, &url, size).await;
+    run.add(finding.unwrap_or_else(|failure| {
+        let remedy = match (failure.status(), failure.is_from_server()) {
+            (Some(403), true) => {
+                "the signature covers the host, path and query, so the proxy must not change them (nginx: \
+                 `proxy_set_header Host $http_host;`, and no path in `proxy_pass`)"
+            }
+            (Some(404), true) => {
+                "the table lists a file that was deleted: restore the file, or drop it from the table (FSCK REPAIR TABLE in \
+                 Spark). --delete-protection on prevents this"
+            }
+            (Some(416), true) => "the file is shorter than the table says: restore it",
+            _ => failure.remedy(),
+        };
+        check.failed(format!("a data file at {origin} can't be read: {failure}"), remedy)
+    }));
+}
+
+async fn read(
+    session: &Session<'_>,
+    check: Check<'_>,
+    url: &Url,
+    size: u64,
+) -> Result<Finding, Failure> {
+    let range = format!(
+        "bytes={}-{}",
+        size.saturating_sub(4),
+        size.saturating_sub(1)
+    );
+    let response = send(session.client.get(url.clone()).header(RANGE, range)).await?;
+    if response.status() != StatusCode::PARTIAL_CONTENT {
+        return Ok(check.failed(
+            "a ranged GET returned the whole file, which Parquet readers can't use",
+            FORWARD_RANGES,
+        ));
+    }
+    if !MAGIC.contains(&&http::body(response).await?[..]) {
+        let remedy = "restore the file if it was overwritten, which --delete-protection on prevents; else turn the proxy's cache off";
+        return Ok(check.failed(
+            "a data file does not end as a Parquet file of its listed size",
+            remedy,
+        ));
+    }
+    let head = send(session.client.head(url.clone())).await.ok();
+    let length = head.and_then(|head| {
+        head.headers()
+            .get(CONTENT_LENGTH)?
+            .to_str()
+            .ok()?
+            .parse::<u64>()
+            .ok()
+    });
+    Ok(match length == Some(size) {
+        true => check.ok("HEAD and a ranged GET of a data file work"),
+        false => check.warning(
+            "a HEAD request does not return a data file's size",
+            FORWARD_RANGES,
+        ),
+    })
+}

@@ -1,0 +1,337 @@
+//! Each table, queried as each type of client does.
+
+use crate::api::Session;
+use crate::http::{BODY_MAX, Failure, below, json, send};
+use crate::{Check, Run, files};
+use lakeport_admin_api::Finding;
+use serde_json::{Value, json};
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use tokio::time::{Instant, timeout_at};
+
+/// Files of a table that are looked at.
+const FILES_MAX: u64 = 10_000;
+/// Below this a client spends more time on the requests for a file than on its bytes.
+const SMALL_BYTES: u64 = 8 << 20;
+/// A warning is given when compaction would save at least this many files.
+const SAVED_FILES_MIN: u64 = 20;
+
+/// The types of Delta Sharing clients with their `delta-sharing-capabilities`, the most capable first.
+const CLIENTS: [(&str, &str); 3] = [
+    (
+        "Spark",
+        "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype",
+    ),
+    (
+        "Python",
+        "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz",
+    ),
+    (
+        "parquet-format clients such as Power BI",
+        "responseformat=parquet",
+    ),
+];
+
+struct Table {
+    share: String,
+    schema: String,
+    name: String,
+}
+
+impl Table {
+    /// The command that changes an option of the table.
+    fn update(&self, option: &str) -> String {
+        let Self {
+            share,
+            schema,
+            name,
+        } = self;
+        format!("lakeport table share update ALIAS/{share} --table {schema}/{name} {option}")
+    }
+}
+
+/// What a query returned.
+#[derive(Default)]
+struct Listed {
+    n_files: u64,
+    n_small: u64,
+    /// Hashes of the partitions that have small files.
+    partitions: HashSet<u64>,
+    /// The URL and size of a file.
+    first: Option<(String, u64)>,
+}
+
+pub(crate) async fn check_all(session: &Session<'_>, deadline: Instant, run: &mut Run<'_>) {
+    let tables = list(session, run).await;
+    let mut hosts = files::Hosts::new(&session.profile.endpoint);
+    for (n_done, table) in tables.iter().enumerate() {
+        let checked = Box::pin(check_table(session, table, &mut hosts, run));
+        if timeout_at(deadline, checked).await.is_err() {
+            let message = format!(
+                "the time limit left {} of {} tables unchecked",
+                tables.len() - n_done,
+                tables.len()
+            );
+            run.add(
+                Check("table", "")
+                    .warning(message, "check them separately with --table SCHEMA/TABLE"),
+            );
+            return;
+        }
+    }
+}
+
+async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
+    let mut tables = Vec::new();
+    for share in &session.shares {
+        let check = Check("table", share);
+        match session.list(&["shares", share, "all-tables"]).await {
+            Ok((items, _)) if items.is_empty() => {
+                let remedy = format!(
+                    "add one: lakeport table share update ALIAS/{share} --add SCHEMA:TABLE-SPEC"
+                );
+                run.add(check.warning("the share has no tables", remedy));
+            }
+            Ok((items, _)) => tables.extend(items.iter().map(|item| Table {
+                share: share.clone(),
+                schema: item["schema"].as_str().unwrap_or_default().to_owned(),
+                name: item["name"].as_str().unwrap_or_default().to_owned(),
+            })),
+            Err(failure) => {
+                run.add(check.failed(
+                    format!("its tables can't be listed: {failure}"),
+                    failure.remedy(),
+                ));
+            }
+        }
+    }
+    let wanted = &run.options.tables;
+    let is_named = |table: &Table, name: &str| {
+        format!("{}/{}", table.schema, table.name).to_lowercase() == name.to_lowercase()
+    };
+    for name in wanted
+        .iter()
+        .filter(|name| !tables.iter().any(|table| is_named(table, name)))
+    {
+        let remedy = "write SCHEMA/TABLE as `lakeport table share info ALIAS/SHARE` lists it";
+        run.add(Check("table", name).failed("no such table is shared", remedy));
+    }
+    tables.retain(|table| wanted.is_empty() || wanted.iter().any(|name| is_named(table, name)));
+    tables
+}
+
+async fn check_table(
+    session: &Session<'_>,
+    table: &Table,
+    hosts: &mut files::Hosts,
+    run: &mut Run<'_>,
+) {
+    let name = format!("{}.{}.{}", table.share, table.schema, table.name);
+    let check = Check("table", &name);
+    let (mut readers, mut refusals, mut listed) = (Vec::new(), Vec::new(), None);
+    for (client, capabilities) in CLIENTS {
+        match query(session, table, capabilities, listed.is_none()).await {
+            Ok(found) => {
+                readers.push(client);
+                listed.get_or_insert(found);
+            }
+            Err(failure) => refusals.push((client, failure)),
+        }
+    }
+    let Some(listed) = listed else {
+        if let Some((_, failure)) = refusals.first() {
+            run.add(check.failed(
+                format!("no client can read it: {failure}"),
+                unreadable_remedy(table, failure),
+            ));
+        }
+        return;
+    };
+    let iceberg = load_as_iceberg(session, table).await;
+    if matches!(iceberg, Some(Ok(()))) {
+        readers.push("Iceberg clients");
+    }
+    run.add(check.ok(format!("readable by {}", readers.join(", "))));
+    for (client, failure) in refusals {
+        let message = format!("not readable by {client}: {failure}");
+        run.add(match failure.status() {
+            Some(400) if message.contains("variant") => check.warning(
+                message,
+                format!(
+                    "share it without its variant columns: {}",
+                    table.update("--columns A,B")
+                ),
+            ),
+            Some(400) => check.warning(
+                message,
+                format!(
+                    "have the server rewrite its files: {}",
+                    table.update("--rewrite on")
+                ),
+            ),
+            _ => check.failed(message, failure.remedy()),
+        });
+    }
+    if let Some(Err(failure)) = iceberg {
+        let remedy = match (failure.status(), failure.is_from_server()) {
+            (Some(400..429 | 501), true) => {
+                "these recipients need a Delta Sharing client, unless the message has a remedy"
+            }
+            _ => failure.remedy(),
+        };
+        run.add(check.warning(
+            format!("not readable by Iceberg clients: {failure}"),
+            remedy,
+        ));
+    }
+    run.add(check_sizes(Check("file-sizes", &name), table, &listed));
+    if let Some((url, size)) = &listed.first {
+        files::check_read(session, Check("range", &name), (url, *size), hosts, run).await;
+    }
+}
+
+fn unreadable_remedy(table: &Table, failure: &Failure) -> String {
+    let Table {
+        share,
+        schema,
+        name,
+    } = table;
+    match (failure.status(), failure.is_from_server()) {
+        (Some(400..429), true) => format!(
+            "the provider repairs the table or its options (the server's log has the details), or stops sharing it: \
+             lakeport table share update ALIAS/{share} --remove {schema}/{name}"
+        ),
+        _ => failure.remedy().to_owned(),
+    }
+}
+
+fn check_sizes(check: Check<'_>, table: &Table, listed: &Listed) -> Finding {
+    let Listed {
+        n_files, n_small, ..
+    } = *listed;
+    let first = if n_files >= FILES_MAX {
+        "the first "
+    } else {
+        ""
+    };
+    if n_small - (listed.partitions.len() as u64) < SAVED_FILES_MIN {
+        let plural = if n_files == 1 { "" } else { "s" };
+        return check.ok(format!(
+            "{first}{n_files} file{plural}, no need for compaction"
+        ));
+    }
+    check.warning(
+        format!("{n_small} of {first}{n_files} files are below {} MiB, and each costs clients several requests", SMALL_BYTES >> 20),
+        format!(
+            "compact a Delta table with `{}`, an Iceberg table with `lakeport table maintenance run \
+             ALIAS/WAREHOUSE/NAMESPACE/TABLE --type icebergCompaction`",
+            table.update("--maintenance 6h")
+        ),
+    )
+}
+
+async fn query(
+    session: &Session<'_>,
+    table: &Table,
+    capabilities: &str,
+    all_files: bool,
+) -> Result<Listed, Failure> {
+    let path = [
+        "shares",
+        &table.share,
+        "schemas",
+        &table.schema,
+        "tables",
+        &table.name,
+        "query",
+    ];
+    let request = session
+        .client
+        .post(below(&session.profile.endpoint, &path))
+        .bearer_auth(&session.token);
+    let request = request.header(
+        "delta-sharing-capabilities",
+        format!("{capabilities};includeendstreamaction=true"),
+    );
+    let body = if all_files {
+        json!({})
+    } else {
+        json!({"limitHint": 1})
+    };
+    let mut response = send(request.json(&body)).await?;
+    let (mut listed, mut pending, hasher) = (Listed::default(), Vec::new(), RandomState::new());
+    let broken = |what: &str| Failure::Transport(format!("the response {what}"));
+    let mut has_metadata = false;
+    while let Some(chunk) = response.chunk().await? {
+        pending.extend_from_slice(&chunk);
+        let whole = pending
+            .iter()
+            .rposition(|b| *b == b'\n')
+            .map_or(0, |at| at + 1);
+        for line in pending[..whole]
+            .split(|b| *b == b'\n')
+            .filter(|line| !line.is_empty())
+        {
+            let line: Value =
+                serde_json::from_slice(line).map_err(|_| broken("is not JSON lines"))?;
+            if let Some(error) = line["endStreamAction"]["errorMessage"].as_str() {
+                return Err(broken(&format!("ended with an error: {error}")));
+            }
+            has_metadata |= line["metaData"].is_object();
+            listed.add(&line["file"], &hasher);
+            if listed.n_files >= FILES_MAX {
+                return Ok(listed);
+            }
+        }
+        pending.drain(..whole);
+        if pending.len() > BODY_MAX {
+            return Err(broken("has a line that does not end"));
+        }
+    }
+    has_metadata
+        .then_some(listed)
+        .ok_or_else(|| broken("has no table metadata"))
+}
+
+impl Listed {
+    /// Counts a `file` of either response format.
+    fn add(&mut self, file: &Value, hasher: &RandomState) {
+        let add = &file["deltaSingleAction"]["add"];
+        let (file, url) = if add.is_object() {
+            (add, &add["path"])
+        } else {
+            (file, &file["url"])
+        };
+        let (Some(url), Some(size)) = (url.as_str(), file["size"].as_u64()) else {
+            return;
+        };
+        self.n_files += 1;
+        self.first.get_or_insert_with(|| (url.to_owned(), size));
+        if size < SMALL_BYTES {
+            self.n_small += 1;
+            self.partitions
+                .insert(hasher.hash_one(file["partitionValues"].to_string()));
+        }
+    }
+}
+
+/// Loads the table from the share's Iceberg catalog; `None` if the profile names none.
+async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<(), Failure>> {
+    let same_host = |url: &&url::Url| url.origin() == session.profile.endpoint.origin();
+    let base = session
+        .profile
+        .iceberg_endpoint
+        .as_ref()
+        .filter(same_host)?;
+    let load = async {
+        let mut url = below(base, &["v1", "config"]);
+        url.query_pairs_mut().append_pair("warehouse", &table.share);
+        let config = json(send(session.get(url)).await?).await?;
+        let prefix = config["overrides"]["prefix"].as_str().unwrap_or_default();
+        let mut path = vec!["v1"];
+        path.extend(prefix.split('/'));
+        path.extend(["namespaces", &table.schema, "tables", &table.name]);
+        send(session.get(below(base, &path))).await.map(drop)
+    };
+    Some(load.await)
+}

@@ -1,0 +1,204 @@
+//! Limits on what recipients may use of this node: requests per second, concurrent requests and bytes per second, for each
+//! token, each recipient and all of them together. Nodes don't share their counts.
+//!
+//! An API request over a limit gets 429 at once, which clients retry. A file read waits for its turn instead, and bytes are
+//! paced, because the Python client fails the whole read on a 429 for a file.
+//!
+//! **Invariant:** only authenticated requests are counted against a recipient, and failed attempts never affect a request
+//! with valid credentials.
+
+mod body;
+mod bucket;
+mod guesses;
+mod ledger;
+mod policy;
+mod refusal;
+mod turns;
+
+pub(crate) use refusal::Refusal;
+
+use crate::files::grant::Grant;
+use crate::gateway::Gateway;
+use crate::http::panics::ErrorFormat;
+use axum::body::Body;
+use futures::future::BoxFuture;
+use guesses::Guesses;
+use http::Response;
+use http_body::Body as _;
+use ledger::Ledger;
+use parking_lot::Mutex;
+use policy::{Policies, Policy};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use turns::{Turn, Turns, in_turn};
+use uuid::Uuid;
+
+/// Longest wait of a request before it is refused. The HTTP clients of delta-rs and of the AWS SDKs give up after 30 s.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// File reads of one token that may wait for a limit. It is far above the tasks that a Spark job runs against one node.
+const WAITERS_MAX: usize = 1_024;
+/// How often the first waiting file read of a token tries again.
+const RETRY_EVERY: Duration = Duration::from_millis(5);
+/// How long a request keeps its turn while it makes no progress. A file read that takes longer waits for a drive, and a
+/// query for a table to load; neither may block the recipient's other requests.
+const FILE_LEASE: Duration = Duration::from_millis(20);
+const API_LEASE: Duration = Duration::from_millis(250);
+
+/// The state of all limits.
+pub(crate) struct Limiter {
+    ledger: Mutex<Ledger>,
+    policies: Policies,
+    guesses: Guesses,
+}
+
+impl Default for Limiter {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            ledger: Mutex::new(Ledger::new((cores / 2).max(1), Instant::now())),
+            policies: Policies::default(),
+            guesses: Guesses::default(),
+        }
+    }
+}
+
+/// A request that counts against concurrency limits until this is dropped.
+struct Admitted {
+    gateway: Arc<Gateway>,
+    policy: Policy,
+    lease: Duration,
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.gateway.limiter.ledger.lock().release(&self.policy);
+    }
+}
+
+impl Admitted {
+    /// The queue of this request's recipient, while fair scheduling holds that back.
+    fn turns(&self) -> Option<Arc<Turns>> {
+        let ledger = self.gateway.limiter.ledger.lock();
+        ledger.turns(&self.policy, Instant::now())
+    }
+
+    /// Waits for a turn if one is needed.
+    async fn turn(&self) -> Result<Option<Turn>, Refusal> {
+        let Some(turns) = self.turns() else {
+            return Ok(None);
+        };
+        count_delay("fairness");
+        let turn = timeout(WAIT_MAX, turns.take()).await;
+        turn.map_err(|_| Refusal::Busy)
+    }
+}
+
+impl Gateway {
+    /// Runs the handler of a recipient's API request within the limits of its token.
+    pub(crate) async fn limit_request(
+        self: &Arc<Self>,
+        token: Uuid,
+        format: ErrorFormat,
+        handler: BoxFuture<'_, Response<Body>>,
+    ) -> Response<Body> {
+        let policy = self.limit_policy(token).await;
+        let admitted = match self.try_admit(policy, API_LEASE) {
+            Ok(admitted) => admitted,
+            Err(refusal) => return refusal.response(format),
+        };
+        let response = match admitted.turn().await {
+            Ok(turn) => in_turn(turn, API_LEASE, handler).await,
+            Err(refusal) => return refusal.response(format),
+        };
+        // Such a body is in memory, so the request is over.
+        if response.body().size_hint().exact().is_some() && policy.piece_bytes().is_none() {
+            return response;
+        }
+        response.map(|inner| body::limited(inner, admitted, None))
+    }
+
+    /// Runs the handler of a read of a shared file within the limits of the grant's token. Refusals have the format of S3.
+    pub fn limit_file_read<'a>(
+        self: &'a Arc<Self>,
+        grant: Grant,
+        method: &http::Method,
+        handler: BoxFuture<'a, Response<Body>>,
+    ) -> BoxFuture<'a, Response<Body>> {
+        let format = ErrorFormat::of(method, None);
+        Box::pin(async move {
+            let (admitted, has_waited) = match self.admit_soon(grant.token_id).await {
+                Ok(admitted) => admitted,
+                Err(refusal) => return refusal.response(format),
+            };
+            let turn = admitted.turn().await;
+            let has_waited = has_waited || !matches!(turn, Ok(None));
+            // The grant was verified before the wait.
+            if has_waited && let Err(error) = self.check_grant(&grant).await {
+                return refusal::revoked(&error, format);
+            }
+            let response = in_turn(turn.unwrap_or(None), FILE_LEASE, handler).await;
+            if response.body().is_end_stream() {
+                return response;
+            }
+            response.map(|inner| body::limited(inner, admitted, Some(grant)))
+        })
+    }
+
+    /// Records that a secret from this address was found to be wrong. `attempt` identifies the secret.
+    ///
+    /// # Errors
+    /// The address has tried too many: the time for `Retry-After`, in whole seconds.
+    pub fn refused_guess(&self, address: IpAddr, attempt: &[u8]) -> Result<(), Duration> {
+        let guesses = &self.limiter.guesses;
+        guesses.refused(address, attempt, Instant::now())
+    }
+
+    fn try_admit(self: &Arc<Self>, policy: Policy, lease: Duration) -> Result<Admitted, Refusal> {
+        self.limiter.ledger.lock().admit(&policy, Instant::now())?;
+        Ok(Admitted {
+            gateway: Arc::clone(self),
+            policy,
+            lease,
+        })
+    }
+
+    /// Admits a file read as soon as the limits allow, in the order of arrival. Also returns whether it had to wait.
+    async fn admit_soon(self: &Arc<Self>, token: Uuid) -> Result<(Admitted, bool), Refusal> {
+        let policy = self.limit_policy(token).await;
+        let queue = self.limiter.ledger.lock().queue(token, Instant::now());
+        let mut refusal = Refusal::Busy;
+        if let Ok(_first) = queue.try_lock() {
+            match self.try_admit(policy, FILE_LEASE) {
+                Ok(admitted) => return Ok((admitted, false)),
+                Err(refused) => refusal = refused,
+            }
+        }
+        if Arc::strong_count(&queue) > WAITERS_MAX {
+            return Err(refusal);
+        }
+        let wait = async {
+            let _first = queue.lock().await;
+            let mut is_counted = false;
+            loop {
+                match self.try_admit(self.limit_policy(token).await, FILE_LEASE) {
+                    Ok(admitted) => return admitted,
+                    Err(refused) => refusal = refused,
+                }
+                if !std::mem::replace(&mut is_counted, true) {
+                    count_delay(refusal.labels().1);
+                }
+                sleep(RETRY_EVERY).await;
+            }
+        };
+        let admitted = timeout(WAIT_MAX, wait).await;
+        admitted
+            .map(|admitted| (admitted, true))
+            .map_err(|_| refusal)
+    }
+}
+
+fn count_delay(limit: &'static str) {
+    metrics::counter!("lakeport_sharing_delays_total", "limit" => limit).increment(1);
+}

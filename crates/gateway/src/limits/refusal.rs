@@ -1,0 +1,134 @@
+//! The response to a request over a limit: 429 with `Retry-After`, in the error format of the API that was called.
+
+use crate::authn::error::AuthError;
+use crate::http::panics::ErrorFormat;
+use axum::body::Body;
+use axum::response::IntoResponse;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderValue, Response, StatusCode};
+use lakeport_types::{ErrorClass, HasClass};
+use serde_json::json;
+use std::time::Duration;
+
+/// Whose limit it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Token,
+    Recipient,
+    Global,
+}
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The limit per second, and the time until the next request is admitted.
+    Requests(Scope, u64, Duration),
+    /// The limit.
+    Concurrency(Scope, u64),
+    /// Too many of the recipient's requests are waiting.
+    Busy,
+    /// Too many wrong secrets came from the address.
+    Guessing(Duration),
+}
+
+impl Scope {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Token => "token",
+            Self::Recipient => "recipient",
+            Self::Global => "global",
+        }
+    }
+}
+
+impl Refusal {
+    /// The labels `scope` and `limit` of metrics.
+    pub(super) fn labels(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Requests(scope, ..) => (scope.label(), "requests"),
+            Self::Concurrency(scope, _) => (scope.label(), "concurrency"),
+            Self::Busy => ("recipient", "queue"),
+            Self::Guessing(_) => ("address", "guesses"),
+        }
+    }
+
+    pub(super) fn count(self) {
+        let (scope, limit) = self.labels();
+        metrics::counter!("lakeport_sharing_rate_limited_total", "scope" => scope, "limit" => limit)
+            .increment(1);
+    }
+
+    fn message(self) -> String {
+        const REMEDY: &str = "retry later, or ask the provider to raise the limit";
+        let scope = self.labels().0;
+        match self {
+            Self::Requests(_, limit, _) => {
+                format!("the {scope} limit of {limit} requests per second is exceeded: {REMEDY}")
+            }
+            Self::Concurrency(_, limit) => {
+                format!("the {scope} limit of {limit} concurrent requests is exceeded: {REMEDY}")
+            }
+            Self::Busy => "too many requests of this recipient are waiting: retry later, with fewer at once".to_owned(),
+            Self::Guessing(_) => {
+                "too many invalid tokens came from this address, and this one is not valid either: check the profile".to_owned()
+            }
+        }
+    }
+
+    pub(crate) fn response(self, format: ErrorFormat) -> Response<Body> {
+        let wait = match self {
+            // Counted where it is found, also for routes that respond by themselves.
+            Self::Guessing(wait) => wait,
+            Self::Requests(.., wait) => {
+                self.count();
+                wait
+            }
+            Self::Concurrency(..) | Self::Busy => {
+                self.count();
+                Duration::ZERO
+            }
+        };
+        let (status, message) = (StatusCode::TOO_MANY_REQUESTS, self.message());
+        crate::audit::reason(&message);
+        let body = match format {
+            ErrorFormat::Empty | ErrorFormat::S3 => None,
+            ErrorFormat::Iceberg { .. } => Some(json!({"error": {
+                "message": message, "type": "TooManyRequestsException", "code": status.as_u16(),
+            }})),
+            ErrorFormat::DeltaSharing | ErrorFormat::Admin => {
+                Some(json!({"errorCode": "RESOURCE_EXHAUSTED", "message": message}))
+            }
+        };
+        let mut response = match body {
+            Some(body) => {
+                let kind = [(CONTENT_TYPE, "application/json; charset=utf-8")];
+                (status, kind, body.to_string()).into_response()
+            }
+            None => s3_error(format, status, "SlowDown", &message),
+        };
+        let seconds = (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1);
+        let headers = response.headers_mut();
+        headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
+        response
+    }
+}
+
+/// The response to a file read whose grant ended while it waited.
+pub(super) fn revoked(error: &AuthError, format: ErrorFormat) -> Response<Body> {
+    let (status, code) = match error.class() {
+        ErrorClass::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+        _ => (StatusCode::FORBIDDEN, "AccessDenied"),
+    };
+    s3_error(format, status, code, code)
+}
+
+/// `message` has none of XML's special characters.
+fn s3_error(format: ErrorFormat, status: StatusCode, code: &str, message: &str) -> Response<Body> {
+    if format == ErrorFormat::Empty {
+        return status.into_response();
+    }
+    let body = format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?><Error><Code>{code}</Code><Message>{message}</Message></Error>"
+    );
+    (status, [(CONTENT_TYPE, "application/xml")], body).into_response()
+}

@@ -1,0 +1,263 @@
+//! Delete protection: the files that the latest version of a shared Delta table needs can't be deleted or overwritten.
+//!
+//! A key outside protected tables costs a lookup in memory. For a key inside, the table's log decides, and if that can't be
+//! read the object stays.
+
+use futures::future::BoxFuture;
+use lakeport_metadata::control::{ControlView, ReadError, TableSource};
+use lakeport_metadata::{Freshness, MetadataClient};
+use lakeport_object::{BucketHandle, Engine, GetRequest};
+use lakeport_tables::low_level::NeededFiles;
+use lakeport_tables::{Error as TableError, TableReader, TableRef};
+use lakeport_types::{ErrorClass, HasClass, ObjectKey};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Tables whose needed files are cached, with eight bytes for each file.
+const CACHED_TABLES: usize = 32;
+
+/// Why an object must stay.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Protected {
+    /// A protected table needs it.
+    #[error(
+        "The latest version of table '{0}' needs this object, and its share has delete protection. Remove data through the \
+         table (DELETE, then VACUUM), or turn the protection off: {remedy}",
+        remedy = .0.remedy()
+    )]
+    Needed(SharedAs),
+    /// A protected table may need it.
+    #[error(
+        "Table '{0}' may need this object: its share has delete protection, and its log can't be read ({1}). To repair or \
+         remove the table, turn the protection off: {remedy}",
+        remedy = .0.remedy()
+    )]
+    Unreadable(SharedAs, String),
+    /// It can't be determined now.
+    #[error("delete protection can't be checked now, try again")]
+    Unavailable,
+}
+
+/// The name under which a table is shared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedAs {
+    share: String,
+    schema: String,
+    table: String,
+}
+
+impl SharedAs {
+    fn remedy(&self) -> String {
+        let Self {
+            share,
+            schema,
+            table,
+        } = self;
+        format!(
+            "lakeport table share update ALIAS/{share} --table {schema}/{table} --delete-protection off"
+        )
+    }
+}
+
+impl std::fmt::Display for SharedAs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}.{}", self.share, self.schema, self.table)
+    }
+}
+
+/// The protected tables at one revision of the shares, by bucket and folder.
+#[derive(Default)]
+struct Tables {
+    revision: u64,
+    buckets: HashMap<String, HashMap<String, SharedAs>>,
+}
+
+impl Tables {
+    fn read(view: &ControlView) -> Result<Self, ReadError> {
+        let mut buckets: HashMap<_, HashMap<_, _>> = HashMap::new();
+        view.for_each_shared_table(|share, table| {
+            if let TableSource::Delta { bucket, location } = table.source
+                && table.options.delete_protection
+            {
+                let name = SharedAs {
+                    share: share.name.clone(),
+                    schema: table.schema,
+                    table: table.name,
+                };
+                buckets
+                    .entry(bucket)
+                    .or_default()
+                    .entry(location)
+                    .or_insert(name);
+            }
+        })?;
+        let revision = view.sharing_revision();
+        Ok(Self { revision, buckets })
+    }
+
+    /// The folders of the protected tables that may need an object. Tables can be nested.
+    fn around<'a>(&'a self, bucket: &str, key: &str) -> Vec<(&'a str, &'a SharedAs)> {
+        let Some(folders) = self.buckets.get(bucket) else {
+            return Vec::new();
+        };
+        let parents = key.match_indices('/').map(|(at, _)| &key[..at]);
+        let tables = [""]
+            .into_iter()
+            .chain(parents)
+            .filter_map(|folder| folders.get_key_value(folder));
+        tables
+            .filter(|(folder, _)| NeededFiles::may_include(&TableRef::new(bucket, folder), key))
+            .map(|(folder, name)| (folder.as_str(), name))
+            .collect()
+    }
+}
+
+type Cached = Arc<tokio::sync::Mutex<Option<Arc<NeededFiles>>>>;
+
+/// Decides which objects may be deleted. Everything that deletes users' objects must ask it first.
+pub struct DeleteProtection {
+    metadata: Arc<dyn MetadataClient>,
+    engine: Engine,
+    reader: Arc<TableReader>,
+    tables: Mutex<Option<Arc<Tables>>>,
+    needed: Cache<TableRef, Cached>,
+}
+
+impl DeleteProtection {
+    /// The protection of the tables that `reader` reads from `engine`.
+    pub fn new(
+        metadata: Arc<dyn MetadataClient>,
+        engine: Engine,
+        reader: Arc<TableReader>,
+    ) -> Self {
+        Self {
+            metadata,
+            engine,
+            reader,
+            tables: Mutex::default(),
+            needed: Cache::new(CACHED_TABLES),
+        }
+    }
+
+    /// Checks objects of a bucket, each a key with the version to delete if there is one. The results are in the same order.
+    pub fn check_deletes<'a>(
+        &'a self,
+        bucket: &'a BucketHandle,
+        objects: &'a [(&'a ObjectKey, Option<&'a str>)],
+    ) -> BoxFuture<'a, Vec<Result<(), Protected>>> {
+        Box::pin(async move {
+            let keys: Vec<&str> = objects.iter().map(|(key, _)| key.as_str()).collect();
+            let mut results = self.check_keys(bucket.name.as_str(), &keys).await;
+            for (result, (key, version)) in results.iter_mut().zip(objects) {
+                if let (true, Some(version)) = (result.is_err(), version)
+                    && self.is_dispensable(bucket, key, version).await
+                {
+                    *result = Ok(());
+                }
+            }
+            results
+        })
+    }
+
+    /// Whether a key is in the folder of a protected table, which may or may not need it.
+    pub(crate) async fn covers(&self, bucket: &str, key: &str) -> Result<bool, Protected> {
+        let tables = self.tables(Freshness::Confirmed).await?;
+        Ok(!tables.around(bucket, key).is_empty())
+    }
+
+    /// Checks the current object of one key.
+    pub(crate) async fn check_key(&self, bucket: &str, key: &str) -> Result<(), Protected> {
+        let results = self.check_keys(bucket, &[key]).await;
+        results.into_iter().collect()
+    }
+
+    async fn check_keys(&self, bucket: &str, keys: &[&str]) -> Vec<Result<(), Protected>> {
+        let mut tables = self.tables(Freshness::Confirmed).await;
+        // A refusal rests on current state, so that turning the protection off takes effect at once.
+        let is_covered = |tables: &Arc<Tables>| {
+            keys.iter()
+                .any(|key| !tables.around(bucket, key).is_empty())
+        };
+        if tables.as_ref().is_ok_and(is_covered) {
+            tables = self.tables(Freshness::Linearizable).await;
+        }
+        let tables = match tables {
+            Ok(tables) => tables,
+            Err(error) => return vec![Err(error); keys.len()],
+        };
+        let mut by_table: HashMap<&str, (&SharedAs, Vec<usize>)> = HashMap::new();
+        for (at, key) in keys.iter().enumerate() {
+            for (folder, name) in tables.around(bucket, key) {
+                by_table
+                    .entry(folder)
+                    .or_insert((name, Vec::new()))
+                    .1
+                    .push(at);
+            }
+        }
+        let mut results = vec![Ok(()); keys.len()];
+        for (folder, (name, positions)) in by_table {
+            let inside: Vec<&str> = positions.iter().map(|at| keys[*at]).collect();
+            let needed = self.needed(TableRef::new(bucket, folder), &inside).await;
+            for at in positions {
+                results[at] = Err(match &needed {
+                    Ok(needed) if needed.contains(keys[at]) => Protected::Needed(name.clone()),
+                    Ok(_) | Err(TableError::NotATable { .. }) => continue,
+                    Err(error) => match error.class() {
+                        ErrorClass::Unavailable | ErrorClass::Throttled => Protected::Unavailable,
+                        _ => Protected::Unreadable(name.clone(), error.to_string()),
+                    },
+                });
+            }
+        }
+        results
+    }
+
+    async fn tables(&self, freshness: Freshness) -> Result<Arc<Tables>, Protected> {
+        let view = self.metadata.control(freshness).await;
+        let view = view.map_err(|_| Protected::Unavailable)?;
+        let mut known = self.tables.lock();
+        if let Some(known) = known
+            .as_ref()
+            .filter(|known| known.revision >= view.sharing_revision())
+        {
+            return Ok(Arc::clone(known));
+        }
+        let tables = Tables::read(&view).map_err(|error| {
+            tracing::error!(%error, "failed to read which tables have delete protection");
+            Protected::Unavailable
+        })?;
+        Ok(Arc::clone(known.insert(Arc::new(tables))))
+    }
+
+    /// Requests for one table wait for each other, so that a VACUUM with many threads reads the log once.
+    async fn needed(&self, table: TableRef, keys: &[&str]) -> Result<Arc<NeededFiles>, TableError> {
+        let cached = self.needed.get(&table).unwrap_or_else(|| {
+            let cached = Cached::default();
+            self.needed.insert(table.clone(), Arc::clone(&cached));
+            cached
+        });
+        let mut known = cached.lock().await;
+        let needed = self
+            .reader
+            .needed_files(&table, known.clone(), keys)
+            .await?;
+        *known = Some(Arc::clone(&needed));
+        Ok(needed)
+    }
+
+    /// Whether a version is known not to be the content of its key: it is a delete marker, or another version is current.
+    async fn is_dispensable(&self, bucket: &BucketHandle, key: &ObjectKey, version: &str) -> bool {
+        use lakeport_object::Error::{IsDeleteMarker, NoSuchVersion};
+        let mut request = GetRequest::new(bucket, key.clone());
+        let current = self.engine.head(&request).await;
+        request.version_id = Some(version.to_owned());
+        match (self.engine.head(&request).await, current) {
+            (Err(IsDeleteMarker { .. } | NoSuchVersion), _) => true,
+            (Ok(asked), Ok(current)) => asked.info.version_id != current.info.version_id,
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! A scheduled run: compaction, then a checkpoint. Its record is stored in the table's folder, where every node finds it.
+
+use super::{Upkeep, UpkeepError, now_ms};
+use bytes::Bytes;
+use futures::TryStreamExt;
+use lakeport_tables::{StoreError, TableRef, TableStore};
+use serde::{Deserialize, Serialize};
+
+/// The leading dot hides it from engines and from their VACUUM.
+const RECORD: &str = ".lakeport-maintenance.json";
+/// A larger object is not a record.
+const RECORD_BYTES_MAX: u64 = 64 * 1024;
+/// Characters of a message in it.
+const MESSAGE_MAX: usize = 2_000;
+/// The size of compacted files, unless the table has this property.
+const TARGET_BYTES: u64 = 256 << 20;
+const TARGET_PROPERTY: &str = "delta.targetFileSize";
+
+/// The last scheduled run on a table (docs/formats/maintenance.md).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ScheduledRun {
+    /// Milliseconds since the epoch.
+    pub started_ms: u64,
+    /// `None` while it runs, or if its node stopped.
+    pub ended_ms: Option<u64>,
+    /// Files that compaction replaced.
+    pub removed_files: u64,
+    /// Their bytes.
+    pub removed_bytes: u64,
+    /// Files in their place.
+    pub added_files: u64,
+    /// The version of the checkpoint that it wrote or found.
+    pub checkpoint: Option<u64>,
+    /// Whether nothing is left to do while the table stays at that version.
+    pub complete: bool,
+    /// What it left undone on purpose.
+    pub warning: Option<String>,
+    /// Why it failed.
+    pub error: Option<String>,
+}
+
+impl ScheduledRun {
+    /// The record of a table; `None` if it has no valid one.
+    ///
+    /// # Errors
+    /// The store can't be read.
+    pub async fn read(
+        store: &dyn TableStore,
+        table: &TableRef,
+    ) -> Result<Option<Self>, StoreError> {
+        let body = match store.read(&table.bucket, &table.key(RECORD), None).await {
+            Ok((facts, _, body)) if facts.size <= RECORD_BYTES_MAX => body,
+            Ok(_) | Err(StoreError::NotFound { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let pieces: Vec<Bytes> = body.try_collect().await?;
+        Ok(serde_json::from_slice(&pieces.concat()).ok())
+    }
+
+    /// A run that failed before it could begin.
+    pub fn failed(error: &str) -> Self {
+        let now = now_ms().unsigned_abs();
+        Self {
+            started_ms: now,
+            ended_ms: Some(now),
+            error: Some(shortened(error)),
+            ..Self::default()
+        }
+    }
+
+    /// Stores it as the record of a table.
+    ///
+    /// # Errors
+    /// The store refused it.
+    pub async fn write(
+        &self,
+        store: &dyn super::TableWriter,
+        table: &TableRef,
+    ) -> Result<(), StoreError> {
+        let json = serde_json::to_vec(self).expect("numbers and strings");
+        store
+            .write(&table.bucket, &table.key(RECORD), json.into())
+            .await
+    }
+}
+
+impl Upkeep {
+    /// Compacts the table and writes a checkpoint, one file at a time, and records both the start and the result.
+    ///
+    /// # Errors
+    /// Only that the record can't be written. Other failures are in the result.
+    pub async fn run_scheduled(mut self) -> Result<ScheduledRun, StoreError> {
+        self.files_at_once = 1;
+        let mut run = ScheduledRun {
+            started_ms: now_ms().unsigned_abs(),
+            ..ScheduledRun::default()
+        };
+        run.write(&*self.store, &self.table).await?;
+        // A table that can't be compacted still gets its checkpoint.
+        let compacted = self.compact_scheduled(&mut run).await;
+        let checkpoint = self.checkpoint().await.map(|made| made.version);
+        run.checkpoint = checkpoint.as_ref().ok().copied();
+        run.complete = matches!((&compacted, &checkpoint), (Ok(Some(a)), Ok(b)) if a == b);
+        let error = compacted.err().or(checkpoint.err());
+        run.error = error.map(|error| shortened(&error.to_string()));
+        run.ended_ms = Some(now_ms().unsigned_abs());
+        run.write(&*self.store, &self.table).await?;
+        Ok(run)
+    }
+
+    /// Returns the version that needs no more compaction, if there is one.
+    async fn compact_scheduled(&self, run: &mut ScheduledRun) -> Result<Option<u64>, UpkeepError> {
+        let snapshot = self
+            .reader
+            .open(&self.table, lakeport_tables::At::Latest)
+            .await?;
+        let target = snapshot.property(TARGET_PROPERTY).and_then(parse_size);
+        let mut plan = match self.plan_compaction(target.unwrap_or(TARGET_BYTES)).await {
+            Err(UpkeepError::Refused { what }) => {
+                run.warning = Some(shortened(&format!("not compacted: {what}")));
+                return Ok(Some(snapshot.version));
+            }
+            other => other?,
+        };
+        plan.skip_dominant_files();
+        let (planned, is_partial) = (plan.snapshot.version, plan.is_partial);
+        let done = self.compact(plan, |_| {}).await?;
+        (run.removed_files, run.removed_bytes) = (done.n_removed, done.removed_bytes);
+        run.added_files = done.n_added;
+        run.warning = done.skipped.first().map(|file| {
+            let (n, path, reason) = (done.skipped.len(), &file.path, &file.reason);
+            shortened(&format!(
+                "{n} files were not compacted, such as '{path}': {reason}"
+            ))
+        });
+        // Files that others committed in between were not in the plan.
+        let version = done.version.unwrap_or(planned);
+        Ok((!is_partial && done.n_left == 0 && version <= planned + 1).then_some(version))
+    }
+}
+
+/// Bytes, or a number with a binary unit as Spark writes it, such as `128mb`. Limited to the range of `table optimize`.
+fn parse_size(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_lowercase();
+    let text = text.strip_suffix('b').unwrap_or(&text);
+    let mut units = [('k', 10), ('m', 20), ('g', 30)].into_iter();
+    let with_unit = units.find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
+    let (number, shift) = with_unit.unwrap_or((text, 0));
+    let bytes = number.parse::<u64>().ok()?.saturating_mul(1 << shift);
+    Some(bytes.clamp(1 << 20, 4 << 30))
+}
+
+fn shortened(message: &str) -> String {
+    message.chars().take(MESSAGE_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_record_is_read() {
+        let stored = include_str!("../../tests/golden/scheduled-run.json").trim_end();
+        let run: ScheduledRun = serde_json::from_str(stored).unwrap();
+        assert_eq!(
+            (run.removed_files, run.checkpoint, run.complete),
+            (12, Some(13), true)
+        );
+        assert_eq!(serde_json::to_string(&run).unwrap(), stored);
+    }
+
+    #[test]
+    fn sizes() {
+        let sizes = ["104857600", "100mb", "100M", "1", "9999g", "large"].map(parse_size);
+        let hundred = Some(100 << 20);
+        assert_eq!(
+            sizes,
+            [
+                hundred,
+                hundred,
+                hundred,
+                Some(1 << 20),
+                Some(4 << 30),
+                None
+            ]
+        );
+    }
+}
