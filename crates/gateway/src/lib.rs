@@ -49,6 +49,7 @@ pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};
 pub use files::current_files::CurrentFiles;
 pub use files::data_files::DataFiles;
+pub use files::directories::{Directory, SharedAsset};
 pub use files::file_url::{
     FILE_KEY_PREFIX, FileUrl, MAX_URL_LIFE_S, UrlSigner, is_file_url, signing_key_has_ended,
     signing_key_purpose,

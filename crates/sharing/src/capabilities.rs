@@ -3,13 +3,15 @@
 use crate::error::Error;
 use http::{HeaderMap, HeaderValue};
 use lakeport_tables::Feature;
+use serde::{Deserialize, Serialize};
 
 /// Name of the header, in requests and answers.
 pub(crate) const CAPABILITIES: &str = "delta-sharing-capabilities";
 const FILE_ID_HASH: &str = "fileidhash";
 
 /// The form of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Format {
     Parquet,
     Delta,
@@ -32,6 +34,7 @@ pub(crate) struct Capabilities {
     /// Lower-case names.
     pub(crate) reader_features: Vec<String>,
     pub(crate) end_stream_action: bool,
+    pub(crate) async_query: bool,
     /// Echoed when asked for; there is one scheme of ids for all.
     pub(crate) file_id_hash: Option<&'static str>,
 }
@@ -63,6 +66,7 @@ impl Capabilities {
                     "includeendstreamaction" => {
                         this.end_stream_action = values.into_iter().any(|v| v == "true");
                     }
+                    "asyncquery" => this.async_query = values.into_iter().any(|v| v == "true"),
                     _ => {}
                 }
             }
@@ -104,6 +108,15 @@ impl Capabilities {
     /// Whether the client lists a feature among its reader features.
     pub(crate) fn reads(&self, feature: Feature) -> bool {
         feature.wire_names().iter().any(|name| self.has(name))
+    }
+
+    /// Adds to what [`Self::echo`] said that the query is asynchronous.
+    pub(crate) fn echo_async(headers: &mut HeaderMap) {
+        let said = headers.get(CAPABILITIES).map(HeaderValue::as_bytes);
+        let text = [said.unwrap_or_default(), b";asyncquery=true"].concat();
+        if let Ok(value) = HeaderValue::from_bytes(&text) {
+            headers.insert(CAPABILITIES, value);
+        }
     }
 
     /// Says in an answer what it is.

@@ -1,15 +1,23 @@
 use crate::error::Error;
+use crate::query::Submitted;
+use futures::future::BoxFuture;
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Share, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, Share, SharedTable, TableSource, Volume};
 use lakeport_object::Engine;
-use lakeport_tables::{At, CatalogTable, IcebergState, TableReader, TableRef, TableSnapshot};
+use lakeport_tables::{
+    At, CatalogTable, Error as TableError, IcebergState, TableReader, TableRef, TableSnapshot,
+    TableView,
+};
 use lakeport_types::NodeId;
+use quick_cache::sync::Cache;
 use std::sync::Arc;
 
 /// How often it is tried to read an Iceberg table. Between looking up its metadata file and reading that the table may go
 /// on, and its owner may have earlier files deleted.
 const READS_MAX: usize = 8;
+/// Asynchronous queries that are remembered by their idempotency keys. Each has at most a few kilobytes.
+const SUBMISSIONS_MAX: usize = 1_024;
 
 /// What does not change while the process runs.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +40,8 @@ pub struct SharingDoor {
     /// Asked who holds the files that are listed.
     pub(crate) engine: Engine,
     pub(crate) settings: Settings,
+    /// So that a repeated submission gets the same query id, also after a commit.
+    pub(crate) submitted: Cache<u128, Submitted>,
 }
 
 /// A share that the caller may read, in the state of control in which that was found.
@@ -60,6 +70,7 @@ impl SharingDoor {
             tables,
             engine,
             settings,
+            submitted: Cache::new(SUBMISSIONS_MAX),
         })
     }
 
@@ -129,7 +140,24 @@ impl SharingDoor {
         })
     }
 
-    /// The table at one of its states.
+    /// The volume, if its share is granted.
+    pub(crate) async fn volume(
+        &self,
+        caller: &Caller,
+        share: &str,
+        schema: &str,
+        name: &str,
+    ) -> Result<(FoundShare, Volume), Error> {
+        let share = self.share(caller, share).await?.share;
+        let found = self.find(|view| Ok(view.volume(share.id, schema, name)?));
+        let (view, volume) = found.await?.ok_or_else(|| {
+            let share = &share.name;
+            Error::absent(format!("volume '{share}.{schema}.{name}' does not exist"))
+        })?;
+        Ok((FoundShare { view, share }, volume))
+    }
+
+    /// The table at one of its states, whole: recipients are given its [`Self::view_of`].
     pub(crate) async fn open(
         &self,
         table: &SharedTable,
@@ -137,23 +165,49 @@ impl SharingDoor {
     ) -> Result<Arc<TableSnapshot>, Error> {
         match &table.source {
             TableSource::Delta { bucket, location } => {
-                let place = TableRef::new(bucket, location);
-                Ok(self.tables.open(&place, at).await?)
+                let place = delta_place(table, bucket, location);
+                let opened = self.tables.open(&place, at).await;
+                opened.map_err(|error| explain(table, error))
             }
             TableSource::Uniform(_) => {
-                let mut state = self.state_of(table, at).await?;
-                for _ in 1..READS_MAX {
-                    let opened = self.tables.open_iceberg(&state).await;
-                    let Err(error) = opened else {
-                        return Ok(opened?);
-                    };
-                    let now = self.state_of(table, at).await?;
-                    if now.metadata_location == state.metadata_location {
-                        return Err(error.into());
-                    }
-                    state = now;
-                }
-                Ok(self.tables.open_iceberg(&state).await?)
+                let find = |table: CatalogTable<'_>| Ok((table.state(at)?, ()));
+                let read = |state: IcebergState, ()| -> BoxFuture<'_, _> {
+                    Box::pin(async move { self.tables.open_iceberg(&state).await })
+                };
+                self.read_iceberg(table, find, read).await
+            }
+        }
+    }
+
+    /// What a recipient sees of a snapshot.
+    pub(crate) async fn view_of(
+        &self,
+        found: &FoundTable,
+        snapshot: &Arc<TableSnapshot>,
+    ) -> Result<TableView, Error> {
+        let view = self.tables.view(&found.table, snapshot).await;
+        view.map_err(|error| found.explain(error))
+    }
+
+    /// Finds a state of an Iceberg table and reads it; again if that fails and the table has gone on meanwhile.
+    pub(crate) async fn read_iceberg<'a, More, T>(
+        &self,
+        table: &SharedTable,
+        find: impl Fn(CatalogTable<'_>) -> Result<(IcebergState, More), TableError> + Copy,
+        read: impl Fn(IcebergState, More) -> BoxFuture<'a, Result<T, TableError>>,
+    ) -> Result<T, Error> {
+        let (mut state, mut more) = self.in_catalog(table, find).await?;
+        let mut n_reads = 0;
+        loop {
+            let metadata_location = state.metadata_location.clone();
+            let error = match read(state, more).await {
+                Ok(read) => return Ok(read),
+                Err(error) => error,
+            };
+            n_reads += 1;
+            (state, more) = self.in_catalog(table, find).await?;
+            if n_reads == READS_MAX || state.metadata_location == metadata_location {
+                return Err(explain(table, error));
             }
         }
     }
@@ -183,8 +237,9 @@ impl SharingDoor {
     ) -> Result<u64, Error> {
         match &table.source {
             TableSource::Delta { bucket, location } => {
-                let place = TableRef::new(bucket, location);
-                Ok(self.tables.version_from(&place, timestamp).await?)
+                let place = delta_place(table, bucket, location);
+                let version = self.tables.version_from(&place, timestamp).await;
+                version.map_err(|error| explain(table, error))
             }
             TableSource::Uniform(_) => {
                 let find = |table: CatalogTable<'_>| table.version_from(timestamp);
@@ -198,20 +253,46 @@ impl SharingDoor {
     async fn in_catalog<T>(
         &self,
         table: &SharedTable,
-        look: impl FnOnce(CatalogTable<'_>) -> Result<T, lakeport_tables::Error>,
+        look: impl FnOnce(CatalogTable<'_>) -> Result<T, TableError>,
     ) -> Result<T, Error> {
         let TableSource::Uniform(source) = &table.source else {
             return Err(Error::absent("this table is not in the Iceberg catalog"));
         };
         let view = self.view(Freshness::Linearizable).await?;
         match CatalogTable::find(&view, source)? {
-            Some(found) => Ok(look(found)?),
+            Some(found) => {
+                look(found.for_view(&table.options)).map_err(|error| explain(table, error))
+            }
             None => Err(Error::removed(table)),
         }
     }
 }
 
+/// Where a Delta table and the files that it may refer to are.
+pub(crate) fn delta_place(table: &SharedTable, bucket: &str, location: &str) -> TableRef {
+    TableRef::new(bucket, location).allowing(&table.options.allowed_locations)
+}
+
+fn explain(table: &SharedTable, error: TableError) -> Error {
+    error.for_recipient_of(table).into()
+}
+
+impl FoundShare {
+    /// The name of a schema, as its owner spelled it.
+    pub(crate) fn schema(&self, name: &str) -> Result<String, Error> {
+        let schema = self.view.schema(self.share.id, name)?;
+        let share = &self.share.name;
+        let absent = || Error::absent(format!("schema '{share}.{name}' does not exist"));
+        schema.map(|schema| schema.name).ok_or_else(absent)
+    }
+}
+
 impl FoundTable {
+    /// An error of the table, without what is withheld from the recipient.
+    pub(crate) fn explain(&self, error: TableError) -> Error {
+        explain(&self.table, error)
+    }
+
     /// Refuses what only a table with its history shared can answer.
     pub(crate) fn need_history(&self, what: &str) -> Result<(), Error> {
         if self.table.history {

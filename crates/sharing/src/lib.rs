@@ -6,12 +6,15 @@
 //! for those that understand deletion vectors, column mapping and the like. A client that would
 //! read a table wrongly is refused, with the name of what it lacks.
 //!
-//! Delta tables can be followed: by what commits have added and removed since a version, and by their change data feed.
+//! Tables can be followed: by what commits have added and removed since a version, and by their change data feed.
+//! Paged and asynchronous queries keep their state in signed tokens, so any node can go on with them.
 //!
 //! **Invariants:** absent and not granted look the same. An answer that could not be finished never
-//! ends as a whole one would: the connection is broken off.
+//! ends as a whole one would: its last line is an error if the client understands that, and otherwise the connection is
+//! broken off.
 
 mod capabilities;
+mod directories;
 mod door;
 mod error;
 mod gate;

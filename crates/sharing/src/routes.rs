@@ -3,8 +3,9 @@
 use crate::door::SharingDoor;
 use crate::error::{Error, unauthenticated};
 use crate::observe::{Observed, stage};
+use crate::query::FilesRoute;
 use crate::slashes::ignore_empty_segments;
-use crate::{lists, query, table_routes};
+use crate::{directories, lists, query, table_routes};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
@@ -36,6 +37,7 @@ pub fn routes(door: &Arc<SharingDoor>) -> Router {
     let mut routes = Routes::new(Arc::clone(&door.gateway), Proof::Bearer, unauthenticated);
     for base in BASES {
         routes = served_under(routes, base);
+        routes = volumes_under(routes, base);
         routes = missing_under(routes, base);
     }
     // For extra slashes in and after the first base; the last base covers the second.
@@ -72,6 +74,7 @@ fn served_under(routes: DoorRoutes, base: &str) -> DoorRoutes {
             A::SharingGetTableVersion,
             version_of,
         )
+        .on(M::GET, &table, A::SharingGetTableMetadata, table_of)
         .on(M::HEAD, &table, A::SharingGetTableVersion, version_of)
         .on(
             M::GET,
@@ -90,6 +93,35 @@ fn served_under(routes: DoorRoutes, base: &str) -> DoorRoutes {
             &format!("{table}/changes"),
             A::SharingQueryTableChanges,
             changes_of,
+        )
+        .on(
+            M::POST,
+            &format!("{table}/queries/{{query}}"),
+            A::SharingQueryTable,
+            poll_of,
+        )
+        .on(
+            M::POST,
+            &format!("{table}/temporary-table-credentials"),
+            A::SharingQueryTable,
+            table_credentials_of,
+        )
+}
+
+fn volumes_under(routes: DoorRoutes, base: &str) -> DoorRoutes {
+    let all = format!("{base}/shares/{{share}}/all-volumes");
+    let volumes = format!("{base}/shares/{{share}}/schemas/{{schema}}/volumes");
+    let volume = format!("{volumes}/{{volume}}");
+    let credentials = format!("{volume}/temporary-volume-credentials");
+    routes
+        .on(M::GET, &all, A::SharingListTables, all_volumes_of)
+        .on(M::GET, &volumes, A::SharingListTables, volumes_of)
+        .on(M::GET, &volume, A::SharingGetTableMetadata, volume_of)
+        .on(
+            M::POST,
+            &credentials,
+            A::SharingQueryTable,
+            volume_credentials_of,
         )
 }
 
@@ -178,67 +210,126 @@ async fn metadata_of(
     observed("metadata", work).await
 }
 
+async fn table_of(State(door): Door, caller: Caller, path: TableNames) -> Response {
+    let work = async {
+        let (share, schema, table) = names(path)?;
+        Ok(lists::table(
+            door.table(&caller, &share, &schema, &table).await?,
+        ))
+    };
+    observed("get_table", work).await
+}
+
 async fn query_of(
     State(door): Door,
     caller: Caller,
     path: TableNames,
     request: Request<Body>,
 ) -> Response {
-    let observed = Observed::begin("query");
-    let began = Instant::now();
-    let (parts, body) = request.into_parts();
-    let found = async {
-        let (share, schema, table) = names(path)?;
-        door.table(&caller, &share, &schema, &table).await
-    };
-    let found = match found.await {
-        Ok(found) => found,
-        Err(error) => return observed.end(Err(error)),
-    };
-    stage("authorize", began);
-    query::query(&door, &caller, &found, &parts.headers, body, observed).await
+    let names = names(path).map(|table| (table, FilesRoute::Query));
+    files_of("query", &door, &caller, names, request).await
 }
 
 async fn changes_of(
     State(door): Door,
     caller: Caller,
     path: TableNames,
-    headers: HeaderMap,
-    RawQuery(query): RawQuery,
+    request: Request<Body>,
 ) -> Response {
-    let observed = Observed::begin("changes");
+    let names = names(path).map(|table| (table, FilesRoute::Changes));
+    files_of("changes", &door, &caller, names, request).await
+}
+
+async fn poll_of(
+    State(door): Door,
+    caller: Caller,
+    path: Names<(String, String, String, String)>,
+    request: Request<Body>,
+) -> Response {
+    let names = names(path)
+        .map(|(share, schema, table, id)| ((share, schema, table), FilesRoute::Poll(id)));
+    files_of("query_info", &door, &caller, names, request).await
+}
+
+async fn files_of(
+    label: &'static str,
+    door: &Arc<SharingDoor>,
+    caller: &Caller,
+    names: Result<((String, String, String), FilesRoute), Error>,
+    request: Request<Body>,
+) -> Response {
+    let observed = Observed::begin(label);
     let began = Instant::now();
     let found = async {
-        let (share, schema, table) = names(path)?;
-        door.table(&caller, &share, &schema, &table).await
+        let ((share, schema, table), route) = names?;
+        Ok((door.table(caller, &share, &schema, &table).await?, route))
     };
-    let found = match found.await {
+    let (found, route) = match found.await {
         Ok(found) => found,
         Err(error) => return observed.end(Err(error)),
     };
     stage("authorize", began);
-    query::changes(&door, &caller, &found, &headers, query.as_deref(), observed).await
+    query::files(door, caller, &found, route, request, observed).await
+}
+
+async fn table_credentials_of(
+    State(door): Door,
+    caller: Caller,
+    path: TableNames,
+    body: Body,
+) -> Response {
+    let work = async {
+        let (share, schema, table) = names(path)?;
+        let found = door.table(&caller, &share, &schema, &table).await?;
+        directories::table_credentials(&door, &caller, &found, body).await
+    };
+    observed("table_credentials", work).await
+}
+
+async fn all_volumes_of(
+    State(door): Door,
+    caller: Caller,
+    path: Names<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let work = async { lists::all_volumes(&door, &caller, &names(path)?, query.as_deref()).await };
+    observed("list_all_volumes", work).await
+}
+
+async fn volumes_of(
+    State(door): Door,
+    caller: Caller,
+    path: Names<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let work = async {
+        let (share, schema) = names(path)?;
+        lists::volumes(&door, &caller, &share, &schema, query.as_deref()).await
+    };
+    observed("list_volumes", work).await
+}
+
+async fn volume_of(State(door): Door, caller: Caller, path: TableNames) -> Response {
+    let work = async {
+        let (share, schema, volume) = names(path)?;
+        lists::volume(&door, &caller, (&share, &schema, &volume)).await
+    };
+    observed("get_volume", work).await
+}
+
+async fn volume_credentials_of(State(door): Door, caller: Caller, path: TableNames) -> Response {
+    let work = async {
+        let (share, schema, volume) = names(path)?;
+        directories::volume_credentials(&door, &caller, (&share, &schema, &volume)).await
+    };
+    observed("volume_credentials", work).await
 }
 
 /// Parts of the protocol that this version has not: said plainly, so that clients fall back.
 fn missing_under(mut routes: DoorRoutes, base: &str) -> DoorRoutes {
     let share = format!("{base}/shares/{{share}}");
     let schema = format!("{share}/schemas/{{schema}}");
-    let table = format!("{schema}/tables/{{table}}");
     let missing = [
-        (
-            M::POST,
-            format!("{table}/queries/{{query}}"),
-            A::SharingQueryTable,
-        ),
-        (
-            M::POST,
-            format!("{table}/temporary-table-credentials"),
-            A::SharingQueryTable,
-        ),
-        (M::GET, table.clone(), A::SharingGetTableMetadata),
-        (M::GET, format!("{share}/all-volumes"), A::SharingListTables),
-        (M::GET, format!("{schema}/volumes"), A::SharingListTables),
         (M::GET, format!("{share}/all-skills"), A::SharingListTables),
         (M::GET, format!("{schema}/skills"), A::SharingListTables),
         (M::GET, format!("{share}/all-models"), A::SharingListTables),

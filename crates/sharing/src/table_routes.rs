@@ -3,7 +3,7 @@
 use crate::capabilities::{Capabilities, Format};
 use crate::door::{FoundTable, SharingDoor};
 use crate::error::Error;
-use crate::ndjson::head_lines;
+use crate::ndjson::{TableFacts, head_lines};
 use crate::query::parse_timestamp;
 use axum::body::Body;
 use axum::response::Response;
@@ -96,9 +96,10 @@ pub(crate) async fn metadata(
     let open = || async {
         let snapshot = door.open(&found.table, at).await?;
         found.check_start(snapshot.version)?;
-        let format = door.format_for(&capabilities, &snapshot).await?;
-        let counted = tokio::time::timeout(COUNTING_MAX, door.tables.totals(&snapshot)).await;
-        Ok::<_, Error>((snapshot, format, counted))
+        let view = door.view_of(found, &snapshot).await?;
+        let format = door.format_for(&capabilities, view.snapshot()).await?;
+        let counted = tokio::time::timeout(COUNTING_MAX, view.count()).await;
+        Ok::<_, Error>((Arc::clone(view.snapshot()), format, counted))
     };
     let (snapshot, format, counted) = match open().await? {
         // A cached snapshot may name log files that were cleaned up since. The failed scan has evicted it.
@@ -108,10 +109,13 @@ pub(crate) async fn metadata(
     // A table whose files can't be listed still has metadata, and a query reports the cause.
     match counted {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) if error.class() != ErrorClass::InvalidInput => return Err(error.into()),
+        Ok(Err(error)) if error.class() != ErrorClass::InvalidInput => {
+            return Err(found.explain(error));
+        }
         Ok(Err(error)) => tracing::warn!(%error, "metadata is sent without the table's size"),
         Err(_) => tracing::warn!("the scan timed out; metadata is sent without the table's size"),
     }
-    let lines = head_lines(&snapshot, at, &capabilities, format, found.table.history)?;
+    let facts = TableFacts::of(&snapshot, at, format);
+    let lines = head_lines(&snapshot, facts, &capabilities, format, &found.table)?;
     Ok(ndjson(snapshot.version, &capabilities, format, false).map(|()| Body::from(lines)))
 }

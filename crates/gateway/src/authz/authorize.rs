@@ -161,6 +161,12 @@ impl Gateway {
             }
             if let Principal::TableReader(grant) = principal {
                 self.check_reader_address(grant, context).await?;
+                if self
+                    .directory_allows(grant, action, resource, context)
+                    .await?
+                {
+                    return Ok(());
+                }
                 return self.may_read_shared(grant, action, resource).await;
             }
             if let Ok(decided) = decide(principal, action, resource, context, Holder::Unasked) {

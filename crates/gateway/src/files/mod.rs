@@ -2,6 +2,7 @@
 
 pub(crate) mod current_files;
 pub(crate) mod data_files;
+pub(crate) mod directories;
 pub(crate) mod file_url;
 pub(crate) mod grant;
 pub(crate) mod neighbours;

@@ -78,7 +78,7 @@ impl Gateway {
         })
     }
 
-    async fn vend_for(
+    pub(crate) async fn vend_for(
         &self,
         grant: &Grant,
         recipient: &RecipientInfo,

@@ -1,11 +1,13 @@
 use super::page::{Page, PageOf};
-use crate::door::SharingDoor;
+use crate::directories::Access;
+use crate::door::{FoundTable, SharingDoor};
 use crate::error::{Error, json};
 use axum::response::Response;
 use http::StatusCode;
 use lakeport_gateway::{Caller, Principal, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{Share, SharedTable};
+use lakeport_tables::needs_view;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -31,6 +33,8 @@ struct TableItem {
     share: String,
     share_id: String,
     id: String,
+    #[serde(flatten)]
+    access: Access,
 }
 
 impl ShareItem {
@@ -46,6 +50,7 @@ impl ShareItem {
 impl TableItem {
     fn of(share: &Share, table: SharedTable) -> Self {
         Self {
+            access: Access::of(&table),
             name: table.name,
             schema: table.schema,
             share: share.name.clone(),
@@ -108,6 +113,23 @@ pub(crate) async fn share(
     ))
 }
 
+/// One table. `format` names the APIs that serve it.
+pub(crate) fn table(found: FoundTable) -> Response {
+    #[derive(Serialize)]
+    struct One {
+        #[serde(flatten)]
+        table: TableItem,
+        format: &'static str,
+    }
+    let options = &found.table.options;
+    let format = match needs_view(options) || !options.allowed_locations.is_empty() {
+        true => "delta",
+        false => "delta,iceberg",
+    };
+    let table = TableItem::of(&found.share, found.table);
+    json(StatusCode::OK, &One { table, format })
+}
+
 /// Schemas of a share.
 pub(crate) async fn schemas(
     door: &SharingDoor,
@@ -141,17 +163,12 @@ pub(crate) async fn tables(
     query: Option<&str>,
 ) -> Result<Response, Error> {
     let found = door.share_to_list(caller, share).await?;
-    let Some(schema) = found.view.schema(found.share.id, schema)? else {
-        let name = &found.share.name;
-        return Err(Error::absent(format!(
-            "schema '{name}.{schema}' does not exist"
-        )));
-    };
-    let page = Page::parse(query, format!("tables/{}/{}", found.share.id, schema.name))?;
+    let schema = found.schema(schema)?;
+    let page = Page::parse(query, format!("tables/{}/{schema}", found.share.id))?;
     let after = page.behind::<1>()?.map(|[name]| name);
     let tables = found
         .view
-        .tables_of_schema(found.share.id, &schema.name, after, page.max + 1)?;
+        .tables_of_schema(found.share.id, &schema, after, page.max + 1)?;
     let items = tables
         .into_iter()
         .map(|table| (vec![table.name.clone()], TableItem::of(&found.share, table)));

@@ -7,7 +7,7 @@ use crate::query_sign::UrlOf;
 use lakeport_tables::{
     DeletionVector, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, VectorPlace,
 };
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// `protocol`
 pub(super) fn protocol(out: &mut Vec<u8>, protocol: &TableProtocol, version: Option<u64>) {
@@ -16,9 +16,15 @@ pub(super) fn protocol(out: &mut Vec<u8>, protocol: &TableProtocol, version: Opt
 }
 
 /// `metaData`
-pub(super) fn metadata(out: &mut Vec<u8>, metadata: &TableMetadata, facts: TableFacts) {
-    let relayed = json!({"deltaMetadata": relay::metadata(metadata)});
-    state(out, "metaData", relayed, facts);
+pub(super) fn metadata(
+    out: &mut Vec<u8>,
+    metadata: &TableMetadata,
+    facts: TableFacts,
+    access: &Map<String, Value>,
+) {
+    let mut relayed = access.clone();
+    relayed.insert("deltaMetadata".to_owned(), relay::metadata(metadata));
+    state(out, "metaData", relayed.into(), facts);
 }
 
 fn state(out: &mut Vec<u8>, name: &str, mut relayed: Value, facts: TableFacts) {
@@ -37,7 +43,7 @@ pub(super) fn file<U: UrlOf>(
     action: Option<FileAction>,
     row: &FileRow<'_>,
 ) -> Result<(), Error> {
-    let key = table.resolve(row.path())?;
+    let url = lines.url_of(table, row)?;
     let action = action.unwrap_or(FileAction::Add);
     let vector = row.deletion_vector();
     out.extend_from_slice(b"{\"file\":{\"id\":");
@@ -57,7 +63,7 @@ pub(super) fn file<U: UrlOf>(
     out.extend_from_slice(b",\"deltaSingleAction\":{");
     json::string(out, action.as_str());
     out.extend_from_slice(b":{\"path\":");
-    json::string(out, &lines.urls.url(&key));
+    json::string(out, &url);
     out.extend_from_slice(b",\"partitionValues\":");
     json::string_map(out, row.partition_values());
     out.extend_from_slice(b",\"size\":");
@@ -117,20 +123,17 @@ fn write_vector<U: UrlOf>(
     vector: &DeletionVector<'_>,
 ) -> Result<(), Error> {
     out.extend_from_slice(b",\"deletionVector\":{\"storageType\":");
-    match table.resolve_vector(vector)? {
-        VectorPlace::Inline => {
-            out.extend_from_slice(b"\"i\",\"pathOrInlineDv\":");
-            json::string(out, vector.path_or_inline);
-        }
-        VectorPlace::Object(key) => {
-            out.extend_from_slice(b"\"p\",\"pathOrInlineDv\":");
-            json::string(out, &lines.urls.url(&key));
-        }
-        VectorPlace::Virtual(path) => {
-            out.extend_from_slice(b"\"p\",\"pathOrInlineDv\":");
-            json::string(out, &lines.urls.vector_url(&path));
-        }
-    }
+    let url = match table.vector_in_other_bucket(vector) {
+        Some((bucket, key)) => Some(lines.urls.url_in(bucket, &key)),
+        None => match table.resolve_vector(vector)? {
+            VectorPlace::Inline => None,
+            VectorPlace::Object(key) => Some(lines.urls.url(&key)),
+            VectorPlace::Virtual(path) => Some(lines.urls.vector_url(&path)),
+        },
+    };
+    json::string(out, if url.is_some() { "p" } else { "i" });
+    out.extend_from_slice(b",\"pathOrInlineDv\":");
+    json::string(out, url.as_deref().unwrap_or(vector.path_or_inline));
     if let Some(offset) = vector.offset {
         out.extend_from_slice(b",\"offset\":");
         json::number(out, offset);

@@ -1,11 +1,15 @@
 use super::{delta, json, parquet};
 use crate::capabilities::{Capabilities, Format};
+use crate::directories::Access;
 use crate::error::Error;
 use crate::gate::protocol_for;
 use crate::query_sign::UrlOf;
+use lakeport_metadata::control::{SharedTable, TableSource};
 use lakeport_tables::{
-    At, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, TableSnapshot, Totals,
+    At, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, TableSnapshot,
 };
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// What file lines say about their version, for queries of a version.
 #[derive(Clone, Copy, Debug)]
@@ -15,42 +19,55 @@ pub(crate) struct Versioned {
 }
 
 /// The optional numbers of a `metaData` line.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableFacts {
     /// For requests that name a version or a timestamp.
     version: Option<u64>,
-    totals: Option<Totals>,
+    size: Option<u64>,
+    n_files: Option<u64>,
 }
 
 impl TableFacts {
     pub(crate) fn of_version(version: Option<u64>) -> Self {
-        let totals = None;
-        Self { version, totals }
+        Self {
+            version,
+            size: None,
+            n_files: None,
+        }
+    }
+
+    /// With the table's size if that is known. Spark's planner needs one in the delta format, even a placeholder.
+    pub(crate) fn of(snapshot: &TableSnapshot, at: At, format: Format) -> Self {
+        let totals = snapshot.known_totals();
+        let known = totals.filter(|totals| !totals.is_unknown());
+        let sized = known.or(totals.filter(|_| format == Format::Delta));
+        Self {
+            version: (at != At::Latest).then_some(snapshot.version),
+            size: sized.map(|totals| totals.bytes),
+            n_files: known.map(|totals| totals.n_files),
+        }
     }
 
     pub(super) fn fields(self) -> impl Iterator<Item = (&'static str, u64)> {
         let fields = [
             ("version", self.version),
-            ("size", self.totals.map(|totals| totals.bytes)),
-            ("numFiles", self.totals.map(|totals| totals.n_files)),
+            ("size", self.size),
+            ("numFiles", self.n_files),
         ];
         let fields = fields.into_iter();
         fields.filter_map(|(name, number)| Some((name, number?)))
     }
 }
 
-/// The two first lines: protocol and metadata, with the table's size if that is known.
+/// The two first lines: protocol and metadata.
 pub(crate) fn head_lines(
     snapshot: &TableSnapshot,
-    at: At,
+    facts: TableFacts,
     capabilities: &Capabilities,
     format: Format,
-    with_history: bool,
+    table: &SharedTable,
 ) -> Result<Vec<u8>, Error> {
-    let lines = StateLines {
-        format,
-        with_history,
-    };
+    let lines = StateLines::of(format, table);
     let mut out = Vec::new();
     let protocol = protocol_for(
         capabilities,
@@ -58,26 +75,39 @@ pub(crate) fn head_lines(
         &snapshot.schema_features(),
     );
     lines.protocol(&mut out, &protocol, None);
-    let facts = TableFacts {
-        version: (at != At::Latest).then_some(snapshot.version),
-        totals: snapshot.known_totals(),
-    };
     lines.metadata(&mut out, &snapshot.metadata, facts)?;
     Ok(out)
 }
 
 /// Writes the lines that say what a table is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StateLines {
     pub(crate) format: Format,
     /// Whether the table is shared with its history.
-    pub(crate) with_history: bool,
+    with_history: bool,
+    /// Such a table has a change data feed without a property that says so.
+    is_iceberg: bool,
+    /// `location` and `accessModes` of a table with directory access. Without them clients assume URLs.
+    access: Map<String, Value>,
 }
 
 impl StateLines {
+    pub(crate) fn of(format: Format, table: &SharedTable) -> Self {
+        let access = Some(Access::of(table)).filter(|access| access.location.is_some());
+        Self {
+            format,
+            with_history: table.history,
+            is_iceberg: matches!(table.source, TableSource::Uniform(_)),
+            access: match serde_json::to_value(access) {
+                Ok(Value::Object(fields)) => fields,
+                _ => Map::new(),
+            },
+        }
+    }
+
     /// `protocol`. Only clients that follow it through versions are told which one it is of.
     pub(crate) fn protocol(
-        self,
+        &self,
         out: &mut Vec<u8>,
         protocol: &TableProtocol,
         version: Option<u64>,
@@ -93,15 +123,24 @@ impl StateLines {
     /// # Errors
     /// A schema that can't be read.
     pub(crate) fn metadata(
-        self,
+        &self,
         out: &mut Vec<u8>,
         metadata: &TableMetadata,
         facts: TableFacts,
     ) -> Result<(), Error> {
         match self.format {
-            Format::Parquet => parquet::metadata(out, metadata, self.with_history, facts),
+            Format::Parquet => {
+                let has_feed = self.is_iceberg || metadata.is_on("delta.enableChangeDataFeed");
+                parquet::metadata(
+                    out,
+                    metadata,
+                    self.with_history && has_feed,
+                    facts,
+                    &self.access,
+                )
+            }
             Format::Delta => {
-                delta::metadata(out, metadata, facts);
+                delta::metadata(out, metadata, facts, &self.access);
                 Ok(())
             }
         }
@@ -109,22 +148,28 @@ impl StateLines {
 }
 
 /// The last line, for clients that asked for it.
-pub(crate) fn end_stream_action(
-    out: &mut Vec<u8>,
-    url_expiry_ms: Option<u64>,
-    refresh_token: Option<&str>,
-) {
-    out.extend_from_slice(b"{\"endStreamAction\":{");
-    if let Some(token) = refresh_token {
-        out.extend_from_slice(b"\"refreshToken\":");
-        json::string(out, token);
-        out.extend(url_expiry_ms.map(|_| b','));
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EndStreamAction {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) refresh_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_page_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) min_url_expiration_timestamp: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error_message: Option<String>,
+    /// Not in the protocol's text. The Spark connector retries by it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) http_status_error_code: Option<u16>,
+}
+
+impl EndStreamAction {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"{\"endStreamAction\":");
+        serde_json::to_writer(&mut *out, self).expect("memory takes everything");
+        out.extend_from_slice(b"}\n");
     }
-    if let Some(expiry) = url_expiry_ms {
-        out.extend_from_slice(b"\"minUrlExpirationTimestamp\":");
-        json::number(out, expiry);
-    }
-    out.extend_from_slice(b"}}\n");
 }
 
 /// Writes the lines of files.
@@ -150,6 +195,17 @@ impl<U: UrlOf> FileLines<U> {
             Format::Parquet => parquet::file(out, self, table, action, row),
             Format::Delta => delta::file(out, self, table, action, row),
         }
+    }
+
+    /// The URL of a file.
+    pub(super) fn url_of(&self, table: &TableRef, row: &FileRow<'_>) -> Result<String, Error> {
+        if let Some(path) = row.rewritten_path() {
+            return Ok(self.urls.rewritten_url(path));
+        }
+        Ok(match table.in_other_bucket(row.path()) {
+            Some((bucket, key)) => self.urls.url_in(bucket, &key),
+            None => self.urls.url(&table.resolve(row.path())?),
+        })
     }
 
     /// `,"version":…,"timestamp":…,"expirationTimestamp":…`

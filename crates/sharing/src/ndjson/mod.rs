@@ -6,6 +6,4 @@ mod line;
 mod parquet;
 mod relay;
 
-pub(crate) use line::{
-    FileLines, StateLines, TableFacts, Versioned, end_stream_action, head_lines,
-};
+pub(crate) use line::{EndStreamAction, FileLines, StateLines, TableFacts, Versioned, head_lines};

@@ -17,8 +17,9 @@ pub(super) fn protocol(out: &mut Vec<u8>) {
 pub(super) fn metadata(
     out: &mut Vec<u8>,
     metadata: &TableMetadata,
-    with_history: bool,
+    has_feed: bool,
     facts: TableFacts,
+    access: &Map<String, Value>,
 ) -> Result<(), Error> {
     out.extend_from_slice(b"{\"metaData\":{\"id\":");
     json::string(out, &metadata.id);
@@ -35,13 +36,15 @@ pub(super) fn metadata(
     json::string(out, &reduced_schema(&metadata.schema_string)?);
     out.extend_from_slice(b",\"partitionColumns\":");
     serde_json::to_writer(&mut *out, &metadata.partition_columns).expect("memory takes everything");
-    let is_cdf_on = with_history && metadata.is_on("delta.enableChangeDataFeed");
-    out.extend_from_slice(match is_cdf_on {
+    out.extend_from_slice(match has_feed {
         true => b",\"configuration\":{\"enableChangeDataFeed\":\"true\"}",
         false => b",\"configuration\":{}".as_slice(),
     });
     for (name, number) in facts.fields() {
         out.extend_from_slice(format!(",\"{name}\":{number}").as_bytes());
+    }
+    for (name, value) in access {
+        out.extend_from_slice(format!(",\"{name}\":{value}").as_bytes());
     }
     out.extend_from_slice(b"}}\n");
     Ok(())
@@ -58,14 +61,14 @@ pub(super) fn file<U: UrlOf>(
     if row.deletion_vector().is_some() {
         return Err(needs_delta_format(&[Feature::DeletionVectors]));
     }
-    let key = table.resolve(row.path())?;
+    let url = lines.url_of(table, row)?;
     out.extend_from_slice(match action {
         None => b"{\"file\":{\"url\":".as_slice(),
         Some(FileAction::Add) => b"{\"add\":{\"url\":",
         Some(FileAction::Remove) => b"{\"remove\":{\"url\":",
         Some(FileAction::Cdc) => b"{\"cdf\":{\"url\":",
     });
-    json::string(out, &lines.urls.url(&key));
+    json::string(out, &url);
     out.extend_from_slice(b",\"id\":");
     stable_id(out, &[row.path().as_bytes()]);
     out.extend_from_slice(b",\"partitionValues\":");

@@ -2,14 +2,16 @@ use super::streaming::FILES_PER_CHUNK;
 use crate::capabilities::Format;
 use crate::door::SharingDoor;
 use crate::error::Error;
+use crate::ndjson::EndStreamAction;
 use crate::observe::Observed;
 use async_trait::async_trait;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
-use futures::{FutureExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use http::StatusCode;
 use lakeport_gateway::Grant;
+use std::io;
 use std::panic::AssertUnwindSafe;
 
 /// The lines of an answer, as they are made.
@@ -39,6 +41,8 @@ pub(super) struct Prepared {
     pub(super) head: Response<()>,
     pub(super) first: Option<Vec<u8>>,
     pub(super) lines: Box<dyn Lines>,
+    /// Whether the client fails a query whose last line has an `errorMessage`.
+    pub(super) reports_errors: bool,
 }
 
 impl Prepared {
@@ -54,9 +58,47 @@ impl Prepared {
             is_whole: false,
         };
         let lines = stream::unfold(under, Under::next);
-        self.head
-            .map(|()| Body::from_stream(door.gateway.watch_grant(lines, grant)))
+        let lines = door.gateway.watch_grant(lines, grant);
+        self.head.map(|()| match self.reports_errors {
+            true => Body::from_stream(with_error_line(lines)),
+            false => Body::from_stream(lines),
+        })
     }
+}
+
+/// Turns an error, which is the last item of a stream, into an `endStreamAction`.
+fn with_error_line(
+    chunks: impl Stream<Item = io::Result<Bytes>>,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    let mut is_in_line = false;
+    chunks.map(move |chunk| {
+        let error = match chunk {
+            Ok(chunk) => {
+                is_in_line = chunk.last().map_or(is_in_line, |last| *last != b'\n');
+                return Ok(chunk);
+            }
+            Err(error) => error,
+        };
+        let (status, message) = match error.downcast::<Error>() {
+            Ok(error) => (error.status, error.message),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                let message = "access to the table was revoked during the response";
+                (StatusCode::FORBIDDEN, message.to_owned())
+            }
+            Err(_) => {
+                let message = "the service is temporarily unavailable, try again";
+                (StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
+            }
+        };
+        let mut out = Vec::from_iter(is_in_line.then_some(b'\n'));
+        let end = EndStreamAction {
+            error_message: Some(message),
+            http_status_error_code: Some(status.as_u16()),
+            ..EndStreamAction::default()
+        };
+        end.write(&mut out);
+        Ok(out.into())
+    })
 }
 
 /// The body of an answer, whose end is counted whatever it is.
@@ -68,7 +110,7 @@ struct Under {
 }
 
 impl Under {
-    /// An error breaks the connection off: an answer that lacks files must never look whole.
+    /// An error ends the stream: an answer that lacks files must never look whole.
     async fn next(mut self) -> Option<(Result<Bytes, Error>, Self)> {
         let lines = self.lines.as_mut()?;
         if let Some(first) = self.first.take() {
@@ -132,7 +174,6 @@ impl Drop for Under {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::StreamExt;
 
     struct Panicking;
 

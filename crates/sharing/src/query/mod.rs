@@ -1,14 +1,21 @@
-//! `POST …/query` and `GET …/changes`: what is asked, and the stream of files that answers it.
+//! Queries and changes: what is asked, and the stream of files that answers it.
 
 mod answer;
+mod asynchronous;
 mod body;
 mod changes;
+mod handlers;
 mod holders;
+mod pages;
+mod read;
 mod refresh;
 mod request;
+mod selection;
 mod sign;
 mod streaming;
+mod tokens;
 
-pub(crate) use answer::query;
-pub(crate) use changes::changes;
+pub(crate) use answer::recipient_of;
+pub(crate) use asynchronous::Submitted;
+pub(crate) use handlers::{FilesRoute, files, read_body};
 pub(crate) use request::parse_timestamp;

@@ -1,5 +1,6 @@
 use crate::error::Error;
 use lakeport_tables::{At, Pruning};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::{Iso8601, Rfc3339};
@@ -7,8 +8,8 @@ use time::format_description::well_known::{Iso8601, Rfc3339};
 /// Largest body. Hints have at most a megabyte.
 pub(crate) const BODY_MAX: usize = 4 * 1024 * 1024;
 
-/// A query as the client meant it.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// A query as the client meant it. It is serialised into the id of an asynchronous query.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct QueryRequest {
     /// The first ones, as many as are looked at.
     pub(crate) predicate_hints: Vec<String>,
@@ -21,9 +22,13 @@ pub(crate) struct QueryRequest {
     pub(crate) ending_version: Option<u64>,
     pub(crate) include_historical_protocol: bool,
     pub(crate) max_files: Option<u64>,
+    #[serde(skip)]
     pub(crate) page_token: Option<String>,
     pub(crate) include_refresh_token: bool,
+    #[serde(skip)]
     pub(crate) refresh_token: Option<String>,
+    #[serde(skip)]
+    pub(crate) idempotency_key: Option<String>,
 }
 
 impl QueryRequest {
@@ -55,6 +60,10 @@ impl QueryRequest {
             page_token: fields.string("pageToken")?.filter(|t| !t.is_empty()),
             include_refresh_token: fields.boolean("includeRefreshToken")?,
             refresh_token: fields.string("refreshToken")?.filter(|t| !t.is_empty()),
+            // The Spark connector sends the second spelling.
+            idempotency_key: fields
+                .string("idempotencyKey")?
+                .or(fields.string("idempotency_key")?),
         };
         request.check()?;
         Ok(request)
@@ -86,14 +95,24 @@ impl QueryRequest {
             }
         }
         check_max_files(self.max_files)?;
-        if (self.refresh_token.is_some() || self.include_refresh_token)
-            && (n_wants > 0 || self.page_token.is_some())
+        // A client may repeat `includeRefreshToken` on later pages.
+        let is_refresh = self.refresh_token.is_some();
+        if ((is_refresh || self.include_refresh_token) && n_wants > 0)
+            || (is_refresh && self.page_token.is_some())
         {
             return Err(Error::parameter(
                 "refresh tokens apply only to the first page of a query of the latest version",
             ));
         }
         Ok(())
+    }
+
+    /// `limitHint`, which counts only when nothing else limits the rows: a file that may match a predicate may also have
+    /// no row that does. Nor does it count for a refresh, which must list the files of the first response in any order.
+    pub(crate) fn row_limit(&self) -> Option<u64> {
+        let has_hints = !self.predicate_hints.is_empty() || self.json_predicate_hints.is_some();
+        self.limit
+            .filter(|_| !has_hints && self.refresh_token.is_none())
     }
 
     /// Which state of the table is asked for.

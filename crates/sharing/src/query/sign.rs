@@ -1,6 +1,8 @@
 use super::holders::HolderFinder;
 use crate::query_sign::UrlOf;
-use lakeport_gateway::{FileEndpoints, FileUrl, Grant, PreparedUrls, UrlSigner, VIRTUAL_VECTORS};
+use lakeport_gateway::{
+    FileEndpoints, FileUrl, Grant, PreparedUrls, REWRITTEN_FILES, UrlSigner, VIRTUAL_VECTORS,
+};
 use lakeport_types::NodeId;
 use std::collections::HashMap;
 
@@ -27,14 +29,20 @@ pub(crate) struct FileSigner {
     /// URLs that name this node, and those that name others.
     own: PreparedUrls,
     others: HashMap<NodeId, PreparedUrls>,
+    /// For the files of a shallow clone in other buckets.
+    buckets: HashMap<String, PreparedUrls>,
 }
 
 impl Signing {
     fn prepare(&self, holder: NodeId) -> PreparedUrls {
+        self.prepare_for(holder, self.grant)
+    }
+
+    fn prepare_for(&self, holder: NodeId, grant: Grant) -> PreparedUrls {
         self.signer.prepare(&FileUrl {
             endpoint: &self.endpoints.of(holder),
             path: "",
-            grant: self.grant,
+            grant,
             expires_s: self.expires_s,
             holder,
         })
@@ -47,10 +55,21 @@ impl FileSigner {
             expiry_ms: signing.signer.expiry_ms(signing.expires_s),
             own: signing.prepare(signing.node),
             others: HashMap::new(),
+            buckets: HashMap::new(),
             holders: HashMap::new(),
             signing,
             finder,
         }
+    }
+
+    /// Prepares URLs of another bucket, whose index group has a commit order of its own.
+    pub(super) fn add_bucket(&mut self, bucket: &str, commit_order: u64) {
+        let grant = Grant {
+            commit_order,
+            ..self.signing.grant
+        };
+        let urls = self.signing.prepare_for(self.signing.node, grant);
+        self.buckets.insert(bucket.to_owned(), urls);
     }
 
     /// Whether [`Self::look_up`] is of any use.
@@ -79,6 +98,15 @@ impl UrlOf for FileSigner {
         let urls = holder.and_then(|holder| self.others.get(holder));
         let path = format!("/{}/{key}", self.signing.bucket);
         urls.unwrap_or(&self.own).url(&path)
+    }
+
+    fn url_in(&self, bucket: &str, key: &str) -> String {
+        let urls = self.buckets.get(bucket).unwrap_or(&self.own);
+        urls.url(&format!("/{bucket}/{key}"))
+    }
+
+    fn rewritten_url(&self, path: &str) -> String {
+        self.own.url(&format!("{REWRITTEN_FILES}{path}"))
     }
 
     /// Names this node: it has just looked at the deletes, and any other can do so too.

@@ -1,14 +1,15 @@
+//! Writes the lines of a response, chunk after chunk.
+
 use super::body::{Counted, Lines};
-use super::request::QueryRequest;
+use super::selection::{Chosen, Selected, Selection};
 use super::sign::FileSigner;
+use crate::capabilities::Format;
 use crate::error::Error;
-use crate::ndjson::{FileLines, end_stream_action};
+use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use crate::query_sign::UrlOf as _;
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
-use lakeport_tables::{
-    FileBatch, FileRow, FileStream, Pruning, TableRef, TableSnapshot, VectorPlace,
-};
+use lakeport_tables::{Change, Changed, FileRow, TableRef, VectorPlace};
 use std::sync::Arc;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
@@ -16,88 +17,59 @@ use std::sync::Arc;
 pub(super) const FILES_PER_CHUNK: usize = 256;
 /// Files of the first chunk: a client waits for its first line no longer than these take to sign.
 pub(super) const FILES_OF_FIRST_CHUNK: usize = 16;
-/// Files looked at in one go, when most are left out: the client gets its first line early.
-const LOOKED_AT_PER_CHUNK: usize = 4_096;
-/// Comparisons with hints between two pauses, about a millisecond: other requests of the same thread
-/// wait for it.
-const COMPARISONS_AT_ONCE: usize = 2_048;
 /// Bytes of a line, about, for the size of buffers.
-pub(super) const LINE_BYTES: usize = 1_200;
+const LINE_BYTES: usize = 1_200;
 
-/// `limitHint`, which counts only when nothing else limits the rows: a file that may match a
-/// predicate may also have no row that does.
-pub(super) struct Limit {
-    rows_left: Option<u64>,
+/// What a client is told of commits that changed the protocol or the metadata.
+pub(super) struct History {
+    pub(super) state: StateLines,
+    pub(super) with_metadata: bool,
+    pub(super) with_protocols: bool,
 }
 
-impl Limit {
-    pub(super) fn new(request: &QueryRequest) -> Self {
-        let has_hints =
-            !request.predicate_hints.is_empty() || request.json_predicate_hints.is_some();
-        // A new checkpoint changes the order of files, and a refresh must list those of the first response.
-        let is_refresh = request.refresh_token.is_some();
-        Self {
-            rows_left: request.limit.filter(|_| !has_hints && !is_refresh),
-        }
-    }
-
-    fn is_reached(&self) -> bool {
-        self.rows_left == Some(0)
-    }
-
-    fn count(&mut self, n_rows: impl FnOnce() -> Option<u64>) {
-        if let Some(left) = &mut self.rows_left {
-            *left = left.saturating_sub(n_rows().unwrap_or(0));
-        }
-    }
-}
-
-/// An answer under way.
+/// A response under way.
 pub(super) struct Streaming {
-    pub(super) head: Option<Vec<u8>>,
-    pub(super) snapshot: Arc<TableSnapshot>,
-    pub(super) files: FileStream,
-    pub(super) lines: FileLines<FileSigner>,
-    /// Files at hand, and how many of them were looked at.
-    pub(super) batch: Option<(FileBatch, usize)>,
-    pub(super) pruning: Pruning,
-    pub(super) limit: Limit,
+    /// What the next chunk begins with.
+    start: Vec<u8>,
+    selection: Selection,
+    lines: FileLines<FileSigner>,
+    pub(super) history: Option<History>,
     pub(super) wants_end: bool,
     pub(super) refresh_token: Option<String>,
-    pub(super) n_files: u64,
-    pub(super) n_pruned: u64,
-    pub(super) is_over: bool,
+    n_files: u64,
 }
-
-/// Files to be listed: rows of a batch.
-type Chosen = (FileBatch, Vec<usize>);
 
 #[async_trait]
 impl Lines for Streaming {
     async fn next(&mut self, n_files: usize) -> Result<Option<Vec<u8>>, Error> {
-        let chosen = self.choose(n_files).await?;
-        if self.lines.urls.has_choice() {
-            let rows = chosen.iter();
-            let rows = rows.flat_map(|(batch, rows)| rows.iter().map(move |row| batch.row(*row)));
-            let keys = keys_of(&self.snapshot.table, rows)?;
-            self.lines.urls.look_up(keys).await;
+        let selected = self.selection.next(n_files).await?;
+        let mut out = std::mem::take(&mut self.start);
+        let is_waiting = matches!(selected, Selected::Waiting);
+        match selected {
+            Selected::Files(chosen) => self.write_files(&mut out, &chosen).await?,
+            Selected::State(change) => self.write_state(&mut out, &change)?,
+            Selected::Waiting => {}
         }
-        let mut out = self.head.take().unwrap_or_default();
-        out.reserve(n_files * LINE_BYTES);
-        for (batch, rows) in &chosen {
-            for row in rows {
-                let row = batch.row(*row);
-                self.lines
-                    .write(&mut out, &self.snapshot.table, None, &row)?;
-                self.n_files += 1;
+        if self.selection.is_over() {
+            if std::mem::take(&mut self.wants_end) {
+                let end = EndStreamAction {
+                    refresh_token: self.refresh_token.take(),
+                    next_page_token: self.selection.next_page_token(),
+                    min_url_expiration_timestamp: (self.n_files > 0)
+                        .then(|| self.lines.urls.expiry_ms()),
+                    ..EndStreamAction::default()
+                };
+                end.write(&mut out);
             }
+            return Ok((!out.is_empty()).then_some(out));
         }
-        if self.is_over && self.wants_end {
-            self.wants_end = false;
-            let expiry = (self.n_files > 0).then(|| self.lines.urls.expiry_ms());
-            end_stream_action(&mut out, expiry, self.refresh_token.as_deref());
+        // Spaces keep the connection alive while files are rewritten. They must trail a line, because clients fail on
+        // a blank one, so the last line break is held back.
+        if !self.selection.view.is_identity() {
+            self.start.extend(out.pop());
+            out.extend(is_waiting.then_some(b' '));
         }
-        Ok((!self.is_over || !out.is_empty()).then_some(out))
+        Ok(Some(out))
     }
 
     fn grant(&self) -> Grant {
@@ -108,67 +80,76 @@ impl Lines for Streaming {
         Counted {
             format: self.lines.format,
             n_listed: self.n_files,
-            n_pruned: self.n_pruned,
+            n_pruned: self.selection.n_pruned,
         }
     }
 }
 
 impl Streaming {
-    /// The next files to be listed, at most so many. None when the last were left out, or none is left.
-    async fn choose(&mut self, n_files: usize) -> Result<Vec<Chosen>, Error> {
-        let at_once = COMPARISONS_AT_ONCE / self.pruning.n_comparisons().max(1);
-        let at_once = at_once.clamp(1, FILES_PER_CHUNK);
-        let mut chosen = Vec::new();
-        let (mut n_chosen, mut n_looked_at) = (0, 0);
-        while !self.is_over && n_chosen < n_files && n_looked_at < LOOKED_AT_PER_CHUNK {
-            if n_looked_at > 0 {
-                tokio::task::yield_now().await;
-            }
-            let Some((batch, done)) = &mut self.batch else {
-                match self.files.next().await.transpose()? {
-                    Some(batch) => self.batch = Some((batch, 0)),
-                    None => self.is_over = true,
-                }
-                continue;
-            };
-            let mut rows = Vec::new();
-            let end = batch.len().min(*done + at_once.min(n_files - n_chosen));
-            n_looked_at += end - *done;
-            while *done < end && !self.limit.is_reached() {
-                let row = batch.row(*done);
-                if self.pruning.keeps(&row) {
-                    self.limit.count(|| row.n_rows());
-                    rows.push(*done);
-                } else {
-                    self.n_pruned += 1;
-                }
-                *done += 1;
-            }
-            if !rows.is_empty() {
-                n_chosen += rows.len();
-                chosen.push((batch.clone(), rows));
-            }
-            if *done == batch.len() {
-                self.batch = None;
-            }
-            self.is_over = self.limit.is_reached();
+    pub(super) fn new(head: Vec<u8>, selection: Selection, lines: FileLines<FileSigner>) -> Self {
+        Self {
+            start: head,
+            selection,
+            lines,
+            history: None,
+            wants_end: false,
+            refresh_token: None,
+            n_files: 0,
         }
-        Ok(chosen)
+    }
+
+    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
+        let snapshot = Arc::clone(self.selection.view.snapshot());
+        if self.lines.urls.has_choice() {
+            let keys = keys_of(&snapshot.table, chosen.iter().flat_map(Chosen::rows));
+            self.lines.urls.look_up(keys).await;
+        }
+        out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
+        for files in chosen {
+            if let Some((versioned, _)) = files.commit {
+                self.lines.versioned = Some(versioned);
+            }
+            let action = files.commit.map(|(_, action)| action);
+            for row in files.rows() {
+                self.lines.write(out, &snapshot.table, action, &row)?;
+                self.n_files += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_state(&self, out: &mut Vec<u8>, change: &Change) -> Result<(), Error> {
+        let Some(history) = &self.history else {
+            return Ok(());
+        };
+        let (view, state, version) = (&self.selection.view, &history.state, change.version);
+        match &change.what {
+            // The older format has one protocol only.
+            Changed::Protocol(protocol)
+                if history.with_protocols && state.format == Format::Delta =>
+            {
+                state.protocol(out, &view.protocol(protocol), Some(version));
+            }
+            Changed::Metadata(metadata) if history.with_metadata => {
+                let metadata = view.metadata(version, metadata);
+                let metadata = metadata.map_err(|error| self.selection.explain(error))?;
+                state.metadata(out, &metadata, TableFacts::of_version(Some(version)))?;
+            }
+            _ => {}
+        }
+        Ok(())
     }
 }
 
-/// The keys of all objects that lines about these files name.
-pub(super) fn keys_of<'a>(
-    table: &TableRef,
-    rows: impl Iterator<Item = FileRow<'a>>,
-) -> Result<Vec<String>, Error> {
+/// The keys of the objects in the table's bucket that lines about these files name.
+fn keys_of<'a>(table: &TableRef, rows: impl Iterator<Item = FileRow<'a>>) -> Vec<String> {
     let mut keys = Vec::new();
-    for row in rows {
-        keys.push(table.resolve(row.path())?);
+    for row in rows.filter(|row| row.rewritten_path().is_none()) {
+        keys.extend(table.resolve(row.path()).ok());
         let vector = row.deletion_vector().map(|v| table.resolve_vector(&v));
-        if let Some(VectorPlace::Object(key)) = vector.transpose()? {
+        if let Some(Ok(VectorPlace::Object(key))) = vector {
             keys.push(key);
         }
     }
-    Ok(keys)
+    keys
 }

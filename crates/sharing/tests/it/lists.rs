@@ -140,9 +140,9 @@ async fn every_base_is_the_same_door_and_gaps_are_named() {
         assert_eq!(world.call(request).await.status, 200, "{base}");
     }
     let table = "/shares/sales/schemas/s/tables/orders";
-    assert_eq!(error_code(&world.get(table).await).0, 501);
+    assert_eq!(world.get(table).await.json()["name"], "orders");
     assert_eq!(
-        error_code(&world.get("/shares/sales/all-volumes").await).0,
+        error_code(&world.get("/shares/sales/all-models").await).0,
         501
     );
     assert_eq!(error_code(&world.get("/nothing/here").await).0, 404);

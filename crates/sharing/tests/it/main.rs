@@ -8,6 +8,7 @@ mod holders;
 mod iceberg;
 mod lists;
 mod negotiation;
+mod pages;
 mod queries;
 mod recipients;
 mod refresh;

@@ -226,7 +226,7 @@ async fn the_end_is_said_to_whoever_asked_for_it() {
     assert_eq!(answer.header(CAPABILITIES), "responseformat=parquet");
     assert_eq!(end_of(&answer), None);
     // Spark asks with its queries of the latest state, without the header.
-    for body in [json!({"includeRefreshToken": true}), json!({"maxFiles": 1})] {
+    for body in [json!({"includeRefreshToken": true}), json!({"maxFiles": 2})] {
         let answer = world.query(&body, &[]).await;
         assert!(end_of(&answer).is_some() && answer.files().len() == 2);
     }
@@ -259,14 +259,4 @@ async fn the_hash_of_file_ids_is_echoed() {
     }
     let none = world.query(&json!({}), &[]).await;
     assert_eq!(none.header("fileidhash"), "");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_query_that_may_be_answered_later_is_answered_now() {
-    let world = orders().await;
-    let headers = [(CAPABILITIES, "asyncquery=true;responseformat=delta")];
-    let body = json!({"idempotencyKey": "k", "idempotency_key": "k"});
-    let answer = world.query(&body, &headers).await;
-    assert_eq!(answer.header(CAPABILITIES), "responseformat=delta");
-    assert_eq!(answer.files().len(), 2);
 }

@@ -1,9 +1,6 @@
 //! What commits changed: queries with `startingVersion`, by which clients follow a table, and the change data feed.
 
-mod answer;
-mod lines;
+mod commits;
 mod request;
 
-pub(crate) use answer::changes;
-pub(super) use answer::prepare_changes;
 pub(super) use request::ChangesRequest;

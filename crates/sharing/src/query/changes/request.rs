@@ -1,24 +1,22 @@
 use crate::error::Error;
-use crate::query::answer::foreign_page;
 use crate::query::parse_timestamp;
 use crate::query::request::{QueryRequest, check_max_files};
 use crate::table_routes::parameter;
 use lakeport_tables::{At, ChangesOf};
+use serde_json::{Value, json};
 
 /// Which commits a client asks for, and what of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::query) struct ChangesRequest {
-    pub(super) wanted: ChangesOf,
+    pub(in crate::query) wanted: ChangesOf,
     /// The first version, or the first at or after a time.
-    pub(super) start: At,
+    pub(in crate::query) start: At,
     /// The last version, or the last at or before a time.
-    pub(super) end: At,
+    pub(in crate::query) end: At,
     /// Whether to tell how commits changed the metadata. The head is then that of the first one.
-    pub(super) with_metadata: bool,
+    pub(in crate::query) with_metadata: bool,
     /// The same for the protocol.
-    pub(super) with_protocols: bool,
-    /// Whether pages are asked for. All of it is one, and says that it is the last.
-    pub(super) is_paged: bool,
+    pub(in crate::query) with_protocols: bool,
 }
 
 impl ChangesRequest {
@@ -30,7 +28,6 @@ impl ChangesRequest {
             end: request.ending_version.map_or(At::Latest, At::Version),
             with_metadata: true,
             with_protocols: request.include_historical_protocol,
-            is_paged: request.max_files.is_some(),
         })
     }
 
@@ -38,25 +35,42 @@ impl ChangesRequest {
     ///
     /// # Errors
     /// No beginning, two of them, or a parameter of the wrong type.
-    pub(super) fn parse(query: Option<&str>) -> Result<Self, Error> {
+    pub(in crate::query) fn parse(query: Option<&str>) -> Result<Self, Error> {
         let start = bound(query, "startingVersion", "startingTimestamp")?;
         let start = start.ok_or_else(|| {
             Error::parameter("one of 'startingVersion' and 'startingTimestamp' must be given")
         })?;
         let end = bound(query, "endingVersion", "endingTimestamp")?;
-        if parameter(query, "pageToken").is_some() {
-            return Err(foreign_page());
-        }
-        let max_files = number(query, "maxFiles")?;
-        check_max_files(max_files)?;
         Ok(Self {
             wanted: ChangesOf::Rows,
             start,
             end: end.unwrap_or(At::Latest),
             with_metadata: boolean(query, "includeHistoricalMetadata")?,
             with_protocols: boolean(query, "includeHistoricalProtocol")?,
-            is_paged: max_files.is_some(),
         })
+    }
+
+    /// `maxFiles` and `pageToken` of the change data feed.
+    pub(in crate::query) fn parse_paging(query: Option<&str>) -> Result<QueryRequest, Error> {
+        let max_files = number(query, "maxFiles")?;
+        check_max_files(max_files)?;
+        Ok(QueryRequest {
+            max_files,
+            page_token: parameter(query, "pageToken"),
+            ..QueryRequest::default()
+        })
+    }
+
+    /// What a page token is bound to.
+    pub(in crate::query) fn parameters(&self) -> Value {
+        let bound = |at| match at {
+            At::Latest => Value::Null,
+            At::Version(version) => json!({ "version": version }),
+            At::Timestamp(timestamp) => json!({ "timestamp": timestamp }),
+        };
+        let is_feed = self.wanted == ChangesOf::Rows;
+        let (start, end) = (bound(self.start), bound(self.end));
+        json!([is_feed, start, end, self.with_metadata, self.with_protocols])
     }
 }
 
@@ -104,14 +118,13 @@ mod tests {
             end: At::Latest,
             with_metadata: true,
             with_protocols: false,
-            is_paged: false,
         };
         assert_eq!(parse(python).unwrap(), expected);
         let spark = "startingTimestamp=1970-01-01T00%3A00%3A01Z&endingVersion=7&maxFiles=9&x=y";
         let spark = parse(spark).unwrap();
         let bounds = (At::Timestamp(1_000), At::Version(7));
         assert_eq!((spark.start, spark.end), bounds);
-        assert!(spark.is_paged && !spark.with_metadata);
+        assert!(!spark.with_metadata);
     }
 
     #[test]
@@ -126,11 +139,10 @@ mod tests {
             "startingVersion=1&endingVersion=2&endingTimestamp=2026-01-01T00:00:00Z",
             "startingTimestamp=yesterday",
             "startingVersion=1&includeHistoricalMetadata=maybe",
-            "startingVersion=1&maxFiles=0",
-            "startingVersion=1&pageToken=x",
         ] {
             assert_eq!(parse(bad).unwrap_err().status, 400, "{bad}");
         }
+        assert!(ChangesRequest::parse_paging(Some("maxFiles=0")).is_err());
         assert_eq!(ChangesRequest::parse(None).unwrap_err().status, 400);
     }
 

@@ -1,0 +1,158 @@
+//! Directory access: temporary S3 credentials for the folder of a Delta table or for a volume.
+
+use crate::door::{FoundTable, SharingDoor};
+use crate::error::{Error, json};
+use crate::query::{read_body, recipient_of};
+use axum::body::Body;
+use axum::response::Response;
+use http::{HeaderValue, StatusCode, header};
+use lakeport_gateway::{Caller, Directory, SharedAsset, VendError};
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_types::{ErrorClass, HasClass};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Largest body of a request for credentials: it holds one location.
+const BODY_MAX: usize = 16 * 1024;
+/// Clients want a region, and this store has none.
+const REGION: &str = "us-east-1";
+
+/// How a table can be read, as lists and its metadata say it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Access {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) location: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    auxiliary_locations: Vec<String>,
+    access_modes: &'static [&'static str],
+}
+
+impl Access {
+    /// Where a table is stored is told only to recipients who may read it there.
+    pub(crate) fn of(table: &SharedTable) -> Self {
+        match Directory::of_table(table) {
+            Some(directory) => Self {
+                location: Some(directory.uri()),
+                auxiliary_locations: directory.auxiliary,
+                access_modes: &["url", "dir"],
+            },
+            None => Self {
+                location: None,
+                auxiliary_locations: Vec::new(),
+                access_modes: &["url"],
+            },
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+struct CredentialsRequest {
+    location: Option<String>,
+}
+
+/// `POST …/temporary-table-credentials`
+pub(crate) async fn table_credentials(
+    door: &SharingDoor,
+    caller: &Caller,
+    found: &FoundTable,
+    body: Body,
+) -> Result<Response, Error> {
+    let request: CredentialsRequest = match &read_body(body, BODY_MAX).await?[..] {
+        [] => CredentialsRequest::default(),
+        body => serde_json::from_slice(body)
+            .map_err(|error| Error::malformed(format!("the request body is not valid: {error}")))?,
+    };
+    let directory = Directory::of_table(&found.table).ok_or_else(|| {
+        forbidden(
+            "this table is not shared with directory access: read it with a query, or ask its \
+             provider, who can allow it for a Delta table that is shared whole and with its history",
+        )
+    })?;
+    let location = match request.location.filter(|location| !location.is_empty()) {
+        None => directory.uri(),
+        Some(wanted) => directory.location_of(&wanted).ok_or_else(|| {
+            Error::parameter(
+                "'location' must be the table's location or one of its auxiliary locations",
+            )
+        })?,
+    };
+    let asset = SharedAsset {
+        share: found.share.id,
+        id: found.table.id,
+        generation: found.table.generation,
+    };
+    let mut credentials = door.credentials(caller, &found.view, asset).await?;
+    credentials["location"] = location.into();
+    Ok(secret(&serde_json::json!({ "credentials": credentials })))
+}
+
+/// `POST …/temporary-volume-credentials`
+pub(crate) async fn volume_credentials(
+    door: &SharingDoor,
+    caller: &Caller,
+    (share, schema, name): (&str, &str, &str),
+) -> Result<Response, Error> {
+    let (found, volume) = door.volume(caller, share, schema, name).await?;
+    let asset = SharedAsset {
+        share: found.share.id,
+        id: volume.id,
+        generation: volume.generation,
+    };
+    let mut credentials = door.credentials(caller, &found.view, asset).await?;
+    credentials["location"] = Directory::of_volume(&volume).uri().into();
+    Ok(secret(&credentials))
+}
+
+fn forbidden(message: impl Into<String>) -> Error {
+    Error {
+        status: StatusCode::FORBIDDEN,
+        code: "PERMISSION_DENIED",
+        message: message.into(),
+    }
+}
+
+fn secret(body: &Value) -> Response {
+    let mut response = json(StatusCode::OK, body);
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+impl SharingDoor {
+    /// The protocol has no field for a store other than AWS, so `endpoint` and the two after it are ours.
+    async fn credentials(
+        &self,
+        caller: &Caller,
+        view: &ControlView,
+        asset: SharedAsset,
+    ) -> Result<Value, Error> {
+        let (recipient, context) = (recipient_of(caller)?, caller.context());
+        let vended = self
+            .gateway
+            .vend_directory(recipient, &context, asset)
+            .await;
+        let credentials = vended.map_err(|error: VendError| match error.class() {
+            ErrorClass::Forbidden => forbidden(error.to_string()),
+            _ => {
+                tracing::warn!(%error, "failed to issue directory credentials");
+                Error {
+                    status: StatusCode::SERVICE_UNAVAILABLE,
+                    code: "INTERNAL_ERROR",
+                    message: "credentials can't be issued now, try again".to_owned(),
+                }
+            }
+        })?;
+        Ok(serde_json::json!({
+            "awsTempCredentials": {
+                "accessKeyId": credentials.access_key,
+                "secretAccessKey": credentials.secret_key.expose(),
+                "sessionToken": credentials.session_token.expose(),
+            },
+            "expirationTime": credentials.expires.0,
+            "endpoint": caller.endpoint(view),
+            "region": REGION,
+            "pathStyleAccess": true,
+        }))
+    }
+}

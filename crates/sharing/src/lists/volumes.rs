@@ -1,0 +1,86 @@
+//! Volumes: shared folders of any files, which recipients read with temporary credentials.
+
+use super::page::Page;
+use crate::door::SharingDoor;
+use crate::error::{Error, json};
+use axum::response::Response;
+use http::StatusCode;
+use lakeport_gateway::{Caller, Directory};
+use lakeport_metadata::control::{Share, Volume};
+use serde::Serialize;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct VolumeItem {
+    name: String,
+    schema: String,
+    share: String,
+    share_id: String,
+    id: String,
+    storage_location: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    comment: String,
+}
+
+impl VolumeItem {
+    fn of(share: &Share, volume: Volume) -> Self {
+        Self {
+            storage_location: Directory::of_volume(&volume).uri(),
+            name: volume.name,
+            schema: volume.schema,
+            share: share.name.clone(),
+            share_id: share.id.to_string(),
+            id: volume.id.to_string(),
+            comment: volume.description,
+        }
+    }
+}
+
+/// One volume.
+pub(crate) async fn volume(
+    door: &SharingDoor,
+    caller: &Caller,
+    (share, schema, name): (&str, &str, &str),
+) -> Result<Response, Error> {
+    let (found, volume) = door.volume(caller, share, schema, name).await?;
+    Ok(json(StatusCode::OK, &VolumeItem::of(&found.share, volume)))
+}
+
+/// Volumes of a schema.
+pub(crate) async fn volumes(
+    door: &SharingDoor,
+    caller: &Caller,
+    share: &str,
+    schema: &str,
+    query: Option<&str>,
+) -> Result<Response, Error> {
+    let found = door.share_to_list(caller, share).await?;
+    let (share, schema) = (&found.share, found.schema(schema)?);
+    let page = Page::parse(query, format!("volumes/{}/{schema}", share.id))?;
+    let after = page.behind::<1>()?.map(|[name]| name);
+    let volumes = found
+        .view
+        .volumes_of_schema(share.id, &schema, after, page.max + 1)?;
+    let items = volumes
+        .into_iter()
+        .map(|volume| (vec![volume.name.clone()], VolumeItem::of(share, volume)));
+    Ok(json(StatusCode::OK, &page.answer(items.collect())))
+}
+
+/// All volumes of a share.
+pub(crate) async fn all_volumes(
+    door: &SharingDoor,
+    caller: &Caller,
+    share: &str,
+    query: Option<&str>,
+) -> Result<Response, Error> {
+    let found = door.share_to_list(caller, share).await?;
+    let page = Page::parse(query, format!("all-volumes/{}", found.share.id))?;
+    let after = page.behind::<2>()?.map(|[schema, name]| (schema, name));
+    let volumes = found.view.volumes(found.share.id, after, page.max + 1)?;
+    let items = volumes.into_iter().map(|volume| {
+        let place = vec![volume.schema.clone(), volume.name.clone()];
+        (place, VolumeItem::of(&found.share, volume))
+    });
+    Ok(json(StatusCode::OK, &page.answer(items.collect())))
+}

@@ -1,0 +1,173 @@
+//! Finds the commits that a client asks for, and what it is told of them before their files.
+
+use super::request::ChangesRequest;
+use crate::capabilities::{Capabilities, Format};
+use crate::error::Error;
+use crate::gate::protocol_for;
+use crate::ndjson::{StateLines, TableFacts};
+use crate::query::answer::choose_for;
+use crate::query::read::{Head, Read};
+use lakeport_tables::{
+    At, CatalogTable, Changed, ChangesOf, ChangesView, Commits, Error as TableError, Feature,
+    FileAction, TableSnapshot,
+};
+use std::sync::Arc;
+
+impl Read<'_> {
+    /// The table now, and the first and last version that are asked for, as far as there are any.
+    pub(in crate::query) async fn bounds(
+        &self,
+        request: &ChangesRequest,
+    ) -> Result<(Arc<TableSnapshot>, (u64, u64)), Error> {
+        let (door, table) = (self.door, &self.found.table);
+        // In this order: what is found for a time is never behind the last version.
+        let start = match request.start {
+            At::Version(version) => Some(version),
+            At::Timestamp(time) => Some(door.version_from(table, time).await?),
+            At::Latest => None,
+        };
+        let latest = door.open(table, At::Latest).await?;
+        let start = start.unwrap_or(latest.version);
+        let end = match request.end {
+            At::Version(version) => version,
+            At::Timestamp(_) => door.open(table, request.end).await?.version,
+            At::Latest => latest.version,
+        };
+        self.found.check_start(start)?;
+        if start > latest.version {
+            let (version, latest) = (start, latest.version);
+            return Err(TableError::NoSuchVersion { version, latest }.into());
+        }
+        if end < start {
+            return Err(Error::parameter(format!(
+                "the ending version, {end}, is less than the starting version, {start}"
+            )));
+        }
+        let end = end.min(latest.version);
+        Ok((latest, (start, end)))
+    }
+
+    /// Refuses the changes of the first shared version if it removed rows: these belong to the version before it.
+    pub(in crate::query) async fn check_first_commit(
+        &self,
+        request: &ChangesRequest,
+        latest: &TableSnapshot,
+        start: u64,
+    ) -> Result<(), Error> {
+        if start == 0 || start != self.found.table.start_version {
+            return Ok(());
+        }
+        let explain = |error| self.found.explain(error);
+        let commits = self.commits(request, latest, (start, start)).await?;
+        let changes = self.door.tables.changes_for(&commits, self.client).await;
+        let mut changes = changes.map_err(explain)?;
+        while let Some(change) = changes.next().await {
+            let what = change.map_err(explain)?.what;
+            if matches!(
+                what,
+                Changed::Files(FileAction::Remove | FileAction::Cdc, _)
+            ) {
+                return Err(Error::parameter(format!(
+                    "You can only query table changes since version {}: version {start} changed rows \
+                     of a version that is not shared. Read version {start} as a snapshot instead.",
+                    start + 1
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks at all commits, so that what is wrong with one of them is known before the first line.
+    pub(in crate::query) async fn commits(
+        &self,
+        request: &ChangesRequest,
+        latest: &TableSnapshot,
+        (start, end): (u64, u64),
+    ) -> Result<Arc<Commits>, Error> {
+        let (tables, wanted, client) = (&self.door.tables, request.wanted, self.client);
+        if !self.is_iceberg() {
+            let commits = tables.commits_for(&latest.table, start..=end, wanted, client);
+            return commits.await.map_err(|error| self.found.explain(error));
+        }
+        let find = |table: CatalogTable<'_>| {
+            let state = |version| table.state(At::Version(version));
+            let versions = (start..=end).map(state).collect::<Result<Vec<_>, _>>()?;
+            let before = start.checked_sub(1).map(state).transpose();
+            let before = before.map_err(|error| match error {
+                TableError::Expired { .. } => TableError::CleanedUp {
+                    version: start,
+                    earliest: start + 1,
+                },
+                other => other,
+            })?;
+            Ok((state(latest.version)?, (before, versions)))
+        };
+        let read = |latest, (before, versions)| {
+            tables.iceberg_commits_for(latest, before, versions, wanted, client)
+        };
+        self.door.read_iceberg(&self.found.table, find, read).await
+    }
+
+    pub(in crate::query) async fn head_of_changes(
+        &self,
+        request: &ChangesRequest,
+        capabilities: &Capabilities,
+        commits: &Arc<Commits>,
+        latest: &Arc<TableSnapshot>,
+        start: u64,
+    ) -> Result<Head, Error> {
+        let (source, version) = match (request.with_metadata, self.is_iceberg()) {
+            (true, _) => (&commits.first, start),
+            (false, true) => (&commits.first, latest.version),
+            (false, false) => (latest, latest.version),
+        };
+        let changes = ChangesView {
+            wanted: request.wanted,
+            with_metadata: request.with_metadata,
+            client: self.client,
+        };
+        let (tables, table) = (&self.door.tables, &self.found.table);
+        let view = tables
+            .view_of_changes(table, commits, source, changes)
+            .await;
+        let view = view.map_err(|error| self.found.explain(error))?;
+        let mut needed = commits.features.clone();
+        let of_head = source.schema_features().into_iter();
+        needed.extend(of_head.filter(|feature| !commits.features.contains(feature)));
+        let (needed, head) = (view.features(needed), view.snapshot());
+        let format = format_of(capabilities, request.wanted, needed.clone(), head)?;
+        let state = StateLines::of(format, table);
+        let mut lines = Vec::new();
+        if request.with_protocols {
+            state.protocol(&mut lines, &head.protocol, Some(version));
+        } else {
+            // The only one that the client gets: without a later upgrade in it, deletion vectors would be ignored.
+            let protocol = view.protocol(&source.protocol.union(&commits.protocol));
+            let protocol = protocol_for(capabilities, &protocol, &needed);
+            state.protocol(&mut lines, &protocol, None);
+        }
+        let facts = TableFacts::of_version(Some(version));
+        state.metadata(&mut lines, &head.metadata, facts)?;
+        Ok(Head {
+            view,
+            format,
+            facts,
+            lines,
+        })
+    }
+}
+
+/// The format for a response that uses these features.
+fn format_of(
+    capabilities: &Capabilities,
+    wanted: ChangesOf,
+    mut needed: Vec<Feature>,
+    head: &TableSnapshot,
+) -> Result<Format, Error> {
+    // The Python client reads this type in a feed, but lists it for snapshots only. A client that does not know it
+    // fails on the protocol and the schema, and reads no wrong value.
+    if wanted == ChangesOf::Rows && !capabilities.parquet {
+        needed.retain(|feature| *feature != Feature::TimestampNtz);
+    }
+    choose_for(capabilities, &needed, &head.possible_features())
+}

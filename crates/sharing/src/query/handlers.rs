@@ -1,0 +1,96 @@
+//! The three routes that respond with files.
+
+use super::asynchronous::{self, Outcome};
+use super::changes::ChangesRequest;
+use super::read::Read;
+use super::request::{BODY_MAX, QueryRequest};
+use super::tokens::are_understood;
+use crate::capabilities::Capabilities;
+use crate::door::{FoundTable, SharingDoor};
+use crate::error::Error;
+use crate::observe::Observed;
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use http::{HeaderMap, Request};
+use http_body_util::LengthLimitError;
+use lakeport_gateway::{BODY_TIME_MAX, Caller};
+use std::sync::Arc;
+
+/// Which of them.
+pub(crate) enum FilesRoute {
+    /// `POST …/query`
+    Query,
+    /// `POST …/queries/ID`
+    Poll(String),
+    /// `GET …/changes`
+    Changes,
+}
+
+/// Answers a request to one of them.
+pub(crate) async fn files(
+    door: &Arc<SharingDoor>,
+    caller: &Caller,
+    found: &FoundTable,
+    route: FilesRoute,
+    request: Request<Body>,
+    observed: Observed,
+) -> Response {
+    let (parts, body) = request.into_parts();
+    let (headers, query) = (&parts.headers, parts.uri.query());
+    match Box::pin(outcome(door, caller, found, route, headers, query, body)).await {
+        Ok(Outcome::Files(prepared)) => prepared.send(door, observed),
+        Ok(Outcome::Pending(response)) => observed.end(Ok(response)),
+        Err(error) => observed.end(Err(error)),
+    }
+}
+
+async fn outcome(
+    door: &Arc<SharingDoor>,
+    caller: &Caller,
+    found: &FoundTable,
+    route: FilesRoute,
+    headers: &HeaderMap,
+    query: Option<&str>,
+    body: Body,
+) -> Result<Outcome, Error> {
+    let capabilities = Capabilities::parse(headers)?;
+    let read = match route {
+        FilesRoute::Query => {
+            let request = QueryRequest::parse(&read_body(body, BODY_MAX).await?)?;
+            let is_async = capabilities.async_query && request.page_token.is_none();
+            let read = Read::of_query(door, caller, found, capabilities, request)?;
+            if is_async && are_understood(&found.view)? {
+                return Box::pin(read.submit()).await;
+            }
+            read
+        }
+        FilesRoute::Poll(id) => {
+            let asked = match &read_body(body, BODY_MAX).await?[..] {
+                [] => QueryRequest::default(),
+                body => QueryRequest::parse(body)?,
+            };
+            let poll = asynchronous::poll(door, caller, found, &id, capabilities, asked);
+            return Box::pin(poll).await;
+        }
+        FilesRoute::Changes => {
+            let changes = ChangesRequest::parse(query)?;
+            let paging = ChangesRequest::parse_paging(query)?;
+            let mut read = Read::of_query(door, caller, found, capabilities, paging)?;
+            read.changes = Some(changes);
+            read
+        }
+    };
+    Ok(Outcome::Files(read.prepare(None).await?))
+}
+
+/// A request's body of at most `max` bytes.
+pub(crate) async fn read_body(body: Body, max: usize) -> Result<Bytes, Error> {
+    tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
+        .await
+        .map_err(|_| Error::malformed("timed out reading the request body"))?
+        .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
+            true => Error::too_large(max),
+            false => Error::malformed("the request body is incomplete"),
+        })
+}

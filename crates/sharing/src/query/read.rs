@@ -1,0 +1,396 @@
+//! One request for files: of a snapshot or of commits, all at once or a page.
+
+use super::answer::recipient_of;
+use super::body::{Lines as _, Prepared};
+use super::changes::ChangesRequest;
+use super::pages::{self, Page, PageToken};
+use super::refresh::Pinned;
+use super::request::QueryRequest;
+use super::selection::{Files, Selection};
+use super::streaming::{FILES_OF_FIRST_CHUNK, History, Streaming};
+use super::tokens::{QUERY_LIFE_MS, Signer, are_understood, digest};
+use crate::capabilities::{Capabilities, Format};
+use crate::door::{FoundTable, SharingDoor};
+use crate::error::Error;
+use crate::ndjson::{FileLines, StateLines, TableFacts, Versioned, head_lines};
+use crate::observe::stage;
+use crate::table_routes::ndjson;
+use futures::future::BoxFuture;
+use lakeport_gateway::Caller;
+use lakeport_metadata::control::TableSource;
+use lakeport_tables::{
+    At, Error as TableError, ListingCursor, Position, Subject, TableSnapshot, TableView,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Instant;
+use uuid::Uuid;
+
+/// What all responses to one query are about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pin {
+    /// The snapshot; for changes, the latest version when the query began.
+    pub(super) table: Pinned,
+    /// The first and the last version of changes.
+    pub(super) commits: Option<(u64, u64)>,
+    /// Finds the files in a node's cache.
+    listing: u128,
+}
+
+impl Pin {
+    /// What `Delta-Table-Version` says.
+    pub(super) fn first_version(&self) -> u64 {
+        self.commits.map_or(self.table.version, |(start, _)| start)
+    }
+
+    fn last_version(&self) -> u64 {
+        self.commits.map_or(self.table.version, |(_, end)| end)
+    }
+}
+
+/// A request that has been parsed, for a table that the caller may read.
+pub(super) struct Read<'a> {
+    pub(super) door: &'a Arc<SharingDoor>,
+    caller: &'a Caller,
+    pub(super) found: &'a FoundTable,
+    /// The recipient.
+    pub(super) client: Uuid,
+    pub(super) capabilities: Capabilities,
+    pub(super) request: QueryRequest,
+    pub(super) changes: Option<ChangesRequest>,
+}
+
+/// What a recipient is told before the files.
+pub(super) struct Head {
+    pub(super) view: TableView,
+    pub(super) format: Format,
+    pub(super) facts: TableFacts,
+    pub(super) lines: Vec<u8>,
+}
+
+/// A query whose first files have been read.
+struct Opened {
+    pin: Pin,
+    head: Head,
+    files: Files,
+}
+
+impl<'a> Read<'a> {
+    pub(super) fn of_query(
+        door: &'a Arc<SharingDoor>,
+        caller: &'a Caller,
+        found: &'a FoundTable,
+        capabilities: Capabilities,
+        request: QueryRequest,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            client: recipient_of(caller)?.recipient_id,
+            changes: ChangesRequest::of_query(&request),
+            door,
+            caller,
+            found,
+            capabilities,
+            request,
+        })
+    }
+
+    pub(super) fn signer(&self, purpose: &str) -> Signer {
+        self.door.signer(purpose, self.found, self.client)
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.door.gateway.clock().wall().0
+    }
+
+    pub(super) fn is_iceberg(&self) -> bool {
+        matches!(self.found.table.source, TableSource::Uniform(_))
+    }
+
+    /// Of the parameters that must be the same on every page. The page size may change.
+    pub(super) fn digest(&self) -> u128 {
+        let request = &self.request;
+        let parameters = json!([
+            request.predicate_hints,
+            request.json_predicate_hints,
+            request.limit,
+            request.version,
+            request.timestamp,
+            self.changes.as_ref().map(ChangesRequest::parameters),
+        ]);
+        digest(parameters.to_string().as_bytes())
+    }
+
+    /// Refuses what the table's history is needed for, unless that is shared.
+    pub(super) fn check_history(&self) -> Result<(), Error> {
+        if self.changes.is_some() {
+            return self.found.need_history("a change data query");
+        }
+        let at = self.request.at();
+        if at != At::Latest {
+            self.found
+                .need_history("a query of a version or timestamp")?;
+        }
+        match at {
+            At::Version(version) => self.found.check_start(version),
+            _ => Ok(()),
+        }
+    }
+
+    /// Finds what the query is about, or what it was pinned to.
+    pub(super) async fn open(&self, pin: Option<&Pin>) -> Result<(Subject, Pin), Error> {
+        let (door, found) = (self.door, self.found);
+        if let Some(pin) = pin {
+            return self.reopen(pin).await;
+        }
+        if let Some(changes) = &self.changes {
+            let (latest, versions) = self.bounds(changes).await?;
+            self.check_first_commit(changes, &latest, versions.0)
+                .await?;
+            let pin = self.pin(&latest, door.pin(&latest), Some(versions));
+            return Ok((self.subject(latest, &pin).await?, pin));
+        }
+        let (snapshot, pinned) = match &self.request.refresh_token {
+            Some(token) => door.open_pinned(found, self.client, token).await?,
+            None => {
+                let snapshot = door.open(&found.table, self.request.at()).await?;
+                let pinned = door.pin(&snapshot);
+                (snapshot, pinned)
+            }
+        };
+        found.check_start(snapshot.version)?;
+        let pin = self.pin(&snapshot, pinned, None);
+        Ok((Subject::Snapshot(snapshot), pin))
+    }
+
+    async fn reopen(&self, pin: &Pin) -> Result<(Subject, Pin), Error> {
+        let (door, table) = (self.door, &self.found.table);
+        self.found.check_start(pin.first_version())?;
+        if let Some(subject) = door.tables.listed(pin.listing.to_be_bytes()) {
+            if self.is_iceberg() {
+                // Fails once the table has been dropped.
+                door.latest_version(table).await?;
+            }
+            return Ok((subject, *pin));
+        }
+        let snapshot = door.open(table, At::Version(pin.table.version)).await?;
+        if !pin.table.is_of(&snapshot) {
+            let message = "the table has been replaced since the query began: query it again";
+            return Err(Error::parameter(message));
+        }
+        let pin = self.pin(&snapshot, pin.table, pin.commits);
+        Ok((self.subject(snapshot, &pin).await?, pin))
+    }
+
+    fn pin(&self, snapshot: &TableSnapshot, table: Pinned, commits: Option<(u64, u64)>) -> Pin {
+        let wanted = self.changes.as_ref().map(|changes| changes.wanted);
+        // How the files of an Iceberg table are described depends on its options.
+        let shared = &self.found.table;
+        let options = self.is_iceberg().then_some((shared.id, shared.generation));
+        let listing = snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}"));
+        Pin {
+            table,
+            commits,
+            listing: u128::from_be_bytes(listing),
+        }
+    }
+
+    async fn subject(&self, snapshot: Arc<TableSnapshot>, pin: &Pin) -> Result<Subject, Error> {
+        let (Some(changes), Some(versions)) = (&self.changes, pin.commits) else {
+            return Ok(Subject::Snapshot(snapshot));
+        };
+        let commits = self.commits(changes, &snapshot, versions).await?;
+        Ok(Subject::Commits(commits, snapshot))
+    }
+
+    /// The files in the order of pages.
+    pub(super) fn list<'b>(
+        &'b self,
+        subject: &'b Subject,
+        pin: &Pin,
+        from: Position,
+    ) -> BoxFuture<'b, Result<ListingCursor, TableError>> {
+        let id = pin.listing.to_be_bytes();
+        self.door.tables.list_from(id, subject, from, self.client)
+    }
+
+    async fn head(
+        &self,
+        subject: &Subject,
+        pin: &Pin,
+        page: Option<&PageToken>,
+    ) -> Result<Head, Error> {
+        let mut capabilities = self.capabilities.clone();
+        if let Some(page) = page {
+            // A later commit may have changed what a client of both formats is given.
+            capabilities.parquet &= page.format == Format::Parquet;
+            capabilities.delta &= page.format == Format::Delta;
+            if !capabilities.parquet && !capabilities.delta {
+                return Err(pages::refused("was issued for another response format"));
+            }
+        }
+        let snapshot = match (subject, &self.changes) {
+            (Subject::Commits(commits, latest), Some(changes)) => {
+                let start = pin.first_version();
+                let head = self.head_of_changes(changes, &capabilities, commits, latest, start);
+                return head.await;
+            }
+            (Subject::Snapshot(snapshot) | Subject::Commits(_, snapshot), _) => snapshot,
+        };
+        let (door, found) = (self.door, self.found);
+        let view = door.view_of(found, snapshot).await?;
+        let format = door.format_for(&capabilities, view.snapshot()).await?;
+        let facts = match page {
+            Some(page) => page.facts,
+            None => TableFacts::of(view.snapshot(), self.request.at(), format),
+        };
+        Ok(Head {
+            lines: head_lines(view.snapshot(), facts, &capabilities, format, &found.table)?,
+            view,
+            format,
+            facts,
+        })
+    }
+
+    /// The inner error is one of the scan.
+    async fn open_files(
+        &self,
+        pin: Option<&Pin>,
+        page: Option<&PageToken>,
+        is_paged: bool,
+    ) -> Result<Result<Opened, TableError>, Error> {
+        let began = Instant::now();
+        let (subject, pin) = self.open(pin).await?;
+        stage("snapshot", began);
+        let began = Instant::now();
+        let tables = &self.door.tables;
+        let files = match &subject {
+            _ if is_paged => {
+                let from = page.map(PageToken::position).unwrap_or_default();
+                match self.list(&subject, &pin, from).await {
+                    Ok(cursor) => {
+                        let head = self.head(cursor.subject(), &pin, page).await?;
+                        Ok((head, Files::Listed(cursor)))
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+            Subject::Snapshot(snapshot) => {
+                // Choosing the format may need a scan of its own, which must not wait for this one's thread.
+                let mut head = self.head(&subject, &pin, None).await?;
+                let files = tables.files_for(snapshot, self.client).await;
+                let mut files = files.map_err(|error| self.found.explain(error))?;
+                // Most faults of a table show in its first files, while the response can still have an error status.
+                let read = files.read_ahead().await;
+                self.add_totals(&mut head)?;
+                read.map(|()| (head, Files::Snapshot(files, snapshot.version)))
+            }
+            Subject::Commits(commits, _) => {
+                let head = self.head(&subject, &pin, None).await?;
+                let changes = tables.changes_for(commits, self.client).await;
+                changes.map(|changes| (head, Files::Changes(Box::new(changes))))
+            }
+        };
+        stage("prune", began);
+        Ok(files.map(|(head, files)| Opened { pin, head, files }))
+    }
+
+    /// The size of a small table is known once its first files have been read.
+    fn add_totals(&self, head: &mut Head) -> Result<(), Error> {
+        let (snapshot, table) = (head.view.snapshot(), &self.found.table);
+        let facts = TableFacts::of(snapshot, self.request.at(), head.format);
+        if facts != head.facts {
+            head.lines = head_lines(snapshot, facts, &self.capabilities, head.format, table)?;
+            head.facts = facts;
+        }
+        Ok(())
+    }
+
+    /// Checks that a page continues the one before it.
+    fn page(&self, opened: &Opened, token: Option<&PageToken>) -> Result<Option<Page>, Error> {
+        let Files::Listed(cursor) = &opened.files else {
+            return Ok(None);
+        };
+        let content = digest(&[&cursor.digest().to_be_bytes(), &opened.head.lines[..]].concat());
+        if token.is_some_and(|token| token.content != content) {
+            return Err(pages::refused(
+                "can't be continued, because the table's metadata or the client's reader features \
+                 have changed",
+            ));
+        }
+        let n_left = self.request.max_files.and_then(|n| usize::try_from(n).ok());
+        Ok(Some(Page {
+            n_left: n_left.unwrap_or(usize::MAX),
+            next: None,
+            token: PageToken {
+                pin: opened.pin,
+                request: self.digest(),
+                expires_ms: token.map_or(self.now_ms() + QUERY_LIFE_MS, |token| token.expires_ms),
+                format: opened.head.format,
+                facts: opened.head.facts,
+                position: Default::default(),
+                rows_left: None,
+                content,
+            },
+            cipher: self.page_cipher(),
+        }))
+    }
+
+    /// Reads as far as the first files. `pin` is that of an asynchronous query.
+    pub(super) fn prepare(self, pin: Option<Pin>) -> BoxFuture<'a, Result<Prepared, Error>> {
+        Box::pin(async move {
+            self.check_history()?;
+            let token = self.page_token()?;
+            let token = token.as_ref();
+            let pin = token.map(|token| token.pin).or(pin);
+            let is_paged = pin.is_some()
+                || (self.request.max_files.is_some() && are_understood(&self.found.view)?);
+            let open = || Box::pin(self.open_files(pin.as_ref(), token, is_paged));
+            let opened = match open().await? {
+                // A cached snapshot may name log files that were cleaned up since. The failed scan has evicted it.
+                Err(TableError::InvalidLog { .. }) => open().await?,
+                opened => opened,
+            };
+            let opened = opened.map_err(|error| self.found.explain(error))?;
+            self.stream(opened, token).await
+        })
+    }
+
+    async fn stream(&self, opened: Opened, token: Option<&PageToken>) -> Result<Prepared, Error> {
+        let page = self.page(&opened, token)?;
+        let Opened { pin, head, files } = opened;
+        let (door, found, request) = (self.door, self.found, &self.request);
+        let (format, snapshot) = (head.format, Arc::clone(head.view.snapshot()));
+        let urls = door.urls_for(self.caller, found, &snapshot.table, pin.last_version());
+        let versioned = (request.at() != At::Latest).then_some(Versioned {
+            version: snapshot.version,
+            timestamp: snapshot.timestamp,
+        });
+        let lines = FileLines {
+            urls: urls.await?,
+            format,
+            versioned,
+        };
+        // Hints are for snapshots only.
+        let hints = Some(request).filter(|_| self.changes.is_none());
+        let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
+        let selection = Selection::new(files, head.view, &found.table, hints, rows_left, page);
+        let echo_end = self.capabilities.end_stream_action;
+        let mut lines = Streaming::new(head.lines, selection, lines);
+        lines.history = self.changes.as_ref().map(|changes| History {
+            state: StateLines::of(format, &found.table),
+            with_metadata: changes.with_metadata,
+            with_protocols: changes.with_protocols,
+        });
+        lines.wants_end = echo_end || request.include_refresh_token || request.max_files.is_some();
+        lines.refresh_token = (request.include_refresh_token && token.is_none())
+            .then(|| door.refresh_token(found, self.client, &pin.table));
+        let first = lines.next(FILES_OF_FIRST_CHUNK).await?;
+        Ok(Prepared {
+            head: ndjson(pin.first_version(), &self.capabilities, format, echo_end),
+            lines: Box::new(lines),
+            reports_errors: echo_end,
+            first,
+        })
+    }
+}

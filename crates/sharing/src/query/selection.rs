@@ -1,0 +1,297 @@
+//! Which files a response lists: those that the table's view shows, hints keep, and the limit and the page have room for.
+
+use super::pages::Page;
+use super::request::QueryRequest;
+use crate::error::Error;
+use crate::ndjson::Versioned;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::SharedTable;
+use lakeport_tables::{
+    Change, ChangeStream, Changed, Error as TableError, FileAction, FileBatch, FileRow, FileStream,
+    Listed, ListingCursor, Position, Pruning, Subject, TableView,
+};
+use std::time::Duration;
+
+/// Files looked at in one go, when most are left out: the client gets its first line early.
+const LOOKED_AT_PER_CHUNK: usize = 4_096;
+/// Comparisons with hints between two pauses, about a millisecond: other requests of the same thread
+/// wait for it.
+const COMPARISONS_AT_ONCE: usize = 2_048;
+/// Files looked at between two pauses, however few the comparisons.
+const FILES_AT_ONCE: usize = 256;
+/// Longest silence while files are rewritten. Proxies and clients give up after a minute or more.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Where the files of a response come from.
+pub(super) enum Files {
+    /// With its version.
+    Snapshot(FileStream, u64),
+    Changes(Box<ChangeStream>),
+    Listed(ListingCursor),
+}
+
+impl Files {
+    fn are_changes(&self) -> bool {
+        match self {
+            Self::Snapshot(..) => false,
+            Self::Changes(_) => true,
+            Self::Listed(cursor) => matches!(cursor.subject(), Subject::Commits(..)),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<Listed>, TableError> {
+        let change = match self {
+            Self::Listed(cursor) => return cursor.next_listed().await,
+            Self::Changes(changes) => changes.next().await.transpose()?,
+            Self::Snapshot(files, version) => files.next().await.transpose()?.map(|batch| Change {
+                version: *version,
+                timestamp: 0,
+                what: Changed::Files(FileAction::Add, Box::new(batch)),
+            }),
+        };
+        let positions = Vec::new();
+        Ok(change.map(|change| Listed { change, positions }))
+    }
+}
+
+/// Some rows of a batch of files.
+#[derive(Clone)]
+pub(super) struct Chosen {
+    version: u64,
+    /// What a commit did with them; `None` for the files of a snapshot.
+    pub(super) commit: Option<(Versioned, FileAction)>,
+    batch: FileBatch,
+    rows: Vec<usize>,
+}
+
+impl Chosen {
+    pub(super) fn rows(&self) -> impl Iterator<Item = FileRow<'_>> {
+        self.rows.iter().map(|row| self.batch.row(*row))
+    }
+}
+
+/// The next part of a response.
+pub(super) enum Selected {
+    /// Perhaps none.
+    Files(Vec<Chosen>),
+    /// A commit's protocol or metadata.
+    State(Change),
+    /// Files are being rewritten.
+    Waiting,
+}
+
+/// A batch that is being looked at.
+struct AtHand {
+    files: Chosen,
+    positions: Vec<Position>,
+    n_done: usize,
+}
+
+/// The files of one response.
+pub(super) struct Selection {
+    files: Files,
+    pub(super) view: TableView,
+    table: SharedTable,
+    at_hand: Option<AtHand>,
+    /// A state that came after files that are not listed yet.
+    state: Option<Change>,
+    /// For the files of the table, and for what the view makes of them.
+    source_pruning: Pruning,
+    view_pruning: Pruning,
+    rewriting: Option<BoxFuture<'static, Result<Vec<Chosen>, TableError>>>,
+    /// Of `limitHint`.
+    rows_left: Option<u64>,
+    page: Option<Page>,
+    is_exhausted: bool,
+    pub(super) n_pruned: u64,
+}
+
+fn count_rows(rows_left: &mut Option<u64>, row: &FileRow<'_>) {
+    if let Some(left) = rows_left {
+        *left = left.saturating_sub(row.n_rows().unwrap_or(0));
+    }
+}
+
+impl Selection {
+    pub(super) fn new(
+        files: Files,
+        view: TableView,
+        table: &SharedTable,
+        hints: Option<&QueryRequest>,
+        rows_left: Option<u64>,
+        page: Option<Page>,
+    ) -> Self {
+        let sql = hints.map_or(&[][..], |hints| &hints.predicate_hints);
+        let json = hints.and_then(|hints| hints.json_predicate_hints.as_deref());
+        let schema = &view.snapshot().schema;
+        Self {
+            source_pruning: view.source_pruning(sql, json),
+            view_pruning: match view.is_identity() {
+                true => Pruning::new(schema, &[], None),
+                false => Pruning::new(schema, sql, json),
+            },
+            table: table.clone(),
+            at_hand: None,
+            state: None,
+            rewriting: None,
+            is_exhausted: false,
+            n_pruned: 0,
+            files,
+            view,
+            rows_left,
+            page,
+        }
+    }
+
+    /// Whether everything has been selected.
+    pub(super) fn is_over(&self) -> bool {
+        self.rewriting.is_none() && (self.is_exhausted || self.rows_left == Some(0))
+    }
+
+    /// Once it is over.
+    pub(super) fn next_page_token(&self) -> Option<String> {
+        self.page.as_ref()?.next_token(self.rows_left)
+    }
+
+    /// An error as this recipient may see it.
+    pub(super) fn explain(&self, error: TableError) -> Error {
+        error.for_recipient_of(&self.table).into()
+    }
+
+    /// What comes next: at most so many files.
+    pub(super) async fn next(&mut self, n_files: usize) -> Result<Selected, Error> {
+        let selected = self.select(n_files).await;
+        let selected = selected.map_err(|error| self.explain(error))?;
+        if let (Selected::Files(chosen), Some(page)) = (&selected, &mut self.page) {
+            let n_files = chosen.iter().map(|files| files.rows.len()).sum();
+            page.n_left = page.n_left.saturating_sub(n_files);
+        }
+        Ok(selected)
+    }
+
+    async fn select(&mut self, n_files: usize) -> Result<Selected, TableError> {
+        let mut rewriting = match self.rewriting.take() {
+            Some(rewriting) => rewriting,
+            None => {
+                if let Some(state) = self.state.take() {
+                    return Ok(Selected::State(state));
+                }
+                let chosen = self.choose(n_files.min(self.view.files_at_once())).await?;
+                if self.view.is_identity() {
+                    return Ok(Selected::Files(chosen));
+                }
+                Box::pin(through_view(self.view.clone(), chosen))
+            }
+        };
+        let Ok(shown) = tokio::time::timeout(SILENCE_MAX, &mut rewriting).await else {
+            self.rewriting = Some(rewriting);
+            return Ok(Selected::Waiting);
+        };
+        let mut shown = shown?;
+        for Chosen { batch, rows, .. } in &mut shown {
+            rows.retain(|row| {
+                let row = batch.row(*row);
+                let is_kept = self.view_pruning.keeps(&row);
+                self.n_pruned += u64::from(!is_kept);
+                let is_listed = is_kept && self.rows_left != Some(0);
+                if is_listed {
+                    count_rows(&mut self.rows_left, &row);
+                }
+                is_listed
+            });
+        }
+        Ok(Selected::Files(shown))
+    }
+
+    /// The next files of the table that hints keep. When the page is full, it finds the first file of the next one.
+    async fn choose(&mut self, n_files: usize) -> Result<Vec<Chosen>, TableError> {
+        let at_once = COMPARISONS_AT_ONCE / self.source_pruning.n_comparisons().max(1);
+        let at_once = at_once.clamp(1, FILES_AT_ONCE);
+        let room = self.page.as_ref().map_or(usize::MAX, |page| page.n_left);
+        let n_files = n_files.min(room).max(1);
+        let mut chosen = Vec::new();
+        let (mut n_chosen, mut n_looked_at) = (0, 0);
+        while !self.is_over() && n_chosen < n_files && n_looked_at < LOOKED_AT_PER_CHUNK {
+            if n_looked_at > 0 {
+                tokio::task::yield_now().await;
+            }
+            let Some(at_hand) = &mut self.at_hand else {
+                self.fetch().await?;
+                if self.state.is_some() {
+                    break;
+                }
+                continue;
+            };
+            let batch = &at_hand.files.batch;
+            let mut rows = Vec::new();
+            let end = batch
+                .len()
+                .min(at_hand.n_done + at_once.min(n_files - n_chosen));
+            n_looked_at += end - at_hand.n_done;
+            while at_hand.n_done < end && self.rows_left != Some(0) {
+                let row = batch.row(at_hand.n_done);
+                // Hints must not decide whether a page follows by the statistics of files that a view withholds.
+                let is_next = room == 0 && !self.view.is_identity();
+                if !is_next && !self.source_pruning.keeps(&row) {
+                    self.n_pruned += 1;
+                } else if let Some(page) = self.page.as_mut().filter(|_| room == 0) {
+                    page.next = Some(at_hand.positions[at_hand.n_done]);
+                    self.is_exhausted = true;
+                    break;
+                } else {
+                    if self.view.is_identity() {
+                        count_rows(&mut self.rows_left, &row);
+                    }
+                    rows.push(at_hand.n_done);
+                }
+                at_hand.n_done += 1;
+            }
+            if !rows.is_empty() {
+                n_chosen += rows.len();
+                let files = at_hand.files.clone();
+                chosen.push(Chosen { rows, ..files });
+            }
+            if at_hand.n_done == batch.len() {
+                self.at_hand = None;
+            }
+        }
+        Ok(chosen)
+    }
+
+    async fn fetch(&mut self) -> Result<(), TableError> {
+        let Some(Listed { change, positions }) = self.files.next().await? else {
+            self.is_exhausted = true;
+            return Ok(());
+        };
+        let Changed::Files(action, batch) = change.what else {
+            self.state = Some(change);
+            return Ok(());
+        };
+        let versioned = Versioned {
+            version: change.version,
+            timestamp: Some(change.timestamp),
+        };
+        self.at_hand = Some(AtHand {
+            files: Chosen {
+                version: change.version,
+                commit: self.files.are_changes().then_some((versioned, action)),
+                batch: *batch,
+                rows: Vec::new(),
+            },
+            positions,
+            n_done: 0,
+        });
+        Ok(())
+    }
+}
+
+/// What the recipient gets for these files of the table.
+async fn through_view(view: TableView, mut chosen: Vec<Chosen>) -> Result<Vec<Chosen>, TableError> {
+    for files in &mut chosen {
+        let action = files.commit.map(|(_, action)| action);
+        let source = files.batch.take(&files.rows)?;
+        files.batch = view.files(files.version, action, source).await?;
+        files.rows = (0..files.batch.len()).collect();
+    }
+    Ok(chosen)
+}
