@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 /// The largest file, which is also the largest request that a server takes.
 const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Open brackets. A valid file has at most 9, and the parser's time grows with the square of their number.
+const NESTING_MAX: usize = 1_000;
+
 const SAMPLE: &str = "The file:
   shares:
     - name: sales
@@ -192,14 +195,13 @@ impl File {
 
     fn parse(&self) -> Result<SharingConfig, ClientError> {
         let syntax = |error: serde_norway::Error| match error.location() {
-            Some(at) => invalid(format!(
-                "{}:{}:{}: {error}",
-                self.name,
-                at.line(),
-                at.column()
-            )),
+            Some(at) => {
+                let (line, column, hint) = (at.line(), at.column(), self.hint(at.line()));
+                invalid(format!("{}:{line}:{column}: {error}{hint}", self.name))
+            }
             None => invalid(format!("{}: {error}", self.name)),
         };
+        self.check_nesting()?;
         // Otherwise a syntax error is reported as whatever it makes of the lines before it.
         serde_norway::from_str::<IgnoredAny>(&self.text).map_err(syntax)?;
         let config: SharingConfig = serde_norway::from_str(&self.text).map_err(syntax)?;
@@ -210,6 +212,40 @@ impl File {
             )));
         }
         Ok(config)
+    }
+
+    /// Names the invisible or pasted characters that explain an error, in its line or the one before.
+    fn hint(&self, line: usize) -> &'static str {
+        let mut near = self.text.lines().take(line).skip(line.saturating_sub(2));
+        let hint = near.find_map(|line| match line.trim_start_matches(' ') {
+            line if line.starts_with('\t') => Some("; indent with spaces, not tabs"),
+            line if line.starts_with("```") => Some("; remove the Markdown fence"),
+            line if line.contains('\u{a0}') => {
+                Some("; replace the no-break space with a plain one")
+            }
+            _ => None,
+        });
+        hint.unwrap_or_default()
+    }
+
+    /// Refuses what the parser would take too long for.
+    fn check_nesting(&self) -> Result<(), ClientError> {
+        let mut depth = 0;
+        for (index, line) in self.text.lines().enumerate() {
+            let refuse =
+                |cause: &str| Err(invalid(format!("{}:{}: {cause}", self.name, index + 1)));
+            for byte in line.bytes() {
+                match byte {
+                    b'[' | b'{' if depth == NESTING_MAX => {
+                        return refuse("brackets are nested too deeply");
+                    }
+                    b'[' | b'{' => depth += 1,
+                    b']' | b'}' => depth = usize::saturating_sub(depth, 1),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Adds the file and line to a server's error that begins with a path.
@@ -310,6 +346,29 @@ mod tests {
         let json = serde_json::to_vec(&config).unwrap();
         for bytes in [windows.as_bytes(), &utf16, exported.as_bytes(), &json] {
             assert_eq!(file(bytes).parse().unwrap(), config);
+        }
+    }
+
+    #[test]
+    fn deep_nesting_is_refused_before_parsing() {
+        let error = file(&vec![b'['; FILE_BYTES_MAX]).parse().unwrap_err();
+        assert!(error.to_string().contains("nested too deeply"), "{error}");
+    }
+
+    #[test]
+    fn invisible_characters_are_named() {
+        for (old, new, cause) in [
+            ("    schemas", "\tschemas", "tabs"),
+            (
+                "schemas:\n",
+                "description:\u{a0}x\n    schemas:\n",
+                "no-break",
+            ),
+        ] {
+            let error = file(sample().replace(old, new).as_bytes())
+                .parse()
+                .unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
         }
     }
 

@@ -18,7 +18,7 @@ use serde_json::json;
 const TABLE_SPECS: &str = "TABLE-SPEC is one of these; NAME is what recipients see:
   NAME:delta:BUCKET:PATH                  a Delta table at a path of a bucket
   NAME:uniform:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table of the catalog
-  *:delta:BUCKET:PREFIX                   all Delta tables directly under a prefix, including future ones
+  *:delta:BUCKET:PREFIX                   all Delta tables under a prefix, including future ones
   *:uniform:WAREHOUSE:NAMESPACE           all Iceberg tables of a namespace, including future ones
   NAME:volume:BUCKET:PATH                 a volume: a folder of any files
 Append :readable to share an Iceberg table without the columns whose types recipients can't read.";
@@ -130,7 +130,7 @@ struct UpdateArgs {
     #[command(flatten)]
     options: OptionArgs,
     /// Remove a pattern that --exclude added (repeatable)
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN,...", value_delimiter = ',')]
     unexclude: Vec<String>,
 }
 

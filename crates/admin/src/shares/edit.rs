@@ -531,7 +531,7 @@ impl<'a> Edit<'a> {
             );
             let error = AdminError::new(ErrorClass::PreconditionFailed, "WrongState", message);
             return Err(error
-                .with_remedy("upgrade every node first: an older one would ignore the options"));
+                .with_remedy("upgrade every node, and if the level is held, run `lakeport admin config reset ALIAS feature_level.hold`"));
         }
         Ok(())
     }

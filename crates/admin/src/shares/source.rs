@@ -62,18 +62,26 @@ pub(crate) fn change_options(
 
 /// Adds exclusions.
 pub(crate) fn exclude(source: &mut SchemaSource, patterns: &[String]) -> Result<(), AdminError> {
-    for pattern in patterns {
+    let namespace = source.namespace.join(".");
+    for pattern in patterns.iter().map(|pattern| pattern.trim()) {
         if pattern.is_empty() || pattern.len() > PATTERN_BYTES_MAX {
             let message = format!("an exclusion must have 1 to {PATTERN_BYTES_MAX} bytes");
             return Err(AdminError::invalid(message));
         }
-        if is_delta(source) && pattern.contains('/') {
+        let is_qualified = match is_delta(source) {
+            true => pattern.contains('/'),
+            false => pattern
+                .strip_prefix(&namespace)
+                .is_some_and(|rest| rest.starts_with(['.', '/'])),
+        };
+        if is_qualified {
             let message = format!(
-                "exclusion '{pattern}' can't match: it is compared with a folder's name, not its path"
+                "exclusion '{pattern}' can't match: it is compared with a table's name alone"
             );
-            return Err(AdminError::invalid(message).with_remedy("write it without slashes"));
+            return Err(AdminError::invalid(message)
+                .with_remedy("write it without its folder or namespace"));
         }
-        source.exclude.push(pattern.clone());
+        source.exclude.push(pattern.to_owned());
     }
     source.exclude.sort();
     source.exclude.dedup();
@@ -162,7 +170,7 @@ pub(crate) fn name_in(
 
 pub(crate) fn is_excluded(source: &SchemaSource, name: &str) -> bool {
     let chars = |text: &str| fold_name(text).chars().collect::<Vec<_>>();
-    let name = chars(name);
+    let name = chars(name.trim());
     source
         .exclude
         .iter()

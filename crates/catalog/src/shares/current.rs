@@ -22,7 +22,6 @@ use lakeport_object::{
     BodyChecks, BucketHandle, ListObjects, ObjectInfo, ObjectMeta, Precondition, PutRequest,
     body_of,
 };
-use lakeport_tables::At;
 use lakeport_types::ObjectKey;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -83,6 +82,10 @@ fn needs_copy(listed: &ListedManifest) -> bool {
     listed.counts.is_none_or(|counts| counts.files[2] != 0)
 }
 
+fn folder_of(location: &Place, list: &str) -> Result<Place, Error> {
+    location.join(&format!("{FOLDER}/{:016x}", fingerprint(list.as_bytes())))
+}
+
 fn copy_name(index: usize) -> String {
     format!("{index}.avro")
 }
@@ -94,9 +97,7 @@ async fn manifests(site: Site<'_>, list: &str) -> Result<Vec<ListedManifest>, Er
 
 /// The files that a manifest list leads to, as recipients get it.
 async fn served(door: &CatalogDoor, site: Site<'_>, list: &str) -> Result<Arc<Served>, Error> {
-    let folder = site
-        .place
-        .join(&format!("{FOLDER}/{:016x}", fingerprint(list.as_bytes())))?;
+    let folder = folder_of(site.place, list)?;
     let key = folder.url();
     let read = async move {
         let turn = door.shown.acquire().await;
@@ -412,20 +413,10 @@ impl CatalogDoor {
                 };
                 let (bucket, place) = (delta.handle(self).await?, delta.place()?);
                 let site = site(self, &bucket, &place);
-                let has = |at| State::written_list(self, &delta, at, table.start_version);
-                if let Some(list) = if_readable(has(At::Version(pin)).await)?.flatten()
-                    && has_file(self, site, &list, key).await?
-                {
-                    return Ok(true);
-                }
-                let latest = State::of(self, &delta, table.start_version)
-                    .await?
-                    .version();
-                for version in (pin.saturating_add(1)..=latest)
-                    .rev()
-                    .take(RECENT_SNAPSHOTS)
-                {
-                    if let Some(list) = if_readable(has(At::Version(version)).await)?.flatten()
+                let state = State::of(self, &delta, table.start_version).await?;
+                let later = (pin.saturating_add(1)..=state.version()).rev();
+                for version in std::iter::once(pin).chain(later.take(RECENT_SNAPSHOTS)) {
+                    if let Some(list) = state.manifest_list(self, &bucket, version).await?
                         && has_file(self, site, &list, key).await?
                     {
                         return Ok(true);
@@ -448,5 +439,19 @@ impl CurrentFiles for CatalogDoor {
     ) -> Option<bool> {
         let found = if_readable(Box::pin(self.is_current(view, table, pin, key)).await);
         found.ok().map(|found| found == Some(true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node allows the copies that another one wrote, so all versions must name them alike.
+    #[test]
+    fn golden() {
+        let location = Place::parse("s3://lake/t").unwrap();
+        let folder = folder_of(&location, "s3://lake/t/metadata/snap-1.avro").unwrap();
+        let expected = include_str!("../../tests/data/v1/current-snapshot.txt");
+        assert_eq!(folder.url(), expected.trim_end());
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct OptionArgs {
     #[arg(long, value_name = "INTERVAL|off")]
     maintenance: Option<String>,
     /// Tables of a namespace or prefix not to share, by name, with the wildcards * and ? (repeatable)
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN,...", value_delimiter = ',')]
     pub(crate) exclude: Vec<String>,
 }
 

@@ -70,6 +70,10 @@ impl Record {
         self.metadata["snapshots"][0]["manifest-list"].as_str()
     }
 
+    pub(super) fn table_uuid(&self) -> Option<&str> {
+        self.metadata["table-uuid"].as_str()
+    }
+
     /// Reads a record; `None` if there is none that can be read.
     ///
     /// # Errors

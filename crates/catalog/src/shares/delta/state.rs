@@ -43,33 +43,9 @@ impl State {
         table: &DeltaTable,
         start_version: u64,
     ) -> Result<Self, Error> {
-        Self::at(door, table, At::Latest, start_version).await
-    }
-
-    /// The manifest list of a version, if a client has loaded that.
-    ///
-    /// # Errors
-    /// As [`Self::of`].
-    pub(in crate::shares) async fn written_list(
-        door: &CatalogDoor,
-        table: &DeltaTable,
-        at: At,
-        start_version: u64,
-    ) -> Result<Option<String>, Error> {
-        let state = Self::at(door, table, at, start_version).await?;
-        let record = Record::read(door, &table.handle(door).await?, &state.file).await?;
-        Ok(record.and_then(|record| record.manifest_list().map(str::to_owned)))
-    }
-
-    async fn at(
-        door: &CatalogDoor,
-        table: &DeltaTable,
-        at: At,
-        start_version: u64,
-    ) -> Result<Self, Error> {
         let place = table.place()?;
         let source = TableRef::new(table.bucket.as_str(), &table.location);
-        let snapshot = door.reader.open(&source, at).await;
+        let snapshot = door.reader.open(&source, At::Latest).await;
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         if snapshot.version < start_version {
             return Err(refused(&format!(
@@ -94,6 +70,50 @@ impl State {
 
     pub(in crate::shares) fn version(&self) -> u64 {
         self.snapshot.version
+    }
+
+    /// The manifest list of this or an earlier version, if a client has loaded that.
+    ///
+    /// # Errors
+    /// It can't be looked up now.
+    pub(in crate::shares) async fn manifest_list(
+        &self,
+        door: &CatalogDoor,
+        bucket: &BucketHandle,
+        version: u64,
+    ) -> Result<Option<String>, Error> {
+        let list_of = |record: &Record| record.manifest_list().map(str::to_owned);
+        if version == self.version() {
+            return Ok(Record::read(door, bucket, &self.file)
+                .await?
+                .as_ref()
+                .and_then(list_of));
+        }
+        let folder = format!("{}/", self.place.key());
+        let request = ListObjects {
+            bucket,
+            prefix: format!("{folder}{version:020}-"),
+            delimiter: "/".to_owned(),
+            after: String::new(),
+            max_keys: PAGE,
+        };
+        let page = door.engine.list_objects(&request).await;
+        let mut records = page
+            .map_err(|error| Error::of_file(&error, &folder))?
+            .objects;
+        records.sort_by_key(|object| object.commit_order);
+        let Some(name) = records
+            .last()
+            .and_then(|object| object.key.strip_prefix(&folder))
+        else {
+            return Ok(None);
+        };
+        // An earlier table in this folder may have left a record of the same version.
+        let id = self.snapshot.metadata.id.as_str();
+        let record = Record::read(door, bucket, &self.place.join(name)?).await?;
+        let record =
+            record.filter(|record| self.shown.follows(name) || record.table_uuid() == Some(id));
+        Ok(record.as_ref().and_then(list_of))
     }
 
     /// Names what clients get: another version has another one.
