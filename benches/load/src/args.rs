@@ -52,6 +52,8 @@ pub(crate) struct Args {
     pub(crate) signed_payload: bool,
     /// Whether requests carry a signature at all; a static server wants none.
     pub(crate) anonymous: bool,
+    /// The path and query of every request instead of a key, such as those of a presigned URL.
+    pub(crate) target: Option<String>,
     /// Processes whose use is reported.
     pub(crate) pids: Vec<u32>,
     pub(crate) directory: PathBuf,
@@ -63,7 +65,7 @@ pub(crate) const USAGE: &str =
   [--access-key K] [--secret-key S] [--bucket bench] [--prefix o/] [--size 4096] [--keys 1000]
   [--clients 16] [--seconds 5] [--warmup-seconds 0] [--count N] [--range-bytes 65536]
   [--range-step 65536] [--range-from N] [--page 1000] [--signed-payload yes|no] [--anonymous yes|no] [--pids 1,2]
-  [--directory DIR]
+  [--directory DIR] [--target /PATH?QUERY]
 bench-load catalog …: has a usage of its own";
 
 impl Args {
@@ -99,6 +101,7 @@ impl Args {
             page: 1000,
             signed_payload: false,
             anonymous: false,
+            target: None,
             pids: Vec::new(),
             directory: PathBuf::new(),
         };
@@ -154,6 +157,7 @@ impl Args {
             "--access-key" => self.access_key = value,
             "--secret-key" => self.secret_key = value,
             "--bucket" => self.bucket = value,
+            "--target" => self.target = Some(value),
             "--prefix" => self.prefix = value,
             _ => return Err(format!("{name} is not known\n{USAGE}")),
         }

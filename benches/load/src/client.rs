@@ -106,7 +106,7 @@ fn once(
     connection: &mut Connection,
 ) -> Result<u64, String> {
     let args = shared.args;
-    let path = key(args, n);
+    let path = args.target.clone().unwrap_or_else(|| key(args, n));
     let (mut text, body, wanted) = match args.operation {
         Operation::Put => {
             let mut head = head(args, signer, "PUT", &path, shared.bodies.payload());

@@ -13,6 +13,7 @@ mod open_enum;
 mod route;
 
 mod access_keys;
+mod audit;
 mod backups;
 mod cluster;
 mod doctor;
@@ -38,6 +39,7 @@ mod tokens;
 mod users;
 
 pub use access_keys::*;
+pub use audit::*;
 pub use backups::*;
 pub use cluster::*;
 pub use doctor::*;

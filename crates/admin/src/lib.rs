@@ -10,6 +10,7 @@
 
 mod access_keys;
 mod apply;
+mod audit;
 mod authority;
 mod backups;
 mod cluster;

@@ -8,11 +8,12 @@ use crate::jobs::JobBoard;
 use crate::routes::Routes;
 use crate::shares::discovery::ShareDiscovery;
 use crate::{
-    access_keys, drives, identity_providers, info, jobs, nodes, policies, settings, shares,
+    access_keys, audit, drives, identity_providers, info, jobs, nodes, policies, settings, shares,
     signing_key, tokens, upkeep, users,
 };
 use async_trait::async_trait;
 use axum::Router;
+use lakeport_audit::Audit;
 use lakeport_gateway::{Gateway, Health};
 use lakeport_heal::Upkeep;
 use lakeport_metadata::Freshness;
@@ -82,6 +83,8 @@ pub struct AdminSettings {
     pub is_suspect: Suspicion,
     /// Exchanges the authority that certifies nodes; none where there is one node.
     pub authority: Option<Arc<dyn AuthorityRotation>>,
+    /// The audit log.
+    pub audit: Audit,
     /// Makes backups.
     pub backups: Arc<dyn BackupService>,
     /// Rotates the sealing key.
@@ -103,6 +106,7 @@ pub struct Admin {
     pub(crate) groups: Arc<dyn GroupBoard>,
     pub(crate) is_suspect: Suspicion,
     pub(crate) authority: Option<Arc<dyn AuthorityRotation>>,
+    pub(crate) audit: Audit,
     pub(crate) backups: Arc<dyn BackupService>,
     pub(crate) sealing_key: Arc<dyn SealingKeyRotation>,
 }
@@ -127,6 +131,7 @@ pub fn router(settings: AdminSettings) -> Router {
     let routes = Routes::new(Arc::clone(&settings.gateway))
         .with(access_keys::routes)
         .with(crate::apply::routes)
+        .with(audit::routes)
         .with(authority::routes)
         .with(backups::routes)
         .with(cluster::routes)
@@ -158,6 +163,7 @@ pub fn router(settings: AdminSettings) -> Router {
         groups: settings.groups,
         is_suspect: settings.is_suspect,
         authority: settings.authority,
+        audit: settings.audit,
         backups: settings.backups,
         sealing_key: settings.sealing_key,
     };

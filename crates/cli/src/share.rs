@@ -2,6 +2,7 @@
 
 mod options;
 
+use crate::admin::audit::activity;
 use crate::share_text::{check_lines, history_note, info_text, removed_lines};
 use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{parse_alias, parse_share};
@@ -70,6 +71,8 @@ enum Verb {
         before_help = "Examples:\n  lakeport table share remove here/analytics-share"
     )]
     Remove(NameArgs),
+    /// Show who queried and downloaded shared tables, over all nodes
+    Activity(Box<activity::Args>),
     /// Manage recipients' bearer tokens
     Token(token::TokenArgs),
     Doctor(crate::doctor::DoctorArgs),
@@ -146,6 +149,7 @@ pub async fn run(args: ShareArgs, context: &Context) -> Result<(), ClientError> 
     match args.verb {
         Verb::Create(args) => create(*args, context).await,
         Verb::Update(args) => update(*args, context).await,
+        Verb::Activity(args) => Box::pin(activity::run(*args, context)).await,
         Verb::Sync(args) => {
             let (name, _) = parse_share(&args.words, 0, "table share sync ALIAS/SHARE")?;
             let share = context

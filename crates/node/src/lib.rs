@@ -5,6 +5,7 @@
 mod address;
 mod args;
 mod attach;
+mod audit;
 mod backup;
 mod banner;
 mod budgets;

@@ -16,6 +16,7 @@ use crate::setup::{Setup, Store, first_view};
 use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
+use lakeport_audit::{Audit, TableAccess};
 use lakeport_cluster::NodeIdentity;
 use lakeport_gateway::{
     BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, TlsReloader,
@@ -49,6 +50,7 @@ pub(crate) struct Service {
     share_discovery: BoxFuture<'static, ()>,
     upload_expiry: BoxFuture<'static, ()>,
     rewrite_cache: BoxFuture<'static, ()>,
+    audit: (Audit, TableAccess),
     doors: Doors,
     /// In a cluster: the other nodes, and the drives of all.
     links: Option<Arc<Links>>,
@@ -126,9 +128,16 @@ impl Service {
             let (cluster, node) = (store.cluster, store.node.node());
             setup.member(NodeIdentity { cluster, node }, &store.sealing_key)
         });
+        let audit = super::audit::audit(setup, &store, &gateway, links.as_deref());
+        let audit_table = TableAccess {
+            gateway: Arc::clone(&gateway),
+            catalog: catalog.clone(),
+            engine: engine.clone(),
+        };
         let backups = Backups::new(setup, &store, &engine);
         let key_rotation = KeyRotation::new(setup, &store);
         let admin = lakeport_admin::router(AdminSettings {
+            audit: audit.clone(),
             backups: Arc::new(backups.clone()),
             sealing_key: key_rotation.clone(),
             gateway: Arc::clone(&gateway),
@@ -162,7 +171,7 @@ impl Service {
                 Box::pin(async move { s3.call(request).await })
             }),
             hosts,
-            audit: None,
+            audit: Some(Arc::new(audit.clone())),
         };
         Ok(Self {
             store,
@@ -175,6 +184,7 @@ impl Service {
             share_discovery,
             upload_expiry,
             rewrite_cache,
+            audit: (audit, audit_table),
             doors,
             links,
             listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
@@ -244,6 +254,7 @@ impl Service {
             }
             background.spawn(everywhere.run());
         }
+        let audit = self.audit.0.start(self.audit.1).await;
         door.hand_over(self.doors.into_dispatch());
         tracing::info!(
             %endpoint,
@@ -276,6 +287,7 @@ impl Service {
             closed = door.close() => closed?,
             () = signals.next() => tracing::warn!("second stop signal: aborting open requests"),
         }
+        audit.stop().await;
         // Again, should a new leader have taken the last answers for a return, and groups have come back here.
         self.store.node.hand_over().await;
         self.store.node.say_farewell().await;

@@ -250,6 +250,7 @@ impl Admin {
         command: command::Kind,
         subject: &str,
     ) -> Result<outcome::Kind, AdminError> {
+        crate::audit::note_change(&command).await;
         match self.gateway.metadata().propose_control(command).await? {
             outcome::Kind::Refused(refused) => Err(AdminError::refused(&refused, subject)),
             outcome => Ok(outcome),

@@ -251,6 +251,31 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
     ]
 }
 
+fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
+    let routes = [
+        (
+            "PUT",
+            "/audit/webhook",
+            json!({"url": "http://localhost/", "token": "t"}),
+        ),
+        ("GET", "/audit", Value::Null),
+        ("DELETE", "/audit/webhook", Value::Null),
+        (
+            "POST",
+            "/audit/search",
+            json!({"events": ["admin"], "since": "7d", "limit": 5}),
+        ),
+        (
+            "POST",
+            "/share-activity",
+            json!({"table": "orders", "interval": "1h"}),
+        ),
+    ];
+    let request =
+        |(method, path, body): (_, &'static str, _)| (method, path, path.to_owned(), body);
+    routes.into_iter().map(request).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_are_as_the_document_says() {
     let world = world_with_losses().await;
@@ -266,6 +291,7 @@ async fn bodies_are_as_the_document_says() {
     for (method, route, path, body) in requests
         .chain(crate::shares::requests())
         .chain(membership())
+        .chain(audit())
         .chain(crate::backups::requests())
         .chain(crate::recipients::requests(&world, &issuer).await)
     {

@@ -12,7 +12,7 @@ use crate::tables::judged::file_of;
 use crate::tables::{count_report, unchanged, wanted_snapshots};
 use axum::response::Response;
 use http::StatusCode;
-use lakeport_gateway::Principal;
+use lakeport_gateway::{Principal, audit};
 use lakeport_iceberg::TableMetadata;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::EntryRow;
@@ -35,6 +35,7 @@ async fn load(asked: &Asked) -> Result<Response, Error> {
         Source::Iceberg { warehouse, row } => (warehouse, row),
         Source::Delta(table) => return load_delta(asked, &view, &found, table).await,
     };
+    audit::version(row.delta_version);
     let file = file_of(row);
     // Another generation may show more or less of the same file.
     let (id, generation) = (found.table.id, found.table.generation);
@@ -90,6 +91,7 @@ async fn load_delta(
     table: &DeltaTable,
 ) -> Result<Response, Error> {
     let state = State::of(&asked.door, table, found.table.start_version).await?;
+    audit::version(state.version());
     let (file, is_duckdb) = (state.url(), is_duckdb(asked));
     let (id, generation) = (found.table.id, found.table.generation);
     let credentials = mark_with_credentials(asked);

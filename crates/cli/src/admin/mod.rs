@@ -1,5 +1,6 @@
 //! `lakeport admin`: the operators' nouns, over the routes of the admin API.
 
+pub(crate) mod audit;
 mod backup;
 mod cluster;
 mod config;
@@ -57,6 +58,8 @@ enum Noun {
     Idp(idp::IdpArgs),
     /// Manage runtime settings
     Config(config::ConfigArgs),
+    /// Search the audit log, and manage its sinks
+    Audit(audit::AuditArgs),
     /// Read every shard and rebuild those that are missing or corrupt
     Heal(upkeep::HealArgs),
     /// Read every shard and report missing or corrupt ones, without changing anything
@@ -89,6 +92,7 @@ pub async fn run(
         Noun::Policy(args) => policy::run(args, context).await,
         Noun::Idp(args) => idp::run(args, context).await,
         Noun::Config(args) => config::run(args, context).await,
+        Noun::Audit(args) => Box::pin(audit::run(args, context)).await,
         Noun::Heal(args) => upkeep::heal(args, context).await,
         Noun::Census(args) => upkeep::census(args, context).await,
         Noun::Cluster(args) => cluster::run(args, context).await,

@@ -1,0 +1,422 @@
+//! The audit log, and the activity of shares that is derived from it.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// Search the audit records of all nodes, newest first
+    SEARCH_AUDIT: Post "/audit/search", AuditRead, AuditQuery => AuditPage;
+    /// Show each node's stored, pending and dropped audit records
+    GET_AUDIT_STATUS: Get "/audit", AuditRead, () => AuditStatus;
+    /// Send audit records to a webhook
+    PUT_AUDIT_WEBHOOK: Put "/audit/webhook", AuditUpdate, AuditWebhook => ();
+    /// Stop sending audit records to the webhook
+    DELETE_AUDIT_WEBHOOK: Delete "/audit/webhook", AuditUpdate, () => ();
+    /// Show who accessed shares, over all nodes
+    GET_SHARE_ACTIVITY: Post "/share-activity", DeltaSharingGetActivity, ActivityQuery => Activity;
+}
+
+/// Most records in one response.
+pub const AUDIT_PAGE_MAX: u32 = 1_000;
+
+open_enum! {
+    /// What kind of request a record is about.
+    AuditEvent {
+        /// A change through the admin API, or of a bucket or warehouse.
+        Admin = "admin",
+        /// A request for a token or temporary credentials, or an activation.
+        Login = "login",
+        /// A recipient's request for a table's files, changes or credentials.
+        Query = "query",
+        /// Any other request of a recipient: lists, versions, schemas.
+        Metadata = "metadata",
+        /// A download of a shared file.
+        Read = "read",
+        /// Any other request, recorded because it was denied or throttled.
+        Access = "access",
+    }
+}
+
+open_enum! {
+    /// How a request ended.
+    AuditOutcome {
+        /// It succeeded, and the whole response was sent.
+        Success = "success",
+        /// Its credentials or permissions were refused.
+        Denied = "denied",
+        /// It exceeded a limit.
+        Throttled = "throttled",
+        /// It got another error, and changed nothing.
+        Failed = "failed",
+        /// The client left, or the response was cut off.
+        Aborted = "aborted",
+        /// An admin change that may or may not have taken effect.
+        Unknown = "unknown",
+    }
+}
+
+/// One request. Sinks receive the same fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditRecord {
+    /// Unique in the store.
+    pub id: String,
+    /// When the request arrived: RFC 3339, UTC, with milliseconds.
+    pub time: String,
+    /// The node that served it.
+    pub node: u64,
+    /// What kind of request it was.
+    pub event: AuditEvent,
+    /// `admin`, `s3`, `sts`, `catalog`, `sharing`, `iceberg-sharing` or `file`.
+    pub api: String,
+    /// The permission that it needs, or the kind of login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// How it ended.
+    pub outcome: AuditOutcome,
+    /// Absent if there was no response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_status: Option<u16>,
+    /// HTTP method.
+    pub method: String,
+    /// The path, percent-encoded as it was sent, without the query string and without secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The authenticated user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The ID of the access key that the request named, if that key exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_key: Option<String>,
+    /// The recipient's name, or `token:ID` for a token that has no named recipient.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// The recipient's ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient_id: Option<String>,
+    /// The ID of the recipient's token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_id: Option<String>,
+    /// Share name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<String>,
+    /// The share's ID, if it existed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share_id: Option<String>,
+    /// Schema name in the share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema: Option<String>,
+    /// Table or volume name in the share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// The table version that was queried; for a download, that of its query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// For a download, the `requestId` of the query that gave access to the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub query_id: Option<String>,
+    /// The `x-request-id` of the response, and of the server's log lines.
+    pub request_id: String,
+    /// Bytes of the response body that were handed to the connection.
+    pub bytes: u64,
+    /// Time until the end of the response.
+    pub latency_ms: f64,
+    /// Time until the response headers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_byte_ms: Option<f64>,
+    /// The client's IP address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The client's `User-Agent`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_agent: Option<String>,
+    /// The resource that a permission was missing for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
+    /// Why it was refused, or why its outcome is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Further facts, such as what an admin change set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+/// Which records to find. Names match in any case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct AuditQuery {
+    /// Earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// Records must be earlier than this; written as `since`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// Any of these kinds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<AuditEvent>,
+    /// Only this outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<AuditOutcome>,
+    /// Only this action, such as `admin:CreateUser`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// A user name or access key ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// A recipient's name or ID, or a token ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// Share name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<String>,
+    /// `TABLE`, `SCHEMA.TABLE` or `SCHEMA/TABLE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// The client's IP address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// A request ID. That of a query also finds its downloads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
+    /// Records in the response, 1 to 1000 (default: 100).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// `nextPageToken` of the previous response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+}
+
+open_enum! {
+    /// Why a result may be incomplete.
+    AuditWarningKind {
+        /// A node could not be asked.
+        Unreachable = "unreachable",
+        /// A node could not store some records.
+        Dropped = "dropped",
+        /// Records were deleted for their age or for space.
+        Expired = "expired",
+        /// A node crashed, and its last requests may be missing.
+        Crashed = "crashed",
+        /// Requests were not recorded during part of the period.
+        NotRecorded = "notRecorded",
+        /// Records are waiting to be written to a drive.
+        Pending = "pending",
+        /// Stored records can't be read.
+        Unreadable = "unreadable",
+        /// The search reached a limit of time or size.
+        Truncated = "truncated",
+    }
+}
+
+/// A reason why a result may be incomplete.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditWarning {
+    /// The node that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<u64>,
+    /// What kind of gap it is.
+    pub kind: AuditWarningKind,
+    /// The same in words, with the period and a remedy.
+    pub message: String,
+}
+
+/// Records, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditPage {
+    /// The records.
+    pub records: Vec<AuditRecord>,
+    /// Present if there are older ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+    /// Empty if no record of the period is known to be missing.
+    pub warnings: Vec<AuditWarning>,
+}
+
+/// Which accesses to shares to report. Names match in any case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct ActivityQuery {
+    /// Share name (default: all shares that the caller may see).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<String>,
+    /// `TABLE`, `SCHEMA.TABLE` or `SCHEMA/TABLE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// A recipient's name or ID, or a token ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// Earliest time: RFC 3339, a date in UTC, or a duration before now (default: `7d`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// Requests must be earlier than this; written as `since`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// Splits the summary into periods of this length, such as `1h`, aligned to UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<String>,
+    /// Return the records instead of the summary.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub records: bool,
+    /// Records in the response, 1 to 1000 (default: 100).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// `nextPageToken` of the previous response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+}
+
+/// Accesses to shares.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Activity {
+    /// Start of the period: RFC 3339, UTC.
+    pub since: String,
+    /// Its end.
+    pub until: String,
+    /// One row for each table, recipient and interval; empty if records were asked for.
+    pub summary: Vec<ActivityRow>,
+    /// Newest first; empty unless they were asked for.
+    pub records: Vec<AuditRecord>,
+    /// Present if there are older records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+    /// Empty if no record of the period is known to be missing.
+    pub warnings: Vec<AuditWarning>,
+}
+
+/// What one recipient did with one table.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ActivityRow {
+    /// Start of the interval, if one was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// Share name.
+    pub share: String,
+    /// Schema name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema: Option<String>,
+    /// Table or volume name; absent for refused requests that name none, or that have no recipient.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// As in a record; absent for requests without valid credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// The description of a token that has no named recipient, while it exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// Queries that were answered.
+    pub queries: u64,
+    /// File requests that were answered, whole or in part.
+    pub reads: u64,
+    /// Requests for the table's version or schema that were answered.
+    pub metadata_requests: u64,
+    /// Requests that were denied.
+    pub denied: u64,
+    /// Requests that exceeded a limit.
+    pub throttled: u64,
+    /// Requests that got another error, or no response.
+    pub failed: u64,
+    /// Bytes of files that were sent.
+    pub bytes: u64,
+    /// Lowest table version that was queried or read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_version: Option<u64>,
+    /// Highest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_version: Option<u64>,
+    /// Time of the first request.
+    pub first_at: String,
+    /// Time of the last one.
+    pub last_at: String,
+    /// Up to 8 client addresses.
+    pub addresses: Vec<String>,
+    /// Of the queries.
+    pub query_latency: Latency,
+    /// Of the file requests.
+    pub read_latency: Latency,
+}
+
+/// Times until the end of responses; zero if there were none. Percentiles are up to 19 % too high.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Latency {
+    /// Mean.
+    pub mean_ms: f64,
+    /// Median.
+    pub p50_ms: f64,
+    /// 99th percentile.
+    pub p99_ms: f64,
+    /// Maximum.
+    pub max_ms: f64,
+}
+
+/// The state of the audit log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditStatus {
+    /// The setting `audit.enabled`.
+    pub enabled: bool,
+    /// The setting `audit.retention`.
+    pub retention_seconds: u64,
+    /// The setting `audit.max_size`.
+    pub max_bytes: u64,
+    /// The setting `audit.file`, unless it is off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// The scheme, host and port of the webhook, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
+    /// The setting `audit.table`, unless it is off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// The nodes that responded.
+    pub nodes: Vec<AuditNode>,
+    /// Nodes that did not, and known gaps in the records.
+    pub warnings: Vec<AuditWarning>,
+}
+
+/// The audit log of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditNode {
+    /// Node ID.
+    pub node: u64,
+    /// Records on its drives.
+    pub records: u64,
+    /// Their size on disk.
+    pub bytes: u64,
+    /// Time of the oldest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<String>,
+    /// `local`, which is the node's own storage, and each sink that is configured or has dropped records.
+    pub sinks: Vec<AuditSink>,
+}
+
+/// A destination of one node's records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditSink {
+    /// `local`, `file`, `webhook` or `table`.
+    pub name: String,
+    /// Records that it has not received yet.
+    pub pending: u64,
+    /// Records that it will never receive, since the node's log began.
+    pub dropped: u64,
+    /// Why the last attempt failed, if it did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// Where to send audit records. It is stored encrypted.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AuditWebhook {
+    /// An `http` or `https` URL that accepts a POST of JSON lines.
+    pub url: String,
+    /// Sent as `Authorization: Bearer TOKEN`; a value with a space is sent as the whole header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}

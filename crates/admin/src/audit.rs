@@ -1,0 +1,289 @@
+//! Searches the audit log, reports the activity of shares, and configures the webhook.
+
+use crate::error::AdminError;
+use crate::json::Body;
+use crate::router::Admin;
+use crate::routes::Routes;
+use axum::Json;
+use axum::extract::State;
+use http::StatusCode;
+use lakeport_admin_api::{self as api, AuditEvent, AuditQuery};
+use lakeport_audit::{Filter, Page, WEBHOOK_SECRET, validate_webhook};
+use lakeport_gateway::{Caller, Resource, audit};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use lakeport_proto::control::{AlterTable, NewTable, PutSealedSecret, TableOptions, command};
+use lakeport_types::parse_duration;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Shares that are read from control state at once.
+const SHARES_PER_PAGE: usize = 1_000;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::SEARCH_AUDIT, search)
+        .on(&api::GET_AUDIT_STATUS, status)
+        .on(&api::PUT_AUDIT_WEBHOOK, put_webhook)
+        .on(&api::DELETE_AUDIT_WEBHOOK, delete_webhook)
+        .on(&api::GET_SHARE_ACTIVITY, activity)
+}
+
+async fn search(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<AuditQuery>,
+) -> Result<Json<api::AuditPage>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let query = body.parse_or_default()?;
+    let page = Page::new(query.limit, query.page_token.clone()).map_err(AdminError::invalid)?;
+    let filter = filter_of(&admin, query)?;
+    let view = admin.control(Freshness::Confirmed).await?;
+    Ok(Json(admin.audit.search(&view, filter, page).await?))
+}
+
+fn filter_of(admin: &Admin, query: AuditQuery) -> Result<Filter, AdminError> {
+    Filter::new(query, admin.gateway.clock().wall().0).map_err(AdminError::invalid)
+}
+
+async fn status(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<api::AuditStatus>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    Ok(Json(admin.audit.status(&view).await?))
+}
+
+async fn put_webhook(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<api::AuditWebhook>,
+) -> Result<StatusCode, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let webhook = body.parse()?;
+    let origin = validate_webhook(&webhook).map_err(AdminError::invalid)?;
+    audit::detail(&format_args!("webhook={origin}"));
+    store_webhook(&admin, Some(webhook)).await
+}
+
+async fn delete_webhook(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<StatusCode, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    store_webhook(&admin, None).await
+}
+
+async fn store_webhook(
+    admin: &Admin,
+    webhook: Option<api::AuditWebhook>,
+) -> Result<StatusCode, AdminError> {
+    let plain =
+        serde_json::to_vec(&webhook).map_err(|error| AdminError::invalid(error.to_string()))?;
+    let command = command::Kind::PutSealedSecret(PutSealedSecret {
+        name: WEBHOOK_SECRET.to_owned(),
+        secret: Some(admin.gateway.sealer().sealed(WEBHOOK_SECRET, &plain)),
+        based_on: None,
+    });
+    admin.propose(command, "the audit webhook").await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn activity(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<api::ActivityQuery>,
+) -> Result<Json<api::Activity>, AdminError> {
+    caller.authorize(&Resource::SomeShare).await?;
+    let query = body.parse_or_default()?;
+    if let Some(share) = &query.share {
+        caller
+            .authorize(&Resource::NamedShare(share.clone()))
+            .await?;
+    }
+    let page = Page::new(query.limit, query.page_token).map_err(AdminError::invalid)?;
+    let interval = query.interval.as_deref().map(parse_interval).transpose()?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let of_shares = AuditQuery {
+        since: Some(query.since.unwrap_or_else(|| "7d".to_owned())),
+        until: query.until,
+        events: vec![AuditEvent::Query, AuditEvent::Metadata, AuditEvent::Read],
+        share: query.share.clone(),
+        table: query.table,
+        recipient: query.recipient,
+        ..AuditQuery::default()
+    };
+    let mut filter = filter_of(&admin, of_shares)?;
+    filter.needs_share = true;
+    filter.share_ids = visible_shares(&caller, &view)?;
+    let (since, until) = filter.period.texts();
+    let mut activity = api::Activity {
+        since,
+        until,
+        ..api::Activity::default()
+    };
+    if query.records {
+        let found = admin.audit.search(&view, filter, page).await?;
+        (
+            activity.records,
+            activity.next_page_token,
+            activity.warnings,
+        ) = (found.records, found.next_page_token, found.warnings);
+    } else {
+        (activity.summary, activity.warnings) =
+            admin.audit.summarize(&view, filter, interval).await?;
+        for row in &mut activity.summary {
+            row.description = row
+                .recipient
+                .as_deref()
+                .and_then(|name| describe_token(&view, name));
+        }
+    }
+    // A policy may deny a share that was removed, which is in no list.
+    let may_see = |share: &str| caller.allows(&Resource::NamedShare(share.to_owned()));
+    activity.summary.retain(|row| may_see(&row.share));
+    activity
+        .records
+        .retain(|record| record.share.as_deref().is_some_and(may_see));
+    // A removed share still has records. Without any, its name is more likely a mistake.
+    let is_empty =
+        activity.records.is_empty() && activity.summary.is_empty() && activity.warnings.is_empty();
+    if let Some(share) = query.share.filter(|_| is_empty)
+        && view.share(&share)?.is_none()
+    {
+        return Err(AdminError::no_such("NoSuchShare", "share", &share)
+            .with_remedy("`lakeport table share list ALIAS` lists the shares; for a removed one, widen --since"));
+    }
+    Ok(Json(activity))
+}
+
+fn parse_interval(text: &str) -> Result<Duration, AdminError> {
+    let interval = parse_duration(text)
+        .ok()
+        .filter(|interval| interval.as_secs() >= 1);
+    interval.ok_or_else(|| {
+        AdminError::invalid(format!(
+            "interval: '{text}' is not a duration of at least 1s, such as 1h"
+        ))
+    })
+}
+
+/// The IDs of the shares whose activity the caller may see; `None` for all, including removed ones. IDs rather than names,
+/// so that a new share does not inherit the records of a removed one with the same name.
+fn visible_shares(
+    caller: &Caller,
+    view: &ControlView,
+) -> Result<Option<BTreeSet<String>>, AdminError> {
+    let (mut visible, mut sees_all) = (BTreeSet::new(), caller.allows(&Resource::Server));
+    let mut after: Option<String> = None;
+    loop {
+        let shares = view.shares(after.as_deref(), SHARES_PER_PAGE)?;
+        let Some(last) = shares.last() else {
+            return Ok((!sees_all).then_some(visible));
+        };
+        after = Some(last.name.clone());
+        for share in shares {
+            if caller.allows(&Resource::NamedShare(share.name)) {
+                visible.insert(share.id.to_string());
+            } else {
+                sees_all = false;
+            }
+        }
+    }
+}
+
+fn describe_token(view: &ControlView, recipient: &str) -> Option<String> {
+    let token = view
+        .token(recipient.strip_prefix("token:")?.parse().ok()?)
+        .ok()??;
+    Some(token.description).filter(|text| !text.is_empty())
+}
+
+/// Adds to the request's audit record what a command changes and the request's path does not say. Names and IDs only.
+pub(crate) async fn note_change(command: &command::Kind) {
+    use command::Kind;
+    let detail = match command {
+        Kind::SetSetting(set) if set.unset => format!("{} reset", set.key),
+        Kind::SetSetting(set) => format!("{}={}", set.key, set.value),
+        Kind::CreateShare(create) => {
+            audit::share(&create.name);
+            listed("tables", create.tables.iter().map(new_table))
+        }
+        Kind::UpdateShare(update) => {
+            let lists = [
+                listed("added", update.add_tables.iter().map(new_table)),
+                listed(
+                    "removed",
+                    update
+                        .remove_tables
+                        .iter()
+                        .map(|t| format!("{}.{}", t.schema, t.table)),
+                ),
+                listed("altered", update.alter_tables.iter().map(altered_table)),
+            ];
+            lists
+                .into_iter()
+                .filter(|list| !list.is_empty())
+                .collect::<Vec<_>>()
+                .join(" ")
+        }
+        Kind::PutUser(put) => put.user.as_ref().map_or_else(String::new, |user| {
+            format!(
+                "enabled={} policies={}",
+                user.enabled,
+                user.policies.join(",")
+            )
+        }),
+        Kind::PutAccessKey(put) => put.key.as_ref().map_or_else(String::new, |key| {
+            format!("accessKey={}", key.access_key_id)
+        }),
+        Kind::SetKeyStatus(set) => format!("enabled={}", set.enabled),
+        _ => String::new(),
+    };
+    if !detail.is_empty() {
+        audit::detail(&detail);
+        audit::before_change().await;
+    }
+}
+
+fn listed(what: &str, tables: impl Iterator<Item = String>) -> String {
+    let tables: Vec<String> = tables.collect();
+    match tables.is_empty() {
+        true => String::new(),
+        false => format!("{what}={}", tables.join(",")),
+    }
+}
+
+fn new_table(table: &NewTable) -> String {
+    let terms = terms(table.history, table.start_version, table.options.as_ref());
+    format!("{}.{}({terms})", table.schema, table.name)
+}
+
+fn altered_table(table: &AlterTable) -> String {
+    let terms = terms(table.history, table.start_version, table.options.as_ref());
+    format!("{}.{}({terms})", table.schema, table.table)
+}
+
+/// What a table exposes. Filters may hold data, so only their presence is recorded.
+fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) -> String {
+    let has = |test: fn(&TableOptions) -> bool| options.is_some_and(test);
+    let terms = [
+        (
+            true,
+            format!("history {}", if has_history { "on" } else { "off" }),
+        ),
+        (start_version > 0, format!("from version {start_version}")),
+        (has(|o| !o.columns.is_empty()), "column subset".to_owned()),
+        (has(|o| !o.row_filter.is_empty()), "row filter".to_owned()),
+        (
+            has(|o| !o.partition_filter.is_empty()),
+            "partition filter".to_owned(),
+        ),
+        (has(|o| o.directory_access), "directory access".to_owned()),
+    ];
+    let terms = terms
+        .into_iter()
+        .filter_map(|(applies, term)| applies.then_some(term));
+    terms.collect::<Vec<_>>().join(", ")
+}

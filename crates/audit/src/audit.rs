@@ -1,0 +1,259 @@
+//! The audit log of a node: its parts, and the tasks that run them.
+
+use crate::config::Config;
+use crate::journal::{Journal, Limits, Sink, Stream};
+use crate::record::Names;
+use crate::recorder::{Recorder, Writer};
+use crate::sinks::{self, TableAccess};
+use futures::future::BoxFuture;
+use lakeport_gateway::Gateway;
+use lakeport_metadata::control::ControlView;
+use lakeport_rpc::Peers;
+use lakeport_settings::{AUDIT_MAX_SIZE, AUDIT_RETENTION};
+use lakeport_types::NodeId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinHandle, JoinSet};
+
+/// How often the configuration is read, and the journal flushed and trimmed.
+const TICK: Duration = Duration::from_millis(500);
+/// Records other than admin changes are flushed every so many ticks. Only a power loss needs that.
+const TICKS_PER_SYNC: u64 = 4;
+/// Searches at once on a node. Each holds a segment and its results in memory.
+const SEARCHES_MAX: usize = 4;
+/// How long a stop waits for the last records: one hung drive, and then another drive.
+const STOP_WAIT: Duration = Duration::from_secs(8);
+
+/// Returns the `lakeport` folders of the node's open drives.
+pub type Homes = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
+
+/// What the audit log needs.
+pub struct Deps {
+    /// Control state, the clock and the sealing key.
+    pub gateway: Arc<Gateway>,
+    /// This node.
+    pub node: NodeId,
+    /// Whether it was started before, so that a missing journal is a gap.
+    pub has_run_before: bool,
+    /// Where records are stored.
+    pub homes: Homes,
+    /// The other nodes; `None` on a single node.
+    pub peers: Option<Arc<Peers>>,
+    /// Further certificate authorities for the webhook, a PEM file.
+    pub ca_file: Option<PathBuf>,
+}
+
+/// The audit log of this node, and its view of the others'.
+#[derive(Clone)]
+pub struct Audit(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) node: NodeId,
+    pub(crate) has_run_before: bool,
+    pub(crate) peers: Option<Arc<Peers>>,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) journal: Journal,
+    pub(crate) recorder: Recorder,
+    pub(crate) names: Names,
+    pub(crate) is_enabled: AtomicBool,
+    /// `None` until control state has been read.
+    pub(crate) config: watch::Sender<Option<Arc<Config>>>,
+    /// The index of the view that it was read from.
+    config_index: Mutex<u64>,
+    /// Tells sinks that there are new records.
+    pub(crate) appended: watch::Sender<()>,
+    pub(crate) errors: Mutex<BTreeMap<Sink, String>>,
+    pub(crate) searches: Semaphore,
+    /// Whether the journal has been loaded.
+    pub(crate) is_open: AtomicBool,
+}
+
+/// The tasks of an audit log.
+pub struct Running {
+    audit: Audit,
+    writer: JoinHandle<()>,
+    tasks: JoinSet<()>,
+}
+
+impl Running {
+    /// Writes the last records and stops. Call it after the last request.
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.tasks.shutdown().await;
+            self.audit.0.recorder.stop();
+            let close = async {
+                if self.writer.await.is_ok() {
+                    self.audit.0.journal.close().await;
+                }
+            };
+            if tokio::time::timeout(STOP_WAIT, close).await.is_err() {
+                tracing::warn!("the audit log did not close in time");
+            }
+        })
+    }
+}
+
+impl Audit {
+    /// Nothing is read or written until [`Self::start`].
+    pub fn new(deps: Deps) -> Self {
+        Self(Arc::new(Shared {
+            gateway: deps.gateway,
+            node: deps.node,
+            has_run_before: deps.has_run_before,
+            peers: deps.peers,
+            ca_file: deps.ca_file,
+            journal: Journal::new(deps.homes),
+            recorder: Recorder::default(),
+            names: Names::new(),
+            is_enabled: AtomicBool::new(true),
+            config: watch::Sender::new(None),
+            config_index: Mutex::new(0),
+            appended: watch::Sender::new(()),
+            errors: Mutex::default(),
+            searches: Semaphore::new(SEARCHES_MAX),
+            is_open: AtomicBool::new(false),
+        }))
+    }
+
+    /// Loads the journal and starts the tasks.
+    pub fn start(&self, tables: TableAccess) -> BoxFuture<'_, Running> {
+        Box::pin(async move {
+            for sink in Sink::ALL {
+                metrics::counter!("lakeport_audit_dropped_total", "sink" => sink.name())
+                    .increment(0);
+            }
+            let writer = tokio::spawn(Writer::open(self.clone()).await.run());
+            self.0.is_open.store(true, Relaxed);
+            if let Some(view) = self.view(TICK).await {
+                self.configure(&view);
+            }
+            let mut tasks = JoinSet::new();
+            tasks.spawn(self.clone().follow_config());
+            tasks.spawn(self.clone().maintain());
+            sinks::spawn(&mut tasks, self, tables);
+            Running {
+                audit: self.clone(),
+                writer,
+                tasks,
+            }
+        })
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.0.gateway.clock().wall().0
+    }
+
+    pub(crate) fn config(&self) -> Option<Arc<Config>> {
+        self.0.config.borrow().clone()
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        let config = self.config();
+        Limits {
+            max_bytes: config
+                .as_ref()
+                .map_or_else(|| AUDIT_MAX_SIZE.default_value(), |c| c.max_bytes),
+            retention: config.map_or_else(|| AUDIT_RETENTION.default_value(), |c| c.retention),
+        }
+    }
+
+    /// The sinks that are configured.
+    pub(crate) fn sinks(&self) -> Vec<Sink> {
+        let Some(config) = self.config() else {
+            return Vec::new();
+        };
+        let sinks = [
+            config.file.is_some().then_some(Sink::File),
+            config.webhook.is_some().then_some(Sink::Webhook),
+            config.table.is_some().then_some(Sink::Table),
+        ];
+        sinks.into_iter().flatten().collect()
+    }
+
+    /// Takes over the configuration in a view, unless a later one has been seen.
+    pub(crate) fn configure(&self, view: &ControlView) {
+        let mut index = self.0.config_index.lock();
+        if view.index() <= *index && self.config().is_some() {
+            return;
+        }
+        let Ok(config) = Config::read(view, self.0.gateway.sealer()) else {
+            return;
+        };
+        // A node may get a new sealing key after the rows that are sealed with it.
+        if !matches!(config.webhook, Some(Err(_))) {
+            *index = view.index();
+        }
+        self.0.is_enabled.store(config.is_enabled, Relaxed);
+        if self.0.is_open.load(Relaxed) {
+            self.0.journal.set_enabled(config.is_enabled, self.now_ms());
+        }
+        if self.config().as_deref() != Some(&config) {
+            self.0.config.send_replace(Some(Arc::new(config)));
+        }
+    }
+
+    /// Notes whether the last attempt of a sink failed, and logs when that changes.
+    pub(crate) fn set_error(&self, sink: Sink, error: Option<String>) {
+        let (mut errors, name) = (self.0.errors.lock(), sink.name());
+        let Some(error) = error else {
+            if errors.remove(&sink).is_some() {
+                tracing::info!(sink = name, "the audit sink no longer fails");
+            }
+            return;
+        };
+        metrics::counter!("lakeport_audit_sink_errors_total", "sink" => name).increment(1);
+        if !errors.contains_key(&sink) {
+            tracing::warn!(sink = name, %error, "audit records can't be written; retrying");
+        }
+        errors.insert(sink, error);
+    }
+
+    /// Records that a sink has yet to receive.
+    pub(crate) fn pending(&self, sink: Sink) -> u64 {
+        match sink {
+            Sink::Local => self.0.recorder.n_pending(),
+            _ if self.sinks().contains(&sink) => self.0.journal.pending(sink),
+            _ => 0,
+        }
+    }
+
+    /// Apart from [`Self::maintain`], which a hung drive holds up.
+    async fn follow_config(self) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            if let Some(view) = self.view(TICK).await {
+                self.configure(&view);
+            }
+            for sink in Sink::ALL {
+                metrics::gauge!("lakeport_audit_pending_records", "sink" => sink.name())
+                    .set(self.pending(sink) as f64);
+            }
+            metrics::gauge!("lakeport_audit_stored_bytes").set(self.0.journal.totals().1 as f64);
+        }
+    }
+
+    async fn maintain(self) {
+        let journal = &self.0.journal;
+        for tick in 1.. {
+            tokio::time::sleep(TICK).await;
+            journal.discover().await;
+            // The defaults might delete what the settings keep.
+            if self.config().is_some() {
+                journal
+                    .trim(self.limits(), &self.sinks(), self.now_ms())
+                    .await;
+            }
+            if tick % TICKS_PER_SYNC == 0 {
+                journal.sync(Stream::Requests).await;
+                journal.sync(Stream::Anonymous).await;
+                journal.save().await;
+            }
+        }
+    }
+}

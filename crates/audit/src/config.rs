@@ -1,0 +1,142 @@
+//! The configuration of the audit log: the `audit.*` settings, and the sealed webhook.
+
+use http::HeaderValue;
+use lakeport_admin_api::AuditWebhook;
+use lakeport_gateway::{Sealer, may_connect_to};
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_settings::audit::AuditTable;
+use lakeport_settings::{
+    AUDIT_ENABLED, AUDIT_FILE, AUDIT_MAX_SIZE, AUDIT_RETENTION, AUDIT_TABLE, AUDIT_TABLE_INTERVAL,
+    AUDIT_TABLE_RETENTION,
+};
+use std::time::Duration;
+use url::{Host, Url};
+
+/// The sealed secret that holds the webhook as JSON, or `null`. The URL is sealed with the token, so that whoever changes
+/// it must supply the token again.
+pub const WEBHOOK_SECRET: &str = "audit.webhook";
+
+/// Longest URL, and longest token: both fit a sealed secret.
+const TEXT_BYTES_MAX: usize = 4_096;
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Config {
+    pub(crate) is_enabled: bool,
+    pub(crate) retention: Duration,
+    pub(crate) max_bytes: u64,
+    pub(crate) file: Option<String>,
+    /// The error is that the stored webhook can't be decrypted.
+    pub(crate) webhook: Option<Result<AuditWebhook, String>>,
+    pub(crate) table: Option<AuditTable>,
+    pub(crate) table_interval: Duration,
+    pub(crate) table_retention: Option<Duration>,
+}
+
+impl Config {
+    /// Fails rather than returning a default, which might delete records.
+    pub(crate) fn read(view: &ControlView, sealer: &Sealer) -> Result<Self, ReadError> {
+        let webhook = view.sealed_secret(WEBHOOK_SECRET)?.and_then(|row| {
+            let plain = sealer.open(WEBHOOK_SECRET, &row.sealed_secret).ok();
+            let parsed: Option<Option<AuditWebhook>> =
+                plain.and_then(|plain| serde_json::from_slice(plain.expose()).ok());
+            let damaged = || "the stored webhook can't be decrypted: set it again".to_owned();
+            parsed.ok_or_else(damaged).transpose()
+        });
+        Ok(Self {
+            is_enabled: AUDIT_ENABLED.try_get(view)?,
+            retention: AUDIT_RETENTION.try_get(view)?,
+            max_bytes: AUDIT_MAX_SIZE.try_get(view)?,
+            file: AUDIT_FILE.try_get(view)?,
+            webhook,
+            table: AUDIT_TABLE.try_get(view)?,
+            table_interval: AUDIT_TABLE_INTERVAL.try_get(view)?,
+            table_retention: AUDIT_TABLE_RETENTION.try_get(view)?,
+        })
+    }
+}
+
+/// Validates a webhook, and returns its scheme, host and port. The rest of its URL may be a secret.
+///
+/// # Errors
+/// A message for the operator, which repeats neither the URL nor the token.
+pub fn validate_webhook(webhook: &AuditWebhook) -> Result<String, String> {
+    if webhook
+        .url
+        .len()
+        .max(webhook.token.as_ref().map_or(0, String::len))
+        > TEXT_BYTES_MAX
+    {
+        return Err(format!(
+            "the URL and the token may have {TEXT_BYTES_MAX} bytes each"
+        ));
+    }
+    let url = Url::parse(&webhook.url).map_err(|error| format!("invalid webhook URL: {error}"))?;
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err("the webhook URL must begin with https:// or http://".to_owned());
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err(
+            "the webhook URL must not contain a user name or password: pass a token".to_owned(),
+        );
+    }
+    let is_allowed = match url.host() {
+        Some(Host::Domain(_)) => true,
+        Some(Host::Ipv4(address)) => may_connect_to(address.into()),
+        Some(Host::Ipv6(address)) => may_connect_to(address.into()),
+        None => false,
+    };
+    if !is_allowed {
+        return Err(
+            "link-local, multicast and cloud metadata addresses are not allowed for a webhook"
+                .to_owned(),
+        );
+    }
+    authorization(webhook)?;
+    Ok(url.origin().ascii_serialization())
+}
+
+/// The `Authorization` header of a webhook's requests.
+pub(crate) fn authorization(webhook: &AuditWebhook) -> Result<Option<HeaderValue>, String> {
+    let Some(token) = &webhook.token else {
+        return Ok(None);
+    };
+    let text = match token.contains(' ') {
+        true => token.clone(),
+        false => format!("Bearer {token}"),
+    };
+    let value = HeaderValue::from_str(&text)
+        .ok()
+        .filter(|_| !token.is_empty());
+    let mut value = value.ok_or("the token must be one line of text, and not empty")?;
+    value.set_sensitive(true);
+    Ok(Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn webhook(url: &str, token: Option<&str>) -> AuditWebhook {
+        AuditWebhook {
+            url: url.to_owned(),
+            token: token.map(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn only_the_origin_is_shown() {
+        let origin = validate_webhook(&webhook("http://localhost:8088/a/secret?b", None));
+        assert_eq!(origin.as_deref(), Ok("http://localhost:8088"));
+        for url in ["", "localhost", "ftp://localhost/", "http://a:b@localhost/"] {
+            assert!(validate_webhook(&webhook(url, None)).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn tokens() {
+        let header = |token| authorization(&webhook("http://localhost", Some(token)));
+        assert_eq!(header("abc").unwrap().unwrap(), "Bearer abc");
+        assert_eq!(header("Splunk abc").unwrap().unwrap(), "Splunk abc");
+        assert!(header("").is_err() && header("a\nb").is_err());
+    }
+}

@@ -1,0 +1,22 @@
+//! The audit log.
+//!
+//! The gateway submits an event for each request that is recorded ([`lakeport_gateway::audit`]). [`recorder`] queues it,
+//! [`record`] turns it into a record, and [`journal`] appends that to a drive of this node. [`search`] reads the journals
+//! of all nodes. Each of the [`sinks`] follows the journal with a cursor, so the journal is also their queue.
+//!
+//! **Invariants:** no request waits for a drive, except an admin change, and that only for a bounded time. A record that
+//! is lost is counted, or the period in which records may be missing is reported. No record holds a secret.
+
+mod audit;
+mod config;
+mod journal;
+mod record;
+mod recorder;
+mod search;
+mod sinks;
+mod times;
+
+pub use audit::{Audit, Deps, Homes, Running};
+pub use config::{WEBHOOK_SECRET, validate_webhook};
+pub use search::{AuditService, Filter, Page, Period, Summarized};
+pub use sinks::TableAccess;

@@ -1,0 +1,356 @@
+//! Turns an event into a record: looks up names, and leaves out what may be a secret.
+
+use crate::times;
+use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditRecord};
+use lakeport_gateway::TOKEN_PREFIX;
+use lakeport_gateway::audit::{Api, Event, Kind, decode_query_id};
+use lakeport_metadata::control::ControlView;
+use lakeport_types::RequestId;
+use percent_encoding::percent_decode_str;
+use quick_cache::sync::Cache;
+use std::collections::HashMap;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Names that are remembered for IDs whose rows are deleted before a request is recorded.
+const NAMES_REMEMBERED: usize = 16_384;
+/// Longest name that a client may put into a record.
+const NAME_BYTES_MAX: usize = 256;
+/// Longest other text.
+const TEXT_BYTES_MAX: usize = 2_048;
+/// Path parameters whose values may be secrets.
+const SECRET_PARAMETERS: [&str; 4] = ["code", "token", "secret", "query"];
+/// Text with the prefix of a bearer token and at least this length is taken for one that was pasted in the wrong place.
+const TOKEN_BYTES_MIN: usize = 32;
+
+/// What an ID stands for.
+#[derive(Clone)]
+enum Named {
+    Share(String),
+    Table { schema: String, name: String },
+    Token { recipient: Uuid },
+    Recipient(Option<String>),
+}
+
+/// The names that this node has seen.
+pub(crate) struct Names(Cache<Uuid, Named>);
+
+impl Names {
+    pub(crate) fn new() -> Self {
+        Self(Cache::new(NAMES_REMEMBERED))
+    }
+}
+
+/// Makes the records of one batch.
+pub(crate) struct Builder<'a> {
+    node: u64,
+    /// `None` while control state is unavailable.
+    view: Option<&'a ControlView>,
+    names: &'a Names,
+    /// Each ID is looked up once in a batch.
+    seen: HashMap<Uuid, Option<Named>>,
+}
+
+impl<'a> Builder<'a> {
+    pub(crate) fn new(node: u64, view: Option<&'a ControlView>, names: &'a Names) -> Self {
+        Self {
+            node,
+            view,
+            names,
+            seen: HashMap::new(),
+        }
+    }
+
+    pub(crate) fn build(&mut self, kind: Kind, event: Event) -> AuditRecord {
+        let outcome = outcome(kind, &event);
+        let mut record = AuditRecord {
+            id: id_of(&event),
+            time: times::print(event.time_ms),
+            node: self.node,
+            event: event_of(kind),
+            api: api_of(&event).to_owned(),
+            action: action_of(&event).map(str::to_owned),
+            http_status: event.status,
+            method: cut(event.method.to_string(), NAME_BYTES_MAX),
+            version: event.version,
+            request_id: RequestId(event.request_id).to_string(),
+            bytes: event.bytes,
+            latency_ms: millis(event.latency),
+            first_byte_ms: event.first_byte.map(millis),
+            address: event.address.map(|address| address.to_string()),
+            share: event.share.clone().map(|name| cut(name, NAME_BYTES_MAX)),
+            ..AuditRecord::default()
+        };
+        describe_path(&event, &mut record);
+        self.name_table(&event, &mut record);
+        self.name_recipient(&event, &mut record);
+        if outcome != AuditOutcome::Success {
+            record.reason = event.reason.map(|reason| cut(reason, TEXT_BYTES_MAX));
+        }
+        if let Some(denial) = event.denial.filter(|_| outcome == AuditOutcome::Denied) {
+            record.reason = Some(format!("{}: {}", denial.action, denial.reason));
+            record.resource = Some(cut(denial.resource, TEXT_BYTES_MAX));
+        }
+        record.outcome = outcome;
+        record.principal = event.principal;
+        record.access_key = event.access_key;
+        record.user_agent = Some(event.user_agent).filter(|text| !text.is_empty());
+        record.detail = Some(cut(event.detail, TEXT_BYTES_MAX)).filter(|text| !text.is_empty());
+        record
+    }
+
+    fn look_up(
+        &mut self,
+        id: Uuid,
+        find: impl FnOnce(&ControlView) -> Option<Named>,
+    ) -> Option<Named> {
+        let (view, names) = (self.view, &self.names.0);
+        let named = self.seen.entry(id).or_insert_with(|| {
+            let found = view.and_then(find);
+            let found = found.inspect(|named| names.insert(id, named.clone()));
+            found.or_else(|| names.get(&id))
+        });
+        named.clone()
+    }
+
+    fn name_table(&mut self, event: &Event, record: &mut AuditRecord) {
+        let Some(grant) = event
+            .grant
+            .filter(|_| matches!(event.api, Api::File | Api::S3))
+        else {
+            self.correct_names(record);
+            return;
+        };
+        let (share, table) = (grant.share_id, grant.table_id);
+        record.share_id = Some(share.to_string());
+        let find = |view: &ControlView| Some(Named::Share(view.share_by_id(share).ok()??.name));
+        if let Some(Named::Share(name)) = self.look_up(share, find) {
+            record.share = Some(name);
+        }
+        let find = |view: &ControlView| {
+            let place = view.table_by_id(table).ok()?;
+            let place = place.or_else(|| view.volume_by_id(table).ok()?)?;
+            let (schema, name) = (place.schema, place.name);
+            Some(Named::Table { schema, name })
+        };
+        if let Some(Named::Table { schema, name }) = self.look_up(table, find) {
+            (record.schema, record.table) = (Some(schema), Some(name));
+        }
+        let (query, version) = decode_query_id(grant.query_id);
+        record.query_id = Some(RequestId(query).to_string());
+        record.version = version;
+    }
+
+    /// Replaces the names in a path, which may be in any case, by those that the share has.
+    fn correct_names(&self, record: &mut AuditRecord) -> Option<()> {
+        let (view, asked) = (self.view?, record.share.as_deref()?);
+        let by_id = || view.share_by_id(asked.parse().ok()?).ok()?;
+        let share = view.share(asked).ok()?.or_else(by_id)?;
+        self.names
+            .0
+            .insert(share.id, Named::Share(share.name.clone()));
+        (record.share, record.share_id) = (Some(share.name), Some(share.id.to_string()));
+        let table = view.table(
+            share.id,
+            record.schema.as_deref()?,
+            record.table.as_deref()?,
+        );
+        let table = table.ok()??;
+        let (schema, name) = (table.schema, table.name);
+        (record.schema, record.table) = (Some(schema.clone()), Some(name.clone()));
+        self.names.0.insert(table.id, Named::Table { schema, name });
+        Some(())
+    }
+
+    fn name_recipient(&mut self, event: &Event, record: &mut AuditRecord) {
+        let Some(token) = event.token_id.or(event.grant.map(|grant| grant.token_id)) else {
+            return;
+        };
+        let find = |view: &ControlView| {
+            let recipient = view.token(token).ok()??.recipient;
+            Some(Named::Token { recipient })
+        };
+        let recipient = match self.look_up(token, find) {
+            Some(Named::Token { recipient }) => Some(recipient),
+            _ => event.recipient_id,
+        };
+        let name = recipient.and_then(|id| {
+            let find = |view: &ControlView| Some(Named::Recipient(view.recipient(id).ok()??.name));
+            match self.look_up(id, find)? {
+                Named::Recipient(name) => name,
+                _ => None,
+            }
+        });
+        record.recipient = Some(name.unwrap_or_else(|| format!("token:{token}")));
+        record.recipient_id = recipient.map(|id| id.to_string());
+        record.token_id = Some(token.to_string());
+    }
+}
+
+/// Request IDs are random, so with the time they don't repeat.
+pub(crate) fn id_of(event: &Event) -> String {
+    format!("{:012x}{:016x}", event.time_ms, event.request_id)
+}
+
+fn event_of(kind: Kind) -> AuditEvent {
+    match kind {
+        Kind::Admin => AuditEvent::Admin,
+        Kind::Login => AuditEvent::Login,
+        Kind::Query => AuditEvent::Query,
+        Kind::Metadata => AuditEvent::Metadata,
+        Kind::Read => AuditEvent::Read,
+        Kind::Access => AuditEvent::Access,
+    }
+}
+
+fn api_of(event: &Event) -> &'static str {
+    match event.api {
+        Api::S3 if event.login.is_some() => "sts",
+        Api::S3 => "s3",
+        Api::File => "file",
+        Api::Sharing => "sharing",
+        Api::IcebergSharing => "iceberg-sharing",
+        Api::Catalog => "catalog",
+        Api::Admin if event.login.is_some() => "sharing",
+        Api::Admin => "admin",
+    }
+}
+
+fn action_of(event: &Event) -> Option<&'static str> {
+    let of_file = (event.api == Api::File).then_some("sharing:GetFile");
+    let action = event.action.map(|action| action.as_str());
+    event.login.or(of_file).or(action)
+}
+
+fn outcome(kind: Kind, event: &Event) -> AuditOutcome {
+    match (kind, event.status) {
+        _ if event.is_denied() => AuditOutcome::Denied,
+        (_, Some(429)) => AuditOutcome::Throttled,
+        (Kind::Admin, None | Some(500..)) => AuditOutcome::Unknown,
+        (_, Some(400..)) => AuditOutcome::Failed,
+        (_, Some(_)) if event.is_complete => AuditOutcome::Success,
+        _ => AuditOutcome::Aborted,
+    }
+}
+
+/// Sets the path, and the names in it. Outside S3 a path is recorded only as far as its route explains it: another one
+/// may be a mistyped activation link.
+fn describe_path(event: &Event, record: &mut AuditRecord) {
+    if event.login.is_some() {
+        return;
+    }
+    if matches!(event.api, Api::S3 | Api::File) {
+        record.path = Some(match &event.host_bucket {
+            Some(bucket) => format!("/{bucket}{}", event.path),
+            None => event.path.clone(),
+        });
+        return;
+    }
+    let Some(route) = &event.route else { return };
+    let is_about_shares = event.api != Api::Catalog;
+    let is_iceberg = event.api == Api::IcebergSharing;
+    let mut sent = event.path.split('/').filter(|part| !part.is_empty());
+    let mut path = String::new();
+    for part in route.split('/').skip(1) {
+        let value = sent.next().unwrap_or(part);
+        let parameter = part.strip_prefix('{').and_then(|p| p.strip_suffix('}'));
+        let is_secret = |name: &&str| {
+            name.starts_with('*')
+                || SECRET_PARAMETERS
+                    .iter()
+                    .any(|secret| name.starts_with(secret))
+                || (value.starts_with(TOKEN_PREFIX)
+                    && value.len() >= TOKEN_BYTES_MIN
+                    && is_word(value))
+        };
+        let parameter = parameter.filter(|name| !is_secret(name));
+        path.push('/');
+        path.push_str(if parameter.is_some() { value } else { part });
+        let field = match parameter.filter(|_| is_about_shares) {
+            Some("share") => &mut record.share,
+            Some("prefix") if is_iceberg => &mut record.share,
+            Some("schema" | "namespace") => &mut record.schema,
+            Some("table" | "volume") => &mut record.table,
+            _ => continue,
+        };
+        let name = percent_decode_str(value).decode_utf8_lossy();
+        *field = Some(cut(name.into_owned(), NAME_BYTES_MAX));
+    }
+    record.path = Some(path);
+}
+
+fn is_word(text: &str) -> bool {
+    text.bytes()
+        .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
+}
+
+fn cut(mut text: String, bytes_max: usize) -> String {
+    text.truncate(text.floor_char_boundary(bytes_max));
+    text
+}
+
+fn millis(duration: Duration) -> f64 {
+    duration.as_micros() as f64 / 1_000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(api: Api, route: Option<&str>, path: &str) -> AuditRecord {
+        let event = Event {
+            api,
+            route: route.map(Into::into),
+            path: path.to_owned(),
+            ..Event::default()
+        };
+        Builder::new(1, None, &Names::new()).build(Kind::Metadata, event)
+    }
+
+    #[test]
+    fn names_come_from_the_route() {
+        let route = "/d/shares/{share}/schemas/{schema}/tables/{table}/queries/{query}";
+        let found = record(
+            Api::Sharing,
+            Some(route),
+            "/d//shares/a%20b/schemas/s/tables/t/queries/xyz",
+        );
+        assert_eq!(found.share.as_deref(), Some("a b"));
+        assert_eq!(
+            (found.schema.as_deref(), found.table.as_deref()),
+            (Some("s"), Some("t"))
+        );
+        let path = "/d/shares/a%20b/schemas/s/tables/t/queries/{query}";
+        assert_eq!(found.path.as_deref(), Some(path));
+    }
+
+    #[test]
+    fn paths_that_may_hold_a_secret_are_left_out() {
+        assert_eq!(record(Api::Sharing, None, "/d/activate/secret").path, None);
+        let unknown = record(Api::Sharing, Some("/d/{*rest}"), "/d/activate/secret");
+        assert_eq!(unknown.path.as_deref(), Some("/d/{*rest}"));
+        let path = format!("/tokens/{TOKEN_PREFIX}{}", "a".repeat(40));
+        let pasted = record(Api::Admin, Some("/tokens/{id}"), &path);
+        assert_eq!(pasted.path.as_deref(), Some("/tokens/{id}"));
+    }
+
+    #[test]
+    fn outcomes() {
+        let of = |kind, status, is_complete| {
+            let event = Event {
+                status,
+                is_complete,
+                ..Event::default()
+            };
+            outcome(kind, &event).to_string()
+        };
+        assert_eq!(of(Kind::Admin, None, false), "unknown");
+        assert_eq!(of(Kind::Admin, Some(503), true), "unknown");
+        assert_eq!(of(Kind::Admin, Some(409), true), "failed");
+        assert_eq!(of(Kind::Read, Some(503), true), "failed");
+        assert_eq!(of(Kind::Read, Some(206), false), "aborted");
+        assert_eq!(of(Kind::Read, Some(206), true), "success");
+        assert_eq!(of(Kind::Read, Some(403), true), "denied");
+        assert_eq!(of(Kind::Query, Some(429), true), "throttled");
+    }
+}

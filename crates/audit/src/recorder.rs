@@ -1,0 +1,370 @@
+//! Takes events from requests, and writes them to the journal in batches.
+
+use crate::audit::Audit;
+use crate::journal::{Extent, Sink, Stream};
+use crate::record::{Builder, id_of};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditRecord};
+use lakeport_gateway::audit::{AuditLog, Event, Kind};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// Memory for events that are not serialised yet: about 30,000, which is a second of the fastest node.
+const QUEUE_BYTES_MAX: usize = 24 << 20;
+/// Admin changes have their own room, so that a flood of reads can't displace them.
+const CHANGES_MAX: usize = 1_024;
+/// Memory of each stream for records that no drive takes.
+const UNWRITTEN_BYTES_MAX: usize = 8 << 20;
+/// Records are written when this much has accumulated, and at the end of a round.
+const WRITE_BYTES: usize = 256 << 10;
+/// Events that are serialised before other tasks get the thread.
+const EVENTS_PER_TURN: usize = 128;
+/// How long events accumulate. A crash loses at most these, and no admin change.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+/// How often an idle recorder retries unwritten records, and ends old segments.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+/// How long an admin change waits for its intent. A revocation must take effect within a second.
+const INTENT_WAIT: Duration = Duration::from_millis(500);
+/// How long its response, or a search, waits for the queue to be written.
+const FLUSH_WAIT: Duration = Duration::from_secs(2);
+/// How long names are waited for. Without them a record has IDs, and the names in its path.
+const VIEW_WAIT: Duration = Duration::from_secs(1);
+
+const INTERRUPTED: &str =
+    "the node stopped before the request ended: check whether the change took effect";
+
+/// A write of an intent, which returns the file.
+type Intent = JoinHandle<Option<PathBuf>>;
+
+#[derive(Default)]
+pub(crate) struct Recorder {
+    queue: Mutex<Queue>,
+    /// The queue is no longer empty.
+    filled: Notify,
+    /// Somebody waits for it to be written.
+    urgent: Notify,
+    /// By record ID.
+    intents: Mutex<HashMap<String, Vec<Intent>>>,
+    /// A wait has timed out, and the write that it was for has not ended: nobody else waits.
+    is_intent_stalled: AtomicBool,
+    is_flush_stalled: AtomicBool,
+    is_stopping: AtomicBool,
+    /// Records that no drive has taken.
+    pub(crate) n_unwritten: AtomicU64,
+}
+
+#[derive(Default)]
+struct Queue {
+    changes: Vec<Event>,
+    events: Vec<(Kind, Event)>,
+    bytes: usize,
+    dropped: Extent,
+    waiters: Vec<oneshot::Sender<()>>,
+}
+
+impl Recorder {
+    pub(crate) fn n_pending(&self) -> u64 {
+        let queue = self.queue.lock();
+        (queue.changes.len() + queue.events.len()) as u64 + self.n_unwritten.load(Relaxed)
+    }
+
+    /// Whether the queue was not written in time, and still has not been.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_flush_stalled.load(Relaxed)
+    }
+
+    /// Makes [`Writer::run`] return after its next round.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Relaxed);
+        self.urgent.notify_one();
+    }
+}
+
+impl AuditLog for Audit {
+    fn is_enabled(&self) -> bool {
+        self.0.is_enabled.load(Relaxed)
+    }
+
+    fn record(&self, kind: Kind, event: Event) {
+        if !self.is_enabled() {
+            return;
+        }
+        let recorder = &self.0.recorder;
+        let denial = event
+            .denial
+            .as_ref()
+            .map_or(0, |denial| denial.resource.len());
+        let texts = event.path.len() + event.user_agent.len() + event.detail.len() + denial;
+        let mut queue = recorder.queue.lock();
+        if queue.bytes >= QUEUE_BYTES_MAX {
+            return queue.dropped.add(Extent::one(event.time_ms));
+        }
+        queue.bytes += size_of::<Event>() + texts;
+        queue.events.push((kind, event));
+        if queue.events.len() == 1 {
+            recorder.filled.notify_one();
+        }
+    }
+
+    fn begin_change(&self, event: Event) -> BoxFuture<'_, ()> {
+        let (audit, id) = (self.clone(), id_of(&event));
+        let (done, is_done) = oneshot::channel::<()>();
+        let write = tokio::spawn(async move {
+            let path = audit.write_intent(event).await;
+            audit.0.recorder.is_intent_stalled.store(false, Relaxed);
+            drop(done);
+            path
+        });
+        let recorder = &self.0.recorder;
+        recorder.intents.lock().entry(id).or_default().push(write);
+        Box::pin(wait(is_done, INTENT_WAIT, &recorder.is_intent_stalled))
+    }
+
+    fn end_change(&self, event: Event) -> BoxFuture<'static, ()> {
+        let recorder = &self.0.recorder;
+        let mut queue = recorder.queue.lock();
+        if queue.changes.len() < CHANGES_MAX {
+            queue.changes.push(event);
+        } else {
+            recorder.intents.lock().remove(&id_of(&event));
+            queue.dropped.add(Extent::one(event.time_ms));
+        }
+        drop(queue);
+        self.flush()
+    }
+}
+
+/// Waits until the sender is dropped, unless an earlier wait has shown that the drive is stalled.
+async fn wait(is_done: oneshot::Receiver<()>, limit: Duration, is_stalled: &AtomicBool) {
+    if !is_stalled.load(Relaxed) && timeout(limit, is_done).await.is_err() {
+        tracing::warn!(
+            "the audit log's drive is slow: admin changes no longer wait for their records"
+        );
+        is_stalled.store(true, Relaxed);
+    }
+}
+
+impl Audit {
+    /// Has the queue written now. The future waits for that, for a bounded time.
+    pub(crate) fn flush(&self) -> BoxFuture<'static, ()> {
+        let (done, is_done) = oneshot::channel();
+        let recorder = &self.0.recorder;
+        {
+            let waiters = &mut recorder.queue.lock().waiters;
+            waiters.retain(|waiter| !waiter.is_closed());
+            waiters.push(done);
+        }
+        recorder.urgent.notify_one();
+        let audit = self.clone();
+        Box::pin(async move { wait(is_done, FLUSH_WAIT, &audit.0.recorder.is_flush_stalled).await })
+    }
+
+    pub(crate) async fn view(&self, limit: Duration) -> Option<ControlView> {
+        let view = self.0.gateway.metadata().control(Freshness::Confirmed);
+        timeout(limit, view).await.ok()?.ok()
+    }
+
+    async fn write_intent(&self, event: Event) -> Option<PathBuf> {
+        let view = self.view(INTENT_WAIT / 4).await;
+        let mut record =
+            Builder::new(self.0.node.0, view.as_ref(), &self.0.names).build(Kind::Admin, event);
+        record.reason = Some(INTERRUPTED.to_owned());
+        let mut line = Vec::new();
+        write_line(&mut line, &record);
+        let written = self.0.journal.write_intent(&record.id, line.into()).await;
+        let warn = |error: &std::io::Error| tracing::warn!(%error, "an admin change proceeds without a stored audit intent");
+        written.inspect_err(warn).ok()
+    }
+}
+
+fn write_line(out: &mut Vec<u8>, record: &AuditRecord) {
+    // A record is strings and finite numbers, and a vector takes any write.
+    let _ = serde_json::to_writer(&mut *out, record);
+    out.push(b'\n');
+}
+
+/// Records of one stream that are not in the journal yet.
+#[derive(Default)]
+struct Unwritten {
+    lines: Vec<u8>,
+    extent: Extent,
+    /// To be deleted once the lines are durable.
+    intents: Vec<Intent>,
+    /// No drive took them in this round.
+    has_failed: bool,
+}
+
+/// The one task that appends to the journal.
+pub(crate) struct Writer {
+    audit: Audit,
+    streams: [Unwritten; 3],
+}
+
+impl Writer {
+    /// Opens the journal, and records the admin changes that a crash interrupted.
+    pub(crate) async fn open(audit: Audit) -> Self {
+        let mut streams: [Unwritten; 3] = Default::default();
+        let changes = &mut streams[Stream::Changes as usize];
+        for change in audit
+            .0
+            .journal
+            .open(audit.0.node.0, audit.0.has_run_before, audit.now_ms())
+            .await
+        {
+            changes.lines.extend(change.line);
+            changes.extent.add(Extent::one(change.time_ms));
+            let files = change.intents.into_iter();
+            changes
+                .intents
+                .extend(files.map(|path| tokio::spawn(async { Some(path) })));
+        }
+        let mut writer = Self { audit, streams };
+        writer.round().await;
+        writer
+    }
+
+    /// Writes until [`Recorder::stop`].
+    pub(crate) async fn run(mut self) {
+        let audit = self.audit.clone();
+        let recorder = &audit.0.recorder;
+        loop {
+            tokio::select! {
+                () = recorder.urgent.notified() => {}
+                () = recorder.filled.notified() => drop(timeout(BATCH_TIME, recorder.urgent.notified()).await),
+                () = sleep(IDLE_TIME) => {}
+            }
+            let is_last = recorder.is_stopping.load(Relaxed);
+            self.round().await;
+            if is_last {
+                break;
+            }
+        }
+        for unwritten in self
+            .streams
+            .iter()
+            .filter(|stream| !stream.lines.is_empty())
+        {
+            let n_records = unwritten.extent.n_records;
+            tracing::error!(
+                n_records,
+                "audit records are dropped at shutdown: no drive takes them"
+            );
+            audit.0.journal.dropped(unwritten.extent);
+        }
+    }
+
+    async fn round(&mut self) {
+        let audit = self.audit.clone();
+        let shared = &audit.0;
+        let queue = std::mem::take(&mut *shared.recorder.queue.lock());
+        let mut dropped = queue.dropped;
+        let has_changes = !queue.changes.is_empty();
+        let view = match has_changes || !queue.events.is_empty() {
+            true => audit.view(VIEW_WAIT).await,
+            false => None,
+        };
+        if let Some(view) = view.as_ref().filter(|_| has_changes) {
+            audit.configure(view);
+        }
+        let mut builder = Builder::new(shared.node.0, view.as_ref(), &shared.names);
+        let changes = queue.changes.into_iter().map(|event| (Kind::Admin, event));
+        let mut events = changes.chain(queue.events).peekable();
+        while events.peek().is_some() {
+            for (kind, event) in events.by_ref().take(EVENTS_PER_TURN) {
+                let time = Extent::one(event.time_ms);
+                if !self.add(&builder.build(kind, event), time) {
+                    dropped.add(time);
+                }
+            }
+            self.write(WRITE_BYTES).await;
+            tokio::task::yield_now().await;
+        }
+        self.write(1).await;
+        if dropped.n_records > 0 {
+            shared.journal.dropped(dropped);
+        }
+        if !self.streams.iter().any(|stream| stream.has_failed) {
+            audit.set_error(Sink::Local, None);
+        }
+        self.streams
+            .iter_mut()
+            .for_each(|stream| stream.has_failed = false);
+        let n_unwritten = self
+            .streams
+            .iter()
+            .map(|stream| stream.extent.n_records)
+            .sum();
+        shared.recorder.n_unwritten.store(n_unwritten, Relaxed);
+        shared.recorder.is_flush_stalled.store(false, Relaxed);
+        drop(queue.waiters);
+    }
+
+    /// Returns whether there was room for the record.
+    fn add(&mut self, record: &AuditRecord, time: Extent) -> bool {
+        let is_change = record.event == AuditEvent::Admin;
+        let stream = match record.outcome {
+            AuditOutcome::Success | AuditOutcome::Unknown if is_change => Stream::Changes,
+            _ if record.principal.is_some() || record.recipient.is_some() => Stream::Requests,
+            _ => Stream::Anonymous,
+        };
+        let intents = is_change.then(|| self.audit.0.recorder.intents.lock().remove(&record.id));
+        let unwritten = &mut self.streams[stream as usize];
+        if unwritten.lines.len() >= UNWRITTEN_BYTES_MAX {
+            return false;
+        }
+        write_line(&mut unwritten.lines, record);
+        unwritten.extent.add(time);
+        unwritten
+            .intents
+            .extend(intents.flatten().unwrap_or_default());
+        true
+    }
+
+    /// Appends the records of each stream that has at least `bytes_min` of them.
+    async fn write(&mut self, bytes_min: usize) {
+        let (audit, now_ms) = (&self.audit, self.audit.now_ms());
+        let journal = &audit.0.journal;
+        for (stream, unwritten) in Stream::ALL.into_iter().zip(&mut self.streams) {
+            if unwritten.lines.len() < bytes_min || unwritten.has_failed {
+                continue;
+            }
+            let lines = Bytes::from(std::mem::take(&mut unwritten.lines));
+            if let Err(error) = journal
+                .append(stream, lines.clone(), unwritten.extent, now_ms)
+                .await
+            {
+                audit.set_error(Sink::Local, Some(error.to_string()));
+                (unwritten.lines, unwritten.has_failed) = (lines.into(), true);
+                continue;
+            }
+            let written = std::mem::take(unwritten);
+            metrics::counter!("lakeport_audit_records_total", "stream" => stream.name())
+                .increment(written.extent.n_records);
+            audit.0.appended.send_replace(());
+            if (stream == Stream::Changes || !written.intents.is_empty())
+                && journal.sync(stream).await
+            {
+                tokio::spawn(remove_intents(audit.clone(), written.intents));
+            }
+        }
+        journal.rotate(audit.limits(), now_ms);
+    }
+}
+
+async fn remove_intents(audit: Audit, intents: Vec<Intent>) {
+    // All writes first: a late one would create the file again.
+    for written in futures::future::join_all(intents).await {
+        if let Ok(Some(path)) = written {
+            audit.0.journal.remove_intent(path).await;
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Which records a search wants.
+
+use crate::times;
+use lakeport_admin_api::{AUDIT_PAGE_MAX, AuditEvent, AuditOutcome, AuditQuery, AuditRecord};
+use lakeport_types::parse_duration;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+const PAGE_DEFAULT: u32 = 100;
+
+/// From `since_ms` up to, and without, `until_ms`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Period {
+    /// Start, in milliseconds since the epoch.
+    pub(crate) since_ms: u64,
+    pub(crate) until_ms: u64,
+}
+
+impl Period {
+    /// Its start and end as RFC 3339.
+    pub fn texts(&self) -> (String, String) {
+        (times::print(self.since_ms), times::print(self.until_ms))
+    }
+
+    pub(super) fn overlaps(&self, from_ms: u64, to_ms: u64) -> bool {
+        from_ms < self.until_ms && to_ms >= self.since_ms
+    }
+}
+
+/// A validated query.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Filter {
+    /// When.
+    pub period: Period,
+    /// Only records of shares with these IDs; `None` for no such limit.
+    pub share_ids: Option<BTreeSet<String>>,
+    /// Only records that name a share.
+    pub needs_share: bool,
+    /// Without its times and paging.
+    query: AuditQuery,
+}
+
+/// A part of the records that match, newest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Page {
+    pub(super) limit: usize,
+    /// Only records with a lower ID. IDs begin with the time.
+    pub(super) before: Option<String>,
+}
+
+impl Page {
+    /// # Errors
+    /// A message for the user.
+    pub fn new(limit: Option<u32>, token: Option<String>) -> Result<Self, String> {
+        let limit = limit.unwrap_or(PAGE_DEFAULT);
+        if !(1..=AUDIT_PAGE_MAX).contains(&limit) {
+            return Err(format!("limit must be between 1 and {AUDIT_PAGE_MAX}"));
+        }
+        if token
+            .as_deref()
+            .is_some_and(|token| time_of_id(token).is_none())
+        {
+            return Err("pageToken is not the nextPageToken of a response".to_owned());
+        }
+        Ok(Self {
+            limit: limit as usize,
+            before: token,
+        })
+    }
+}
+
+/// The time in a record's ID: 12 hexadecimal digits, followed by 16 of the request ID.
+pub(super) fn time_of_id(id: &str) -> Option<u64> {
+    let is_id = id.len() == 28 && id.bytes().all(|b| b.is_ascii_hexdigit());
+    is_id.then(|| u64::from_str_radix(&id[..12], 16).ok())?
+}
+
+impl Filter {
+    /// Validates a query. Its paging is ignored.
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn new(mut query: AuditQuery, now_ms: u64) -> Result<Self, String> {
+        let moment = |name: &str, text: Option<String>| {
+            text.map(|text| parse_time(name, &text, now_ms)).transpose()
+        };
+        let period = Period {
+            since_ms: moment("since", query.since.take())?.unwrap_or(0),
+            // Another node's clock may be a little ahead.
+            until_ms: moment("until", query.until.take())?.unwrap_or(now_ms + 60_000),
+        };
+        if period.since_ms >= period.until_ms {
+            let (since, until) = period.texts();
+            return Err(format!(
+                "since ({since}) must be earlier than until ({until})"
+            ));
+        }
+        if let Some(event) = query
+            .events
+            .iter()
+            .find(|e| matches!(e, AuditEvent::Other(_)))
+        {
+            return Err(format!(
+                "unknown event '{event}': use admin, login, query, metadata, read or access"
+            ));
+        }
+        if let Some(AuditOutcome::Other(outcome)) = &query.outcome {
+            return Err(format!(
+                "unknown outcome '{outcome}': use success, denied, throttled, failed, aborted or unknown"
+            ));
+        }
+        if let Some(address) = &mut query.address {
+            let parsed = address
+                .parse::<IpAddr>()
+                .map_err(|_| format!("'{address}' is not an IP address"))?;
+            *address = parsed.to_canonical().to_string();
+        }
+        (query.limit, query.page_token) = (None, None);
+        Ok(Self {
+            period,
+            share_ids: None,
+            needs_share: false,
+            query,
+        })
+    }
+
+    /// Whether admin changes can match, and whether other records can.
+    pub(super) fn wants(&self) -> (bool, bool) {
+        let events = &self.query.events;
+        let wants = |is_admin| {
+            events.is_empty() || events.iter().any(|e| (*e == AuditEvent::Admin) == is_admin)
+        };
+        (wants(true), wants(false))
+    }
+
+    /// Whether a record of the period matches.
+    pub(super) fn matches(&self, record: &AuditRecord) -> bool {
+        let (query, r) = (&self.query, record);
+        let any = |wanted: &Option<String>, fields: &[&Option<String>]| {
+            let Some(wanted) = wanted else { return true };
+            fields
+                .iter()
+                .any(|field| field.as_deref().is_some_and(|field| same(wanted, field)))
+        };
+        let is_visible =
+            |ids: &BTreeSet<String>| r.share_id.as_ref().is_some_and(|id| ids.contains(id));
+        let is_request =
+            |id: &String| same(id, &r.request_id) || any(&query.request_id, &[&r.query_id]);
+        (query.events.is_empty() || query.events.contains(&r.event))
+            && query
+                .outcome
+                .as_ref()
+                .is_none_or(|outcome| *outcome == r.outcome)
+            && (!self.needs_share || r.share_id.is_some())
+            && self.share_ids.as_ref().is_none_or(is_visible)
+            && any(&query.share, &[&r.share])
+            && any(
+                &query.recipient,
+                &[&r.recipient, &r.recipient_id, &r.token_id],
+            )
+            && any(&query.principal, &[&r.principal, &r.access_key])
+            && any(&query.action, &[&r.action])
+            && any(&query.address, &[&r.address])
+            && query.request_id.as_ref().is_none_or(is_request)
+            && query
+                .table
+                .as_deref()
+                .is_none_or(|wanted| is_table(wanted, r))
+    }
+}
+
+fn is_table(wanted: &str, record: &AuditRecord) -> bool {
+    let (Some(schema), Some(table)) = (&record.schema, &record.table) else {
+        return false;
+    };
+    let mut separators = wanted.match_indices(['.', '/']);
+    same(wanted, table)
+        || separators.any(|(at, _)| same(&wanted[..at], schema) && same(&wanted[at + 1..], table))
+}
+
+fn same(a: &str, b: &str) -> bool {
+    match a.is_ascii() && b.is_ascii() {
+        true => a.eq_ignore_ascii_case(b),
+        false => a.to_lowercase() == b.to_lowercase(),
+    }
+}
+
+fn parse_time(name: &str, text: &str, now_ms: u64) -> Result<u64, String> {
+    let date = || times::parse(&format!("{text}T00:00:00Z"));
+    let ago = || Some(now_ms.saturating_sub(times::millis(parse_duration(text).ok()?)));
+    times::parse(text).or_else(date).or_else(ago).ok_or_else(|| {
+        format!("{name}: '{text}' is not a time: write 2026-01-31T09:00:00Z, 2026-01-31, or a duration before now such as 7d")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_795_132_800_000;
+
+    #[test]
+    fn times_are_absolute_or_relative() {
+        assert_eq!(parse_time("since", "2026-11-20", 0), Ok(NOW));
+        assert_eq!(parse_time("since", "2026-11-20T01:00:00+01:00", 0), Ok(NOW));
+        assert_eq!(parse_time("since", "1h", NOW), Ok(NOW - 3_600_000));
+        assert!(parse_time("since", "last week", NOW).is_err());
+    }
+
+    #[test]
+    fn tables_match_with_or_without_their_schema() {
+        let record = AuditRecord {
+            schema: Some("Sales".to_owned()),
+            table: Some("a.b".to_owned()),
+            ..AuditRecord::default()
+        };
+        for wanted in ["A.B", "sales.a.b", "sales/a.b"] {
+            assert!(is_table(wanted, &record), "{wanted}");
+        }
+        for other in ["b", "sales", "hr.a.b", ""] {
+            assert!(!is_table(other, &record), "{other}");
+        }
+    }
+}

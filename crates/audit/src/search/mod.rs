@@ -1,0 +1,249 @@
+//! Searches over all nodes. Each node filters and adds up its own records; the node that was asked merges the results.
+
+mod filter;
+mod local;
+mod summary;
+
+pub use filter::{Filter, Page, Period};
+
+use crate::audit::Audit;
+use crate::config::{Config, validate_webhook};
+use crate::times;
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+use lakeport_admin_api::{ActivityRow, AuditPage, AuditStatus, AuditWarning, AuditWarningKind};
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_proto::control::NodeState;
+use lakeport_rpc::{Caller, Error, Frame, Lane, Refusal, Service};
+use lakeport_types::NodeId;
+use local::{Request, Response, SEARCH_TIME_MAX};
+use std::time::Duration;
+use summary::{ROWS_MAX, Summary};
+
+const METHOD: &str = "search";
+/// A search, after a flush, and one read from a hung drive.
+const CALL_TIME_MAX: Duration = SEARCH_TIME_MAX.saturating_add(Duration::from_secs(8));
+/// A node that is known to be down, or that only reports its status, is waited for less.
+const SHORT_CALL_TIME_MAX: Duration = Duration::from_secs(5);
+/// Nodes that are asked at once. Their responses are held in memory.
+const NODES_AT_ONCE: usize = 32;
+/// Largest response of a node, uncompressed.
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+
+/// The rows of a summary, and why they may be incomplete.
+pub type Summarized = (Vec<ActivityRow>, Vec<AuditWarning>);
+
+impl Audit {
+    /// One page of the records that match, newest first.
+    pub fn search<'a>(
+        &'a self,
+        view: &ControlView,
+        filter: Filter,
+        page: Page,
+    ) -> BoxFuture<'a, Result<AuditPage, ReadError>> {
+        let limit = page.limit;
+        let responses = self.ask_all(view, Request::Records(filter, page));
+        Box::pin(async move {
+            let (mut responses, mut found) = (responses?, AuditPage::default());
+            let mut has_more = false;
+            while let Some(response) = responses.next().await {
+                found.warnings.extend(response.warnings);
+                found.records.extend(response.records);
+                found.records.sort_unstable_by(|a, b| b.id.cmp(&a.id));
+                has_more |= found.records.len() > limit;
+                found.records.truncate(limit);
+            }
+            found.next_page_token = found
+                .records
+                .last()
+                .filter(|_| has_more)
+                .map(|last| last.id.clone());
+            Ok(found)
+        })
+    }
+
+    /// The records that match, added up by table, recipient and interval.
+    pub fn summarize<'a>(
+        &'a self,
+        view: &ControlView,
+        filter: Filter,
+        interval: Option<Duration>,
+    ) -> BoxFuture<'a, Result<Summarized, ReadError>> {
+        let interval_ms = interval.map(times::millis);
+        let responses = self.ask_all(
+            view,
+            Request::Summary {
+                filter,
+                interval_ms,
+            },
+        );
+        Box::pin(async move {
+            let (mut responses, mut summary, mut warnings) =
+                (responses?, Summary::default(), Vec::new());
+            while let Some(response) = responses.next().await {
+                warnings.extend(response.warnings);
+                summary.is_truncated |= response.is_truncated;
+                for (key, sums) in response.rows {
+                    summary.merge(key, sums);
+                }
+            }
+            if summary.is_truncated {
+                warnings.push(AuditWarning {
+                    node: None,
+                    kind: AuditWarningKind::Truncated,
+                    message: format!(
+                        "the summary has more than {ROWS_MAX} rows, so rows are missing and sums may be too low: add a \
+                         filter, or use a longer interval"
+                    ),
+                });
+            }
+            Ok((summary.into_rows(), warnings))
+        })
+    }
+
+    /// The configuration, and the state of every node's journal and sinks.
+    pub fn status<'a>(
+        &'a self,
+        view: &ControlView,
+    ) -> BoxFuture<'a, Result<AuditStatus, ReadError>> {
+        let config = Config::read(view, self.0.gateway.sealer());
+        let responses = self.ask_all(view, Request::Status);
+        Box::pin(async move {
+            let (config, mut responses) = (config?, responses?);
+            let origin = config.webhook.map(|webhook| validate_webhook(&webhook?));
+            let mut status = AuditStatus {
+                enabled: config.is_enabled,
+                retention_seconds: config.retention.as_secs(),
+                max_bytes: config.max_bytes,
+                file: config.file,
+                webhook: origin.map(|origin| origin.unwrap_or_else(|why| format!("({why})"))),
+                table: config.table.map(|table| table.to_string()),
+                ..AuditStatus::default()
+            };
+            while let Some(response) = responses.next().await {
+                status.nodes.extend(response.status);
+                status.warnings.extend(response.warnings);
+            }
+            Ok(status)
+        })
+    }
+
+    /// A response for each node, in their order. One that can't be asked has only a warning.
+    fn ask_all<'a>(
+        &'a self,
+        view: &ControlView,
+        request: Request,
+    ) -> Result<BoxStream<'a, Response>, ReadError> {
+        let nodes: Vec<(NodeId, NodeState)> = match view.map()? {
+            Some(map) => map
+                .nodes
+                .values()
+                .map(|node| (node.id, node.state))
+                .collect(),
+            None => vec![(self.0.node, NodeState::NodeUp)],
+        };
+        let ask = move |(node, state): (NodeId, NodeState)| {
+            let request = request.clone();
+            async move {
+                self.ask(node, state, request)
+                    .await
+                    .unwrap_or_else(|why| Response {
+                        warnings: vec![AuditWarning {
+                            node: Some(node.0),
+                            kind: AuditWarningKind::Unreachable,
+                            message: format!(
+                                "node {node} could not be asked, so its records are missing: {why}"
+                            ),
+                        }],
+                        ..Response::default()
+                    })
+            }
+        };
+        Ok(stream::iter(nodes).map(ask).buffered(NODES_AT_ONCE).boxed())
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        state: NodeState,
+        request: Request,
+    ) -> Result<Response, String> {
+        if node == self.0.node {
+            return Ok(self.respond(request).await);
+        }
+        if state == NodeState::NodeRemoved {
+            return Err("it was removed from the cluster; only sinks have its records".to_owned());
+        }
+        let peers = self
+            .0
+            .peers
+            .as_ref()
+            .ok_or("this node is not in a cluster")?;
+        let limit = match state == NodeState::NodeDown || matches!(request, Request::Status) {
+            true => SHORT_CALL_TIME_MAX,
+            false => CALL_TIME_MAX,
+        };
+        let frame = Frame::of(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
+        let response = peers
+            .call(
+                node,
+                Lane::Calls,
+                (AuditService::NAME, METHOD),
+                frame,
+                limit,
+            )
+            .await;
+        let response = response.map_err(|error| match error {
+            Error::Refused { .. } => format!("it may run an earlier release ({error})"),
+            _ => error.to_string(),
+        })?;
+        let decode = move || {
+            let plain = zstd::Decoder::new(&response.head[..])?;
+            let plain = std::io::BufReader::new(std::io::Read::take(plain, RESPONSE_BYTES_MAX));
+            Ok::<Response, std::io::Error>(serde_json::from_reader(plain)?)
+        };
+        let decoded = tokio::task::spawn_blocking(decode)
+            .await
+            .map_err(|error| error.to_string())?;
+        decoded.map_err(|error| error.to_string())
+    }
+}
+
+/// Answers the searches of other nodes.
+pub struct AuditService(pub Audit);
+
+impl AuditService {
+    /// Its name among the services of a node.
+    pub const NAME: &'static str = "audit";
+}
+
+#[async_trait]
+impl Service for AuditService {
+    async fn call(
+        &self,
+        caller: Caller,
+        method: &str,
+        request: Frame,
+        _: Duration,
+    ) -> Result<Frame, Refusal> {
+        if caller == Caller::Joining {
+            return Err(Refusal::NotAllowed("only cluster members may call this"));
+        }
+        if method != METHOD {
+            return Err(Refusal::NotUnderstood(format!("no method {method}")));
+        }
+        let failed = |why: String| Refusal::NotUnderstood(why);
+        let request =
+            serde_json::from_slice(&request.head).map_err(|error| failed(error.to_string()))?;
+        let response = self.0.respond(request).await;
+        // Compressed, so that the largest summary fits a frame; and not on the threads that Raft needs.
+        let encode = move || zstd::bulk::compress(&serde_json::to_vec(&response)?, 1);
+        let encoded = tokio::task::spawn_blocking(encode)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
+        Ok(Frame::of(
+            encoded.map_err(|error| failed(error.to_string()))?,
+        ))
+    }
+}

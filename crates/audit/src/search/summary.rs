@@ -1,0 +1,227 @@
+//! Adds up records by table, recipient and interval. Sums of several nodes can be added again.
+
+use lakeport_admin_api::{ActivityRow, AuditEvent, AuditOutcome, AuditRecord, Latency};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::times;
+
+/// Rows of a summary: about 20 MB.
+pub(super) const ROWS_MAX: usize = 20_000;
+const ADDRESSES_MAX: usize = 8;
+/// Buckets of latency for each doubling: one is 19 % wide.
+const BUCKETS_PER_DOUBLING: f64 = 4.0;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Key {
+    start_ms: Option<u64>,
+    share: String,
+    schema: Option<String>,
+    table: Option<String>,
+    recipient: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Sums {
+    queries: Histogram,
+    reads: Histogram,
+    metadata_requests: u64,
+    denied: u64,
+    throttled: u64,
+    failed: u64,
+    bytes: u64,
+    versions: Option<(u64, u64)>,
+    times_ms: Option<(u64, u64)>,
+    addresses: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Histogram {
+    counts: BTreeMap<u8, u64>,
+    sum_ms: f64,
+    max_ms: f64,
+}
+
+#[derive(Default)]
+pub(super) struct Summary {
+    pub(super) rows: BTreeMap<Key, Sums>,
+    /// Whether rows were left out.
+    pub(super) is_truncated: bool,
+}
+
+impl Summary {
+    pub(super) fn add(&mut self, record: AuditRecord, time_ms: u64, interval_ms: Option<u64>) {
+        let is_success = record.outcome == AuditOutcome::Success;
+        let Some(share) = record
+            .share
+            .filter(|_| record.table.is_some() || !is_success)
+        else {
+            return;
+        };
+        // Strangers could fill the summary with invented names.
+        let is_known = record.recipient.is_some();
+        let key = Key {
+            start_ms: interval_ms.map(|interval| time_ms - time_ms % interval.max(1)),
+            share,
+            schema: record.schema.filter(|_| is_known),
+            table: record.table.filter(|_| is_known),
+            recipient: record.recipient,
+        };
+        let Some(sums) = self.row(key) else { return };
+        let is_answered = record.http_status.is_some_and(|status| status < 400);
+        match (&record.outcome, &record.event) {
+            (AuditOutcome::Denied, _) => sums.denied += 1,
+            (AuditOutcome::Throttled, _) => sums.throttled += 1,
+            _ if !is_answered => sums.failed += 1,
+            (_, AuditEvent::Query) => sums.queries.add(record.latency_ms),
+            (_, AuditEvent::Read) => {
+                sums.reads.add(record.latency_ms);
+                sums.bytes += record.bytes;
+            }
+            _ => sums.metadata_requests += 1,
+        }
+        let version = record
+            .version
+            .filter(|_| is_answered && record.event != AuditEvent::Metadata);
+        widen(
+            &mut sums.versions,
+            version.map(|version| (version, version)),
+        );
+        widen(&mut sums.times_ms, Some((time_ms, time_ms)));
+        sums.add_addresses(record.address);
+    }
+
+    pub(super) fn merge(&mut self, key: Key, other: Sums) {
+        let Some(sums) = self.row(key) else { return };
+        sums.queries.merge(other.queries);
+        sums.reads.merge(other.reads);
+        sums.metadata_requests += other.metadata_requests;
+        sums.denied += other.denied;
+        sums.throttled += other.throttled;
+        sums.failed += other.failed;
+        sums.bytes += other.bytes;
+        widen(&mut sums.versions, other.versions);
+        widen(&mut sums.times_ms, other.times_ms);
+        sums.add_addresses(other.addresses);
+    }
+
+    fn row(&mut self, key: Key) -> Option<&mut Sums> {
+        if self.rows.len() >= ROWS_MAX && !self.rows.contains_key(&key) {
+            self.is_truncated = true;
+            return None;
+        }
+        Some(self.rows.entry(key).or_default())
+    }
+
+    pub(super) fn into_rows(self) -> Vec<ActivityRow> {
+        let row = |(key, sums): (Key, Sums)| {
+            let (first_ms, last_ms) = sums.times_ms.unwrap_or_default();
+            ActivityRow {
+                start: key.start_ms.map(times::print),
+                share: key.share,
+                schema: key.schema,
+                table: key.table,
+                recipient: key.recipient,
+                description: None,
+                queries: sums.queries.count(),
+                reads: sums.reads.count(),
+                metadata_requests: sums.metadata_requests,
+                denied: sums.denied,
+                throttled: sums.throttled,
+                failed: sums.failed,
+                bytes: sums.bytes,
+                min_version: sums.versions.map(|(min, _)| min),
+                max_version: sums.versions.map(|(_, max)| max),
+                first_at: times::print(first_ms),
+                last_at: times::print(last_ms),
+                addresses: sums.addresses.into_iter().collect(),
+                query_latency: sums.queries.latency(),
+                read_latency: sums.reads.latency(),
+            }
+        };
+        self.rows.into_iter().map(row).collect()
+    }
+}
+
+impl Sums {
+    fn add_addresses(&mut self, addresses: impl IntoIterator<Item = String>) {
+        for address in addresses {
+            if self.addresses.len() < ADDRESSES_MAX {
+                self.addresses.insert(address);
+            }
+        }
+    }
+}
+
+fn widen(range: &mut Option<(u64, u64)>, other: Option<(u64, u64)>) {
+    let both = range.zip(other).map(|(a, b)| (a.0.min(b.0), a.1.max(b.1)));
+    *range = both.or(*range).or(other);
+}
+
+impl Histogram {
+    fn add(&mut self, ms: f64) {
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "saturates, at far more than a year"
+        )]
+        let bucket = ((ms * 1_000.0).max(1.0).log2() * BUCKETS_PER_DOUBLING).ceil() as u8;
+        *self.counts.entry(bucket).or_default() += 1;
+        self.sum_ms += ms;
+        self.max_ms = self.max_ms.max(ms);
+    }
+
+    fn merge(&mut self, other: Self) {
+        for (bucket, count) in other.counts {
+            *self.counts.entry(bucket).or_default() += count;
+        }
+        self.sum_ms += other.sum_ms;
+        self.max_ms = self.max_ms.max(other.max_ms);
+    }
+
+    fn count(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    fn latency(&self) -> Latency {
+        let count = self.count();
+        let percentile = |percent: u64| {
+            let mut seen = 0;
+            let reached = self.counts.iter().find(|(_, n)| {
+                seen += **n;
+                seen * 100 >= count * percent
+            });
+            let upper_us = reached.map_or(0.0, |(bucket, _)| {
+                (f64::from(*bucket) / BUCKETS_PER_DOUBLING).exp2()
+            });
+            (upper_us.round() / 1_000.0).min(self.max_ms)
+        };
+        Latency {
+            mean_ms: (self.sum_ms * 1_000.0 / count.max(1) as f64).round() / 1_000.0,
+            p50_ms: percentile(50),
+            p99_ms: percentile(99),
+            max_ms: self.max_ms,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_close_after_merging() {
+        let (mut odd, mut even) = (Histogram::default(), Histogram::default());
+        for ms in 1..=1_000 {
+            (if ms % 2 == 0 { &mut even } else { &mut odd }).add(f64::from(ms));
+        }
+        odd.merge(even);
+        let latency = odd.latency();
+        assert_eq!(
+            (odd.count(), latency.mean_ms, latency.max_ms),
+            (1_000, 500.5, 1_000.0)
+        );
+        assert!((500.0..=595.0).contains(&latency.p50_ms), "{latency:?}");
+        assert!((990.0..=1_000.0).contains(&latency.p99_ms), "{latency:?}");
+        assert_eq!(Histogram::default().latency(), Latency::default());
+    }
+}

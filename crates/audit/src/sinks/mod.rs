@@ -1,0 +1,78 @@
+//! Sinks: each has a task that follows the journal with a cursor, and retries until its destination takes the records.
+
+mod file;
+mod table;
+mod webhook;
+
+pub use table::TableAccess;
+
+use crate::audit::Audit;
+use crate::config::Config;
+use crate::journal::Sink;
+use async_trait::async_trait;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// The pause after a failure doubles from the first to the second.
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// When a sink is called again.
+enum Next {
+    /// More records are ready.
+    Now,
+    /// When there are new ones.
+    OnRecords,
+    After(Duration),
+}
+
+#[async_trait]
+trait Deliver: Send + 'static {
+    const SINK: Sink;
+
+    /// Delivers one batch, and advances the cursor. The error is shown to operators, so it holds no secret.
+    async fn deliver(&mut self, audit: &Audit, config: &Config) -> Result<Next, String>;
+}
+
+pub(crate) fn spawn(tasks: &mut JoinSet<()>, audit: &Audit, tables: TableAccess) {
+    tasks.spawn(follow(audit.clone(), file::FileSink::default()));
+    tasks.spawn(follow(audit.clone(), webhook::WebhookSink::default()));
+    tasks.spawn(follow(audit.clone(), table::TableSink::new(tables)));
+}
+
+async fn follow<D: Deliver>(audit: Audit, mut sink: D) {
+    let (mut configs, mut appended) = (audit.0.config.subscribe(), audit.0.appended.subscribe());
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        let config = configs.borrow_and_update().clone();
+        appended.mark_unchanged();
+        let Some(config) = config.filter(|_| audit.sinks().contains(&D::SINK)) else {
+            audit.set_error(D::SINK, None);
+            let _ = configs.changed().await;
+            continue;
+        };
+        let delivered = sink.deliver(&audit, &config).await;
+        audit.set_error(D::SINK, delivered.as_ref().err().cloned());
+        let pause = std::mem::replace(&mut backoff, BACKOFF_MIN);
+        let next = delivered.unwrap_or_else(|_| {
+            backoff = (pause * 2).min(BACKOFF_MAX);
+            Next::After(pause)
+        });
+        let wait = async {
+            match next {
+                Next::Now => tokio::task::yield_now().await,
+                Next::OnRecords => {
+                    let _ = appended.changed().await;
+                    // Each batch reads the end of a segment again.
+                    sleep(BACKOFF_MIN).await;
+                }
+                Next::After(pause) => sleep(pause).await,
+            }
+        };
+        tokio::select! {
+            () = wait => {}
+            _ = configs.changed() => backoff = BACKOFF_MIN,
+        }
+    }
+}

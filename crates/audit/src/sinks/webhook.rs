@@ -1,0 +1,122 @@
+//! Posts records to a URL as JSON lines, at least once.
+
+use super::{Deliver, Next};
+use crate::audit::Audit;
+use crate::config::{Config, authorization};
+use crate::journal::Sink;
+use async_trait::async_trait;
+use http::StatusCode;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use lakeport_gateway::may_connect_to;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Certificate, Client};
+use std::error::Error;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+/// Below the 1 MiB that nginx accepts by default. It is halved whenever the receiver responds 413.
+const BATCH_BYTES: usize = 512 << 10;
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(super) struct WebhookSink {
+    client: Option<Client>,
+    /// The URL that `n_halvings` is about.
+    url: String,
+    n_halvings: u32,
+}
+
+#[async_trait]
+impl Deliver for WebhookSink {
+    const SINK: Sink = Sink::Webhook;
+
+    async fn deliver(&mut self, audit: &Audit, config: &Config) -> Result<Next, String> {
+        let (Some(webhook), journal) = (config.webhook.clone().transpose()?, &audit.0.journal)
+        else {
+            return Ok(Next::OnRecords);
+        };
+        if self.url != webhook.url {
+            (self.url, self.n_halvings) = (webhook.url.clone(), 0);
+        }
+        let bytes_max = BATCH_BYTES >> self.n_halvings;
+        let batch = journal
+            .read_after(journal.cursor(Sink::Webhook), bytes_max)
+            .await;
+        let batch = batch.map_err(|error| error.to_string())?;
+        if !batch.lines.is_empty() {
+            let client = match &self.client {
+                Some(client) => client.clone(),
+                None => self
+                    .client
+                    .insert(client(audit.0.ca_file.as_deref())?)
+                    .clone(),
+            };
+            let mut request = client
+                .post(&webhook.url)
+                .header(CONTENT_TYPE, "application/x-ndjson");
+            if let Some(value) = authorization(&webhook)? {
+                request = request.header(AUTHORIZATION, value);
+            }
+            let response = request.body(batch.lines).send().await;
+            let status = response
+                .map_err(|error| causes(&error.without_url()))?
+                .status();
+            if status == StatusCode::PAYLOAD_TOO_LARGE && bytes_max > 1 {
+                self.n_halvings += 1;
+                return Ok(Next::Now);
+            }
+            if !status.is_success() {
+                return Err(format!("the webhook responded {status}"));
+            }
+        }
+        journal.advance(Sink::Webhook, batch.next, batch.n_lost);
+        Ok(if batch.is_full {
+            Next::Now
+        } else {
+            Next::OnRecords
+        })
+    }
+}
+
+/// It follows no redirect and uses no proxy, so the token goes only where the operator said.
+fn client(ca_file: Option<&Path>) -> Result<Client, String> {
+    let mut builder = Client::builder()
+        .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))
+        .redirect(reqwest::redirect::Policy::none())
+        .no_proxy()
+        .timeout(REQUEST_TIME_MAX)
+        .dns_resolver(AllowedAddresses);
+    if let Some(path) = ca_file {
+        let failed = |why: &dyn Error| format!("{}: {}", path.display(), causes(why));
+        let pem = std::fs::read(path).map_err(|error| failed(&error))?;
+        builder = builder
+            .tls_certs_merge(Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?);
+    }
+    builder.build().map_err(|error| causes(&error))
+}
+
+fn causes(error: &dyn Error) -> String {
+    match error.source() {
+        Some(source) => format!("{error}: {}", causes(source)),
+        None => error.to_string(),
+    }
+}
+
+struct AllowedAddresses;
+
+impl Resolve for AllowedAddresses {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
+            let allowed: Vec<SocketAddr> = found.filter(|at| may_connect_to(at.ip())).collect();
+            if allowed.is_empty() {
+                return Err(
+                    "the host name has only link-local, multicast or cloud metadata addresses"
+                        .into(),
+                );
+            }
+            Ok(Box::new(allowed.into_iter()) as Addrs)
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! `lakeport share activity`: who accessed shares.
+
+use super::text::{millis, plain, print_records, print_warnings};
+use crate::admin::human_bytes;
+use crate::local_time::local;
+use crate::target::{parse_alias, parse_share};
+use crate::{ClientError, Context};
+use lakeport_admin_api::{self as api, ActivityQuery, ActivityRow, AuditPage};
+
+const HEADINGS: [&str; 12] = [
+    "FROM",
+    "SHARE",
+    "TABLE",
+    "RECIPIENT",
+    "QUERIES",
+    "READS",
+    "BYTES",
+    "REFUSED",
+    "VERSIONS",
+    "READ P99",
+    "LAST",
+    "ADDRESSES",
+];
+
+/// Show who queried and downloaded shared tables, over all nodes
+#[derive(clap::Args)]
+#[command(
+    override_usage = "lakeport share activity ALIAS[/SHARE] [OPTIONS]",
+    before_help = "Examples:
+  lakeport share activity here
+  lakeport share activity here/analytics-share --table HR.employees --since 7d
+  lakeport share activity here --recipient acme --since 2026-01-01 --until 2026-02-01 --interval 1d
+  lakeport share activity here/analytics-share --records --limit 0 --json",
+    after_help = "TIME is a duration before now (12h, 7d), a date in UTC (2026-01-31), or RFC 3339 (2026-01-31T09:00:00+01:00).
+A warning says when a node could not be asked, or when records of the period were dropped or have expired."
+)]
+pub(crate) struct Args {
+    /// Alias of the store, or ALIAS/SHARE
+    #[arg(required = true, num_args = 1..=2, value_name = "ALIAS[/SHARE]")]
+    target: Vec<String>,
+    /// Only this share; it may have been removed since
+    #[arg(long)]
+    share: Option<String>,
+    /// Only this table: TABLE or SCHEMA.TABLE
+    #[arg(long)]
+    table: Option<String>,
+    /// Only this recipient: its name, or a token ID
+    #[arg(long)]
+    recipient: Option<String>,
+    /// Start of the period
+    #[arg(long, value_name = "TIME", default_value = "7d")]
+    since: String,
+    /// End of the period (default: now)
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Split the summary into periods of this length, such as 1h or 1d
+    #[arg(long, value_name = "DURATION", conflicts_with = "records")]
+    interval: Option<String>,
+    /// Print each request, newest first, instead of the summary
+    #[arg(long, visible_alias = "raw")]
+    records: bool,
+    /// Most records to print; 0 prints all (default: 100)
+    #[arg(long, requires = "records")]
+    limit: Option<u64>,
+}
+
+pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError> {
+    let (alias, share) = match &args.target[..] {
+        [alias] if !alias.trim_end_matches('/').contains('/') => (parse_alias(alias)?, args.share),
+        _ if args.share.is_some() => {
+            return Err(ClientError::usage(
+                "the share is named twice",
+                "write ALIAS/SHARE, or ALIAS --share SHARE",
+            ));
+        }
+        words => {
+            let (name, _) = parse_share(words, 0, "ALIAS or ALIAS/SHARE")?;
+            (name.alias, Some(name.share))
+        }
+    };
+    let api = context.api(&alias)?;
+    let query = ActivityQuery {
+        share,
+        table: args.table,
+        recipient: args.recipient,
+        since: Some(args.since),
+        until: args.until,
+        interval: args.interval,
+        records: args.records,
+        ..ActivityQuery::default()
+    };
+    if args.records {
+        let fetch = async |limit, page_token| {
+            let query = ActivityQuery {
+                limit: Some(limit),
+                page_token,
+                ..query.clone()
+            };
+            let found = api.call(&api::GET_SHARE_ACTIVITY, [], &query).await?;
+            Ok(AuditPage {
+                records: found.records,
+                next_page_token: found.next_page_token,
+                warnings: found.warnings,
+            })
+        };
+        return print_records(context, args.limit.unwrap_or(100), fetch).await;
+    }
+    let found = api.call(&api::GET_SHARE_ACTIVITY, [], &query).await?;
+    if !context.out.json {
+        context
+            .out
+            .note(&format!("activity since {}", local(&found.since)));
+    }
+    let headings = &HEADINGS[usize::from(query.interval.is_none())..];
+    context
+        .out
+        .list("ShareActivity", &found.summary, headings, cells)?;
+    print_warnings(context, &found.warnings)
+}
+
+fn cells(row: &ActivityRow) -> Vec<String> {
+    let table = row.schema.as_ref().zip(row.table.as_ref());
+    let recipient = match (&row.recipient, &row.description) {
+        (Some(recipient), Some(description)) => format!("{recipient} ({description})"),
+        (Some(recipient), None) => recipient.clone(),
+        (None, _) => "(no valid credentials)".to_owned(),
+    };
+    let versions = match row.min_version.zip(row.max_version) {
+        Some((min, max)) if min < max => format!("{min}-{max}"),
+        versions => versions
+            .map(|(version, _)| version.to_string())
+            .unwrap_or_default(),
+    };
+    let cells = [
+        row.share.clone(),
+        table.map_or_else(
+            || "-".to_owned(),
+            |(schema, table)| format!("{schema}.{table}"),
+        ),
+        recipient,
+        row.queries.to_string(),
+        row.reads.to_string(),
+        human_bytes(row.bytes),
+        (row.denied + row.throttled + row.failed).to_string(),
+        versions,
+        if row.reads > 0 {
+            millis(row.read_latency.p99_ms)
+        } else {
+            String::new()
+        },
+        local(&row.last_at),
+        row.addresses.join(","),
+    ];
+    let start = row.start.as_deref().map(local);
+    start
+        .into_iter()
+        .chain(cells.iter().map(|cell| plain(cell)))
+        .collect()
+}

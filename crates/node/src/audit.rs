@@ -1,0 +1,37 @@
+//! Connects the audit log to a node's drives and peers.
+
+use crate::cluster::Links;
+use crate::setup::{Setup, Store};
+use lakeport_audit::{Audit, AuditService, Deps};
+use lakeport_gateway::Gateway;
+use std::sync::Arc;
+
+/// The node's audit log, which other nodes can search from now on.
+pub(crate) fn audit(
+    setup: &Setup<'_>,
+    store: &Store,
+    gateway: &Arc<Gateway>,
+    links: Option<&Links>,
+) -> Audit {
+    let drives = Arc::clone(&store.drives);
+    let audit = Audit::new(Deps {
+        gateway: Arc::clone(gateway),
+        node: store.node.node(),
+        has_run_before: store.node.incarnation() > 1,
+        homes: Arc::new(move || {
+            drives
+                .open_drives()
+                .iter()
+                .map(|(_, at)| at.home())
+                .collect()
+        }),
+        peers: links.map(|links| Arc::clone(&links.peers)),
+        ca_file: setup.args.ca_file.clone(),
+    });
+    if let Some(links) = links {
+        links
+            .services
+            .add(AuditService::NAME, Arc::new(AuditService(audit.clone())));
+    }
+    audit
+}
