@@ -61,7 +61,8 @@ def test_addresses_behind_a_proxy_and_what_survives(make_store):
     url = file_url(query(store, headers))
     for client, status in [("203.0.113.8", 200), ("198.51.100.1", 403), ("203.0.113.7, 198.51.100.1", 403)]:
         forwarded = {"X-Forwarded-For": client}
-        assert (query(store, headers | forwarded).status_code, requests.get(url, headers=forwarded, timeout=60).status_code) == (status,) * 2
+        assert query(store, headers | forwarded).status_code == status
+        assert requests.get(url, headers=forwarded, timeout=60).status_code == status
     assert "198.51.100.1" in query(store, headers | forwarded).json()["message"]
 
     def metrics():

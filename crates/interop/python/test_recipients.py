@@ -195,6 +195,8 @@ def test_federation_checks_issuer_signature_audience_and_subject(cli, acme, make
     # It matches both clients, but the older policy keeps its own.
     cli(*create, "--issuer", issuer, "--subject-claim", "groups", "--subject", "*-team")
     assert (listed(intern), listed(bearer(profile))) == (shares[1:], shares[:1])
+    shadowed = ["--issuer", issuer, "--audience", "lakeport", "--subject-claim", "groups", "--subject", "new-team"]
+    assert "another recipient" in cli.run("recipient", "token", "create", acme, *shadowed).stderr
 
 
 @pytest.mark.parametrize("kind", ["bearer", "oauth"])

@@ -58,7 +58,7 @@ async fn create(
     Path(name): Path<String>,
     body: Body<RecipientTokenRequest>,
 ) -> Result<(StatusCode, Json<RecipientToken>), AdminError> {
-    let (_, recipient) = admin.recipient_to_issue_for(&caller, &name).await?;
+    let (view, recipient) = admin.recipient_to_issue_for(&caller, &name).await?;
     let request = body.parse_or_default()?;
     let kind = match request.token_type {
         None | Some(TokenType::Bearer) => TokenKind::Bearer,
@@ -77,7 +77,11 @@ async fn create(
             let message = "an oidc token has no secret, and so no activation link";
             return Err(AdminError::invalid(message));
         }
-        (TokenKind::Oidc, Some(policy)) => Some(admin.checked_federation(policy).await?),
+        (TokenKind::Oidc, Some(policy)) => {
+            let policy = admin.checked_federation(policy).await?;
+            check_not_shadowed(&view, recipient.id, &policy, admin.gateway.clock().wall())?;
+            Some(policy)
+        }
         (TokenKind::Oidc, None) => {
             let message = "an oidc token needs an issuer, an audience and a subject";
             return Err(AdminError::invalid(message));
@@ -253,6 +257,35 @@ impl Admin {
                 .transpose()?,
             guessed_endpoint: is_guessed.then_some(endpoint),
         })
+    }
+}
+
+/// The oldest matching policy decides, so a subject that another recipient's pattern matches would never get here.
+fn check_not_shadowed(
+    view: &ControlView,
+    recipient: Uuid,
+    policy: &row::Federation,
+    now: TimestampMs,
+) -> Result<(), AdminError> {
+    let others = view.tokens_of_issuer(&policy.issuer)?.into_iter();
+    let others = others.filter(|token| token.recipient != recipient && !token.is_expired(now));
+    let is_shadowed = others.filter_map(|token| token.federation).any(|other| {
+        other.subject_claim == policy.subject_claim
+            && other
+                .audiences
+                .iter()
+                .any(|audience| policy.audiences.contains(audience))
+            && policy
+                .subjects
+                .iter()
+                .any(|subject| other.allows_subject(subject))
+    });
+    match is_shadowed {
+        false => Ok(()),
+        true => Err(AdminError::invalid(
+            "another recipient already accepts this issuer, audience and subject",
+        )
+        .with_remedy("use a different audience, or grant the shares to that recipient")),
     }
 }
 
