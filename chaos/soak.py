@@ -50,26 +50,29 @@ def soak(args: argparse.Namespace, home: Path) -> list[str]:
     run = Run(args, home)
     nodes = run.cluster.nodes
     samples: dict[str, list[Usage]] = {node.name: [] for node in nodes}
+    wrong: list[str] = []
     for node in nodes:
         node.env["LAKEPORT_MEMORY"] = MEMORY
     try:
         run.prepare()
         pids = {node.name: node.process.pid for node in nodes}
         until = time.monotonic() + args.seconds
-        while time.monotonic() < until and not run.findings:
+        while time.monotonic() < until:
             for _ in range(ROUND_S // SAMPLE_EVERY_S):
                 time.sleep(SAMPLE_EVERY_S)
                 for name, pid in pids.items():
                     samples[name].append(usage_of(pid))
             with run.load.held():
                 run.judge()
+                if run.findings:
+                    shutil.copy(run.history.path, home / f"history-{run.number}.jsonl")
+                wrong += map(judge.show, run.findings)
                 run.begin()
             latest = "; ".join(f"{name} {seen[-1].memory_mib:.0f} MiB, {seen[-1].descriptors} files" for name, seen in samples.items())
             print(f"{run.lasted() / 60:.0f} min, {run.history.count} operations: {latest}", flush=True)
         run.load.stop()
     finally:
         run.close()
-    wrong = [judge.show(finding) for finding in run.findings]
     for name, seen in samples.items():
         for what, values in (("MiB", [s.memory_mib for s in seen]), ("descriptors", [s.descriptors for s in seen])):
             print(f"{name}, {what} by third: {', '.join(f'{value:.0f}' for value in thirds(values))}")
