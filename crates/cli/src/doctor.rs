@@ -23,8 +23,10 @@ const INDENT: usize = 21;
   lakeport share doctor here/sales
   lakeport share doctor here/sales --recipient acme --table emea/orders
   lakeport share doctor profile.share --json",
-    after_help = "For a share it creates a token and removes it afterwards. A profile file needs no alias, so a recipient can run
-it from their own network. Exit codes: 0 no check failed, 9 a check failed (or, with --strict, gave a warning)."
+    after_help = "For a share it creates a token and removes it afterwards. A profile file needs no alias, so a recipient can run \
+                  it from their own network.
+
+Exit codes: 0 no check failed, 9 a check failed (or, with --strict, gave a warning)."
 )]
 pub(crate) struct DoctorArgs {
     /// ALIAS/SHARE, or a profile file

@@ -146,15 +146,17 @@ async fn access_token(client: &Client, credential: &Credential) -> Result<String
 
 fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
     let message = failure.to_string();
+    let path = check.1.trim_end_matches('/').trim_end_matches("/v1");
+    let has_api_path = path.ends_with("delta-sharing");
     let remedy = match (failure.status(), failure.is_from_server()) {
+        (Some(400 | 403 | 404), true) if !has_api_path => {
+            "the profile's endpoint must end in /_delta-sharing/v1"
+        }
         (Some(401), true) if message.contains("is required") => {
             "have the proxy forward the Authorization header"
         }
         (Some(400 | 401), true) => NEW_PROFILE,
         (Some(429), true) if message.contains("invalid") => NEW_PROFILE,
-        (Some(403 | 404), true) if !check.1.trim_end_matches('/').ends_with("delta-sharing/v1") => {
-            "the profile's endpoint must end in /_delta-sharing/v1"
-        }
         (Some(403), true) => {
             "the provider resumes the recipient, or allows this address: lakeport recipient info ALIAS/RECIPIENT. Behind a \
              load balancer the servers need --trusted-proxies to see the address"

@@ -37,6 +37,19 @@ pub(crate) async fn check_read(
         run.add(check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT));
         return;
     };
+    if (session.profile.endpoint.scheme(), url.scheme()) == ("https", "http") {
+        let message = format!(
+            "file URLs use plain HTTP ({}), although the endpoint has TLS",
+            url.origin().ascii_serialization()
+        );
+        let remedy = format!(
+            "tell the store its address: lakeport admin config set ALIAS delta_sharing.endpoint {}. With delta_sharing.urls \
+             set to direct, the nodes need TLS too",
+            session.profile.endpoint.origin().ascii_serialization()
+        );
+        run.add(check.failed(message, remedy));
+        return;
+    }
     let is_reachable = match hosts.0.get(&url.origin()) {
         Some(known) => *known,
         None => network::check_host(&url, run).await,

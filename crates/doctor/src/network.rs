@@ -72,12 +72,12 @@ async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketA
     run.add(
         if addresses.iter().all(|address| address.ip().is_loopback()) {
             check.warning(
-                format!("loopback address {listed}: only this machine can reach it"),
+                format!("loopback address ({listed}), which only this machine can reach"),
                 remedy,
             )
         } else if addresses.iter().all(|address| is_private(address.ip())) {
             check.warning(
-                format!("private address {listed}: only this network can reach it"),
+                format!("private address ({listed}), which only this network can reach"),
                 remedy,
             )
         } else {

@@ -27,7 +27,7 @@ def share(store, *names):
     for name in names:
         for n in range(4):
             append(store, name, n)
-    store.cli("table", "share", "create", "it/s", "s", "*:delta:lake:")
+    store.cli("table", "share", "create", "it/s", "s", "*:delta:lake:/")
 
 
 def ended(store):

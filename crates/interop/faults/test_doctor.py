@@ -134,29 +134,25 @@ def test_tables_and_their_remedies(store):
     only(doctor(store, "it/t", "--table", "s/absent"), "table", "failed", "no such table")
 
 
-class Changed(Balancer):
-    """The configuration that `lb-config` prints, with one text replaced."""
-
-    def __init__(self, home, kind, node, old, new):
-        super().__init__(home, kind, node, {old: new})
-
-
 FRONTEND = "    option forwardfor\n"
+# nginx passes the chunks of HTTP/1.1 on at once, even with buffering.
+NGINX_BUFFERING = {"proxy_buffering off;": "proxy_ignore_headers X-Accel-Buffering;", "proxy_http_version 1.1;": ""}
 
 
-@pytest.mark.parametrize("kind, old, new, expected", [
-    ("nginx", "", "", None),
-    ("haproxy", "", "", None),
-    ("nginx", "proxy_buffering off;", "proxy_ignore_headers X-Accel-Buffering;", ("buffering", "warning", "holds responses back")),
-    ("haproxy", FRONTEND, "    http-response wait-for-body time 5s\n", ("buffering", "warning", "holds responses back")),
-    ("haproxy", FRONTEND, "    http-request del-header Range\n", ("range", "failed", "whole file")),
-    ("haproxy", FRONTEND, "    http-request set-header Host other if { path_beg /lake/ }\n", ("range", "failed", "AccessDenied")),
-    ("haproxy", FRONTEND, "    http-request deny if { path_beg /lake/ }\n", ("range", "failed", "not from Lakeport")),
-    ("haproxy", FRONTEND, "    http-request del-header Authorization\n", ("token", "failed", "is required")),
-    ("haproxy", FRONTEND, '    http-response set-header Date "{late}"\n', ("clock", "failed", "ahead of")),
+@pytest.mark.parametrize("kind, changes, expected", [
+    ("nginx", {}, None),
+    ("haproxy", {}, None),
+    ("nginx", NGINX_BUFFERING, ("buffering", "warning", "holds responses back")),
+    ("haproxy", {FRONTEND: "    http-response wait-for-body time 5s\n"}, ("buffering", "warning", "holds responses back")),
+    ("haproxy", {FRONTEND: "    http-request del-header Range\n"}, ("range", "failed", "whole file")),
+    ("haproxy", {FRONTEND: "    http-request set-header Host other if { path_beg /lake/ }\n"}, ("range", "failed", "AccessDenied")),
+    ("haproxy", {FRONTEND: "    http-request deny if { path_beg /lake/ }\n"}, ("range", "failed", "not from Lakeport")),
+    ("haproxy", {FRONTEND: "    http-request del-header Authorization\n"}, ("token", "failed", "is required")),
+    ("haproxy", {FRONTEND: '    http-response set-header Date "{late}"\n'}, ("clock", "failed", "ahead of")),
 ])
-def test_proxies(store, tmp_path, kind, old, new, expected):
-    proxy = Changed(tmp_path, kind, store, old, new.replace("{late}", formatdate(time() + 3_600, usegmt=True)))
+def test_proxies(store, tmp_path, kind, changes, expected):
+    late = formatdate(time() + 3_600, usegmt=True)
+    proxy = Balancer(tmp_path, kind, store, {old: new.replace("{late}", late) for old, new in changes.items()})
     try:
         proxy.start()
         findings = doctor(store, with_profile(store, proxy.endpoint))
@@ -202,11 +198,15 @@ def test_certificates(store, tmp_path, monkeypatch):
         key = chain[0][1].private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         (tmp_path / f"{port}.pem").write_bytes(pem(*chain) + key)
         binds += f"    bind 127.0.0.1:{port} ssl crt {tmp_path}/{port}.pem\n"
-    proxy = Changed(tmp_path, "haproxy", store, FRONTEND, binds)
+    proxy = Balancer(tmp_path, "haproxy", store, {FRONTEND: binds})
     try:
         proxy.start()
+        remedy = only(doctor(store, with_profile(store, f"https://localhost:{ports[0]}")), "range", "failed", "plain HTTP")
+        store.cli(*remedy.split("lakeport ")[1].split(". ")[0].replace("ALIAS", "it").split())
+        wait_for(lambda: doctor(store, with_profile(store, f"https://localhost:{ports[0]}")) == {}, "the remedy works")
         for port, (_, expected) in zip(ports, cases, strict=True):
             findings = doctor(store, with_profile(store, f"https://localhost:{port}"), "--ca-file", str(tmp_path / "private.pem"))
             assert only(findings, "tls", *expected) if expected else findings == {}
     finally:
         proxy.close()
+        store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", store.endpoint)

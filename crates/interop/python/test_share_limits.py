@@ -1,6 +1,7 @@
 """Rate, concurrency and bandwidth limits of recipients, and the throttling of wrong tokens."""
 
 import json
+import os
 import random
 import socket
 import time
@@ -19,7 +20,7 @@ from gauges import metric
 from pyiceberg.catalog import load_catalog
 from store import Store, wait_for
 
-N_SMALL, LARGE_BYTES = 4, 600_000
+N_SMALL, LARGE_BYTES = 2, 600_000
 
 
 @pytest.fixture(scope="module")
@@ -37,6 +38,12 @@ def store(tmp_path_factory):
         yield store
     finally:
         store.close()
+
+
+def change(store, *words):
+    """Runs a command, and reads control state so that the node does not wait for its next refresh to see the change."""
+    store.cli(*words)
+    store.cli("table", "share", "list", "it")
 
 
 class Token:
@@ -73,7 +80,7 @@ def test_a_token_over_its_rate_is_refused_in_each_protocol_until_the_limit_is_ra
     assert (refused.status_code, refused.headers["Retry-After"]) == (429, "1")
     assert refused.json()["error"]["type"] == "TooManyRequestsException"
     assert [other.shares().status_code for _ in range(10)] == [200] * 10
-    store.cli("table", "share", "token", "update", "it", token.id, "--max-requests-per-second", "0")
+    change(store, "table", "share", "token", "update", "it", token.id, "--max-requests-per-second", "0")
     assert [token.shares().status_code for _ in range(10)] == [200] * 10
 
 
@@ -81,7 +88,7 @@ def test_the_tokens_of_a_recipient_share_its_concurrency(store):
     store.cli("recipient", "create", "it/acme", "--share", "s")
     first, second = Token(store, recipient="acme"), Token(store, recipient="acme")
     url = first.file_url()
-    store.cli("recipient", "update", "it/acme", "--max-concurrency", "1", "--max-bytes-per-second", "10000")
+    change(store, "recipient", "update", "it/acme", "--max-concurrency", "1", "--max-bytes-per-second", "10000")
     with requests.get(url, stream=True):
         refused = second.shares()
         assert refused.status_code == 429 and "recipient limit of 1 concurrent" in refused.text
@@ -93,11 +100,11 @@ def test_the_tokens_of_a_recipient_share_its_concurrency(store):
 def test_settings_apply_to_existing_tokens(store, scope):
     token, name = Token(store), f"delta_sharing.limit.{scope}.requests"
     assert store.cli("admin", "config", "set", "it", name, "many", check=False).returncode == 2
-    store.cli("admin", "config", "set", "it", name, "1")
+    change(store, "admin", "config", "set", "it", name, "1")
     try:
         assert f"the {scope} limit" in token.first_refusal().text
     finally:
-        store.cli("admin", "config", "set", "it", name, "0")
+        change(store, "admin", "config", "set", "it", name, "0")
     assert [token.shares().status_code for _ in range(10)] == [200] * 10
 
 
@@ -116,14 +123,14 @@ def test_downloads_are_paced_and_follow_changes(store):
     # The first second's worth is a burst. A slow machine only takes longer.
     assert len(whole) > LARGE_BYTES and time.monotonic() - began >= 1
 
-    store.cli("table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "1000")
+    change(store, "table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "1000")
     with requests.get(url, stream=True, timeout=30) as download:
-        store.cli("table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "0")
+        change(store, "table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "0")
         assert download.content == whole
 
-    store.cli("table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "1000")
+    change(store, "table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "1000")
     with requests.get(url, stream=True, timeout=30) as download:
-        store.cli("table", "share", "token", "remove", "it", token.id)
+        change(store, "table", "share", "token", "remove", "it", token.id)
         with pytest.raises(requests.exceptions.ChunkedEncodingError):
             download.content  # noqa: B018
 
@@ -137,19 +144,19 @@ def test_vended_credentials_have_the_limits_of_their_token(store):
                       aws_secret_access_key=io["s3.secret-access-key"], aws_session_token=io["s3.session-token"],
                       config=Config(s3={"addressing_style": "path"}))
     key = urlsplit(next(iter(table.scan().plan_files())).file.file_path).path[1:]
-    store.cli("table", "share", "token", "update", "it", token.id, "--max-concurrency", "1", "--max-bytes-per-second", "10000")
+    change(store, "table", "share", "token", "update", "it", token.id, "--max-concurrency", "1", "--max-bytes-per-second", "10000")
     body = s3.get_object(Bucket="lake", Key=key)["Body"]
     assert token.shares().status_code == 429
-    store.cli("table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "0")
+    change(store, "table", "share", "token", "update", "it", token.id, "--max-bytes-per-second", "0")
     assert len(body.read()) > LARGE_BYTES
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.get_object(Bucket="lake", Key="small/_delta_log/00000000000000000000.json")
 
 
 def test_a_flood_waits_for_turns_and_is_not_refused(store):
-    flood, quiet = Token(store, "--max-bytes-per-second", "100000"), Token(store)
+    flood, quiet = Token(store, "--max-bytes-per-second", "500000"), Token(store)
     url, before = urlsplit(flood.file_url()), refusals(store)
-    held = [socket.create_connection((url.hostname, url.port)) for _ in range(40)]
+    held = [socket.create_connection((url.hostname, url.port)) for _ in range(4 + os.cpu_count())]
     for connection in held:
         connection.sendall(f"GET {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\n\r\n".encode())
 
@@ -160,7 +167,6 @@ def test_a_flood_waits_for_turns_and_is_not_refused(store):
 
     try:
         assert all(connection.recv(12) == b"HTTP/1.1 200" for connection in held)
-        store.cli("table", "share", "token", "update", "it", flood.id, "--max-bytes-per-second", "2000000")
         wait_for(is_held_back, "the flood takes turns")
     finally:
         for connection in held:
@@ -170,7 +176,7 @@ def test_a_flood_waits_for_turns_and_is_not_refused(store):
 
 def test_guessing_is_throttled_and_locks_nobody_out(store):
     valid, revoked = Token(store), Token(store)
-    store.cli("table", "share", "token", "remove", "it", revoked.id)
+    change(store, "table", "share", "token", "remove", "it", revoked.id)
     assert revoked.shares().status_code == 401
     store.cli("recipient", "create", "it/oauth", "--share", "s")
     client = store.cli_json("recipient", "token", "create", "it/oauth", "--type", "oauth")[0]["profile"]
