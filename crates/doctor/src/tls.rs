@@ -107,7 +107,7 @@ fn refused(
             "the server uses a CA certificate as its own, which clients built on rustls refuse",
             "issue a server certificate with basicConstraints=CA:FALSE",
         ),
-        E::UnknownIssuer if is_self_signed => untrusted("the certificate is self-signed"),
+        _ if is_self_signed => untrusted("the certificate is self-signed"),
         E::UnknownIssuer if chain.len() == 1 => check.failed(
             "the certificate's issuer is unknown, and the server sends no intermediate certificate",
             "append the CA's intermediate certificates to public.crt, or to the load balancer's certificate. To check with a \

@@ -20,7 +20,8 @@ use std::process::ExitCode;
   lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
   lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share",
     after_help = "Exit codes: 0 ok, 1 general, 2 usage, 3 network (try again), 4 authentication or
-permission, 5 not found, 6 conflict or precondition, 7 unsupported, 130 interrupted."
+permission, 5 not found, 6 conflict or precondition, 7 unsupported, 9 a check failed,
+130 interrupted."
 )]
 struct Cli {
     #[command(flatten)]

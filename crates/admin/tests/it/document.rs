@@ -290,6 +290,7 @@ async fn bodies_are_as_the_document_says() {
         requests.map(|(method, route, path, body)| (method, route, path.to_owned(), body));
     for (method, route, path, body) in requests
         .chain(crate::shares::requests())
+        .chain(crate::doctor::requests(&world, &issuer).await)
         .chain(membership())
         .chain(audit())
         .chain(crate::backups::requests())

@@ -3,6 +3,7 @@
 
 mod backups;
 mod cluster;
+mod doctor;
 mod document;
 mod expansion;
 mod leaving;
