@@ -6,12 +6,14 @@ import uuid
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 
+import boto3
 import delta_fixture
 import delta_sharing
 import duckdb
 import pyarrow as pa
 import pytest
 import requests
+from botocore.exceptions import ClientError
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from deltalake import DeltaTable, write_deltalake
 from iceberg_tables import Refused, by_key, hint, read
@@ -135,6 +137,38 @@ def test_a_restriction_ends_earlier_urls_and_tokens(write, share):
         shared.update(*options)
         assert requests.get(url, timeout=30).status_code == 403
         assert shared.request("/query", {"refreshToken": token}).status_code == 400
+
+
+@pytest.mark.parametrize("option", [("--rewrite", "on"), ("--columns", "id"), ("--partition-filter", "site IS NULL")])
+def test_a_restriction_ends_earlier_credentials(create, share, option):
+    table, source = create(PEOPLE, "site")
+    shared = share(source)
+    url = f"{shared.profile['icebergEndpoint']}/v1/shares/{shared.name}/namespaces/s/tables/t/credentials"
+    config = requests.get(url, headers=shared.headers, timeout=30).json()["storage-credentials"][0]["config"]
+    s3 = boto3.client("s3", endpoint_url=ENDPOINT, region_name="us-east-1", aws_access_key_id=config["s3.access-key-id"],
+                      aws_secret_access_key=config["s3.secret-access-key"], aws_session_token=config["s3.session-token"])
+    bucket, key = next(iter(table.scan().plan_files())).file.file_path.removeprefix("s3://").split("/", 1)
+    assert s3.get_object(Bucket=bucket, Key=key)["Body"].read().startswith(b"PAR1")
+    shared.update(*option)
+    with pytest.raises(ClientError):
+        s3.get_object(Bucket=bucket, Key=key)
+
+
+def test_directory_access_excludes_restrictions(write, share, cli):
+    shared = share(write(PEOPLE, partition_by=["site"])[1], "--directory-access", "on")
+    assert shared.request("/temporary-table-credentials", {}).ok
+    for option in ("--rewrite", "on"), ("--columns", "id"), ("--row-filter", "id = 1"), ("--partition-filter", "site IS NULL"):
+        done = cli.run("table", "share", "update", f"it/{shared.name}", *option)
+        assert done.returncode and "directory" in done.stderr, done.stderr
+
+
+def test_an_asynchronous_query_is_restricted_too(write, share):
+    shared, capabilities = share(write(PEOPLE)[1], *PART), f"{FORMATS[0]};asyncquery=true"
+    first = response = shared.request("/query", {"idempotencyKey": "k"}, capabilities)
+    while '"queryStatus"' in response.text:
+        response = shared.request(f"/queries/{first.json()['queryStatus']['queryId']}", {}, capabilities)
+    assert first is not response and "MARKER" not in response.text
+    assert [json.loads(line)["file"]["id"] for line in response.text.splitlines() if '"file"' in line] == [shared.files()[0]["id"]]
 
 
 def test_filters_equal_duckdb(write, share):
