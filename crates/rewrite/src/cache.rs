@@ -58,8 +58,6 @@ fn if_found<T>(result: Result<T, ObjectError>) -> Result<Option<T>, Error> {
     match result {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.class() == ErrorClass::NotFound => Ok(None),
-        // Lost bytes are written again.
-        Err(error) if error.class() == ErrorClass::Corruption => Ok(None),
         Err(error) => Err(unavailable(error)),
     }
 }
@@ -122,7 +120,15 @@ impl Cache {
         let failed = |error: ObjectError| StoreError::Unavailable {
             what: error.to_string(),
         };
-        let answer = if_found(self.engine.get(&request).await)?;
+        let answer = match self.engine.get(&request).await {
+            // As after a restore of metadata: what has lost its bytes is written again.
+            Err(error) if error.class() == ErrorClass::Corruption => {
+                tracing::warn!(%error, "dropping a damaged object of the rewrite cache");
+                self.delete(folder, id).await?;
+                None
+            }
+            answer => if_found(answer)?,
+        };
         Ok(answer.map(|answer| (answer.info, answer.body.map_err(failed).boxed())))
     }
 
