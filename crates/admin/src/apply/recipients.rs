@@ -157,9 +157,8 @@ impl Plan<'_> {
             let share = self.view.share(name)?;
             let stays =
                 share.is_some_and(|share| self.pruned.iter().all(|pruned| pruned.id != share.id));
-            if !shares.has(name)
-                && !(stays && self.caller.allows(&Resource::NamedShare(name.clone())))
-            {
+            let is_usable = stays && self.caller.allows(&Resource::NamedShare(name.clone()));
+            if !shares.has(name) && !is_usable {
                 let error = AdminError::no_such("NoSuchShare", "share", name).about(&path);
                 return Err(error.with_remedy("list it under `shares`, or correct its name"));
             }

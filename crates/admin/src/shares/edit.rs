@@ -26,10 +26,14 @@ use lakeport_proto::control::{
 use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use uuid::Uuid;
 
 /// Tables that a note names before it only counts the others.
 const NAMES_PER_NOTE: usize = 5;
+
+/// How old the control state can be on which another node acts.
+const STALENESS_MAX: Duration = Duration::from_millis(800);
 
 /// A share while it is created or changed.
 pub(crate) struct Edit<'a> {
@@ -562,7 +566,21 @@ impl<'a> Edit<'a> {
                     }),
             );
         }
+        if self.protects_files() && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
+            tokio::time::sleep(STALENESS_MAX).await;
+        }
         Ok(report)
+    }
+
+    /// Whether it sets delete protection, which every node must enforce by the time the caller relies on it.
+    fn protects_files(&self) -> bool {
+        let added = self.command.add_tables.iter().map(|table| &table.options);
+        let altered = self.command.alter_tables.iter().map(|table| &table.options);
+        let sources = self.command.set_sources.iter().flat_map(|set| &set.source);
+        let options = added
+            .chain(altered)
+            .chain(sources.map(|source| &source.options));
+        options.flatten().any(|options| options.delete_protection)
     }
 
     pub(crate) fn report(&self) -> Report {
