@@ -1,6 +1,7 @@
 //! `delta-sharing-capabilities`: which answers a client understands.
 
 use crate::error::Error;
+use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue};
 use lakeport_tables::Feature;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,8 @@ pub(crate) struct Capabilities {
     pub(crate) reader_features: Vec<String>,
     pub(crate) end_stream_action: bool,
     pub(crate) async_query: bool,
+    /// Whether it is the Python client, whose change data feed needs workarounds.
+    pub(crate) is_python: bool,
     /// Echoed when asked for; there is one scheme of ids for all.
     pub(crate) file_id_hash: Option<&'static str>,
 }
@@ -45,7 +48,11 @@ impl Capabilities {
     /// # Errors
     /// A response format or a hash of file ids that does not exist.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Error> {
-        let mut this = Self::default();
+        let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes);
+        let mut this = Self {
+            is_python: agent.is_some_and(|agent| agent.starts_with(b"Delta-Sharing-Python/")),
+            ..Self::default()
+        };
         let mut formats: Option<Vec<String>> = None;
         for value in headers.get_all(CAPABILITIES) {
             let text = value.to_str().unwrap_or_default().to_ascii_lowercase();

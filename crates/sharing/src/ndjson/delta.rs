@@ -9,6 +9,10 @@ use lakeport_tables::{
 };
 use serde_json::{Map, Value, json};
 
+/// Of a pair of deletion vectors, the Python client's kernel reports as changed every batch of rows that follows the
+/// last changed row. A file of one batch has none.
+const KERNEL_BATCH_ROWS: u64 = 1_024;
+
 /// `protocol`
 pub(super) fn protocol(out: &mut Vec<u8>, protocol: &TableProtocol, version: Option<u64>) {
     let relayed = json!({"deltaProtocol": relay::protocol(protocol)});
@@ -43,9 +47,19 @@ pub(super) fn file<U: UrlOf>(
     action: Option<FileAction>,
     row: &FileRow<'_>,
 ) -> Result<(), Error> {
-    let url = lines.url_of(table, row)?;
+    let mut url = lines.url_of(table, row)?;
     let action = action.unwrap_or(FileAction::Add);
     let vector = row.deletion_vector();
+    if lines.misreads_pairs && action == FileAction::Add {
+        let n_deleted = vector.map_or(0, |vector| vector.cardinality.unsigned_abs());
+        if row
+            .n_rows()
+            .is_none_or(|n| n.saturating_add(n_deleted) > KERNEL_BATCH_ROWS)
+        {
+            // Under another name it is not paired: all its old rows are deleted and all its new ones inserted.
+            url.push_str("#added");
+        }
+    }
     out.extend_from_slice(b"{\"file\":{\"id\":");
     stable_id(out, &[row.path().as_bytes()]);
     if let Some(vector) = &vector {

@@ -177,6 +177,8 @@ pub(crate) struct FileLines<U> {
     pub(crate) format: Format,
     pub(crate) versioned: Option<Versioned>,
     pub(crate) urls: U,
+    /// Whether the client misreads a large file that one commit removes and adds with another deletion vector.
+    pub(crate) misreads_pairs: bool,
 }
 
 impl<U: UrlOf> FileLines<U> {

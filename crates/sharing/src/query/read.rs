@@ -67,6 +67,8 @@ pub(super) struct Head {
     pub(super) format: Format,
     pub(super) facts: TableFacts,
     pub(super) lines: Vec<u8>,
+    /// Whether changes include files with deletion vectors.
+    pub(super) has_changed_vectors: bool,
 }
 
 /// A query whose first files have been read.
@@ -246,6 +248,7 @@ impl<'a> Read<'a> {
         };
         Ok(Head {
             lines: head_lines(view.snapshot(), facts, &capabilities, format, &found.table)?,
+            has_changed_vectors: false,
             view,
             format,
             facts,
@@ -368,6 +371,7 @@ impl<'a> Read<'a> {
         });
         let lines = FileLines {
             urls: urls.await?,
+            misreads_pairs: self.capabilities.is_python && head.has_changed_vectors,
             format,
             versioned,
         };

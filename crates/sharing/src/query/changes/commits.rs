@@ -149,6 +149,7 @@ impl Read<'_> {
         let facts = TableFacts::of_version(Some(version));
         state.metadata(&mut lines, &head.metadata, facts)?;
         Ok(Head {
+            has_changed_vectors: needed.contains(&Feature::DeletionVectors),
             view,
             format,
             facts,
