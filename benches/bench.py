@@ -3,7 +3,8 @@
 
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
-Parts: erasure, s3, one-drive, metadata, million, sharing, cluster, transport, catalog, full-node; all of them when none is named. See
+Parts: erasure, s3, one-drive, metadata, million, sharing, paging, fairness, audit, cluster, transport, catalog, full-node;
+all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
@@ -17,7 +18,7 @@ from pathlib import Path
 from harness import results
 from harness.context import Context
 
-PARTS = ["erasure", "s3", "one-drive", "metadata", "million", "sharing", "cluster", "transport", "catalog", "full-node"]
+PARTS = ["erasure", "s3", "one-drive", "metadata", "million", "sharing", "paging", "fairness", "audit", "cluster", "transport", "catalog", "full-node"]
 
 
 def main():
