@@ -13,7 +13,7 @@ export CCACHE_COMPILERCHECK := content
 PACKAGES := ccache clang g++ libclang-dev jq openssl rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
+.PHONY: help sharing-matrix soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -149,8 +149,11 @@ spark-pyiceberg: build spark-venv ## PyIceberg's own tests in which Spark has a 
 spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing connector
 	@"$(SPARK_VENV)/bin/python" crates/interop/python/spark_reads.py --binary "$(BIN)" $(SPARK)
 
-spark-end-to-end: build spark-venv ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
-	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py
+spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py $(SUITES)/test_spark_recipients.py
+
+sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
+	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider crates/interop/faults/test_sharing_matrix.py
 
 spark-venv:
 	@deploy/venv.sh "$(SPARK_VENV)" crates/interop/python/requirements-spark.txt
@@ -221,11 +224,11 @@ faults: build venv balancers ## Drives that vanish, rot and return, killed nodes
 # What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
-BENCH_PARTS := erasure s3 one-drive metadata million sharing cluster transport catalog full-node
+BENCH_PARTS := erasure s3 one-drive metadata million sharing paging fairness audit cluster transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 50 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
-# bench-erasure, bench-s3, bench-one-drive, bench-metadata, bench-million, bench-sharing, bench-cluster, bench-transport, bench-catalog, bench-full-node: one part.
+# One part, such as `make bench-s3`.
 $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
