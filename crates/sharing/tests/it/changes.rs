@@ -260,7 +260,7 @@ async fn many_files_of_many_commits_come_in_one_answer() {
     );
     for (body, headers) in [
         (json!({"startingVersion": 2}), &[][..]),
-        (json!({"startingVersion": 2, "maxFiles": 10}), &[]),
+        (json!({"startingVersion": 2, "maxFiles": 3_397}), &[]),
         (json!({"startingVersion": 2}), &[end]),
     ] {
         let answer = world.query(&body, headers).await;

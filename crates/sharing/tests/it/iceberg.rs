@@ -47,7 +47,7 @@ async fn a_plain_table_is_for_everybody() {
     let meta = &answer.lines()[1]["metaData"];
     assert_eq!(
         (&meta["partitionColumns"], &meta["configuration"]),
-        (&json!([]), &json!({}))
+        (&json!([]), &json!({"enableChangeDataFeed": "true"}))
     );
     let files = answer.files();
     assert!(!files.is_empty());
@@ -94,17 +94,19 @@ async fn versions_and_times() {
     for (bad, word) in [
         (json!({"version": 99}), "latest"),
         (json!({"timestamp": "2001-01-01T00:00:00Z"}), "before"),
-        (json!({"startingVersion": 1}), "startingVersion"),
+        (json!({"startingVersion": 99}), "latest"),
     ] {
         let answer = query(&world, "plain", &bad, "").await;
         assert_eq!(answer.status, 400, "{bad}");
         assert!(answer.text().contains(word), "{}", answer.text());
     }
-    let changes = get(&world, "plain/changes?startingVersion=0", "").await;
-    assert_eq!(
-        error_code(&changes),
-        (400, "UNSUPPORTED_OPERATION".to_owned())
-    );
+    let changes = get(
+        &world,
+        "plain/changes?startingVersion=0&endingVersion=1",
+        "",
+    )
+    .await;
+    assert_eq!(changes.lines()[2]["add"]["version"], 1);
 }
 
 /// Shares once followed the names of tables: whatever was made under the name of a table that had been renamed or

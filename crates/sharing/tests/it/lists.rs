@@ -24,7 +24,7 @@ async fn what_was_granted_is_listed_and_nothing_else() {
     );
     let tables = world.get("/shares/sales/schemas/S/tables").await.json();
     let expected = serde_json::json!({"name": "orders", "schema": "s", "share": "Sales",
-        "shareId": uuid(10).to_string(), "id": uuid(20).to_string()});
+        "shareId": uuid(10).to_string(), "id": uuid(20).to_string(), "accessModes": ["url"]});
     assert_eq!(tables["items"][1], expected);
     let all = world.get("/shares/sales/all-tables").await.json();
     assert_eq!(all["items"].as_array().unwrap().len(), 9);
@@ -162,7 +162,7 @@ async fn names_are_without_case_in_every_script() {
         let items = world.get(&path).await.json()["items"].clone();
         // The spelling is that of whoever made them.
         let expected = json!({"name": "Größe", "schema": "Ärger", "share": "Sales",
-            "shareId": uuid(10).to_string(), "id": uuid(22).to_string()});
+            "shareId": uuid(10).to_string(), "id": uuid(22).to_string(), "accessModes": ["url"]});
         assert_eq!(items[0], expected);
         let version = world.get(&format!("{path}/{table}/version")).await;
         assert_eq!(version.header("delta-table-version"), "0", "{path}/{table}");
