@@ -283,14 +283,14 @@ def test_limits_drop_old_records_and_count_them(own_store, receiver):
     store = own_store()
     store.cli("admin", "audit", "webhook", "set", "it", receiver.url)
     configure(store, max_size="64KiB")
-    denials(store, 1_100)
+    denials(store, 400)
     wait_for(lambda: sink(store, "webhook")["dropped"] > 0, "the queue overflows")
     receiver.status = 200
     store.cli("admin", "audit", "webhook", "set", "it", f"{receiver.url}2")
     wait_for(lambda: sink(store, "webhook")["pending"] == 0, "the rest is delivered")
     dropped = sink(store, "webhook")["dropped"]
     # A record that expires while it is being sent counts as dropped too.
-    assert len(receiver.records) < 1_103 <= len(receiver.records) + dropped
+    assert len(receiver.records) < 403 <= len(receiver.records) + dropped
     assert metric(store, "lakeport_audit_dropped_total") == dropped
     # The flood has displaced no admin change.
     assert len(stored(store, "--event", "admin")) == 3

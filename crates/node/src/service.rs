@@ -98,6 +98,7 @@ fn authority_rotation(
 }
 
 impl Service {
+    #[allow(clippy::too_many_lines, reason = "one step for each component")]
     pub(crate) fn build(setup: &Setup<'_>, store: Store, root: RootCredentials) -> Result<Self> {
         let links = setup.cluster.map(|(_, links)| Arc::clone(links));
         let (everywhere, shards) = shards(links.as_ref(), &store);
@@ -206,6 +207,7 @@ impl Service {
     }
 
     /// Serves until a signal comes. `origin` is how clients reach this node of a cluster.
+    #[allow(clippy::too_many_lines, reason = "the order of start and stop")]
     pub(crate) async fn run(
         self,
         door: Door,
