@@ -64,6 +64,7 @@ def test_addresses_behind_a_proxy_and_what_survives(make_store):
         assert query(store, headers | forwarded).status_code == status
         assert requests.get(url, headers=forwarded, timeout=60).status_code == status
     assert "198.51.100.1" in query(store, headers | forwarded).json()["message"]
+    assert "address ranges" in requests.get(url, headers=forwarded, timeout=60).text
 
     def metrics():
         return requests.get(f"{store.endpoint}/_lakeport/metrics", timeout=60).text

@@ -21,7 +21,7 @@ def oidc_provider(*clients: str) -> Iterator[str]:
     node = shutil.which("node")
     if not node or not (OIDC / "node_modules/oidc-provider").is_dir():
         pytest.skip("needs Node.js and oidc-provider: make clients")
-    command = [node, str(Path(__file__).with_name("oidc_provider.mjs")), str(OIDC), *clients]
+    command = [str(node), str(Path(__file__).with_name("oidc_provider.mjs")), str(OIDC), *clients]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout

@@ -277,6 +277,10 @@ impl From<AuthError> for Refusal {
             ErrorClass::Unavailable => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")
             }
+            _ if matches!(error, AuthError::Restricted { .. }) => Self {
+                message: "The recipient is suspended, or this machine is outside its allowed address ranges. Ask the data provider.",
+                ..Self::new(StatusCode::FORBIDDEN, "AccessDenied")
+            },
             ErrorClass::Internal => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
             _ => {
                 if matches!(error, AuthError::Expired) {
