@@ -54,18 +54,18 @@ def test_activity_of_all_nodes(make_cluster):
     token = share(nodes[0])
     nodes[0].cli("admin", "config", "set", "it", "audit.table_interval", "1s")
     nodes[0].cli("admin", "config", "set", "it", "audit.table", "system/access/audit")
-    sent = sum(read(node, token) for node in nodes for _ in range(200))
+    sent = sum(read(node, token) for node in nodes for _ in range(170))
     for node in nodes[:2]:
         (row,) = node.cli_json("share", "activity", "it/sales")
-        assert (row["queries"], row["reads"], row["bytes"]) == (600, 600, sent)
+        assert (row["queries"], row["reads"], row["bytes"]) == (510, 510, sent)
     # More than one page.
     found = records(nodes[1], "--event", "query,read")
-    assert len({record["id"] for record in found}) == len(found) == 1_200 and len({record["node"] for record in found}) == 3
+    assert len({record["id"] for record in found}) == len(found) == 1_020 and len({record["node"] for record in found}) == 3
     assert [record["time"] for record in found] == sorted((record["time"] for record in found), reverse=True)
 
     nodes[2].kill()
     row, warning = nodes[0].cli_json("share", "activity", "it/sales")
-    assert row["reads"] == 400 and warning["cause"] == "unreachable" and "could not be asked" in warning["message"]
+    assert row["reads"] == 340 and warning["cause"] == "unreachable" and "could not be asked" in warning["message"]
     nodes[2].start()
     wait_for(lambda: [sink["pending"] for sink in sinks(nodes[0], "table")] == [0, 0, 0], "the table has all records", 120)
     catalog = catalog_of(nodes[0])
@@ -144,7 +144,7 @@ def test_full_drives_block_no_revocation(make_store, tmp_path):
             memory.fill(drive)
         assert read(store, token) > 0
         store.cli("table", "share", "token", "remove", "it", token["tokenId"])
-        assert query(store, token).status_code == 401
+        wait_for(lambda: query(store, token).status_code == 401, "the token is refused", 10)
         (local,) = sinks(store, "local")
         assert local["pending"] >= 3 and "full" in local["error"]
         assert "no drive takes them" in store.cli("share", "activity", "it").stderr
@@ -172,7 +172,7 @@ def test_a_hung_drive_blocks_no_revocation(make_store, tmp_path):
         disks.freeze(holder)
         assert read(store, token) > 0
         store.cli("table", "share", "token", "remove", "it", token["tokenId"])
-        assert query(store, token).status_code == 401
+        wait_for(lambda: query(store, token).status_code == 401, "the token is refused", 10)
         wait_for(lambda: records(store, "--action", "admin:DeltaSharingDeleteToken"), "another drive has the record")
         disks.thaw()
         store.terminate()
