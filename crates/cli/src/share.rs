@@ -206,6 +206,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
             format!("write {form}"),
         ));
     };
+    args.options.refuse_empty_filters()?;
     let (spec, options) = (parse_spec(spec)?, args.options.options());
     let has_options = !options.is_empty();
     let is_known_to_all = matches!(spec, Spec::Table(_)) && !has_options;
@@ -273,6 +274,9 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
 
 /// Options go in `alter` even for added tables: an older server refuses that field, but would ignore a table's `options`.
 fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
+    if !args.add.is_empty() {
+        args.options.refuse_empty_filters()?;
+    }
     let mut change = ShareChange {
         description: args.description,
         ..ShareChange::default()

@@ -302,3 +302,26 @@ def test_a_schema_change_closes_an_iceberg_table(create, share):
     table.update_schema().rename_column("other", "tier").commit()
     for shared in shares:
         assert_closed(shared)
+
+
+@pytest.mark.parametrize("option", ["--partition-filter", "--row-filter"])
+def test_files_of_an_earlier_partitioning_do_not_pass_as_null(s3, bucket, share, option):
+    log, fields = Log(s3, bucket, []), [field("id", "long"), field("day", "string"), field("owner", "string")]
+    old = log.file(pa.table({"id": [1], "owner": ["MARKER"]}), day="mon")
+    log.commit(log.metadata(fields, ["day"]), {"add": old})
+    new = log.file(pa.table({"id": [2], "day": ["tue"]}), owner=None)
+    log.commit(log.metadata(fields, ["owner"]), {"remove": old | {"extendedFileMetadata": True}}, {"add": new})
+    shared = share(log.source, option, "owner IS NULL")
+    assert len(shared.files()) == 1
+    for response in shared.request("/changes?startingVersion=1"), shared.request("/query", {"startingVersion": 1}):
+        assert '"remove"' not in response.text and "can't be read" in response.text
+    log.commit({"remove": new | {"extendedFileMetadata": True}})
+    assert '"remove"' in shared.request("/changes?startingVersion=2").text
+
+
+@pytest.mark.parametrize("option", ["--partition-filter", "--row-filter"])
+def test_an_empty_filter_does_not_share_a_new_table_whole(write, share, cli, option):
+    _, source = write(PEOPLE)
+    name = share(source).name
+    for words in ("create", f"it/{name}x", "s", f"t:{source}"), ("update", f"it/{name}", "--add", f"s:u:{source}"):
+        assert f"{option} is empty" in cli.run("table", "share", *words, option, "").stderr

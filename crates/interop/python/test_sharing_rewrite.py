@@ -203,3 +203,18 @@ def test_variants_are_their_binary_encoding(s3, bucket, share):
     log.commit({"add": log.file(pa.table({"k": [3], "v": [encoded | {"typed_value": 7}]}))})
     with pytest.raises(Refused, match="column 'v'"):
         read(shared.url)
+
+
+@pytest.mark.parametrize("nested", [False, True])
+def test_columns_that_were_dropped_without_mapping_are_withheld(bucket, storage_options, share, nested):
+    def rows(k, **values):
+        columns = {"k": k} | ({"s": values} if nested else values)
+        return pa.Table.from_pylist([columns])
+
+    uri = f"s3://{bucket}/t"
+    write_deltalake(uri, rows(1, x=1, gone="MARKER"), partition_by=["k"], storage_options=storage_options)
+    write_deltalake(uri, rows(2, x=2), partition_by=["k"], mode="overwrite", schema_mode="overwrite", predicate="k = 2",
+                    storage_options=storage_options)
+    shared = share(f"delta:{bucket}:t", *REWRITE, "--history", "off")
+    assert "MARKER" not in shared.everything()
+    assert shared.rewritten() == [True, False]

@@ -170,6 +170,6 @@ fn adopt(head: &mut Plan, other: &Plan) -> Result<(), Error> {
             ),
         });
     }
-    head.needs_footers |= other.needs_footers || other.fingerprint != head.fingerprint;
+    head.checks_layout |= other.checks_layout || other.fingerprint != head.fingerprint;
     Ok(())
 }

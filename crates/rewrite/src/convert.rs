@@ -160,6 +160,32 @@ pub(crate) fn is_plain(columns: &[(&Field, &DataType)], stored: &Fields) -> bool
     n_found == stored.len() && (is_flat || (n_found == columns.len() && !is_reordered))
 }
 
+/// Whether a file has no other columns than these, at any depth. An overwrite of some rows can drop columns from a schema
+/// without column mapping, and keep files that have them.
+pub(crate) fn has_only(fields: &[Field], stored: &Fields) -> bool {
+    stored.iter().all(|found| {
+        let at = position(fields.iter().map(|f| f.physical.as_str()), found.name());
+        at.is_some_and(|at| has_only_parts(&fields[at], found.data_type()))
+    })
+}
+
+fn has_only_parts(field: &Field, stored: &DataType) -> bool {
+    match (&field.kind, stored) {
+        (Kind::Struct(fields), DataType::Struct(stored)) => has_only(fields, stored),
+        (Kind::Array(element), DataType::List(stored)) => {
+            has_only_parts(element, stored.data_type())
+        }
+        (Kind::Map(parts), DataType::Map(entry, _)) => match entry.data_type() {
+            DataType::Struct(stored) => parts
+                .iter()
+                .zip(stored)
+                .all(|(part, found)| has_only_parts(part, found.data_type())),
+            _ => false,
+        },
+        _ => !stored.is_nested(),
+    }
+}
+
 fn has_type(field: &Field, target: &DataType, stored: &DataType) -> bool {
     use DataType as D;
     let has_all = |targets: &Fields, stored: &Fields, is_named: bool| {

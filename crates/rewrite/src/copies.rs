@@ -64,12 +64,15 @@ impl Context {
         if plan.rewrites_all || file.deleted.is_some() || file.only.is_some() {
             return Ok(false);
         }
-        if !plan.needs_footers {
-            return Ok(true);
-        }
         let (bucket, key) = file.locate(&self.table)?;
         let (place, size) = (format!("{bucket}/{key}"), size.to_le_bytes());
-        let name = self.hash(&[plan.fingerprint.as_bytes(), place.as_bytes(), &size]);
+        let checked = [plan.checks_layout, file.is_change_data].map(u8::from);
+        let name = self.hash(&[
+            plan.fingerprint.as_bytes(),
+            place.as_bytes(),
+            &size,
+            &checked,
+        ]);
         if let Some(known) = self.rewriter.plain_files.get(&name) {
             return Ok(known);
         }

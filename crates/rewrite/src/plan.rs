@@ -49,8 +49,8 @@ pub(crate) struct Plan {
     pub(crate) is_plain: bool,
     /// Whether no file can be listed as it is.
     pub(crate) rewrites_all: bool,
-    /// Whether only a file's footer tells if it is plain.
-    pub(crate) needs_footers: bool,
+    /// Whether files may have other names or types than the schema. Otherwise they can only have further columns.
+    pub(crate) checks_layout: bool,
     pub(crate) is_mapped: bool,
     pub(crate) times: LocalTimes,
     pub(crate) iceberg: Option<IcebergReader>,
@@ -126,7 +126,7 @@ impl Plan {
             written: written_columns(&fields, &shared, &partitions),
             is_plain: rewrites_files(options) || facts.is_some_and(|facts| facts.is_for_rewrite),
             rewrites_all: shared.len() < fields.len(),
-            needs_footers: facts.is_some()
+            checks_layout: facts.is_some()
                 || is_mapped
                 || source.is_widened
                 || source.has_type("timestamp_ntz")
@@ -157,8 +157,8 @@ impl Plan {
         options: &TableOptions,
     ) -> Result<(), Error> {
         self.rewrites_all |= self.written.iter().any(|at| self.partitions.contains(at));
-        // With a column list, a file may also have columns that the schema has lost.
-        self.needs_footers |= !options.columns.is_empty();
+        // A column list may have another order than the files.
+        self.checks_layout |= !options.columns.is_empty();
         let (read, mut ids) = (self.read_columns(), HashSet::new());
         for at in read.iter().filter(|_| self.is_plain) {
             self.fields[*at].to_arrow(self.times)?;
@@ -272,6 +272,14 @@ impl Plan {
                 file.path
             ))
         })
+    }
+
+    /// Whether a file of a Delta table was written with this version's partition columns.
+    pub(crate) fn has_partitions_of(&self, file: &SourceFile) -> bool {
+        let names = file.partition_values.iter().map(|(name, _)| name.as_str());
+        let has =
+            |at: &usize| schema::position(names.clone(), &self.fields[*at].physical).is_some();
+        file.partition_values.len() == self.partitions.len() && self.partitions.iter().all(has)
     }
 
     /// The columns that plain files are listed with as partition values.

@@ -115,6 +115,13 @@ impl Located<'_> {
                     .clone(),
             ),
         };
+        if !self.plan.checks_layout {
+            return Ok(stored.is_some_and(|stored| {
+                // Writers of a change data feed leave this column in data files too.
+                let data = stored.iter().filter(|found| found.name() != CHANGE_TYPE);
+                convert::has_only(&self.plan.fields, &data.cloned().collect::<Fields>())
+            }));
+        }
         let change_type = Field::primitive(CHANGE_TYPE, "string");
         let written = self.plan.written.iter().map(|at| &self.plan.fields[*at]);
         let fields: Vec<&Field> = written

@@ -80,10 +80,14 @@ impl TableMapping {
         row: &FileRow<'_>,
     ) -> Result<Option<(SourceFile, bool)>, Error> {
         let (plan, mut file) = (self.plan_of(version), SourceFile::of(row, action));
-        let lacks_partition = file.partition_values.is_empty() && !plan.partitions.is_empty();
-        if lacks_partition && action == Some(FileAction::Remove) {
+        // A missing partition value would be taken for null, and could pass a filter.
+        let is_removed = action == Some(FileAction::Remove);
+        if is_removed && plan.iceberg.is_none() && !plan.has_partitions_of(&file) {
             return Err(Error::Unsupported {
-                what: format!("version {version} does not record the partitions of removed files"),
+                what: format!(
+                    "version {version} changes the partition columns, or does not record the partitions of removed \
+                     files; request changes from a later version"
+                ),
             });
         }
         match self.pairs.opposite(version, action, row.path()) {

@@ -1,5 +1,6 @@
 //! The flags for the options of shared tables.
 
+use crate::ClientError;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use lakeport_admin_api::{StartVersion, TableOptionsView};
@@ -51,6 +52,20 @@ fn switch() -> impl TypedValueParser<Value = bool> {
 }
 
 impl OptionArgs {
+    /// A new table has no filter to remove, so an empty one is more likely an unset shell variable.
+    pub(crate) fn refuse_empty_filters(&self) -> Result<(), ClientError> {
+        for (flag, filter) in [
+            ("--row-filter", &self.row_filter),
+            ("--partition-filter", &self.partition_filter),
+        ] {
+            if filter.as_deref() == Some("") {
+                let remedy = "give it a condition, or omit it to share all rows";
+                return Err(ClientError::usage(format!("{flag} is empty"), remedy));
+            }
+        }
+        Ok(())
+    }
+
     /// The options that were given.
     pub(crate) fn options(&self) -> TableOptionsView {
         let columns = self.columns.iter().map(|name| name.trim().to_owned());
