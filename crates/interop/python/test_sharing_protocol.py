@@ -225,6 +225,22 @@ def test_volumes(s3, bucket, shared, cli):
     assert_denied(lambda: b.get_object(Bucket=bucket, Key="b/4.txt"))
 
 
+def test_credentials_do_not_open_a_new_bucket_of_the_same_name(write, s3, bucket, shared, cli):
+    write([1])
+    profile = shared(f"t:delta:{bucket}:t", f"v:volume:{bucket}:t")
+    update(cli, profile, "--table", "s/t", "--directory-access", "on")
+    paths = "schemas/s/tables/t/temporary-table-credentials", "schemas/s/volumes/v/temporary-volume-credentials"
+    vended = [call(profile, "POST", path).json() for path in paths]
+    readers = [client_of(one.get("credentials", one)) for one in vended]
+    empty(s3, bucket)
+    s3.create_bucket(Bucket=bucket)
+    s3.put_object(Bucket=bucket, Key="t/new.txt", Body=b"of another owner")
+    assert_denied(*(lambda reader=reader: reader.get_object(Bucket=bucket, Key="t/new.txt") for reader in readers))
+    for path in paths:
+        refused = call(profile, "POST", path)
+        assert refused.status_code == 403 and "share it again" in refused.text
+
+
 @pytest.fixture(params=["same bucket", "other bucket"])
 def source_bucket(request, s3, bucket):
     if request.param == "same bucket":

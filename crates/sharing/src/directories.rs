@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
 use lakeport_gateway::{Caller, Directory, SharedAsset, VendError};
 use lakeport_metadata::control::{ControlView, SharedTable};
-use lakeport_types::{ErrorClass, HasClass};
+use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -69,6 +69,7 @@ pub(crate) async fn table_credentials(
              provider, who can allow it for a Delta table that is shared whole and with its history",
         )
     })?;
+    check_bucket(&found.view, &directory, found.table.added)?;
     let location = match request.location.filter(|location| !location.is_empty()) {
         None => directory.uri(),
         Some(wanted) => directory.location_of(&wanted).ok_or_else(|| {
@@ -94,14 +95,29 @@ pub(crate) async fn volume_credentials(
     (share, schema, name): (&str, &str, &str),
 ) -> Result<Response, Error> {
     let (found, volume) = door.volume(caller, share, schema, name).await?;
+    let directory = Directory::of_volume(&volume);
+    check_bucket(&found.view, &directory, volume.added)?;
     let asset = SharedAsset {
         share: found.share.id,
         id: volume.id,
         generation: volume.generation,
     };
     let mut credentials = door.credentials(caller, &found.view, asset).await?;
-    credentials["location"] = Directory::of_volume(&volume).uri().into();
+    credentials["location"] = directory.uri().into();
     Ok(secret(&credentials))
+}
+
+fn check_bucket(
+    view: &ControlView,
+    directory: &Directory,
+    added: TimestampMs,
+) -> Result<(), Error> {
+    match directory.has_bucket_of(view, added)? {
+        true => Ok(()),
+        false => Err(forbidden(
+            "the bucket of this folder was deleted: ask its provider to remove it from the share and share it again",
+        )),
+    }
 }
 
 fn forbidden(message: impl Into<String>) -> Error {
