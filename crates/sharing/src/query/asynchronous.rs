@@ -4,7 +4,7 @@
 use super::body::Prepared;
 use super::read::{Pin, Read};
 use super::request::QueryRequest;
-use super::tokens::{QUERY_LIFE_MS, TOKEN_MAX, digest};
+use super::tokens::{TOKEN_MAX, digest};
 use crate::capabilities::{Capabilities, Format};
 use crate::door::{FoundTable, SharingDoor};
 use crate::error::Error;
@@ -86,7 +86,7 @@ impl Read<'_> {
             .filter(|_| self.request.refresh_token.is_none());
         let now_ms = self.now_ms();
         let submitted = Submitted {
-            expires_ms: now_ms - now_ms % TIME_STEP_MS + QUERY_LIFE_MS,
+            expires_ms: self.expiry_ms(&pin, now_ms - now_ms % TIME_STEP_MS),
             request: self.request.clone(),
             pin,
             key,

@@ -105,6 +105,16 @@ impl<'a> Read<'a> {
         self.door.gateway.clock().wall().0
     }
 
+    /// When a page token or query id that is issued at `issued_ms` expires.
+    pub(super) fn expiry_ms(&self, pin: &Pin, issued_ms: u64) -> u64 {
+        let end_ms = issued_ms + QUERY_LIFE_MS;
+        if self.found.table.history {
+            return end_ms;
+        }
+        let url_life = self.door.gateway.sharing_url_life(&self.found.view);
+        pin.table.limit(end_ms, url_life)
+    }
+
     pub(super) fn is_iceberg(&self) -> bool {
         matches!(self.found.table.source, TableSource::Uniform(_))
     }
@@ -328,7 +338,10 @@ impl<'a> Read<'a> {
             token: PageToken {
                 pin: opened.pin,
                 request: self.digest(),
-                expires_ms: token.map_or(self.now_ms() + QUERY_LIFE_MS, |token| token.expires_ms),
+                expires_ms: token.map_or_else(
+                    || self.expiry_ms(&opened.pin, self.now_ms()),
+                    |token| token.expires_ms,
+                ),
                 format: opened.head.format,
                 facts: opened.head.facts,
                 position: Default::default(),

@@ -28,6 +28,13 @@ impl Pinned {
         self.source == digest(snapshot.metadata.id.as_bytes())
     }
 
+    /// The end of a token that would last until `end_ms`, if the table has no history. Tokens that are issued in exchange
+    /// for others thus keep an old version readable no longer than a refresh token does.
+    pub(super) fn limit(&self, end_ms: u64, url_life: Duration) -> u64 {
+        let life_ms = url_life.as_secs() * 1_000 + QUERY_LIFE_MS;
+        end_ms.min(self.latest_at_ms.saturating_add(life_ms))
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut bytes = self.version.to_be_bytes().to_vec();
         bytes.extend(self.latest_at_ms.to_be_bytes());
@@ -111,6 +118,18 @@ mod tests {
     use super::*;
     use crate::query::tokens::Signer;
     use lakeport_types::Secret;
+
+    #[test]
+    fn exchanged_tokens_end_with_the_refresh_token() {
+        let (hour, day) = (Duration::from_secs(3_600), QUERY_LIFE_MS);
+        let pinned = Pinned {
+            version: 7,
+            latest_at_ms: day,
+            source: 0,
+        };
+        assert_eq!(pinned.limit(2 * day, hour), 2 * day);
+        assert_eq!(pinned.limit(3 * day, hour), 2 * day + 3_600_000);
+    }
 
     #[test]
     fn tokens_of_format_1_stay_valid() {
