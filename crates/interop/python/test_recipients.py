@@ -263,7 +263,7 @@ def test_updates_change_only_what_is_named_and_bad_input_nothing(cli, acme, shar
     assert changed["limits"] == {"concurrency": 2, "requestsPerSecond": 5}
 
 
-def test_an_administrator_of_named_shares_reaches_no_other(cli, make_user, make_recipient, shares, issue):  # noqa: F811
+def test_an_administrator_of_named_shares_reaches_no_other(cli, make_user, make_recipient, shares, issue, tmp_path):  # noqa: F811
     sales, hr = shares
     arn, reader = "arn:lakeport:sharing:::", allow("s3:GetObject", "s3:ListBucket")
     user = make_user(reader, allow("admin:DeltaSharing*", resource=[f"{arn}share/SALES-*", f"{arn}recipient/partner-*"]))
@@ -299,6 +299,9 @@ def test_an_administrator_of_named_shares_reaches_no_other(cli, make_user, make_
         user.refused(*words)
     assert listed(issue(own)[1]["bearerToken"]) == [sales]
     cli("recipient", "revoke", foreign, sales)
+    config = tmp_path / "shares.yaml"
+    config.write_text(f"recipients: [{{name: {own.split('/')[1]}, shares: [{sales}, {hr}]}}]")
+    assert f"created by {user.name}" in cli.run("apply", "it", "-f", str(config), "--dry-run").stderr
     assert f"created by {user.name}" in cli.run("recipient", "grant", own.replace(user.name, "it"), hr).stderr
 
     # A policy for the whole store still covers every share, and a Deny takes one out.

@@ -3,7 +3,7 @@
 use super::{Names, Plan};
 use crate::error::AdminError;
 use crate::recipients::access::{authorize_shares, granted_shares, require_level};
-use crate::recipients::{Edit, checked_spec};
+use crate::recipients::{Edit, checked_spec, grant_warnings};
 use crate::router::Admin;
 use crate::share_access::may_read_share;
 use lakeport_admin_api::{RecipientChange, RecipientSpec};
@@ -221,6 +221,13 @@ impl Plan<'_> {
         let granted = missing(&new.shares, &old.shares);
         if !granted.is_empty() {
             self.grants(&name, &granted).await?;
+            let shown = self
+                .admin
+                .recipient_view(self.caller, self.view, existing)?;
+            let warnings = grant_warnings(self.caller, &shown).into_iter();
+            self.diff
+                .warnings
+                .extend(warnings.map(|warning| format!("recipient {name}: {warning}")));
             self.after.push(Step::Grant(name, granted));
         }
         Ok(())

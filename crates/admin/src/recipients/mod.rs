@@ -124,17 +124,23 @@ async fn grant(
         .edit_recipient(&caller, &name, &Edit::Grant(&shares))
         .await?;
     let mut granted = admin.current_recipient(&caller, &name).await?;
-    // Whoever created a token may have kept its secret, and can now read these shares too.
+    let warnings = grant_warnings(&caller, &granted);
+    granted.warnings.extend(warnings);
+    Ok(Json(granted))
+}
+
+/// Whoever created a token may have kept its secret, and can read the shares that are granted later.
+pub(crate) fn grant_warnings(caller: &Caller, recipient: &RecipientView) -> Vec<String> {
     let own = caller.principal.name();
-    let tokens = granted.tokens.iter().filter(|token| !token.expired);
+    let tokens = recipient.tokens.iter().filter(|token| !token.expired);
     let foreign = tokens.filter(|token| token.created_by != own && token.created_by != "root");
-    granted.warnings.extend(foreign.map(|token| {
+    let warnings = foreign.map(|token| {
         format!(
             "token {} was created by {}, who may still have it: rotate or remove it if they must not read these shares",
             token.token_id, token.created_by
         )
-    }));
-    Ok(Json(granted))
+    });
+    warnings.collect()
 }
 
 /// A share's administrator can cut off any recipient, also one that they may not manage.
