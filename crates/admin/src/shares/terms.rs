@@ -140,7 +140,8 @@ impl Terms {
             let message = "directory access opens every file of the table, so it needs history on, and no start \
                            version, column list, filter or rewrite";
             return Err(AdminError::invalid(message).with_remedy(
-                "pass `--directory-access off`, or share the whole table with `--history on`",
+                "pass `--directory-access off`, or share the whole table with `--history on --start-version 0 \
+                 --rewrite off --all-columns --row-filter \"\" --partition-filter \"\"`",
             ));
         }
         Ok(())
