@@ -168,6 +168,9 @@ fn unreadable(
     place: &str,
     error: &Error,
 ) -> AdminError {
+    if matches!(error, Error::InvalidView { .. }) {
+        return AdminError::invalid(format!("table '{schema}.{name}': {error}"));
+    }
     let message = format!("table '{schema}.{name}' at {place} can't be read: {error}");
     match error.class() {
         ErrorClass::Unavailable | ErrorClass::Throttled => {
