@@ -12,7 +12,10 @@ use lakeport_audit::{Filter, Page, WEBHOOK_SECRET, validate_webhook};
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
-use lakeport_proto::control::{AlterTable, NewTable, PutSealedSecret, TableOptions, command};
+use lakeport_proto::control::{
+    AlterTable, IssueToken, NewTable, PutSealedSecret, SetSchemaSource, TableOptions, VolumeRow,
+    command,
+};
 use lakeport_types::parse_duration;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -200,7 +203,7 @@ fn describe_token(view: &ControlView, recipient: &str) -> Option<String> {
     Some(token.description).filter(|text| !text.is_empty())
 }
 
-/// Adds to the request's audit record what a command changes and the request's path does not say. Names and IDs only.
+/// Adds to the request's audit record what a command changes and the request's path does not say. No secret and no filter.
 pub(crate) async fn note_change(command: &command::Kind) {
     use command::Kind;
     let detail = match command {
@@ -208,25 +211,31 @@ pub(crate) async fn note_change(command: &command::Kind) {
         Kind::SetSetting(set) => format!("{}={}", set.key, set.value),
         Kind::CreateShare(create) => {
             audit::share(&create.name);
-            listed("tables", create.tables.iter().map(new_table))
+            joined(&[
+                listed("tables", create.tables.iter().map(new_table)),
+                listed("volumes", create.volumes.iter().map(new_volume)),
+                listed("sources", create.sources.iter().map(set_source)),
+            ])
         }
         Kind::UpdateShare(update) => {
-            let lists = [
+            let removed = update.remove_tables.iter().chain(&update.remove_volumes);
+            joined(&[
                 listed("added", update.add_tables.iter().map(new_table)),
                 listed(
                     "removed",
-                    update
-                        .remove_tables
-                        .iter()
-                        .map(|t| format!("{}.{}", t.schema, t.table)),
+                    removed.map(|t| format!("{}.{}", t.schema, t.table)),
                 ),
                 listed("altered", update.alter_tables.iter().map(altered_table)),
-            ];
-            lists
-                .into_iter()
-                .filter(|list| !list.is_empty())
-                .collect::<Vec<_>>()
-                .join(" ")
+                listed("volumes", update.add_volumes.iter().map(new_volume)),
+                listed("sources", update.set_sources.iter().map(set_source)),
+            ])
+        }
+        // Once the token is removed, only this record tells whose it was.
+        Kind::CreateToken(token)
+        | Kind::IssueToken(IssueToken {
+            token: Some(token), ..
+        }) if !token.description.is_empty() => {
+            format!("description={:?}", token.description)
         }
         Kind::PutUser(put) => put.user.as_ref().map_or_else(String::new, |user| {
             format!(
@@ -255,6 +264,33 @@ fn listed(what: &str, tables: impl Iterator<Item = String>) -> String {
     }
 }
 
+fn joined(lists: &[String]) -> String {
+    let lists = lists
+        .iter()
+        .map(String::as_str)
+        .filter(|list| !list.is_empty());
+    lists.collect::<Vec<_>>().join(" ")
+}
+
+fn new_volume(volume: &VolumeRow) -> String {
+    format!(
+        "{}.{}(s3://{}/{})",
+        volume.schema, volume.name, volume.bucket, volume.location
+    )
+}
+
+fn set_source(set: &SetSchemaSource) -> String {
+    let Some(source) = &set.source else {
+        return format!("{}.*(removed)", set.schema);
+    };
+    let place = match source.namespace.as_slice() {
+        [] => format!("s3://{}/{}", source.bucket, source.prefix),
+        levels => format!("{}/{}", source.bucket, levels.join(".")),
+    };
+    let terms = terms(source.history, 0, source.options.as_ref());
+    format!("{}.*({place}, {terms})", set.schema)
+}
+
 fn new_table(table: &NewTable) -> String {
     let terms = terms(table.history, table.start_version, table.options.as_ref());
     format!("{}.{}({terms})", table.schema, table.name)
@@ -281,6 +317,16 @@ fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) 
             "partition filter".to_owned(),
         ),
         (has(|o| o.directory_access), "directory access".to_owned()),
+        (has(|o| o.rewrite), "rewrite".to_owned()),
+        (
+            has(|o| !o.allowed_locations.is_empty()),
+            "allowed locations".to_owned(),
+        ),
+        (has(|o| o.delete_protection), "delete protection".to_owned()),
+        (
+            has(|o| o.maintenance_interval_secs > 0),
+            "maintenance".to_owned(),
+        ),
     ];
     let terms = terms
         .into_iter()
