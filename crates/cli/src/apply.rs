@@ -197,7 +197,11 @@ impl File {
         let syntax = |error: serde_norway::Error| match error.location() {
             Some(at) => {
                 let (line, column, hint) = (at.line(), at.column(), self.hint(at.line()));
-                invalid(format!("{}:{line}:{column}: {error}{hint}", self.name))
+                let cause =
+                    error
+                        .to_string()
+                        .replacen(&format!(" at line {line} column {column}"), "", 1);
+                invalid(format!("{}:{line}:{column}: {cause}{hint}", self.name))
             }
             None => invalid(format!("{}: {error}", self.name)),
         };

@@ -80,7 +80,11 @@ impl Output {
 
     /// Says a warning on stderr, in any case.
     pub(crate) fn warning(&self, text: &str) {
-        complain(&format!("{} {text}", self.paint("33", "warning:")));
+        complain(&format!(
+            "{} {}",
+            self.paint("33", "warning:"),
+            printable(text)
+        ));
     }
 
     /// Prints an error.
@@ -90,8 +94,9 @@ impl Output {
             let _ = print(&error.to_json().to_string());
         }
         complain(&format!(
-            "{} {error} ({})",
+            "{} {} ({})",
             self.paint("1;31", "error:"),
+            printable(&error.to_string()),
             error.code()
         ));
         let remedy = error.remedy();
@@ -129,6 +134,25 @@ fn object_line(kind: &str, object: &impl Serialize) -> Value {
     line
 }
 
+/// Escapes the characters that move the cursor, break the line or reorder it, except those in `kept`.
+pub(crate) fn escaped(text: &str, kept: &[char]) -> String {
+    let mut plain = String::with_capacity(text.len());
+    for c in text.chars() {
+        let is_control =
+            c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match is_control && !kept.contains(&c) {
+            true => plain.extend(c.escape_default()),
+            false => plain.push(c),
+        }
+    }
+    plain
+}
+
+/// Lines that may hold other users' text, such as descriptions, without commands to the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    escaped(text, &['\n', '\t'])
+}
+
 /// A table for people: headings, two blanks between columns, no lines.
 pub(crate) fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
@@ -136,7 +160,7 @@ pub(crate) fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) 
     table.set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(headings.to_vec());
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|cell| printable(cell)).collect::<Vec<_>>());
     }
     table.column_iter_mut().for_each(|column| {
         column.set_padding((0, 2));

@@ -29,7 +29,7 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
     if tables.is_empty() {
         context.out.note(&format!(
             "no table has scheduled maintenance: `lakeport table share update {}/{} --maintenance 6h` turns it on",
-            name.alias, name.share
+            name.alias, lakeport_doctor::shell_word(&name.share)
         ));
         return Ok(());
     }

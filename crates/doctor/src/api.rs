@@ -2,7 +2,7 @@
 
 use crate::http::{self, Failure, below, json, send};
 use crate::profile::{Credential, NEW_PROFILE, Profile};
-use crate::{Check, Run, network, now_s};
+use crate::{Check, Run, network, now_s, shell_word};
 use lakeport_admin_api::Finding;
 use lakeport_gateway::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
@@ -107,7 +107,7 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
             .shares
             .retain(|share| share.to_lowercase() == wanted.to_lowercase());
     }
-    let wanted = options.share.as_deref().unwrap_or("SHARE");
+    let wanted = shell_word(options.share.as_deref().unwrap_or("SHARE"));
     run.add(match session.shares.len() {
         0 => check.failed(
             "accepted, but it does not open the share",
@@ -158,7 +158,8 @@ fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
         (Some(400 | 401), true) => NEW_PROFILE,
         (Some(429), true) if message.contains("invalid") => NEW_PROFILE,
         (Some(403), true) => {
-            "the provider resumes the recipient, or allows this address: lakeport recipient info ALIAS/RECIPIENT. Behind a \
+            "the provider runs `lakeport recipient resume ALIAS/RECIPIENT`, or adds this address to the list of `lakeport \
+             recipient update ALIAS/RECIPIENT --allow-address CIDR,...`. Behind a \
              load balancer the servers need --trusted-proxies to see the address"
         }
         _ => failure.remedy(),

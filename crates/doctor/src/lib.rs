@@ -128,6 +128,16 @@ impl Check<'_> {
     }
 }
 
+/// A name as a word of a suggested command. Names may come from others, and the command is pasted into a shell.
+#[must_use]
+pub fn shell_word(name: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "_-.:,@+=/".contains(c);
+    match name.chars().all(is_plain) {
+        true => name.to_owned(),
+        false => format!("'{}'", name.replace('\'', r"'\''")),
+    }
+}
+
 /// Seconds since the epoch.
 fn now_s() -> i64 {
     i64::try_from(SystemClock::new().wall().secs()).unwrap_or(i64::MAX)

@@ -7,7 +7,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use url::Url;
 
-pub(crate) const NEW_PROFILE: &str = "the provider creates a new token and sends its profile: lakeport table share token create ALIAS/SHARE";
+pub(crate) const NEW_PROFILE: &str = "the provider creates a new token and sends its profile: `lakeport recipient token create \
+                                      ALIAS/RECIPIENT`, or `lakeport table share token create ALIAS/SHARE`";
 
 /// What a recipient is given.
 pub struct Profile {

@@ -2,7 +2,7 @@
 
 use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, below, json, send};
-use crate::{Check, Run, files};
+use crate::{Check, Run, files, shell_word};
 use lakeport_admin_api::Finding;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -46,7 +46,8 @@ impl Table {
             schema,
             name,
         } = self;
-        format!("lakeport table share update ALIAS/{share} --table {schema}/{name} {option}")
+        let (share, table) = (shell_word(share), shell_word(&format!("{schema}/{name}")));
+        format!("lakeport table share update ALIAS/{share} --table {table} {option}")
     }
 }
 
@@ -88,7 +89,8 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
         match session.list(&["shares", share, "all-tables"]).await {
             Ok((items, _)) if items.is_empty() => {
                 let remedy = format!(
-                    "add one: lakeport table share update ALIAS/{share} --add SCHEMA:TABLE-SPEC"
+                    "add one: lakeport table share update ALIAS/{} --add SCHEMA:TABLE-SPEC",
+                    shell_word(share)
                 );
                 run.add(check.warning("the share has no tables", remedy));
             }
@@ -199,7 +201,9 @@ fn unreadable_remedy(table: &Table, failure: &Failure) -> String {
     match (failure.status(), failure.is_from_server()) {
         (Some(400..429), true) => format!(
             "the provider repairs the table or its options (the server's log has the details), or stops sharing it: \
-             lakeport table share update ALIAS/{share} --remove {schema}/{name}"
+             lakeport table share update ALIAS/{} --remove {}",
+            shell_word(share),
+            shell_word(&format!("{schema}/{name}"))
         ),
         _ => failure.remedy().to_owned(),
     }

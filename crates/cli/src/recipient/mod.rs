@@ -213,7 +213,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         .await?;
     done(&created, "created", context)?;
     context.out.note(&format!(
-        "it has no token yet: lakeport recipient token create {alias}/{name} --expires 90d --activation-link"
+        "it has no token yet: lakeport recipient token create {alias}/{} --expires 90d --activation-link", lakeport_doctor::shell_word(name)
     ));
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::limits::limits_text;
 use crate::local_time::local;
-use crate::output::table;
+use crate::output::{printable, table};
 use lakeport_admin_api::{RecipientToken, RecipientView, TokenType, TokenView};
 
 pub(super) const HEADINGS: [&str; 6] = [
@@ -109,7 +109,7 @@ pub(super) fn info(recipient: &RecipientView) -> String {
             ));
         }
     }
-    lines.join("\n")
+    printable(&lines.join("\n"))
 }
 
 pub(super) fn issued(token: &RecipientToken) -> String {

@@ -294,7 +294,7 @@ fn print_issued(
         context.out.note(&format!(
             "the endpoint is {endpoint} (from your alias). If the recipient needs another address, set it and create a \
              new token: lakeport recipient update {alias}/{} --endpoint https://HOST",
-            issued.recipient
+            lakeport_doctor::shell_word(&issued.recipient)
         ));
     }
     context.out.result("Token", issued, || text::issued(issued))

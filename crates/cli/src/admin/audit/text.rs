@@ -11,14 +11,7 @@ const HEADINGS: [&str; 10] = [
 
 /// Text of a client, so that it can't move the cursor, break the line or reorder it.
 pub(super) fn plain(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            true => plain.extend(c.escape_default()),
-            false => plain.push(c),
-        }
-    }
-    plain
+    crate::output::escaped(text, &[])
 }
 
 pub(super) fn millis(ms: f64) -> String {
