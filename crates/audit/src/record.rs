@@ -226,6 +226,8 @@ fn outcome(kind: Kind, event: &Event) -> AuditOutcome {
     match (kind, event.status) {
         _ if event.is_denied() => AuditOutcome::Denied,
         (_, Some(429)) => AuditOutcome::Throttled,
+        // An activation link that is wrong, used or expired.
+        (Kind::Login, Some(404 | 410)) => AuditOutcome::Denied,
         (Kind::Admin, None | Some(500..)) => AuditOutcome::Unknown,
         (_, Some(400..)) => AuditOutcome::Failed,
         (_, Some(_)) if event.is_complete => AuditOutcome::Success,
@@ -352,5 +354,6 @@ mod tests {
         assert_eq!(of(Kind::Read, Some(206), true), "success");
         assert_eq!(of(Kind::Read, Some(403), true), "denied");
         assert_eq!(of(Kind::Query, Some(429), true), "throttled");
+        assert_eq!(of(Kind::Login, Some(404), true), "denied");
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn audit(
     let audit = Audit::new(Deps {
         gateway: Arc::clone(gateway),
         node: store.node.node(),
-        has_run_before: store.node.incarnation() > 1,
+        has_run_before: !store.is_new,
         homes: Arc::new(move || {
             drives
                 .open_drives()

@@ -52,6 +52,8 @@ pub(crate) struct Store {
     pub(crate) drives: Arc<DriveSet>,
     pub(crate) sealing_key: SealingKeys,
     pub(crate) cluster: ClusterId,
+    /// Whether this process formatted the node's drives.
+    pub(crate) is_new: bool,
 }
 
 /// What opening and founding need.
@@ -316,6 +318,7 @@ impl Setup<'_> {
         let mounts: Vec<PathBuf> = opened.iter().map(|l| l.mount.clone()).collect();
         remember(founded, &mounts, identity.cluster);
         Ok(Store {
+            is_new: false,
             node,
             kv,
             drives,

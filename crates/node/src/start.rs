@@ -325,7 +325,9 @@ async fn open_store(
         links,
         nodes,
     });
-    let (present, absent, formed) = match survey(paths, &caution)? {
+    let plan = survey(paths, &caution)?;
+    let is_new = matches!(plan, Plan::Found { .. });
+    let (present, absent, formed) = match plan {
         Plan::Found { layouts, begun } => {
             setup.clear_for_founding(&layouts, begun.as_ref(), founded)?;
             let formed = match &forming {
@@ -376,7 +378,9 @@ async fn open_store(
         finding.spawn(Arc::clone(links).find_members(nodes.clone()));
     }
     let opened = setup.open(kv, (&present, &absent), founded, endpoint, announce);
-    Ok((opened.await?, formed))
+    let mut store = opened.await?;
+    store.is_new = is_new;
+    Ok((store, formed))
 }
 
 fn load_tls(args: &ServerArgs, clock: &Arc<dyn Clock>) -> Result<Option<Arc<TlsReloader>>> {
