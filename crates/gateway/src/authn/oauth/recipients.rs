@@ -111,7 +111,7 @@ impl Gateway {
             AuthError::InvalidToken => {
                 let mut attempt = String::new();
                 for (id, secret) in client.readings() {
-                    attempt.extend([&id[..], ":", secret.expose()]);
+                    attempt.extend([id, ":", secret.expose()]);
                 }
                 match self.refused_guess(address, attempt.as_bytes()) {
                     Ok(()) => explained(Problem::BadClient),
