@@ -33,7 +33,7 @@ use uuid::Uuid;
 const NAMES_PER_NOTE: usize = 5;
 
 /// How old the control state can be on which another node acts.
-const STALENESS_MAX: Duration = Duration::from_millis(800);
+pub(super) const STALENESS_MAX: Duration = Duration::from_millis(800);
 
 /// A share while it is created or changed.
 pub(crate) struct Edit<'a> {

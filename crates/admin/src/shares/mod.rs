@@ -253,7 +253,12 @@ impl Admin {
         crate::audit::note_change(&command).await;
         match self.gateway.metadata().propose_control(command).await? {
             outcome::Kind::Refused(refused) => Err(AdminError::refused(&refused, subject)),
-            outcome => Ok(outcome),
+            outcome => {
+                // So that this node's next request sees the change. If the read fails, older views expire by themselves.
+                let refresh = self.gateway.metadata().control(Freshness::Linearizable);
+                let _ = tokio::time::timeout(edit::STALENESS_MAX, refresh).await;
+                Ok(outcome)
+            }
         }
     }
 
