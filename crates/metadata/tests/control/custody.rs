@@ -1,5 +1,6 @@
 //! Drives change their node, and nodes report their metadata copies.
 
+use crate::golden::assert_history;
 use crate::world::{World, drive, found, id, join, uuid};
 use lakeport_metadata::control::{ClusterMap, NODES_REJOIN};
 use lakeport_proto::control::command::Kind;
@@ -164,4 +165,34 @@ fn reported_copies_protect_their_last_drive_and_end_with_a_restart() {
     }));
     assert_eq!(map(&world).nodes[&NodeId(1)].metadata_copies, None);
     world.refused(report, Reason::StaleRevision);
+}
+
+/// With the rows of nodes, drives and placement groups.
+#[test]
+fn released_commands_still_give_the_released_rows() {
+    let copies = MetadataCopies {
+        drive_ids: vec![id(3), id(4)],
+        ..MetadataCopies::default()
+    };
+    let commands = vec![
+        Kind::SetMetadataCopies(SetMetadataCopies {
+            node_id: 2,
+            incarnation: 0,
+            copies: Some(copies),
+        }),
+        down(1),
+        Kind::AttachDrive(AttachDrive {
+            drive_id: id(1),
+            node_id: 2,
+            label: "/mnt/guest".to_owned(),
+            based_on: None,
+        }),
+        rejoin(1, &[2]),
+    ];
+    let mut world = pair();
+    for command in commands.clone() {
+        world.done(command);
+    }
+    let path = "tests/data/v1/control-custody.txt";
+    assert_history(pair(), commands, 0x10..0x14, path);
 }

@@ -24,6 +24,7 @@ use lakeport_proto::control::{
     StartIncarnation, TableName, UniformSource, UpdateShare, UserRow, new_table,
 };
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::path::PathBuf;
 
 fn text(text: &str) -> String {
@@ -412,6 +413,23 @@ fn render(encoded: &[Vec<u8>]) -> String {
         writeln!(out, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
     }
     out
+}
+
+/// Applies commands and compares them, their outcomes and the rows with a tag in `tags` to a file like `control.txt`.
+pub(crate) fn assert_history(mut world: World, commands: Vec<Kind>, tags: Range<u8>, path: &str) {
+    let mut text = String::new();
+    for command in commands.into_iter().map(ControlMachine::encode) {
+        let outcome = world.apply_bytes(&command);
+        writeln!(text, "{} {}", hex::encode(command), hex::encode(outcome)).unwrap();
+    }
+    text.push('\n');
+    for (key, value) in world.rows.0.range(vec![tags.start]..vec![tags.end]) {
+        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
+    }
+    if std::env::var_os("LAKEPORT_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, &text).unwrap();
+    }
+    assert_eq!(text, std::fs::read_to_string(path).unwrap());
 }
 
 fn path() -> PathBuf {

@@ -1,9 +1,10 @@
 //! Recipients and tokens with settings.
 
+use crate::golden::assert_history;
 use crate::lake::raise_level_to;
 use crate::world::{T0, World, create_share, create_token, hash, id, uuid};
 use bytes::Bytes;
-use lakeport_metadata::control::{ControlMachine, RECIPIENT_SETTINGS};
+use lakeport_metadata::control::RECIPIENT_SETTINGS;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     ActivateToken, CreateToken, Federation, IssueToken, LastUse, PutRecipient, RateLimits, Reason,
@@ -11,7 +12,6 @@ use lakeport_proto::control::{
     UpdateToken,
 };
 use lakeport_types::TimestampMs;
-use std::fmt::Write as _;
 
 const ACME: u128 = 50;
 const ISSUER: &str = "https://login.example.com";
@@ -192,8 +192,7 @@ fn released_commands_still_give_the_released_rows() {
         limits: Some(limits()),
         ..UpdateToken::default()
     };
-    let (mut world, mut text) = (shared(), String::new());
-    for command in [
+    let commands = vec![
         Kind::PutRecipient(create(ACME, "acme")),
         with_link(20),
         activate(20, 90),
@@ -201,18 +200,7 @@ fn released_commands_still_give_the_released_rows() {
         Kind::UpdateToken(update),
         federate(22, ACME),
         used(21, T0),
-    ] {
-        let command = ControlMachine::encode(command);
-        let outcome = world.apply_bytes(&command);
-        writeln!(text, "{} {}", hex::encode(command), hex::encode(outcome)).unwrap();
-    }
-    text.push('\n');
-    for (key, value) in world.rows.0.range(vec![0x60]..vec![0x68]) {
-        writeln!(text, "{} {}", hex::encode(key), hex::encode(value)).unwrap();
-    }
+    ];
     let path = "tests/data/v1/control-recipients.txt";
-    if std::env::var_os("LAKEPORT_WRITE_GOLDEN").is_some() {
-        std::fs::write(path, &text).unwrap();
-    }
-    assert_eq!(text, std::fs::read_to_string(path).unwrap());
+    assert_history(shared(), commands, 0x60..0x68, path);
 }
