@@ -69,9 +69,7 @@ impl World {
             threads: 1,
             ..Default::default()
         };
-        let tables =
-            lakeport_tables::TableReader::new(store, settings, tokio::runtime::Handle::current())
-                .unwrap();
+        let tables = lakeport_tables::TableReader::new(store, settings, table_runtime()).unwrap();
         let door = S3Door::new(engine, Arc::clone(&gateway), tables, S3Settings::default());
 
         let anywhere = ([127, 0, 0, 1], 0).into();
@@ -287,4 +285,11 @@ impl World {
             signed.authorization, signed.amz_date, signed.content_sha256
         )
     }
+}
+
+/// The table reader needs a multi-threaded runtime, and tests that pause time can't run on one.
+fn table_runtime() -> tokio::runtime::Handle {
+    static RUNTIME: std::sync::LazyLock<tokio::runtime::Runtime> =
+        std::sync::LazyLock::new(|| tokio::runtime::Runtime::new().unwrap());
+    RUNTIME.handle().clone()
 }
