@@ -110,10 +110,19 @@ mod tests {
         }
     }
 
+    impl Log {
+        /// With a single subscriber, `tracing` asks whichever thread first reaches a log statement whether it is enabled,
+        /// and caches the answer for all threads. A second one makes it ask every subscriber.
+        fn install(&self) -> impl Sized + use<> {
+            let second = tracing::Dispatch::new(Self::default());
+            (second, tracing::subscriber::set_default(self.clone()))
+        }
+    }
+
     #[tokio::test]
     async fn what_a_body_logs_has_the_id() {
         let log = Log::default();
-        let _guard = tracing::subscriber::set_default(log.clone());
+        let _guard = log.install();
         let request = Request::builder().method("PUT").body(()).unwrap();
         let pieces = stream::once(async {
             tracing::error!("download failed");
@@ -132,7 +141,7 @@ mod tests {
     #[tokio::test]
     async fn a_panic_in_a_body_is_logged_and_aborts_the_response() {
         let log = Log::default();
-        let _guard = tracing::subscriber::set_default(log.clone());
+        let _guard = log.install();
         let pieces = stream::poll_fn(|_| -> Poll<Option<std::io::Result<Bytes>>> { panic!() });
         let body = BodyInSpan {
             body: Body::from_stream(pieces),
