@@ -18,6 +18,7 @@ use crate::door::{CatalogDoor, Warehouse};
 use crate::error::{Error, Kind};
 use crate::files::{NewFile, Written};
 use crate::observe;
+use crate::turns::Turn;
 use async_trait::async_trait;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::BucketHandle;
@@ -39,6 +40,11 @@ pub(crate) trait Request: Send + Sync {
 
     /// Says what is to be done, as the catalog is in this view. May be asked again, of a later one.
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error>;
+
+    /// The table lock that it holds, which is taken again after a lost race.
+    fn turn(&self) -> Option<&Turn> {
+        None
+    }
 }
 
 /// What a request comes to.
@@ -121,6 +127,9 @@ impl CatalogDoor {
                 Proposed::Lost => {
                     self.files.discard(&bucket, written, principal).await;
                     observe::change("lost");
+                    if let Some(turn) = request.turn() {
+                        self.turns.retake(turn).await;
+                    }
                 }
                 Proposed::Refused(error) => {
                     self.files.discard(&bucket, written, principal).await;

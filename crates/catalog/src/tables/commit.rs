@@ -132,6 +132,7 @@ async fn carry_out(
         asked,
         warehouse,
         commits: &commits,
+        turn: &turn,
     };
     let once = asked.once.as_ref();
     let principal = asked.principal();
@@ -166,11 +167,16 @@ pub(crate) struct Commits<'a> {
     asked: &'a Asked,
     warehouse: &'a Warehouse,
     commits: &'a [Named],
+    turn: &'a crate::turns::Turn,
 }
 
 #[async_trait]
 impl Request for Commits<'_> {
     type Judged = Vec<Judged>;
+
+    fn turn(&self) -> Option<&crate::turns::Turn> {
+        Some(self.turn)
+    }
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<Vec<Judged>>, Error> {
         let mut steps = Vec::with_capacity(self.commits.len());

@@ -9,16 +9,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{OwnedMutexGuard, oneshot};
-use tokio::time::timeout;
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 
 const SERVICE: &str = "turns";
 const TAKE: &str = "take";
+const RENEW: &str = "renew";
 const END: &str = "end";
 
-/// How long others wait for a turn to end: many times what a commit takes. Who needs longer goes on, and may
-/// lose to them.
+/// A lock that its holder does not renew for this long is released.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How often a holder renews its lock. Most commits end before the first time.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
 
 /// How long a turn is waited for: a dozen commits, or one node that has stopped in its turn.
 const WAIT_MAX: Duration = Duration::from_secs(4);
@@ -35,8 +39,8 @@ const NUMBER_BYTES: usize = 8;
 /// Keeps turns.
 pub(super) struct Keeper {
     tables: Locks,
-    /// Tells turns of other nodes that they have ended.
-    lent: Mutex<HashMap<u64, oneshot::Sender<()>>>,
+    /// The locks of other nodes. Sending renews one, and dropping releases it.
+    lent: Mutex<HashMap<u64, watch::Sender<()>>>,
     next: AtomicU64,
     peers: Option<Arc<Peers>>,
 }
@@ -50,6 +54,7 @@ pub(super) enum Lent {
         peers: Arc<Peers>,
         keeper: NodeId,
         number: u64,
+        renewal: JoinHandle<()>,
     },
 }
 
@@ -59,10 +64,12 @@ impl Drop for Lent {
             peers,
             keeper,
             number,
+            renewal,
         } = self
         else {
             return;
         };
+        renewal.abort();
         let (peers, keeper) = (Arc::clone(peers), *keeper);
         let request = Frame::of(number.to_be_bytes().to_vec());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -96,11 +103,23 @@ pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> O
             peers: Arc::clone(peers),
             keeper,
             number: u64::from_be_bytes(number),
+            renewal: tokio::spawn(keep_renewing(Arc::clone(peers), keeper, number)),
         }),
         Err(error) => {
             tracing::debug!(%keeper, error, "failed to take the table lock; committing without it");
             None
         }
+    }
+}
+
+/// A keeper of an older version refuses the call, and releases the lock after [`TURN_TIME_MAX`].
+async fn keep_renewing(peers: Arc<Peers>, keeper: NodeId, number: [u8; NUMBER_BYTES]) {
+    loop {
+        sleep(RENEW_EVERY).await;
+        let (method, request) = ((SERVICE, RENEW), Frame::of(number.to_vec()));
+        let _ = peers
+            .call(keeper, Lane::Calls, method, request, END_TIMEOUT)
+            .await;
     }
 }
 
@@ -120,7 +139,7 @@ impl Keeper {
         Some(Lent::Here { _tables: tables })
     }
 
-    /// A turn for another node: until it says that it has ended, is gone, or has had its time.
+    /// A turn for another node: until it releases the lock, is gone, or stops renewing it.
     async fn lend(
         self: &Arc<Self>,
         tables: &[u64],
@@ -128,18 +147,15 @@ impl Keeper {
     ) -> u64 {
         let tables = self.tables.lock(tables).await;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let (end, ended) = oneshot::channel();
-        self.lent.lock().insert(number, end);
+        let (renew, mut renewed) = watch::channel(());
+        self.lent.lock().insert(number, renew);
         let keeper = Arc::clone(self);
         tokio::spawn(async move {
-            let ended = async {
-                tokio::select! {
-                    _ = ended => {}
-                    () = gone => {}
-                }
-            };
-            if timeout(TURN_TIME_MAX, ended).await.is_err() {
-                tracing::debug!(number, "a table lock was held too long and is released");
+            let held =
+                async { while let Ok(Ok(())) = timeout(TURN_TIME_MAX, renewed.changed()).await {} };
+            tokio::select! {
+                () = held => {}
+                () = gone => {}
             }
             keeper.lent.lock().remove(&number);
             drop(tables);
@@ -147,10 +163,14 @@ impl Keeper {
         number
     }
 
-    fn end(&self, number: u64) {
-        if let Some(end) = self.lent.lock().remove(&number) {
-            let _ = end.send(());
+    fn renew(&self, number: u64) {
+        if let Some(lock) = self.lent.lock().get(&number) {
+            let _ = lock.send(());
         }
+    }
+
+    fn end(&self, number: u64) {
+        self.lent.lock().remove(&number);
     }
 }
 
@@ -188,6 +208,10 @@ impl Service for TurnService {
                 };
                 let number = Box::pin(self.0.lend(tables, gone)).await;
                 Ok(Frame::of(number.to_be_bytes().to_vec()))
+            }
+            (RENEW, [number]) => {
+                self.0.renew(*number);
+                Ok(Frame::default())
             }
             (END, [number]) => {
                 self.0.end(*number);
@@ -231,6 +255,20 @@ mod tests {
         };
         assert_eq!(began.elapsed(), TURN_TIME_MAX);
         assert!(keeper.lent.lock().len() <= 1, "ended turns are forgotten");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_commit_keeps_its_lock_while_it_renews() {
+        let keeper = Keeper::new(None);
+        let number = keeper.lend(&[1], pending()).await;
+        for _ in 0..20 {
+            sleep(RENEW_EVERY).await;
+            keeper.renew(number);
+            assert!(keeper.tables.lock(&[1_u64]).now_or_never().is_none());
+        }
+        let began = tokio::time::Instant::now();
+        assert!(keeper.take(&[1]).await.is_some());
+        assert_eq!(began.elapsed(), TURN_TIME_MAX);
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@ use keeper::{Keeper, Lent, TABLES_MAX};
 use lakeport_env::Mutant;
 use lakeport_rpc::Peers;
 use lakeport_types::NodeId;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use uuid::Uuid;
@@ -40,7 +41,8 @@ pub(crate) struct Turns {
 
 /// A turn. It ends when this is dropped.
 pub(crate) struct Turn {
-    _among_nodes: Option<Lent>,
+    tables: Vec<u64>,
+    among_nodes: Mutex<Option<Lent>>,
     _here: Vec<OwnedMutexGuard<()>>,
 }
 
@@ -64,20 +66,32 @@ impl Turns {
     pub(crate) async fn take(&self, warehouse: Uuid, names: &[(&[String], &str)]) -> Turn {
         let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
         let here = self.here.lock(&tables).await;
+        Turn {
+            among_nodes: Mutex::new(self.among_nodes(&tables).await),
+            tables,
+            _here: here,
+        }
+    }
+
+    /// Queues for the cluster's lock again. A commit that lost a race did not get it in time, or got it from a former
+    /// leader, and without it would keep losing to shorter commits.
+    pub(crate) async fn retake(&self, turn: &Turn) {
+        *turn.among_nodes.lock() = None;
+        let lock = self.among_nodes(&turn.tables).await;
+        *turn.among_nodes.lock() = lock;
+    }
+
+    async fn among_nodes(&self, tables: &[u64]) -> Option<Lent> {
         // Faults of commits that race would hardly ever show.
         let is_race = Mutant::UnjudgedPointer.is_on() || Mutant::TornTransactions.is_on();
         let neighbours = self.neighbours.as_ref().filter(|_| !is_race);
-        let among_nodes = match neighbours {
+        match neighbours {
             Some(neighbours) if tables.len() <= TABLES_MAX => match (neighbours.leader)() {
-                Some(leader) if leader == neighbours.node => self.keeper.take(&tables).await,
-                Some(leader) => keeper::ask(&neighbours.peers, leader, &tables).await,
+                Some(leader) if leader == neighbours.node => self.keeper.take(tables).await,
+                Some(leader) => keeper::ask(&neighbours.peers, leader, tables).await,
                 None => None,
             },
             _ => None,
-        };
-        Turn {
-            _among_nodes: among_nodes,
-            _here: here,
         }
     }
 }
