@@ -20,6 +20,8 @@ use tokio::time::{sleep, timeout};
 
 /// Memory for events that are not serialised yet: about 30,000, which is a second of the fastest node.
 const QUEUE_BYTES_MAX: usize = 24 << 20;
+/// Anonymous clients may fill only this much of it, so that a flood of them can't displace the records of known ones.
+const ANONYMOUS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 4;
 /// Admin changes have their own room, so that a flood of reads can't displace them.
 const CHANGES_MAX: usize = 1_024;
 /// Memory of each stream for records that no drive takes.
@@ -67,8 +69,38 @@ struct Queue {
     changes: Vec<Event>,
     events: Vec<(Kind, Event)>,
     bytes: usize,
+    anonymous_bytes: usize,
     dropped: Extent,
     waiters: Vec<oneshot::Sender<()>>,
+}
+
+impl Queue {
+    /// Adds an event, or counts it as dropped. Returns whether it is the first.
+    fn push(&mut self, kind: Kind, event: Event) -> bool {
+        let is_anonymous =
+            event.principal.is_none() && event.token_id.is_none() && event.grant.is_none();
+        if self.bytes >= QUEUE_BYTES_MAX
+            || (is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX)
+        {
+            self.dropped.add(Extent::one(event.time_ms));
+            return false;
+        }
+        let denial = event
+            .denial
+            .as_ref()
+            .map_or(0, |denial| denial.resource.len());
+        let bytes = size_of::<Event>()
+            + event.path.len()
+            + event.user_agent.len()
+            + event.detail.len()
+            + denial;
+        self.bytes += bytes;
+        if is_anonymous {
+            self.anonymous_bytes += bytes;
+        }
+        self.events.push((kind, event));
+        self.events.len() == 1
+    }
 }
 
 impl Recorder {
@@ -99,18 +131,7 @@ impl AuditLog for Audit {
             return;
         }
         let recorder = &self.0.recorder;
-        let denial = event
-            .denial
-            .as_ref()
-            .map_or(0, |denial| denial.resource.len());
-        let texts = event.path.len() + event.user_agent.len() + event.detail.len() + denial;
-        let mut queue = recorder.queue.lock();
-        if queue.bytes >= QUEUE_BYTES_MAX {
-            return queue.dropped.add(Extent::one(event.time_ms));
-        }
-        queue.bytes += size_of::<Event>() + texts;
-        queue.events.push((kind, event));
-        if queue.events.len() == 1 {
+        if recorder.queue.lock().push(kind, event) {
             recorder.filled.notify_one();
         }
     }
@@ -366,5 +387,27 @@ async fn remove_intents(audit: Audit, intents: Vec<Intent>) {
         if let Ok(Some(path)) = written {
             audit.0.journal.remove_intent(path).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_anonymous_flood_leaves_room_for_recipients() {
+        let mut queue = Queue::default();
+        for _ in 0..QUEUE_BYTES_MAX / size_of::<Event>() {
+            queue.push(Kind::Access, Event::default());
+        }
+        let n_anonymous = queue.events.len();
+        let read = Event {
+            token_id: Some(uuid::Uuid::max()),
+            ..Event::default()
+        };
+        for _ in 0..2 * n_anonymous {
+            queue.push(Kind::Read, read.clone());
+        }
+        assert_eq!(queue.events.len(), 3 * n_anonymous);
     }
 }
