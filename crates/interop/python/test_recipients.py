@@ -223,9 +223,10 @@ def test_an_activation_link_works_once(cli, make_recipient, shares, kind):
 def test_expiry_of_links_and_warnings(cli, acme, issue):
     link = cli.json("recipient", "token", "create", acme, "--activation-link", "--link-expires", "1s")[0]["activationUrl"]
     soon, later = issue(acme, "bearer", "--expires", "2d")[0], issue(acme, "bearer", "--expires", "90d")[0]
+    temporary = issue(acme, "bearer", "--expires", "15m")[0]
     for command in ["list", "it"], ["info", acme], ["token", "list", acme]:
         warnings = cli.run("recipient", *command).stderr
-        assert f"token {soon} expires at" in warnings and later not in warnings
+        assert f"token {soon} expires at" in warnings and later not in warnings and temporary not in warnings
     wait_for(lambda: requests.get(link, timeout=60).status_code == 410, "the link expires")
     assert requests.post(link, timeout=60).status_code == 410
 

@@ -24,11 +24,15 @@ const REMIND: Duration = Duration::from_secs(86_400);
 /// Tokens logged in that time. The gauge counts all.
 const LOGGED_MAX: usize = 1_000;
 
+/// A token that is created to last no longer than this, such as that of `share doctor`, is meant to expire.
+const TEMPORARY_LIFE: Duration = Duration::from_mins(20);
+
 /// Whether a token is within the warning period before its expiry, and no rotation has replaced it.
 pub fn expires_soon(view: &ControlView, token: &Token, now: TimestampMs) -> bool {
     let is_near = |end: TimestampMs| {
         let period = SHARING_EXPIRY_WARNING.get(view);
-        now < end && period.is_some_and(|period| end <= now.plus(period))
+        let is_temporary = end <= token.created.plus(TEMPORARY_LIFE);
+        now < end && !is_temporary && period.is_some_and(|period| end <= now.plus(period))
     };
     token.replaced_by.is_none() && token.expires.is_some_and(is_near)
 }
