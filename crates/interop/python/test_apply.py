@@ -77,6 +77,8 @@ def test_apply_export_and_prune(owner):
     planned = owner.apply(FILE, "--dry-run")
     assert "create grant sales to acme" in planned and owner.state() == ([], [])
     assert owner.apply(FILE) == planned
+    records = owner.store.cli_json("admin", "audit", "search", "it", "--event", "admin", "--principal", "root")
+    assert records[0]["action"] == "admin:DeltaSharingUpdateShare" and "create grant sales to acme" in records[0]["detail"]
     token = owner.store.cli_json("recipient", "token", "create", "it/acme")[0]
     profile = owner.store.home / "acme.share"
     profile.write_text(json.dumps(token["profile"]))

@@ -38,6 +38,9 @@ def test_a_namespace(cli, share, warehouse, namespace):  # noqa: F811
     cli("table", "share", "sync", share.path)
     assert (share.tables(), share.read("b"), skipped(share)) == (["b", "spaced"], ["b"], {})
 
+    records = cli.json("admin", "audit", "search", "it", "--share", share.name, "--principal", "lakeport:discovery")
+    assert any('added=["a"]' in record.get("detail", "") for record in records), records
+
     share.update("--unexclude", "c", "--history", "on")
     assert share.options()["c"] == {"history": True}
     assert "single table" in share.refusal("--start-version", "current")

@@ -19,6 +19,7 @@ from deltalake import DeltaTable, write_deltalake
 from iceberg_tables import Refused, by_key, hint, read
 from pyiceberg.catalog import load_catalog
 from pyiceberg.transforms import IdentityTransform
+from s3_raw import signed
 from share_views import FORMATS, Log, field, sharing, urls_in
 
 PEOPLE = pa.table({
@@ -281,6 +282,34 @@ def test_a_schema_change_closes_a_mapped_table(s3, bucket, share, changed):
     assert shared.request("/query", {"version": 1}).ok
 
 
+def test_a_new_filter_does_not_reopen_a_column_list(s3, bucket, share):
+    log = Log(s3, bucket, ["columnMapping"], {"delta.columnMapping.mode": "name", "delta.columnMapping.maxColumnId": "9"})
+    file = log.file(pa.table({"col-1": [1], "col-2": ["ann"], "col-3": ["MARKER"]}))
+    log.commit(log.metadata([field("id", "long", 1), field("name", "string", 2), field("pay", "string", 3)]), {"add": file})
+    shared = share(log.source, "--columns", "id,name")
+    shared.update("--row-filter", "id > 0")
+    log.commit(log.metadata([field("id", "long", 1), field("pay", "string", 2), field("name", "string", 3)]))
+    with pytest.raises(AssertionError, match="pass them too: --columns"):
+        shared.update("--row-filter", "id = 1")
+    assert_closed(shared)
+    shared.update("--row-filter", "id = 1", "--columns", "id,pay")
+    assert shared.rows() == [{"id": 1, "pay": "ann"}]
+
+
+def test_a_volume_may_not_open_a_filtered_table(write, share, cli, bucket):
+    source = write(PEOPLE)[1]
+    filtered, whole = share(source, *PART), share(source)
+    for folder in "/", "t", "t/_delta_log":
+        refused = cli.run("table", "share", "update", f"it/{filtered.name}", "--add", f"s:v:volume:{bucket}:{folder}")
+        assert "would open the unfiltered files of table 's.t'" in refused.stderr
+    cli("table", "share", "update", f"it/{filtered.name}", "--add", f"s:v:volume:{bucket}:t2")
+    cli("table", "share", "update", f"it/{whole.name}", "--add", f"s:v:volume:{bucket}:t")
+    with pytest.raises(AssertionError, match="volume 's.v'"):
+        whole.update(*PART)
+    whole.update(*PART, "--remove", "s/v")
+    assert_withheld(whole)
+
+
 def test_a_column_that_comes_back_without_mapping_stays_closed(write, share):
     rows = pa.table({"id": [1, 2], "tier": ["a", "b"]})
     shared = share(write(rows)[1], "--row-filter", "tier <> 'b' OR tier IS NULL")
@@ -325,3 +354,7 @@ def test_an_empty_filter_does_not_share_a_new_table_whole(write, share, cli, opt
     name = share(source).name
     for words in ("create", f"it/{name}x", "s", f"t:{source}"), ("update", f"it/{name}", "--add", f"s:u:{source}"):
         assert f"{option} is empty" in cli.run("table", "share", *words, option, "").stderr
+    table = {"name": "u", "sourceType": "delta", "bucket": source.split(":")[1], "location": "t"}
+    change = {"add": [{"schema": "s", **table, "options": {option[2:].replace("-f", "F"): ""}}]}
+    response = signed("PATCH", f"/_lakeport/admin/v1/shares/{name}", json.dumps(change).encode(), {"Content-Type": "application/json"})
+    assert response.status_code == 400 and "Filter` is empty" in response.text, response.text

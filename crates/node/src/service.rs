@@ -120,7 +120,9 @@ impl Service {
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
-        let (discovery, share_discovery) = share_discovery(&gateway, &tables, &engine, &duties);
+        let audit = super::audit::audit(setup, &store, &gateway, links.as_deref());
+        let (discovery, share_discovery) =
+            share_discovery(&gateway, &tables, &engine, &audit, &duties);
         let cluster = (links.as_deref(), &store.node);
         let (maintenance, catalog) =
             super::doors::catalog(&gateway, &engine, &tables, duties, cluster, &budgets);
@@ -129,7 +131,6 @@ impl Service {
             let (cluster, node) = (store.cluster, store.node.node());
             setup.member(NodeIdentity { cluster, node }, &store.sealing_key)
         });
-        let audit = super::audit::audit(setup, &store, &gateway, links.as_deref());
         let audit_table = TableAccess {
             gateway: Arc::clone(&gateway),
             catalog: catalog.clone(),
@@ -420,12 +421,14 @@ fn share_discovery(
     gateway: &Arc<Gateway>,
     tables: &Arc<lakeport_tables::TableReader>,
     engine: &Engine,
+    audit: &Audit,
     duties: &Arc<dyn Duties>,
 ) -> (Arc<lakeport_admin::ShareDiscovery>, BoxFuture<'static, ()>) {
     let discovery = lakeport_admin::ShareDiscovery::new(
         Arc::clone(gateway),
         Arc::clone(tables),
         engine.clone(),
+        Arc::new(audit.clone()),
     );
     let duties = Arc::clone(duties);
     let task = Arc::clone(&discovery).run(move || duties.tends_cluster());

@@ -80,6 +80,8 @@ async fn apply(
             changes.collect::<Vec<_>>()
         ));
         if outcome.is_ok() && !request.dry_run {
+            audit::action(Action::DeltaSharingUpdateShare);
+            audit::before_change().await;
             outcome = Box::pin(plan.run(&mut n_done)).await;
         }
         match outcome {

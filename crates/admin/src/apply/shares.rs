@@ -5,11 +5,11 @@ use super::diff::Diff;
 use crate::error::AdminError;
 use crate::shares::edit::Edit;
 use crate::shares::source;
-use crate::shares::terms::{Terms, folder_url, parse_folder};
+use crate::shares::terms::{Terms, folder_url, parse_folder, refuse_empty};
 use crate::shares::view::table_view;
 use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
-    TableOptionsView, TableRef, TableView, VolumeConfig,
+    TableRef, TableView, VolumeConfig,
 };
 use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
@@ -93,27 +93,6 @@ fn table_ref(table: &TableConfig) -> Result<TableRef, AdminError> {
             "a table needs exactly one of `delta` and `iceberg`",
         )),
     }
-}
-
-/// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
-fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError> {
-    for (name, is_empty) in [
-        (
-            "columns",
-            options.columns.as_ref().is_some_and(Vec::is_empty),
-        ),
-        ("rowFilter", options.row_filter.as_deref() == Some("")),
-        (
-            "partitionFilter",
-            options.partition_filter.as_deref() == Some(""),
-        ),
-    ] {
-        if is_empty {
-            let error = AdminError::invalid(format!("`{name}` is empty"));
-            return Err(error.with_remedy("give it a value, or omit it to share everything"));
-        }
-    }
-    Ok(())
 }
 
 /// Adds the steps that make a share match its configuration, which is at `path`.

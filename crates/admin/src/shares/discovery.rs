@@ -10,6 +10,8 @@ use crate::error::AdminError;
 use crate::table_check::Source;
 use bytes::Bytes;
 use lakeport_gateway::Gateway;
+use lakeport_gateway::audit::{Api, AuditLog, Event};
+use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::{COMMAND_BYTES_MAX, TABLES_PER_SHARE_MAX};
 use lakeport_metadata::control::{
@@ -51,11 +53,15 @@ const REMOVALS_MAX: usize = 128;
 const SKIPPED_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 400;
 
+/// Who makes these changes, in the audit log. No user can have this name.
+const AUDIT_PRINCIPAL: &str = "lakeport:discovery";
+
 /// Finds the tables of shared namespaces and prefixes.
 pub struct ShareDiscovery {
     gateway: Arc<Gateway>,
     tables: Arc<TableReader>,
     engine: Engine,
+    audit: Arc<dyn AuditLog>,
 }
 
 /// Tables of a source by name, or why they can't be shared.
@@ -71,11 +77,17 @@ struct Watched {
 
 impl ShareDiscovery {
     /// It does nothing until it is run or asked.
-    pub fn new(gateway: Arc<Gateway>, tables: Arc<TableReader>, engine: Engine) -> Arc<Self> {
+    pub fn new(
+        gateway: Arc<Gateway>,
+        tables: Arc<TableReader>,
+        engine: Engine,
+        audit: Arc<dyn AuditLog>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             gateway,
             tables,
             engine,
+            audit,
         })
     }
 
@@ -210,9 +222,33 @@ impl ShareDiscovery {
                     ?removed,
                     "updated a shared schema from its source"
                 );
+                if !added.is_empty() || !removed.is_empty() {
+                    self.record(
+                        share,
+                        format!("schema={schema:?} added={added:?} removed={removed:?}"),
+                    )
+                    .await;
+                }
                 Ok(true)
             }
         }
+    }
+
+    async fn record(&self, share: &Share, detail: String) {
+        let event = Event {
+            request_id: self.gateway.random().next_u64(),
+            api: Api::Admin,
+            method: http::Method::PATCH,
+            action: Some(Action::DeltaSharingUpdateShare),
+            principal: Some(AUDIT_PRINCIPAL.to_owned()),
+            share: Some(share.name.clone()),
+            detail,
+            status: Some(200),
+            is_complete: true,
+            time_ms: self.gateway.clock().wall().0,
+            ..Event::default()
+        };
+        self.audit.end_change(event).await;
     }
 
     /// Reads the new tables, and adds those that can be shared.

@@ -2,7 +2,8 @@
 //! concerns; nothing changes before [`Edit::commit`].
 
 use super::source::{self, is_excluded, name_in, place};
-use super::terms::{Terms, check_folder, sets_filters};
+use super::terms::{Terms, check_folder, kept_filters, refuse_empty, sets_filters};
+use super::volumes;
 use crate::error::AdminError;
 use crate::router::Admin;
 use crate::share_access::{
@@ -180,7 +181,8 @@ impl<'a> Edit<'a> {
         check_name(name)?;
         let full_name = format!("{schema}.{name}");
         let table = requested(table)?;
-        let terms = Terms::new(options, default_history, is_delta(&table));
+        let terms = refuse_empty(options)
+            .and_then(|()| Terms::new(options, default_history, is_delta(&table)));
         let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms)
@@ -256,8 +258,38 @@ impl<'a> Edit<'a> {
             return Ok((new, None));
         }
         let source = Source::find(self.view, &table.schema, &table.name, table.source.clone())?;
+        if sets_filters(change) {
+            self.refuse_partial_reopening(&source, &old, change).await?;
+        }
         let check = self.read(&source, change, &mut new).await?;
         Ok((new, Some(check)))
+    }
+
+    /// Setting one filter binds all to the current schema. For a closed table that would open columns which the owner has
+    /// not looked at.
+    async fn refuse_partial_reopening(
+        &self,
+        source: &Source,
+        old: &Terms,
+        change: &TableOptionsView,
+    ) -> Result<(), AdminError> {
+        let kept = kept_filters(&old.options, change);
+        if kept.is_empty() {
+            return Ok(());
+        }
+        let remedy = format!(
+            "to open it, check the options that this change keeps, and pass them too: {}",
+            kept.join(", ")
+        );
+        match source
+            .check(&self.admin.tables, &mut old.options.clone())
+            .await
+        {
+            Err(error) if error.class() == ErrorClass::InvalidInput => {
+                Err(error.with_remedy(remedy))
+            }
+            other => other.map(drop),
+        }
     }
 
     fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) {
@@ -524,6 +556,7 @@ impl<'a> Edit<'a> {
                 return Err(error.with_remedy("split it into several changes or shares"));
             }
         }
+        volumes::refuse_overlap(self.view, self.id, update)?;
         let needed = level_of(&self.command(None));
         let level = self
             .view

@@ -6,6 +6,7 @@ pub(crate) mod edit;
 pub(crate) mod source;
 pub(crate) mod terms;
 pub(crate) mod view;
+mod volumes;
 
 use crate::error::AdminError;
 use crate::json::Body;

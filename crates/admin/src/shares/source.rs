@@ -1,6 +1,6 @@
 //! The source of a schema: a namespace or prefix whose tables are all shared.
 
-use super::terms::{Terms, folder_url, parse_folder};
+use super::terms::{Terms, folder_url, parse_folder, refuse_empty};
 use crate::error::AdminError;
 use lakeport_admin_api::{NamespaceRef, SourceView, TableOptionsView};
 use lakeport_metadata::control::{ControlView, SchemaSource, TableSource, fold_name};
@@ -37,6 +37,7 @@ pub(crate) fn parse(given: &SourceView) -> Result<SchemaSource, AdminError> {
             ));
         }
     };
+    refuse_empty(&given.options)?;
     change_options(&mut source, &given.options)?;
     exclude(&mut source, &given.exclude)?;
     Ok(source)

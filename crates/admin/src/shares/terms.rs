@@ -206,6 +206,52 @@ pub(crate) fn sets_filters(change: &TableOptionsView) -> bool {
     change.columns.is_some() || change.row_filter.is_some() || change.partition_filter.is_some()
 }
 
+/// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
+pub(crate) fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError> {
+    for (name, is_empty) in [
+        (
+            "columns",
+            options.columns.as_ref().is_some_and(Vec::is_empty),
+        ),
+        ("rowFilter", options.row_filter.as_deref() == Some("")),
+        (
+            "partitionFilter",
+            options.partition_filter.as_deref() == Some(""),
+        ),
+    ] {
+        if is_empty {
+            let error = AdminError::invalid(format!("`{name}` is empty"));
+            return Err(error.with_remedy("give it a value, or omit it to share everything"));
+        }
+    }
+    Ok(())
+}
+
+/// The flags of the column list and filters that `old` has and `change` leaves as they are.
+pub(crate) fn kept_filters(old: &TableOptions, change: &TableOptionsView) -> Vec<&'static str> {
+    let flags = [
+        (
+            "--columns",
+            old.columns.is_empty(),
+            change.columns.is_some(),
+        ),
+        (
+            "--row-filter",
+            old.row_filter.is_empty(),
+            change.row_filter.is_some(),
+        ),
+        (
+            "--partition-filter",
+            old.partition_filter.is_empty(),
+            change.partition_filter.is_some(),
+        ),
+    ];
+    let kept = flags
+        .into_iter()
+        .filter(|(_, is_unused, is_set)| !is_unused && !is_set);
+    kept.map(|(flag, ..)| flag).collect()
+}
+
 fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
     at_most("the column list", columns.iter().map(|c| c.len() + 1).sum())?;
     let mut seen = BTreeSet::new();

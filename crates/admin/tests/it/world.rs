@@ -177,19 +177,21 @@ impl World {
         );
         let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
         let tables = TableReader::new(Arc::new(orders()), threads, handle).unwrap();
+        let audit = lakeport_audit::Audit::new(lakeport_audit::Deps {
+            gateway: Arc::clone(&gateway),
+            node: NodeId(1),
+            has_run_before: false,
+            homes: Arc::new(Vec::new),
+            peers: None,
+            ca_file: None,
+        });
         let router = router(AdminSettings {
-            audit: lakeport_audit::Audit::new(lakeport_audit::Deps {
-                gateway: Arc::clone(&gateway),
-                node: NodeId(1),
-                has_run_before: false,
-                homes: Arc::new(Vec::new),
-                peers: None,
-                ca_file: None,
-            }),
+            audit: audit.clone(),
             discovery: lakeport_admin::ShareDiscovery::new(
                 Arc::clone(&gateway),
                 Arc::clone(&tables),
                 engine,
+                Arc::new(audit),
             ),
             gateway,
             tables,

@@ -62,6 +62,11 @@ pub fn recipient(recipient_id: Uuid, token_id: Uuid) {
     });
 }
 
+/// Names what the request does, if the permission of its route does not say so.
+pub fn action(action: Action) {
+    note(|event| event.action = Some(action));
+}
+
 /// Names the share that the request is about, if its route has no `{share}` parameter.
 pub fn share(name: &str) {
     note(|event| event.share = Some(name.to_owned()));
