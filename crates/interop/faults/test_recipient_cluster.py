@@ -1,12 +1,23 @@
 """Recipients on several nodes, behind a proxy, and across restarts and key rotations."""
 
 import json
+import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
+import boto3
 import pyarrow as pa
 import requests
+from botocore.exceptions import ClientError
 from deltalake import write_deltalake
 from store import wait_for
+from test_backup import backup, key_file, lose_metadata
+
+sys.path.append(str(Path(__file__).parent.parent / "python"))
+from recipient_tools import bearer, call, federated, oidc_provider  # noqa: E402
+
+SCHEMA = "/_delta-sharing/v1/shares/sales/schemas/s"
 
 
 def prepare(store, *flags):
@@ -50,6 +61,89 @@ def test_every_node_agrees(make_cluster):
     wait_for(lambda: statuses() == {403}, "every node refuses")
     first.cli("recipient", "resume", "it/acme")
     assert statuses() == {200}
+
+
+def derived_requests(nodes, token):
+    """For each node, a request with the token and with everything that it can be exchanged for. Each returns its status."""
+    def post(node, path, **body):
+        return call(f"{node.endpoint}{SCHEMA}/{path}", token, "POST", json=body)
+
+    def get_object(node, vended, key):
+        keys = [vended["awsTempCredentials"][name] for name in ("accessKeyId", "secretAccessKey", "sessionToken")]
+        s3 = boto3.client("s3", "us-east-1", endpoint_url=node.endpoint, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
+                          aws_session_token=keys[2])
+
+        def status():
+            try:
+                return s3.head_object(Bucket="lake", Key=key)["ResponseMetadata"]["HTTPStatusCode"]
+            except ClientError as error:
+                return error.response["ResponseMetadata"]["HTTPStatusCode"]
+        return status
+
+    end = json.loads(post(nodes[0], "tables/t/query", maxFiles=1, includeRefreshToken=True).text.splitlines()[-1])["endStreamAction"]
+    directory = post(nodes[0], "tables/t/temporary-table-credentials").json()["credentials"]
+    volume = post(nodes[0], "volumes/v/temporary-volume-credentials").json()
+    for node in nodes:
+        for body in {}, {"pageToken": end["nextPageToken"], "maxFiles": 1}, {"refreshToken": end["refreshToken"]}:
+            yield lambda node=node, body=body: post(node, "tables/t/query", **body).status_code
+        for table in "t", "filtered":
+            yield lambda url=file_url(post(node, f"tables/{table}/query")): requests.get(url, timeout=60).status_code  # noqa: B008
+        yield get_object(node, directory, "t/_delta_log/00000000000000000000.json")
+        yield get_object(node, volume, "docs/a")
+
+
+def prepare_every_route(store):
+    prepare(store)
+    write_deltalake("s3://lake/t", pa.table({"id": [2, 3]}), mode="append", storage_options=store.storage_options())
+    store.s3().put_object(Bucket="lake", Key="docs/a", Body=b"a")
+    update = "table", "share", "update", "it/sales"
+    store.cli(*update, "--table", "s/t", "--directory-access", "on")
+    store.cli(*update, "--add", "s:filtered:delta:lake:t", "--row-filter", "id = 2", "--history", "off")
+    store.cli(*update, "--add", "s:v:volume:lake:docs")
+
+
+def test_every_credential_ends_within_a_second_on_every_node(make_cluster):
+    nodes = make_cluster(n_nodes=3, n_drives=1).start().nodes
+    first = nodes[0]
+    prepare_every_route(first)
+    with oidc_provider("etl") as issuer:
+        policy = "--issuer", issuer, "--audience", "lakeport", "--subject", "etl"
+        tokens = [first.cli_json("recipient", "token", "create", "it/acme", "--type", *kind)[0]
+                  for kind in (["bearer"], ["oauth"], ["oidc", *policy])]
+        tokens[-1]["profile"] = federated(tokens[-1]["profile"], issuer, "etl")
+        checks = [check for token in tokens for check in derived_requests(nodes, bearer(token["profile"]))]
+        for withdrawals, undo in [
+            ([["suspend", "it/acme"]], ["resume", "it/acme"]),
+            ([["token", "remove", "it/acme", token["tokenId"]] for token in tokens], None),
+        ]:
+            assert {check() for check in checks} == {200}
+            for words in withdrawals:
+                first.cli("recipient", *words)
+            # The bound itself. A slow machine makes the requests later, which can't fail the test.
+            time.sleep(1)
+            with ThreadPoolExecutor(len(checks)) as pool:
+                assert set(pool.map(lambda check: check(), checks)) <= {400, 401, 403}
+            if undo:
+                first.cli("recipient", *undo)
+
+
+def test_a_restore_brings_back_recipients_and_their_restrictions(make_store, tmp_path):
+    store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
+    prepare_every_route(store)
+    store.cli("recipient", "create", "it/banned", "--share", "sales")
+    acme, banned = (store.cli_json("recipient", "token", "create", f"it/{name}", "--type", "oauth")[0]["profile"]
+                    for name in ("acme", "banned"))
+    banned = bearer(banned)
+    store.cli("recipient", "suspend", "it/banned")
+    exported = store.cli("apply", "it", "--export").stdout
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+    backup(store, "create", "it")
+    lose_metadata(store)
+    backup(store, "restore", folder, *store.drives, *key, "--yes")
+    store.start()
+    assert store.cli("apply", "it", "--export").stdout == exported and "rowFilter: id = 2" in exported
+    assert {check() for check in derived_requests([store], bearer(acme))} == {200}
+    assert query(store, {"Authorization": f"Bearer {banned}"}).status_code == 403
 
 
 def test_addresses_behind_a_proxy_and_what_survives(make_store):

@@ -201,6 +201,11 @@ def test_spark(world, spark, share, name, response_format, mode):
         return collected(spark.table(sink))
 
     read = {"batch": batch, "feed": lambda: replayed(batch(readChangeFeed="true", startingVersion=0)), "stream": stream}[mode]
+    if (share, name, response_format) == ("raw", "widened", "delta"):
+        # Delta 3.3 has a preview of type widening, without int to long. It reads the rewritten table.
+        with pytest.raises(Exception, match="DELTA_UNSUPPORTED_TYPE_CHANGE_IN_PREVIEW"):
+            read()
+        return
     world.check(share, name, read, "all" if response_format == "parquet" else [], inserted=mode == "stream")
 
 
