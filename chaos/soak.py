@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import resource
 import shutil
 import sys
 import tempfile
@@ -17,7 +18,9 @@ from topology import TOPOLOGIES
 SAMPLE_EVERY_S = 5
 ROUND_S = 60
 # Caches fill up to their budgets, so the budgets must be small enough to fill in the first third of a run.
-MEMORY = "512MiB"
+MEMORY = "128MiB"
+# The same for the files that RocksDB and the drives keep open, which are parts of this limit.
+OPEN_FILES = 1024
 # How far the last third of a run may be above the middle third.
 GROWTH_MAX = 1.1
 
@@ -53,6 +56,7 @@ def soak(args: argparse.Namespace, home: Path) -> list[str]:
     wrong: list[str] = []
     for node in nodes:
         node.env["LAKEPORT_MEMORY"] = MEMORY
+    resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
     try:
         run.prepare()
         pids = {node.name: node.process.pid for node in nodes}

@@ -8,6 +8,9 @@ import time
 PAUSE_S = 20
 # Drives that are drained between two changes of geometry.
 DRIVES_EACH = 2
+# Each change of geometry adds placement groups, and moves and refills take time for each, even an empty one. The deadlines of a
+# run are for stores of a few generations, as real ones are.
+GROUPS_MAX = 128
 
 
 class Operator:
@@ -48,7 +51,7 @@ class Operator:
             return {"drive": self.leaving["id"]}
         done = self.history.record(drain, op="drain", node=node.name)
         if done["result"] == "fail" or self.leaving is None:
-            self.leaving = None
+            self.leaving, self.until = None, time.monotonic() + PAUSE_S
             self.cluster.renewal.release()
         else:
             self.until = time.monotonic() + self.chance.uniform(*self.drains_s)
@@ -57,9 +60,12 @@ class Operator:
         node, geometry = self.clients.pick(), self.cluster.topology.geometries[self.n_geometries % 2]
 
         def expand():
+            if node.admin("GET", "info")["placementGroups"] >= GROUPS_MAX:
+                return {"groups": 0}
             node.admin("PUT", "config/storage.standard", {"value": geometry})
             return {"geometry": geometry, "groups": node.admin("POST", "cluster/expansion", {"force": True})["newGroups"]}
-        if self.history.record(expand, op="expand", node=node.name)["result"] == "ok":
+        done = self.history.record(expand, op="expand", node=node.name)
+        if done["result"] == "ok" and done.get("groups"):
             self.n_geometries += 1
 
     def end(self):
