@@ -310,6 +310,12 @@ def test_a_volume_may_not_open_a_filtered_table(write, share, cli, bucket):
     assert_withheld(whole)
 
 
+def test_a_volume_may_not_open_a_filtered_namespace(create, share, cli, warehouse):
+    update = "table", "share", "update", f"it/{share(create(PEOPLE)[1]).name}"
+    cli(*update, "--add", f"s:v:volume:{warehouse}:/")
+    assert "unfiltered files of table 'all.*'" in cli.run(*update, "--add", f"all:*:iceberg:{warehouse}:n", *PART).stderr
+
+
 def test_a_column_that_comes_back_without_mapping_stays_closed(write, share):
     rows = pa.table({"id": [1, 2], "tier": ["a", "b"]})
     shared = share(write(rows)[1], "--row-filter", "tier <> 'b' OR tier IS NULL")

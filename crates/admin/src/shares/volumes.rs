@@ -1,6 +1,6 @@
 //! Keeps a share's volumes away from its filtered tables: a volume would open their unfiltered files.
 
-use super::terms::folder_url;
+use super::terms::{folder_url, parse_folder};
 use crate::error::AdminError;
 use crate::table_check::Source;
 use lakeport_metadata::control::{
@@ -93,16 +93,24 @@ fn filtered_tables(
                    table: TableSource,
                    options: Option<&TableOptions>,
                    is_changed| {
+        let Some(options) = options.filter(|options| needs_view(options)) else {
+            return;
+        };
         // A table that was dropped from the catalog has no folder.
-        if options.is_some_and(needs_view)
-            && let Ok(Source { place, .. }) = Source::find(view, schema, name, table)
-        {
+        if let Ok(Source { place, .. }) = Source::find(view, schema, name, table) {
             folders.push(Folder::new(
                 (schema, name),
                 &place.bucket,
                 &place.prefix,
                 is_changed,
             ));
+        }
+        for (bucket, prefix) in options
+            .allowed_locations
+            .iter()
+            .filter_map(|url| parse_folder(url).ok())
+        {
+            folders.push(Folder::new((schema, name), bucket, prefix, is_changed));
         }
     };
     for table in view.tables(share, None, usize::MAX)? {
@@ -139,7 +147,8 @@ fn filtered_tables(
             true,
         );
     }
-    // A prefix with a filter covers tables that do not exist yet.
+    // A source with a filter covers tables that do not exist yet. Those of a namespace can be anywhere in its warehouse,
+    // which its empty prefix stands for.
     let mut sources: Vec<_> = update
         .set_sources
         .iter()
@@ -153,7 +162,7 @@ fn filtered_tables(
         }
     }
     for (schema, source, is_changed) in sources {
-        if let Some(source) = source.filter(super::source::is_delta) {
+        if let Some(source) = source {
             let table = TableSource::Delta {
                 bucket: source.bucket,
                 location: source.prefix,
