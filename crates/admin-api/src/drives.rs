@@ -52,6 +52,9 @@ pub struct Drive {
     pub since: String,
     /// Its capacity.
     pub capacity_bytes: u64,
+    /// Free space; absent if the drive can't be reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// Number of placement group positions on it.
     pub positions: usize,
 }

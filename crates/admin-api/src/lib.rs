@@ -35,6 +35,7 @@ mod shared_table;
 mod shares;
 mod sharing_config;
 mod table_options;
+mod tables;
 mod tokens;
 mod users;
 
@@ -62,5 +63,6 @@ pub use shared_table::*;
 pub use shares::*;
 pub use sharing_config::*;
 pub use table_options::{StartVersion, TableOptionsView};
+pub use tables::*;
 pub use tokens::*;
 pub use users::*;

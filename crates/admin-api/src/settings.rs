@@ -27,6 +27,9 @@ pub struct Setting {
     /// When it was last set or reset: RFC 3339, UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<String>,
+    /// `VARIABLE=VALUE`, if the environment of the node that responds overrides the setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overridden_by: Option<String>,
 }
 
 /// All settings.

@@ -105,7 +105,7 @@ struct TableFields {
     id: String,
     /// The name that recipients see.
     name: String,
-    /// `delta` for a Delta table, or `uniform` for an Iceberg table of the catalog.
+    /// `delta` for a Delta table, or `uniform` for an Iceberg table of the catalog. Requests may say `iceberg` instead.
     source_type: String,
     /// Bucket of a Delta table.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -181,7 +181,7 @@ impl TryFrom<TableFields> for TableView {
                 bucket: required(fields.bucket, "bucket")?,
                 location: required(fields.location, "location")?,
             },
-            "uniform" => TableRef::Uniform {
+            "uniform" | "iceberg" => TableRef::Uniform {
                 warehouse: required(fields.warehouse, "warehouse")?,
                 namespace: required(fields.namespace, "namespace")?,
                 table: required(fields.table, "table")?,

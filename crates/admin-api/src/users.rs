@@ -47,6 +47,9 @@ pub struct User {
     pub updated_at: String,
     /// IDs of the user's access keys.
     pub access_keys: Vec<String>,
+    /// Those of them that are disabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_keys: Vec<String>,
     /// For the `If-Match` header of an update.
     pub revision: u64,
 }

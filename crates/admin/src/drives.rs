@@ -29,7 +29,7 @@ async fn get(
     Path(id): Path<String>,
 ) -> Result<Json<api::Drive>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let drives = describe(&*admin.map().await?);
+    let drives = describe(&admin, &*admin.map().await?);
     let drive = drives.into_iter().find(|drive| drive.id == id);
     drive.map(Json).ok_or_else(|| no_such_drive(&id))
 }
@@ -41,10 +41,15 @@ pub(crate) fn no_such_drive(id: &str) -> AdminError {
 }
 
 /// Every drive of the map, those that are gone included.
-pub(crate) fn describe(map: &ClusterMap) -> Vec<api::Drive> {
+pub(crate) fn describe(admin: &Admin, map: &ClusterMap) -> Vec<api::Drive> {
+    let spaces = (admin.drive_space)();
     let positions = positions_by(map, |drive| drive.id);
     let one = |drive: &Drive| {
         let (state, reason) = state_of(drive, map.nodes.get(&drive.node));
+        let space = spaces
+            .iter()
+            .find(|space| space.drive == drive.id && space.used_bytes + space.free_bytes > 0);
+        let is_reachable = matches!(state, api::DriveState::Ok | api::DriveState::Draining);
         api::Drive {
             id: drive.id.to_string(),
             node: drive.node.0,
@@ -53,6 +58,7 @@ pub(crate) fn describe(map: &ClusterMap) -> Vec<api::Drive> {
             reason,
             since: print_time(drive.state_since),
             capacity_bytes: drive.capacity_bytes,
+            free_bytes: space.filter(|_| is_reachable).map(|space| space.free_bytes),
             positions: positions.get(&drive.id).copied().unwrap_or(0),
         }
     };

@@ -38,7 +38,7 @@ async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Inf
         placement_groups: Some(map.placement_groups.len()),
         index_groups: Some(map.index_groups.len()),
         nodes: Some(describe(&admin, &map)),
-        drives: Some(drives::describe(&map)),
+        drives: Some(drives::describe(&admin, &map)),
         health: Some(health),
         counts: Some(api::Counts {
             buckets: counters.n_buckets - u64::from(cache.is_some()),

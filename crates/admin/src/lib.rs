@@ -33,6 +33,7 @@ mod share_maintenance;
 mod shares;
 mod signing_key;
 mod table_check;
+mod tables;
 mod tokens;
 mod upkeep;
 mod users;

@@ -18,8 +18,11 @@ use lakeport_gateway::{Gateway, Health};
 use lakeport_heal::Upkeep;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, ControlView};
+use lakeport_object::Engine;
+use lakeport_rewrite::Rewriter;
 use lakeport_tables::TableReader;
 use lakeport_types::{DriveId, ErrorClass, NodeId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Makes empty drives part of the store: done by whoever opened the drives.
@@ -65,6 +68,12 @@ pub struct AdminSettings {
     pub tables: Arc<TableReader>,
     /// Finds the tables of shared namespaces and prefixes.
     pub discovery: Arc<ShareDiscovery>,
+    /// Reads rows for previews.
+    pub rewriter: Arc<Rewriter>,
+    /// Lists buckets in search of tables.
+    pub engine: Engine,
+    /// `VARIABLE=VALUE` of the environment, by the name of the setting that it overrides.
+    pub overrides: BTreeMap<&'static str, String>,
     /// What health routes say.
     pub health: Arc<dyn Health>,
     /// Looks after the drives.
@@ -97,6 +106,9 @@ pub struct Admin {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) tables: Arc<TableReader>,
     pub(crate) discovery: Arc<ShareDiscovery>,
+    pub(crate) rewriter: Arc<Rewriter>,
+    pub(crate) engine: Engine,
+    pub(crate) overrides: Arc<BTreeMap<&'static str, String>>,
     pub(crate) health: Arc<dyn Health>,
     pub(crate) upkeep: Upkeep,
     pub(crate) jobs: Arc<dyn JobBoard>,
@@ -147,6 +159,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(crate::share_maintenance::routes)
         .with(shares::routes)
         .with(signing_key::routes)
+        .with(crate::tables::routes)
         .with(tokens::routes)
         .with(upkeep::routes)
         .with(users::routes);
@@ -154,6 +167,9 @@ pub fn router(settings: AdminSettings) -> Router {
         gateway: settings.gateway,
         tables: settings.tables,
         discovery: settings.discovery,
+        rewriter: settings.rewriter,
+        engine: settings.engine,
+        overrides: Arc::new(settings.overrides),
         health: settings.health,
         upkeep: settings.upkeep,
         jobs: settings.jobs,

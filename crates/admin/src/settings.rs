@@ -35,6 +35,7 @@ async fn list(
             value: current.as_ref().and_then(|c| c.value.clone()),
             changed_by: current.as_ref().map(|c| c.changed_by.clone()),
             changed_at: current.as_ref().map(|c| print_time(c.changed)),
+            overridden_by: admin.overrides.get(declared.name()).cloned(),
         });
     }
     Ok(Json(api::SettingList { settings }))

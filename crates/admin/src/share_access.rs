@@ -220,7 +220,7 @@ fn iceberg_files(
 }
 
 fn refusal(name: &str, denied: Denied) -> AdminError {
-    let why = format!("sharing table '{name}' needs permission to read all of it");
+    let why = format!("sharing or previewing table '{name}' needs permission to read all of it");
     let remedy = "ask an administrator for s3:GetObject on the table's whole folder (s3tables:GetTableData for an Iceberg \
                   table), with no Deny on any part of it";
     forbidden(denied, &why, remedy)

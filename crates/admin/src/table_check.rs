@@ -9,7 +9,8 @@ use lakeport_metadata::control::{
 };
 use lakeport_proto::control::{DeltaSource, NewTable, new_table};
 use lakeport_tables::{
-    At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place, needs_view,
+    At, CatalogTable, Error, IcebergState, TableReader, TableRef as Place, TableReport,
+    TableSnapshot, needs_view,
 };
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
@@ -49,8 +50,9 @@ pub(crate) fn requested(table: &TableRef) -> Result<TableSource, AdminError> {
             shared_revision: u64::MAX,
         })),
         TableRef::Other(source_type) => {
-            let message =
-                format!("unknown sourceType '{source_type}': expected 'delta' or 'uniform'");
+            let message = format!(
+                "unknown sourceType '{source_type}': expected 'delta', 'iceberg' or 'uniform'"
+            );
             Err(AdminError::invalid(message))
         }
     }
@@ -115,13 +117,7 @@ impl Source {
             let place = self.place.clone().allowing(&options.allowed_locations);
             reader.check(&place).await
         };
-        let iceberg = match &self.table {
-            TableSource::Uniform(source) => Some(source),
-            TableSource::Delta { .. } => None,
-        };
-        let place = format!("s3://{}", self.place);
-        let report = report
-            .map_err(|error| unreadable((&self.schema, &self.name), iceberg, &place, &error))?;
+        let report = report.map_err(|error| self.unreadable(&error))?;
         Ok(TableCheckView {
             table: format!("{}.{}", self.schema, self.name),
             version: report.version,
@@ -129,6 +125,35 @@ impl Source {
             delta_clients: report.readable_as_delta,
             warnings: report.warnings,
         })
+    }
+
+    /// Opens the latest version without any filter, and checks it.
+    pub(crate) async fn open(
+        &self,
+        reader: &Arc<TableReader>,
+        options: &TableOptions,
+    ) -> Result<(Arc<TableSnapshot>, TableReport), AdminError> {
+        let place = self.place.clone().allowing(&options.allowed_locations);
+        let opened = match &self.state {
+            Some(state) => {
+                futures::try_join!(reader.open_iceberg(state), reader.check_iceberg(state))
+            }
+            None => futures::try_join!(reader.open(&place, At::Latest), reader.check(&place)),
+        };
+        opened.map_err(|error| self.unreadable(&error))
+    }
+
+    pub(crate) fn unreadable(&self, error: &Error) -> AdminError {
+        let iceberg = match &self.table {
+            TableSource::Uniform(source) => Some(source),
+            TableSource::Delta { .. } => None,
+        };
+        unreadable(
+            (&self.schema, &self.name),
+            iceberg,
+            &format!("s3://{}", self.place),
+            error,
+        )
     }
 
     /// The part of a command that adds it to a share.
@@ -168,10 +193,14 @@ fn unreadable(
     place: &str,
     error: &Error,
 ) -> AdminError {
+    let table = match schema {
+        "" => name.to_owned(),
+        schema => format!("{schema}.{name}"),
+    };
     if matches!(error, Error::InvalidView { .. }) {
-        return AdminError::invalid(format!("table '{schema}.{name}': {error}"));
+        return AdminError::invalid(format!("table '{table}': {error}"));
     }
-    let message = format!("table '{schema}.{name}' at {place} can't be read: {error}");
+    let message = format!("table '{table}' at {place} can't be read: {error}");
     match error.class() {
         ErrorClass::Unavailable | ErrorClass::Throttled => {
             AdminError::new(ErrorClass::Unavailable, "Unavailable", message)

@@ -92,9 +92,11 @@ async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
 }
 
 fn shown(view: &ControlView, user: User) -> Result<api::User, AdminError> {
-    let access_keys = view.access_keys_of(&user.name)?.into_iter();
+    let access_keys = view.access_keys_of(&user.name)?;
+    let disabled = access_keys.iter().filter(|key| !key.enabled);
     Ok(api::User {
-        access_keys: access_keys.map(|key| key.id).collect(),
+        disabled_keys: disabled.map(|key| key.id.clone()).collect(),
+        access_keys: access_keys.into_iter().map(|key| key.id).collect(),
         name: user.name,
         enabled: user.enabled,
         policies: user.policies,

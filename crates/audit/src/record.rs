@@ -211,6 +211,13 @@ fn api_of(event: &Event) -> &'static str {
         Api::Sharing => "sharing",
         Api::IcebergSharing => "iceberg-sharing",
         Api::Catalog => "catalog",
+        Api::Admin
+            if event
+                .login
+                .is_some_and(|login| login.starts_with("console:")) =>
+        {
+            "console"
+        }
         Api::Admin if event.login.is_some() => "sharing",
         Api::Admin => "admin",
     }

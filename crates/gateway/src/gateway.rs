@@ -12,6 +12,7 @@ use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
 use crate::authz::resource::Context;
 use crate::files::shown_files::FileNames;
 use crate::http::request::RequestInfo;
+use crate::http::share_metrics::ShareLabels;
 use crate::limits::Limiter;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac::Key;
@@ -35,6 +36,8 @@ pub struct GatewaySettings {
     pub sharing_endpoint: Option<String>,
     /// Further certificate authorities that identity providers are trusted by, a PEM file.
     pub ca_file: Option<PathBuf>,
+    /// How many shares have a label of their own in metrics.
+    pub metrics_max_shares: usize,
 }
 
 /// What the gateway stands on.
@@ -73,6 +76,7 @@ pub struct Gateway {
     pub(crate) openid: ProviderKeys,
     pub(crate) federations: Federations,
     pub(crate) token_uses: TokenUses,
+    pub(crate) share_labels: ShareLabels,
     pub(crate) file_names: Arc<FileNames>,
     pub(crate) current_files: parking_lot::RwLock<Option<std::sync::Weak<dyn crate::CurrentFiles>>>,
 }
@@ -112,6 +116,7 @@ impl Gateway {
             openid: ProviderKeys::new(settings.ca_file.clone(), Arc::clone(&deps.clock)),
             federations: Federations::new(),
             token_uses: TokenUses::default(),
+            share_labels: ShareLabels::default(),
             current_files: parking_lot::RwLock::default(),
             clock: deps.clock,
             random: deps.random,

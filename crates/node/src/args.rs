@@ -4,6 +4,7 @@ mod timeouts;
 
 use self::timeouts::TimeoutArgs;
 use crate::budgets::BudgetArgs;
+use crate::console::ConsoleArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -23,20 +24,19 @@ const INDEX_GROUPS_MAX: i64 = 255;
 
 For a cluster, run the same command on every node, with the same LAKEPORT_JOIN_SECRET.
 
-LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD set the root credentials. On a loopback address they default to \
+LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD set the root credentials; with the suffix _FILE they name files that \
+hold them. On a loopback address they default to \
 minioadmin/minioadmin; otherwise they are generated at the first start and printed once."
 )]
 pub struct ServerArgs {
     /// Drive directories, or http://NODE:PORT/DIRECTORY for every drive of every node; {1...4} is a range
-    #[arg(required = true, value_name = "DRIVE")]
+    /// (default: MINIO_VOLUMES)
+    #[arg(required = minio_volumes().is_empty(), value_name = "DRIVE")]
     pub(crate) drives: Vec<String>,
     /// Listen address of the S3, sharing, catalog and admin APIs, such as :9000 (default: 127.0.0.1:9000 for a
     /// single node)
     #[arg(long, env = "LAKEPORT_ADDRESS", value_name = "HOST:PORT")]
     pub(crate) address: Option<String>,
-    /// Accepted and ignored: this version has no console
-    #[arg(long, env = "LAKEPORT_CONSOLE_ADDRESS", value_name = "HOST:PORT")]
-    pub(crate) console_address: Option<String>,
     /// Listen address for traffic between nodes (default: the port of --address plus 10)
     #[arg(long, env = "LAKEPORT_CLUSTER_ADDRESS", value_name = "HOST:PORT")]
     pub(crate) cluster_address: Option<String>,
@@ -93,6 +93,10 @@ pub struct ServerArgs {
     /// Drive I/O backend
     #[arg(long, env = "LAKEPORT_IO", value_enum, default_value = "auto")]
     pub(crate) io: IoChoice,
+    /// Shares that have their own label in metrics; any further ones are added up as "other shares"
+    #[arg(long, env = "LAKEPORT_METRICS_MAX_SHARES", value_name = "N", default_value_t = 200,
+        value_parser = clap::value_parser!(u16).range(..=10_000))]
+    pub(crate) metrics_max_shares: u16,
     /// Log format
     #[arg(long, env = "LAKEPORT_LOG_FORMAT", value_enum, default_value = "text")]
     pub(crate) log_format: LogFormat,
@@ -109,6 +113,8 @@ pub struct ServerArgs {
     #[arg(skip)]
     pub(crate) ca_file: Option<PathBuf>,
     #[command(flatten)]
+    pub(crate) console: Box<ConsoleArgs>,
+    #[command(flatten)]
     pub(crate) resources: Box<BudgetArgs>,
     #[command(flatten)]
     pub(crate) timeouts: Box<TimeoutArgs>,
@@ -120,6 +126,18 @@ impl ServerArgs {
     pub fn with_ca_file(self, ca_file: Option<PathBuf>) -> Self {
         Self { ca_file, ..self }
     }
+
+    pub(crate) fn drives(&self) -> Vec<String> {
+        match self.drives.is_empty() {
+            true => minio_volumes(),
+            false => self.drives.clone(),
+        }
+    }
+}
+
+fn minio_volumes() -> Vec<String> {
+    let volumes = std::env::var("MINIO_VOLUMES").unwrap_or_default();
+    volumes.split_whitespace().map(str::to_owned).collect()
 }
 
 /// A region name is sent in headers and is part of a credential scope.

@@ -9,18 +9,20 @@ pub(crate) struct Banner {
 }
 
 impl Banner {
-    pub(crate) fn print(&self, endpoint: &str) {
+    pub(crate) fn print(&self, endpoint: &str, console: Option<&str>) {
         // The log goes to the same stream, so a failure could not be reported.
-        let _ = std::io::stderr().write_all(self.text(endpoint).as_bytes());
+        let _ = std::io::stderr().write_all(self.text(endpoint, console).as_bytes());
     }
 
-    fn text(&self, endpoint: &str) -> String {
+    fn text(&self, endpoint: &str, console: Option<&str>) -> String {
+        let console = console.unwrap_or("off");
         let credentials = match self.has_default_credentials {
             true => "minioadmin minioadmin",
             false => "ACCESS_KEY SECRET_KEY",
         };
         format!(
             "\nLakeport {}\n  \
+             Console:         {console}\n  \
              S3:              {endpoint}\n  \
              Iceberg catalog: {endpoint}/_iceberg\n  \
              Delta Sharing:   {endpoint}/_delta-sharing/v1\n  \

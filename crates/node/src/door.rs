@@ -43,13 +43,14 @@ pub(crate) fn peer_route(cluster_address: &str) -> Router {
 
 impl Door {
     /// Binds the address. Connections wait in the kernel's backlog until [`Door::open`].
-    pub(crate) fn bind(
+    pub(crate) async fn bind(
         address: SocketAddr,
-        settings: ListenerSettings,
-        tls: Option<Arc<TlsReloader>>,
-        random: Arc<dyn Randomness>,
+        settings: &ListenerSettings,
+        tls: Option<&Arc<TlsReloader>>,
+        random: &Arc<dyn Randomness>,
     ) -> Result<Listener> {
-        Listener::bind(address, settings, tls, random).map_err(|error| {
+        let bind = || Listener::bind(address, settings.clone(), tls.cloned(), Arc::clone(random));
+        crate::console::bind_before_consoles(address.port(), bind).await.map_err(|error| {
             anyhow!(
                 "can't listen on {address}: {error}\n  fix: stop the process that uses this port, or choose another \
                  --address"

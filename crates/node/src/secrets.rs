@@ -1,21 +1,16 @@
 //! The root credentials.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use aws_lc_rs::pbkdf2;
 use lakeport_env::Randomness;
 use lakeport_types::Secret;
 use std::num::NonZeroU32;
+use std::path::Path;
 
 /// Root credentials as given in the environment; MinIO's names are taken too.
 pub(crate) fn root_from_environment() -> Result<Option<(String, Secret<String>)>> {
-    let read = |names: [&str; 2]| {
-        names
-            .iter()
-            .find_map(|n| std::env::var(n).ok())
-            .filter(|v| !v.is_empty())
-    };
-    let user = read(["LAKEPORT_ROOT_USER", "MINIO_ROOT_USER"]);
-    let password = read(["LAKEPORT_ROOT_PASSWORD", "MINIO_ROOT_PASSWORD"]);
+    let user = secret_from_environment(&["LAKEPORT_ROOT_USER", "MINIO_ROOT_USER"])?;
+    let password = secret_from_environment(&["LAKEPORT_ROOT_PASSWORD", "MINIO_ROOT_PASSWORD"])?;
     match (user, password) {
         (None, None) => Ok(None),
         (Some(user), Some(password)) => {
@@ -49,6 +44,41 @@ pub(crate) fn made_root(random: &dyn Randomness) -> (String, Secret<String>) {
     random.fill(&mut bytes);
     let user = format!("LP{}", hex::encode_upper(&bytes[..9]));
     (user, Secret::new(hex::encode(&bytes[9..])))
+}
+
+/// The value of the first of these variables that is set, or else the content of the file that `NAME_FILE` names.
+pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> {
+    let value = names.iter().find_map(|name| std::env::var(name).ok());
+    let mut files = names.iter().map(|name| format!("{name}_FILE"));
+    let file = files.find_map(|name| {
+        Some((
+            std::env::var(&name).ok().filter(|path| !path.is_empty())?,
+            name,
+        ))
+    });
+    match (value.filter(|value| !value.is_empty()), file) {
+        (value, None) => Ok(value),
+        (Some(value), Some((_, name))) => {
+            tracing::warn!("{name} is ignored, because the value itself is set too");
+            Ok(Some(value))
+        }
+        (None, Some((path, name))) => {
+            // As in MinIO, a name that is not found is that of a Docker secret.
+            let text = std::fs::read_to_string(&path).or_else(|error| {
+                std::fs::read_to_string(Path::new("/run/secrets").join(&path)).map_err(|_| error)
+            });
+            // MinIO's container image sets such names whether or not the secrets exist.
+            if text.is_err() && name.starts_with("MINIO_") && !path.contains('/') {
+                tracing::warn!("{name} is ignored: there is no file or Docker secret '{path}'");
+                return Ok(None);
+            }
+            let text = text.with_context(|| format!("{name}: can't read {path}"))?;
+            match text.trim() {
+                "" => bail!("{name}: {path} is empty"),
+                secret => Ok(Some(secret.to_owned())),
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use crate::address;
 use crate::backup::Backups;
 use crate::banner::Banner;
 use crate::cluster::{ClusterDuties, ClusterJobs, Links, Member, NodeService, Others, Rotation};
+use crate::console::ConsolePort;
 use crate::debt_watch::watch_debts;
 use crate::door::{Door, peer_route};
 use crate::drive_watch::{Watch, places};
@@ -18,6 +19,7 @@ use futures::future::BoxFuture;
 use lakeport_admin::{AdminSettings, AuthorityRotation, DriveReplacer, DriveSpace, JobBoard};
 use lakeport_audit::{Audit, TableAccess};
 use lakeport_cluster::NodeIdentity;
+use lakeport_console::Console;
 use lakeport_gateway::{
     BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, TlsReloader,
 };
@@ -25,8 +27,10 @@ use lakeport_heal::{Duties, Everything, Upkeep};
 use lakeport_maintenance::Maintenance;
 use lakeport_metadata::MetadataError;
 use lakeport_object::Engine;
+use lakeport_rewrite::Rewriter;
 use lakeport_s3::{S3Door, S3Settings};
 use lakeport_shard::{ClusterShards, DriveStatus, LocalShards, ShardService, ShardStore};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -51,6 +55,7 @@ pub(crate) struct Service {
     upload_expiry: BoxFuture<'static, ()>,
     rewrite_cache: BoxFuture<'static, ()>,
     audit: (Audit, TableAccess),
+    console: Arc<Console>,
     doors: Doors,
     /// In a cluster: the other nodes, and the drives of all.
     links: Option<Arc<Links>>,
@@ -61,19 +66,34 @@ pub(crate) struct Service {
     everywhere: Option<Arc<ClusterShards>>,
 }
 
-/// Where recipients reach the sharing door, when the environment says so.
-fn sharing_endpoint() -> Result<Option<String>> {
+/// The variable that sets the endpoint for recipients, and its value.
+fn sharing_variable() -> Option<(&'static str, String)> {
     let names = [
         "LAKEPORT_DELTA_SHARING_ENDPOINT",
         "MINIO_DELTA_SHARING_ENDPOINT",
     ];
-    let mut set = names.iter().filter_map(|name| std::env::var(name).ok());
-    let given = set.find(|endpoint| !endpoint.is_empty());
-    let parsed = given.map(|endpoint| {
+    let mut set = names
+        .into_iter()
+        .filter_map(|name| Some((name, std::env::var(name).ok()?)));
+    set.find(|(_, endpoint)| !endpoint.is_empty())
+}
+
+/// Where recipients reach the sharing door, when the environment says so.
+fn sharing_endpoint() -> Result<Option<String>> {
+    let parsed = sharing_variable().map(|(_, endpoint)| {
         let parsed = lakeport_settings::parse::endpoint(&endpoint);
         parsed.map_err(|why| anyhow::anyhow!("delta sharing endpoint '{endpoint}': {why}"))
     });
     parsed.transpose()
+}
+
+/// What the environment overrides of the stored settings.
+fn overrides() -> BTreeMap<&'static str, String> {
+    let endpoint = sharing_variable().map(|(name, value)| format!("{name}={value}"));
+    endpoint
+        .map(|text| (lakeport_settings::SHARING_ENDPOINT.name(), text))
+        .into_iter()
+        .collect()
 }
 
 fn s3_settings(setup: &Setup<'_>, hosts: BucketHosts) -> S3Settings {
@@ -99,7 +119,12 @@ fn authority_rotation(
 
 impl Service {
     #[allow(clippy::too_many_lines, reason = "one step for each component")]
-    pub(crate) fn build(setup: &Setup<'_>, store: Store, root: RootCredentials) -> Result<Self> {
+    pub(crate) fn build(
+        setup: &Setup<'_>,
+        store: Store,
+        root: RootCredentials,
+        api_port: u16,
+    ) -> Result<Self> {
         let links = setup.cluster.map(|(_, links)| Arc::clone(links));
         let (everywhere, shards) = shards(links.as_ref(), &store);
         let engine = engine(setup, &store, Arc::clone(&shards));
@@ -116,7 +141,9 @@ impl Service {
         let budgets = setup.args.budgets();
         let tables =
             super::doors::table_reader(&engine, &budgets).context("starting the table engine")?;
-        let rewrite_cache = rewrite_cache(&tables, &engine, &gateway, &duties);
+        let (rewriter, rewrite_cache) = rewrite_cache(&tables, &engine, &gateway, &duties);
+        let metrics = crate::metrics::metrics(&health, &engine, &duties);
+        let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();
         let (gate, reader) = (Arc::clone(&gateway), Arc::clone(&tables));
         let (vectors, sharing) = super::doors::sharing(gate, reader, engine.clone(), node);
@@ -146,6 +173,9 @@ impl Service {
             tables: Arc::clone(&tables),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
             discovery,
+            rewriter,
+            engine: engine.clone(),
+            overrides: overrides(),
             upkeep: upkeep.clone(),
             jobs: jobs(links.as_deref(), &store, &upkeep),
             drives: replacer,
@@ -164,10 +194,12 @@ impl Service {
                 .merge(lakeport_gateway::stream_probe(Arc::clone(&gateway)))
                 .merge(catalog)
                 .merge(admin)
+                .merge(console.sign_in_routes())
                 .merge(peer.unwrap_or_default()),
             files: DataFiles::new(node, Arc::clone(&gateway), engine, vectors),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
             gateway: Arc::clone(&gateway),
+            metrics,
             fallback: Arc::new(move |request| {
                 let s3 = s3.clone();
                 Box::pin(async move { s3.call(request).await })
@@ -188,6 +220,7 @@ impl Service {
             rewrite_cache,
             audit: (audit, audit_table),
             doors,
+            console,
             links,
             listed: setup.cluster.map(|(nodes, _)| nodes.clone()),
             member,
@@ -211,7 +244,7 @@ impl Service {
     #[allow(clippy::too_many_lines, reason = "the order of start and stop")]
     pub(crate) async fn run(
         self,
-        door: Door,
+        (door, console_port): (Door, Option<ConsolePort>),
         tls: Option<Arc<TlsReloader>>,
         origin: Option<String>,
         started: Instant,
@@ -239,6 +272,9 @@ impl Service {
         background.spawn(self.upload_expiry);
         background.spawn(self.rewrite_cache);
         background.spawn(lakeport_gateway::fold_metrics());
+        let console_url = console_port
+            .as_ref()
+            .map(|port| address::endpoint(port.address, tls.is_some()));
         if let Some(tls) = tls {
             background.spawn(tls.watch());
         }
@@ -258,17 +294,25 @@ impl Service {
             background.spawn(everywhere.run());
         }
         let audit = self.audit.0.start(self.audit.1).await;
-        door.hand_over(self.doors.into_dispatch());
+        let hosts = self.doors.hosts.clone();
+        let mut apis = self.doors.into_dispatch();
+        if let Some(port) = console_port {
+            let serving;
+            (apis, serving) = port.serve(self.console, apis, hosts);
+            background.spawn(serving);
+        }
+        door.hand_over(apis);
         tracing::info!(
             %endpoint,
             address = %door.address,
+            console = console_url,
             cluster = %self.store.cluster,
             node = %self.store.node.node(),
             started_ms = started.elapsed().as_millis(),
             "lakeport is up"
         );
         if let Some(banner) = banner {
-            banner.print(&endpoint);
+            banner.print(&endpoint, console_url.as_deref());
         }
         if !on_loopback && !endpoint.starts_with("https://") {
             tracing::info!(
@@ -383,6 +427,7 @@ fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Ar
     let settings = GatewaySettings {
         sharing_endpoint: sharing_endpoint()?,
         ca_file: setup.args.ca_file.clone(),
+        metrics_max_shares: setup.args.metrics_max_shares.into(),
     };
     let deps = lakeport_gateway::Deps {
         metadata: store.node.client(),
@@ -442,16 +487,19 @@ fn upload_expiry(engine: &Engine, duties: &Arc<dyn Duties>) -> BoxFuture<'static
     }))
 }
 
-/// Lets `tables` filter and rewrite shared tables. Returns the task that evicts from their cache.
+/// Lets `tables` filter and rewrite shared tables. Also returns the task that evicts from their cache.
 fn rewrite_cache(
     tables: &lakeport_tables::TableReader,
     engine: &Engine,
     gateway: &Arc<Gateway>,
     duties: &Arc<dyn Duties>,
-) -> BoxFuture<'static, ()> {
+) -> (Arc<Rewriter>, BoxFuture<'static, ()>) {
     let duties = Arc::clone(duties);
-    let rewriter = lakeport_rewrite::Rewriter::install(tables, engine.clone(), Arc::clone(gateway));
-    rewriter.run(move || duties.tends_cluster())
+    let rewriter = Rewriter::install(tables, engine.clone(), Arc::clone(gateway));
+    (
+        Arc::clone(&rewriter),
+        rewriter.run(move || duties.tends_cluster()),
+    )
 }
 
 /// The jobs of all nodes.

@@ -6,11 +6,12 @@ use crate::banner::Banner;
 use crate::cluster::{
     Admission, Formed, Forming, Links, NodeList, Others, Standing, find_me_in_time,
 };
+use crate::console::ConsolePort;
 use crate::door::Door;
 use crate::founded::Founded;
 use crate::layout::Layout;
 use crate::meta::{MetaKeeper, MetadataLost};
-use crate::secrets::{root_from_environment, root_mark};
+use crate::secrets::{root_from_environment, root_mark, secret_from_environment};
 use crate::service::Service;
 use crate::setup::{Setup, Store};
 use crate::store::Opener;
@@ -54,6 +55,7 @@ pub fn run(args: &ServerArgs) -> Result<()> {
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
+    crate::minio_environment::warn_about_ignored();
     raise_file_limit();
     args.budgets().report();
     let runtime = runtime_builder(args)
@@ -138,12 +140,14 @@ pub(crate) struct Choices {
 impl Choices {
     /// A log in JSON is read by programs, and gets no banner.
     fn banner(&self, format: LogFormat) -> Option<Banner> {
-        let is_default = |(user, password): &(String, Secret<String>)| {
-            user == QUICKSTART && password.expose() == QUICKSTART
-        };
         matches!(format, LogFormat::Text).then(|| Banner {
-            has_default_credentials: self.root.as_ref().is_some_and(is_default),
+            has_default_credentials: self.has_default_credentials(),
         })
+    }
+
+    fn has_default_credentials(&self) -> bool {
+        let root = self.root.as_ref();
+        root.is_some_and(|(user, password)| user == QUICKSTART && password.expose() == QUICKSTART)
     }
 
     fn of(args: &ServerArgs, nodes: Option<&Others>) -> Result<Self> {
@@ -200,7 +204,7 @@ impl Choices {
 
 async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let started = std::time::Instant::now();
-    let (paths, nodes) = match NodeList::parse(&args.drives)? {
+    let (paths, nodes) = match NodeList::parse(&args.drives())? {
         NodeList::Alone(paths) => (paths, None),
         NodeList::Many(nodes) => {
             let address = args.address.as_deref().map(address::parse).transpose()?;
@@ -214,21 +218,19 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let random: Arc<dyn Randomness> = Arc::new(SystemRandom);
     let opener = Opener::new(args.io, Arc::clone(&random)).within(&args.budgets(), paths.len());
     let tls = load_tls(args, &clock)?;
-    if let Some(address) = &args.console_address {
-        tracing::warn!(%address, "--console-address is ignored: this version has no console");
-    }
     let links = match &nodes {
         Some(nodes) => Some(open_links(args, nodes, &choices, clock.as_ref(), quick).await?),
         None => None,
     };
-    let listener = ListenerSettings {
+    let settings = ListenerSettings {
         trusted_proxies: choices.trusted_proxies.clone(),
         connections_max: args.budgets().connections,
         timeouts: args.timeouts.resolve(),
         ..ListenerSettings::default()
     };
     // Before anything is formatted, so that a port in use leaves the drives untouched.
-    let listener = Door::bind(choices.address, listener, tls.clone(), Arc::clone(&random))?;
+    let listener = Door::bind(choices.address, &settings, tls.as_ref(), &random).await?;
+    let api_address = listener.address()?;
     // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
     let door = match &links {
         Some(links) => Either::Left(Door::open(listener, Some(links.address.clone()))?),
@@ -261,13 +263,17 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     keeper.step(Freshness::Linearizable).await;
     let mut keeping = JoinSet::new();
     keeping.spawn(keeper.run());
-    let service = Service::build(&setup, store, root)?;
+    let service = Service::build(&setup, store, root, api_address.port())?;
+    let api = (api_address, choices.has_default_credentials());
+    let console = ConsolePort::bind(args, api, settings, tls.clone(), Arc::clone(&random));
     let door = match door {
         Either::Left(door) => door,
         Either::Right(listener) => Door::open(listener, None)?,
     };
     let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
-    service.run(door, tls, origin, started, banner).await
+    service
+        .run((door, console), tls, origin, started, banner)
+        .await
 }
 
 /// Opens what nodes reach each other by.
@@ -278,7 +284,7 @@ async fn open_links(
     clock: &dyn Clock,
     quick: &Handle,
 ) -> Result<Arc<Links>> {
-    let secret = std::env::var("LAKEPORT_JOIN_SECRET").unwrap_or_default();
+    let secret = secret_from_environment(&["LAKEPORT_JOIN_SECRET"])?.unwrap_or_default();
     if secret.is_empty() {
         anyhow::bail!(
             "a cluster needs a join secret\n  fix: generate one with `openssl rand -hex 32` and set \

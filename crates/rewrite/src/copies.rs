@@ -4,6 +4,7 @@ use crate::cache::{ENTRY_REFRESH, Entry, FILES, LEASES, unavailable};
 use crate::internal;
 use crate::output::{self, Selection};
 use crate::plan::Plan;
+use crate::preview::Rows;
 use crate::rewriter::Context;
 use crate::source::{Located, SourceFile, Vector};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -164,6 +165,34 @@ impl Job {
             bucket,
             selection,
         }))
+    }
+
+    /// Adds the file's first rows to a preview.
+    pub(crate) async fn preview(self: Arc<Self>, mut rows: Rows) -> Result<Rows, Error> {
+        let reader = Arc::clone(&self.context.reader);
+        let files = reader.files_in(TableRef::new(&*self.bucket, ""));
+        let read = move |cancel: &Cancel| {
+            let source = Located {
+                plan: &self.plan,
+                file: &self.file,
+                files: files.until(cancel),
+                object: self.object.clone(),
+            };
+            let read = output::read(&source, &self.selection, &mut |batch| {
+                rows.add(&batch)?;
+                if rows.is_full() {
+                    Err(Error::Cancelled)
+                } else {
+                    Ok(())
+                }
+            });
+            if rows.is_full() {
+                Ok(rows)
+            } else {
+                read.map(|()| rows)
+            }
+        };
+        reader.run_blocking(FOOTER_DEADLINE, read).await
     }
 
     /// Its entry, after rewriting the file if there is none. With `needs_file`, also if only the file was evicted.

@@ -16,11 +16,13 @@ mod eviction;
 mod filter;
 mod output;
 mod plan;
+mod preview;
 mod rewriter;
 mod schema;
 mod source;
 mod view;
 
+pub use preview::Preview;
 pub use rewriter::Rewriter;
 
 use lakeport_tables::Error;

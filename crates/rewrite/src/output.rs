@@ -70,6 +70,51 @@ struct Output<'a> {
     position: u64,
 }
 
+fn change_type(source: &Located<'_>) -> Option<Field> {
+    source
+        .file
+        .is_change_data
+        .then(|| Field::primitive(CHANGE_TYPE, "string"))
+}
+
+fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
+    let (plan, change_type) = (source.plan, change_type(source));
+    let written = plan.written.iter().map(|at| &plan.fields[*at]);
+    let columns = written.chain(&change_type);
+    let columns = columns.map(|field| field.to_arrow(plan.times));
+    Ok(Arc::new(Schema::new(
+        columns.collect::<Result<Fields, _>>()?,
+    )))
+}
+
+/// Passes on the rows that recipients get, in batches that may be empty. Blocks.
+pub(crate) fn read(
+    source: &Located<'_>,
+    selection: &Selection,
+    each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (plan, change_type) = (source.plan, change_type(source));
+    let wanted = plan.read.iter().map(|at| &plan.fields[*at]);
+    let wanted: Vec<&Field> = wanted.chain(&change_type).collect();
+    let read = plan.read.iter().map(|at| Ok((*at, plan.target(*at)?)));
+    let mut output = Output {
+        read: read.collect::<Result<_, Error>>()?,
+        constants: plan.constants(source.file)?,
+        change_type: change_type.clone(),
+        schema: schema_of(source)?,
+        position: 0,
+        source,
+        selection,
+    };
+    source.read(
+        &wanted,
+        &mut |batch| match source.files.cancel.is_cancelled() {
+            true => Err(Error::Cancelled),
+            false => each(output.rows(batch)?),
+        },
+    )
+}
+
 /// Sends the new file's bytes to `sink`, at most `limit` of them, and returns its statistics. If no row is left, nothing is
 /// sent and the result is `None`. Blocks.
 pub(crate) fn rewrite(
@@ -77,32 +122,9 @@ pub(crate) fn rewrite(
     selection: &Selection,
     (sink, limit): (&mpsc::Sender<Bytes>, u64),
 ) -> Result<Option<String>, Error> {
-    let plan = source.plan;
-    let change_type = Field::primitive(CHANGE_TYPE, "string");
-    let change_type = source.file.is_change_data.then_some(change_type);
-    let written = plan.written.iter().map(|at| &plan.fields[*at]);
-    let columns = written.chain(&change_type);
-    let columns = columns.map(|field| field.to_arrow(plan.times));
-    let schema = Arc::new(Schema::new(columns.collect::<Result<Fields, _>>()?));
-    let read = &plan.read;
-    let wanted = read.iter().map(|at| &plan.fields[*at]);
-    let wanted: Vec<&Field> = wanted.chain(&change_type).collect();
-    let read = read.iter().map(|at| Ok((*at, plan.target(*at)?)));
-    let mut output = Output {
-        read: read.collect::<Result<_, Error>>()?,
-        constants: plan.constants(source.file)?,
-        change_type: change_type.clone(),
-        schema: Arc::clone(&schema),
-        position: 0,
-        source,
-        selection,
-    };
+    let schema = schema_of(source)?;
     let (mut writer, mut stats) = (None, FileStats::new(&schema)?);
-    source.read(&wanted, &mut |batch| {
-        if source.files.cancel.is_cancelled() {
-            return Err(Error::Cancelled);
-        }
-        let rows = output.rows(batch)?;
+    read(source, selection, &mut |rows| {
         if rows.num_rows() == 0 {
             return Ok(());
         }

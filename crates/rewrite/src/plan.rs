@@ -181,6 +181,14 @@ impl Plan {
         Ok(())
     }
 
+    /// The same with the partition columns among the written ones, and local times as they are stored.
+    pub(crate) fn for_preview(mut self) -> Self {
+        self.written.clone_from(&self.shared);
+        self.times = LocalTimes::Kept;
+        self.read = self.read_columns();
+        self
+    }
+
     fn read_columns(&self) -> Vec<usize> {
         let filtered = self.conditions.iter().flat_map(|c| &c.columns);
         let mut all: Vec<usize> = filtered.map(|path| path[0]).collect();

@@ -128,7 +128,7 @@ impl Rewriter {
     }
 
     /// Opens a version of a source table.
-    async fn open_source(
+    pub(crate) async fn open_source(
         self: &Arc<Self>,
         reader: &Arc<TableReader>,
         (source, options): (&TableSource, &TableOptions),

@@ -2,7 +2,9 @@
 
 use crate::providers::provider;
 use crate::world::{World, drive_id, secret_of};
+use lakeport_object::{CreateBucket, Versioning};
 use lakeport_proto::control::{DriveState, NodeState, SetDriveState, SetNodeState, command};
+use lakeport_types::BucketName;
 use serde_json::{Value, json};
 
 /// Holds a value against a schema: every field it has is described, every required one is there.
@@ -276,6 +278,23 @@ fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
     routes.into_iter().map(request).collect()
 }
 
+async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value)> {
+    let bucket = CreateBucket {
+        name: BucketName::new("lake").unwrap(),
+        owner: "root".to_owned(),
+        versioning: Versioning::Unversioned,
+        tags: Vec::new(),
+    };
+    world.engine.create_bucket(bucket).await.unwrap();
+    let routes = [
+        ("/tables/find", json!({"bucket": "lake"})),
+        ("/tables/describe", orders("t")),
+        ("/tables/preview", orders("t")),
+    ];
+    let request = |(path, body): (&'static str, _)| ("POST", path, path.to_owned(), body);
+    routes.into_iter().map(request).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_are_as_the_document_says() {
     let world = world_with_losses().await;
@@ -291,6 +310,7 @@ async fn bodies_are_as_the_document_says() {
     for (method, route, path, body) in requests
         .chain(crate::shares::requests())
         .chain(crate::doctor::requests(&world, &issuer).await)
+        .chain(tables(&world).await)
         .chain(membership())
         .chain(audit())
         .chain(crate::backups::requests())

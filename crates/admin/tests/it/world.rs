@@ -25,11 +25,13 @@ use lakeport_proto::control::{
     DriveRow, Found, IndexGroupRow, MetadataCopies, NodeRow, PlacementGroupRow, PoolRow, Position,
     command, outcome,
 };
+use lakeport_rewrite::Rewriter;
 use lakeport_shard::testing::MemShards;
 use lakeport_tables::{MemoryTableStore, TableReader};
 use lakeport_types::{DriveId, Geometry, NodeId, RequestId, Secret, TimestampMs};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tower::ServiceExt;
 use uuid::Uuid;
 
@@ -41,6 +43,7 @@ pub(crate) struct World {
     router: Router,
     clock: Arc<dyn Clock>,
     pub(crate) metadata: Arc<MemoryMetadata>,
+    pub(crate) engine: Engine,
     /// The voters that the index group's leader reports.
     pub(crate) index_voters: Arc<std::sync::Mutex<Vec<u64>>>,
 }
@@ -135,6 +138,7 @@ impl World {
 
     /// A store of nodes with so many drives each, each drive with a GiB on it. With four nodes or more its
     /// geometry is 2+2.
+    #[allow(clippy::too_many_lines, reason = "one step for each component")]
     pub(crate) async fn of(n_nodes: u64, n_drives: u64) -> Self {
         let metadata = Arc::new(MemoryMetadata::new(2));
         let random: Arc<dyn Randomness> = Arc::new(SeededRandom::new(1));
@@ -162,21 +166,20 @@ impl World {
             random,
         };
         let engine = Engine::new(lakeport_object::Settings::default(), deps);
-        let pace = lakeport_heal::Settings::default();
         let threads = lakeport_tables::Settings {
             threads: 1,
             ..Default::default()
         };
-        let handle = tokio::runtime::Handle::current();
         let upkeep = Upkeep::new(
-            pace,
+            lakeport_heal::Settings::default(),
             engine.clone(),
             metadata.clone(),
             Arc::clone(&clock),
             Arc::new(lakeport_heal::Everything),
         );
         let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
-        let tables = TableReader::new(Arc::new(orders()), threads, handle).unwrap();
+        let tables = TableReader::new(Arc::new(orders()), threads, Handle::current()).unwrap();
+        let rewriter = Rewriter::install(&tables, engine.clone(), Arc::clone(&gateway));
         let audit = lakeport_audit::Audit::new(lakeport_audit::Deps {
             gateway: Arc::clone(&gateway),
             node: NodeId(1),
@@ -187,10 +190,13 @@ impl World {
         });
         let router = router(AdminSettings {
             audit: audit.clone(),
+            rewriter,
+            engine: engine.clone(),
+            overrides: std::collections::BTreeMap::new(),
             discovery: lakeport_admin::ShareDiscovery::new(
                 Arc::clone(&gateway),
                 Arc::clone(&tables),
-                engine,
+                engine.clone(),
                 Arc::new(audit),
             ),
             gateway,
@@ -212,6 +218,7 @@ impl World {
             router,
             clock,
             metadata,
+            engine,
             index_voters,
         }
     }

@@ -107,6 +107,8 @@ pub struct Event {
     pub grant: Option<Grant>,
     /// The share, if a handler named it.
     pub share: Option<String>,
+    /// The share that a recipient's request was authorised for, or denied.
+    pub share_id: Option<Uuid>,
     /// The table version.
     pub version: Option<u64>,
     /// The last denial.
@@ -182,7 +184,12 @@ impl Event {
         match self.api {
             Api::Admin => !matches!(
                 self.action,
-                Some(Action::AuditRead | Action::DeltaSharingGetActivity)
+                Some(
+                    Action::AuditRead
+                        | Action::DeltaSharingGetActivity
+                        | Action::ListBucket
+                        | Action::GetObject
+                )
             ),
             Api::Catalog => self.path.starts_with("/_iceberg/v1/warehouses"),
             Api::S3 => self.is_about_bucket && self.method != Method::POST,

@@ -139,6 +139,9 @@ pub(crate) fn decision(
             event.action = Some(action);
             event.is_about_bucket = matches!(resource, Resource::Bucket(_));
         }
+        if let Resource::Share(id) = resource {
+            event.share_id = Some(*id);
+        }
         if let Err(denied) = decision
             && !denied.is_unavailable
         {

@@ -2,7 +2,9 @@
 
 use super::AuditLog;
 use super::event::{Api, Event, Kind};
+use crate::gateway::Gateway;
 use crate::http::request::RequestInfo;
+use crate::http::share_metrics;
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::USER_AGENT;
@@ -71,6 +73,7 @@ impl Trace {
     /// Runs the handler. The response to an admin change waits until its record is durable.
     pub(crate) async fn follow(
         self: Arc<Self>,
+        gateway: Arc<Gateway>,
         handler: impl Future<Output = Response<Body>>,
     ) -> Response<Body> {
         let response = CURRENT.scope(Arc::clone(&self), handler).await;
@@ -98,12 +101,23 @@ impl Trace {
             return response;
         }
         event.is_complete = length == Some(0);
+        // The list of shares is authorised for each of them, and is a request to none.
+        let has_parameter = event
+            .route
+            .as_ref()
+            .is_some_and(|route| route.contains('{'));
+        let named = event.share_id.filter(|_| has_parameter);
+        let share = match event.grant.map(|grant| grant.share_id).or(named) {
+            Some(id) => gateway.share_label(id).await,
+            None => None,
+        };
         response.map(|body| {
             Body::new(Counted {
                 body,
                 length,
                 kind,
                 event,
+                share,
                 trace: self,
             })
         })
@@ -148,6 +162,8 @@ struct Counted {
     length: Option<u64>,
     kind: Kind,
     event: Event,
+    /// Its label in metrics.
+    share: Option<Arc<str>>,
     trace: Arc<Trace>,
 }
 
@@ -186,6 +202,9 @@ impl Drop for Counted {
     fn drop(&mut self) {
         let mut event = std::mem::take(&mut self.event);
         event.latency = self.trace.began.elapsed();
+        if let Some(share) = &self.share {
+            share_metrics::count(share, self.kind, &event);
+        }
         self.trace.log.record(self.kind, event);
     }
 }

@@ -4,11 +4,13 @@ use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
 use crate::authn::sessions::SessionId;
 use crate::gateway::Gateway;
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
 use lakeport_iam::Policy;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, PolicyDocument, User};
 use lakeport_types::Secret;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The root credentials, as given at start.
@@ -76,6 +78,41 @@ impl Gateway {
             }
         }
         Err(AuthError::UnknownKey)
+    }
+
+    /// Who holds an access key whose secret was sent as it is. Wrong guesses of an address are throttled.
+    ///
+    /// # Errors
+    /// `UnknownKey` for a wrong key or secret, `TooMany` after many of those.
+    pub fn check_secret<'a>(
+        &'a self,
+        access_key_id: &'a str,
+        secret: &'a str,
+        address: IpAddr,
+    ) -> BoxFuture<'a, Result<Principal, AuthError>> {
+        Box::pin(async move {
+            self.issue_rate
+                .take(address)
+                .map_err(|retry_after| AuthError::TooMany { retry_after })?;
+            let checked = self
+                .lasting_credential(access_key_id)
+                .await
+                .and_then(|credential| {
+                    crate::audit::access_key(access_key_id);
+                    let is_equal = verify_slices_are_equal(
+                        credential.secret.expose().as_bytes(),
+                        secret.as_bytes(),
+                    );
+                    is_equal
+                        .map(|()| credential.principal)
+                        .map_err(|_| AuthError::UnknownKey)
+                });
+            match &checked {
+                Err(AuthError::UnknownKey) => self.issue_rate.refused(address),
+                _ => self.issue_rate.proven(address),
+            }
+            checked
+        })
     }
 
     pub(crate) fn root_credential(&self, access_key_id: &str) -> Option<Credential> {

@@ -1,6 +1,7 @@
 //! Authentication: access keys, signatures, bearer tokens, temporary credentials and OpenID Connect.
 
 pub(crate) mod bearer;
+pub(crate) mod console;
 pub(crate) mod credentials;
 pub(crate) mod error;
 pub(crate) mod issue_rate;

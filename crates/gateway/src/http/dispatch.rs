@@ -8,10 +8,10 @@ use crate::files::virtual_files::is_virtual;
 use crate::gateway::Gateway;
 use crate::http::bucket_hosts::BucketHosts;
 use crate::http::health::{Health, answer};
-use crate::http::http_metrics::render_metrics;
 use crate::http::listener::Dispatch;
 use crate::http::panics::{self, ErrorFormat};
 use crate::http::request::{RequestInfo, host};
+use crate::http::scrape;
 use crate::http::timeouts::Timeouts;
 use axum::Router;
 use axum::body::Body;
@@ -19,13 +19,19 @@ use axum::response::IntoResponse;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use lakeport_iam::Action;
 use std::sync::Arc;
 use tower::ServiceExt;
 
 /// The door that takes what no other does.
 pub type Fallback =
     Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+
+/// Renders the metrics in the Prometheus text format.
+pub type Metrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
+
+/// In the extensions of a request whose host names no bucket, whatever it looks like.
+#[derive(Clone, Copy)]
+pub struct PathStyle;
 
 /// Where metrics are read.
 const METRICS: &str = "/_lakeport/metrics";
@@ -40,6 +46,8 @@ pub struct Doors {
     pub health: Arc<dyn Health>,
     /// Asked about who may read metrics from afar.
     pub gateway: Arc<Gateway>,
+    /// What a scrape gets.
+    pub metrics: Metrics,
     /// The S3 door.
     pub fallback: Fallback,
     /// Hosts that name a bucket.
@@ -51,6 +59,7 @@ pub struct Doors {
 impl Doors {
     /// One function for the listener.
     pub fn into_dispatch(self) -> Dispatch {
+        let gateway = Arc::clone(&self.gateway);
         let doors = Arc::new(self);
         Arc::new(move |request| {
             let doors = Arc::clone(&doors);
@@ -61,24 +70,29 @@ impl Doors {
             let handler = async move { doors.call(request, is_of_bucket).await };
             let handler = panics::catch(format, handler);
             match trace {
-                Some(trace) => Box::pin(trace.follow(handler)),
+                Some(trace) => Box::pin(trace.follow(Arc::clone(&gateway), handler)),
                 None => Box::pin(handler),
             }
         })
     }
 
-    /// Starts the request's audit event, unless it can't be recorded.
+    /// Starts the request's audit event, unless neither the audit log nor the metrics of shares can need it.
     fn trace(&self, request: &Request<Incoming>, is_of_bucket: bool) -> Option<Arc<Trace>> {
         let log = self.audit.as_ref()?;
-        if request.method().is_safe() && !log.is_enabled() {
-            return None;
-        }
         let path = request.uri().path();
         let api = match is_of_bucket || is_virtual(path) {
             true if is_file_url(request.uri().query()) => Api::File,
             true => Api::S3,
             false => Api::of_reserved(path),
         };
+        let may_be_vended = || {
+            let in_query = |query: &str| query.contains("X-Amz-Security-Token");
+            request.headers().contains_key("x-amz-security-token")
+                || request.uri().query().is_some_and(in_query)
+        };
+        if api == Api::S3 && request.method().is_safe() && !log.is_enabled() && !may_be_vended() {
+            return None;
+        }
         let bucket = host(request).and_then(|host| self.hosts.bucket(host));
         let now = self.gateway.clock().wall();
         Some(Trace::begin(log, request, api, bucket, now))
@@ -119,36 +133,23 @@ impl Doors {
 
     /// Whether the host names a bucket, so that `/_delta_log/…` is a key.
     fn names_bucket(&self, request: &Request<Incoming>) -> bool {
-        host(request).is_some_and(|host| self.hosts.bucket(host).is_some())
+        request.extensions().get::<PathStyle>().is_none()
+            && host(request).is_some_and(|host| self.hosts.bucket(host).is_some())
     }
 
-    /// Open to this machine; from elsewhere to who may read metrics.
     async fn metrics(&self, request: Request<Incoming>) -> Response<Body> {
         let (parts, _) = request.into_parts();
         let Some(info) = parts.extensions.get::<RequestInfo>() else {
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         };
-        if !info.remote.is_loopback() {
-            let Ok(principal) = self.gateway.verify_sigv4(&parts, &["s3", "lakeport"]).await else {
-                return StatusCode::UNAUTHORIZED.into_response();
-            };
-            let context = self.gateway.context(info);
-            let resource = crate::Resource::Server;
-            let allowed = self
-                .gateway
-                .authorize(&principal, Action::Prometheus, &resource, &context)
-                .await;
-            if allowed.is_err() {
-                return StatusCode::FORBIDDEN.into_response();
-            }
+        if let Some(refusal) = scrape::refusal(&self.gateway, &parts, info).await {
+            return refusal;
         }
-        // Sets the gauges that say what may be lost: nobody may have asked for long, and much be lost since.
-        self.health.report();
         let kind = [(
             http::header::CONTENT_TYPE,
             "text/plain; version=0.0.4; charset=utf-8",
         )];
-        (kind, render_metrics()).into_response()
+        (kind, (self.metrics)().await).into_response()
     }
 }
 

@@ -61,6 +61,8 @@ pub struct ListenerSettings {
     pub drain_idle: Duration,
     /// Who is believed about where a request comes from.
     pub trusted_proxies: TrustedProxies,
+    /// Whether the connection metrics are this listener's.
+    pub has_metrics: bool,
 }
 
 impl Default for ListenerSettings {
@@ -72,6 +74,7 @@ impl Default for ListenerSettings {
             drain: Duration::from_secs(300),
             drain_idle: Duration::from_secs(30),
             trusted_proxies: TrustedProxies::default(),
+            has_metrics: true,
         }
     }
 }
@@ -144,9 +147,11 @@ impl Listener {
             let large_buffers = Arc::new(Semaphore::new(LARGE_BUFFER_CONNECTIONS));
             let graceful = GracefulShutdown::new();
             let traffic = Traffic::default();
-            let open = metrics::gauge!("lakeport_http_connections");
-            let limit = self.settings.connections_max;
-            metrics::gauge!("lakeport_http_connections_limit").set(limit as f64);
+            let (mut open, limit) = (metrics::Gauge::noop(), self.settings.connections_max);
+            if self.settings.has_metrics {
+                open = metrics::gauge!("lakeport_http_connections");
+                metrics::gauge!("lakeport_http_connections_limit").set(limit as f64);
+            }
             let mut warned: Option<Instant> = None;
             loop {
                 if slots.available_permits() == 0

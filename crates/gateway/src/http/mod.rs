@@ -15,6 +15,8 @@ pub(crate) mod proxy_header;
 pub(crate) mod request;
 pub(crate) mod request_span;
 pub(crate) mod routes;
+pub(crate) mod scrape;
+pub(crate) mod share_metrics;
 pub(crate) mod stalled_streams;
 pub(crate) mod stream_probe;
 pub(crate) mod timeouts;

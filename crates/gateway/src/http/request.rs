@@ -17,7 +17,7 @@ pub struct RequestInfo {
 }
 
 /// What the client calls the store: with HTTP/2 it stands in the target and not in a header.
-pub(crate) fn host<B>(request: &Request<B>) -> Option<&str> {
+pub fn host<B>(request: &Request<B>) -> Option<&str> {
     let header = request.headers().get(HOST);
     let host = header.and_then(|value| value.to_str().ok());
     host.or_else(|| request.uri().authority().map(|a| a.as_str()))

@@ -6,6 +6,7 @@
 
 use crate::audit;
 use crate::authn::bearer::bearer_token;
+use crate::authn::console::ConsoleCaller;
 use crate::authn::error::AuthError;
 use crate::authn::principal::Principal;
 use crate::authz::authorize::Denied;
@@ -217,7 +218,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                 let Some(info) = request.extensions().get::<RequestInfo>().copied() else {
                     return StatusCode::INTERNAL_SERVER_ERROR.into_response();
                 };
-                let host = host(&request).map(str::to_owned);
+                let host = match request.extensions().get::<ConsoleCaller>() {
+                    Some(console) => console.api_host.clone(),
+                    None => host(&request).map(str::to_owned),
+                };
                 let format = ErrorFormat::of(request.method(), Some(request.uri().path()));
                 let credential = request.headers().get(http::header::AUTHORIZATION).cloned();
                 match prove(&gateway, &info, proof, body_max, request).await {
@@ -273,6 +277,15 @@ fn prove<'a>(
     request: Request<Body>,
 ) -> BoxFuture<'a, Result<(Principal, Request<Body>), AuthError>> {
     Box::pin(async move {
+        let console = request.extensions().get::<ConsoleCaller>();
+        if let Some(console) = console.filter(|_| proof != Proof::Bearer).cloned() {
+            let (parts, body) = request.into_parts();
+            let body = whole(body, body_max).await?;
+            return Ok((
+                console.principal,
+                Request::from_parts(parts, Body::from(body)),
+            ));
+        }
         match proof {
             Proof::Bearer => {
                 let principal = gateway.bearer(request.headers(), info.remote).await?;

@@ -71,6 +71,11 @@ impl Links {
             bulk: Some(Handle::current()),
             ..ServerSettings::default()
         };
+        // If this fails, so does the real attempt.
+        let _ = crate::console::bind_before_consoles(address.port(), || {
+            std::net::TcpListener::bind(address)
+        })
+        .await;
         let server = Server::bind(
             address,
             settings,

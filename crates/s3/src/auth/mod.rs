@@ -14,7 +14,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use lakeport_gateway::sigv4::{KeyCache, session_token};
-use lakeport_gateway::{Credential, Gateway, Principal};
+use lakeport_gateway::{ConsoleCaller, Credential, Gateway, Principal};
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::Arc;
 
@@ -65,6 +65,16 @@ impl Authenticator {
         query: &[(String, String)],
         target: &Target,
     ) -> S3Result<Option<Authenticated>> {
+        if let Some(console) = parts.extensions.get::<ConsoleCaller>() {
+            let signer = Signer {
+                principal: console.principal.clone(),
+                is_v2_url: false,
+            };
+            return Ok(Some(Authenticated {
+                signer,
+                chunks: None,
+            }));
+        }
         let has = |name| parameter(query, name).is_some();
         let authorization = parts.headers.get(AUTHORIZATION);
         let (is_v2, is_url) = match authorization {

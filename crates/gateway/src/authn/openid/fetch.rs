@@ -3,15 +3,15 @@
 use super::address::{AllowedAddresses, check_url};
 use super::keys::KeySet;
 use http::StatusCode;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client};
+use reqwest::{Certificate, Client, RequestBuilder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use url::Url;
+use url::{Url, form_urlencoded};
 
 /// Where discovery documents are, below the URL of their issuer.
 const WELL_KNOWN: &str = "/.well-known/openid-configuration";
@@ -41,11 +41,28 @@ pub(super) enum FetchError {
     OtherIssuer(String),
 }
 
-/// What a provider says of itself. The rest of the document is for browsers.
+/// What a provider says of itself.
 #[derive(Deserialize)]
 struct Discovered {
     issuer: String,
     jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
+}
+
+/// Exchanges an authorization code.
+pub(super) struct CodeRequest<'a> {
+    pub(super) client_id: &'a str,
+    /// `None` for a public client.
+    pub(super) client_secret: Option<&'a str>,
+    pub(super) code: &'a str,
+    pub(super) verifier: &'a str,
+    pub(super) redirect_uri: &'a str,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
 }
 
 /// Asks identity providers. Nothing of one request is kept for the next.
@@ -58,13 +75,7 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// The issuer that a discovery document is of, and its keys.
     pub(super) async fn ask(&self, config_url: &str) -> Result<(String, KeySet), FetchError> {
-        let config_url = parse_url(config_url)?;
-        let ca_file = self.ca_file.clone();
-        // Reads the authorities of the system: those that were exchanged count at once.
-        let made = tokio::task::spawn_blocking(move || client(ca_file.as_deref())).await;
-        let client = made.unwrap_or_else(|error| Err(error.to_string()));
-        let client = client.map_err(FetchError::Client)?;
-        let discovered: Discovered = json(&client, config_url.clone()).await?;
+        let (client, config_url, discovered) = self.discover(config_url).await?;
         let keys_url = keys_url(&config_url, &discovered.jwks_uri)?;
         let keys = get(&client, &keys_url).await?;
         let keys = KeySet::read(&keys).ok_or(FetchError::Document {
@@ -72,6 +83,55 @@ impl Fetcher {
             what: "not a JSON Web Key Set",
         })?;
         Ok((discovered.issuer, keys))
+    }
+
+    async fn discover(&self, config_url: &str) -> Result<(Client, Url, Discovered), FetchError> {
+        let config_url = parse_url(config_url)?;
+        let ca_file = self.ca_file.clone();
+        // Reads the authorities of the system: those that were exchanged count at once.
+        let made = tokio::task::spawn_blocking(move || client(ca_file.as_deref())).await;
+        let client = made.unwrap_or_else(|error| Err(error.to_string()));
+        let client = client.map_err(FetchError::Client)?;
+        let discovered: Discovered = json(&client, config_url.clone()).await?;
+        Ok((client, config_url, discovered))
+    }
+
+    /// Where browsers sign in.
+    pub(super) async fn authorization_endpoint(&self, config_url: &str) -> Result<Url, FetchError> {
+        let (_, config_url, discovered) = self.discover(config_url).await?;
+        sign_in_url(config_url, discovered.authorization_endpoint)
+    }
+
+    /// The ID token for an authorization code, not verified yet.
+    pub(super) async fn id_token(
+        &self,
+        config_url: &str,
+        request: &CodeRequest<'_>,
+    ) -> Result<String, FetchError> {
+        let (client, config_url, discovered) = self.discover(config_url).await?;
+        let url = sign_in_url(config_url, discovered.token_endpoint)?;
+        let form = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs([
+                ("grant_type", "authorization_code"),
+                ("client_id", request.client_id),
+                ("code", request.code),
+                ("code_verifier", request.verifier),
+                ("redirect_uri", request.redirect_uri),
+            ])
+            .finish();
+        let mut post = client
+            .post(url.clone())
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(secret) = request.client_secret {
+            let encode =
+                |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+            post = post.basic_auth(encode(request.client_id), Some(encode(secret)));
+        }
+        let tokens = serde_json::from_slice::<Tokens>(&send(post.body(form), &url).await?);
+        let what = "not a token endpoint that returns an ID token";
+        tokens
+            .map(|tokens| tokens.id_token)
+            .map_err(|_| FetchError::Document { url, what })
     }
 
     /// The keys of an issuer.
@@ -106,13 +166,23 @@ fn parse_url(text: &str) -> Result<Url, FetchError> {
     Ok(url)
 }
 
-/// Where a provider has its keys. One elsewhere must not choose what this machine asks itself.
+fn sign_in_url(config_url: Url, endpoint: Option<String>) -> Result<Url, FetchError> {
+    match endpoint {
+        Some(text) => keys_url(&config_url, &text),
+        None => Err(FetchError::Document {
+            url: config_url,
+            what: "the document of a provider without browser sign-in",
+        }),
+    }
+}
+
+/// Where a provider has its keys, or another endpoint. One elsewhere must not choose what this machine asks itself.
 fn keys_url(config_url: &Url, text: &str) -> Result<Url, FetchError> {
     let url = parse_url(text)?;
     match (config_url.scheme(), url.scheme()) {
         ("https", "http") => Err(FetchError::Url {
             url: shown(text),
-            why: "jwks_uri must use https when the provider does",
+            why: "jwks_uri and the other endpoints must use https when the provider does",
         }),
         _ => Ok(url),
     }
@@ -151,11 +221,15 @@ async fn json<T: DeserializeOwned>(client: &Client, url: Url) -> Result<T, Fetch
 }
 
 async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, FetchError> {
+    send(client.get(url.clone()), url).await
+}
+
+async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError> {
     let unanswered = |error: reqwest::Error| FetchError::Unanswered {
         url: url.clone(),
         why: cause(&error),
     };
-    let request = client.get(url.clone()).header(ACCEPT, "application/json");
+    let request = request.header(ACCEPT, "application/json");
     let mut answer = request.send().await.map_err(unanswered)?;
     if answer.status() != StatusCode::OK {
         return Err(FetchError::Status {

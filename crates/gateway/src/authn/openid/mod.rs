@@ -10,6 +10,7 @@
 //! locked, and seldom ([`remembered`]).
 
 mod address;
+mod browser;
 mod error;
 mod federation;
 mod fetch;
@@ -22,6 +23,7 @@ mod remembered;
 mod signature;
 
 pub use address::may_connect_to;
+pub use browser::SignIn;
 pub use error::WebIdentityError;
 pub use fuzz::fuzz_jwt;
 pub use identity::{WebIdentity, role_arn};

@@ -1,0 +1,94 @@
+// Buttons, form fields and modal dialogs.
+
+import { actions, errorNotice, fill, h, newId, toast } from "./dom.js";
+
+/** Runs `work` unless it is still running. The button stays enabled, so that it keeps the focus. */
+export async function whileBusy(element, work) {
+  if (element.hasAttribute("aria-busy")) return;
+  element.setAttribute("aria-busy", "true");
+  try {
+    await work();
+  } finally {
+    element.removeAttribute("aria-busy");
+  }
+}
+
+/** If `action` fails, a dialog shows the error. `subject` tells the buttons of different rows apart for screen readers. */
+export function button(text, action, { style = "", subject } = {}) {
+  const onclick = () => whileBusy(element, action).catch((error) => show(`${text} failed`, errorNotice(error)));
+  const element = h(`button.${style}`, { type: "button", onclick, "aria-label": subject && `${text} ${subject}` }, text);
+  return element;
+}
+
+function labelled(label, control, hint, style = "") {
+  control.id = newId();
+  const help = hint && h("small", { id: newId() }, hint);
+  if (help) control.setAttribute("aria-describedby", help.id);
+  const parts = [h("label", { for: control.id }, label), control];
+  return h(`div.field.${style}`, null, style === "check" ? parts.reverse() : parts, help);
+}
+
+export const input = (label, name, { hint, ...attributes } = {}) =>
+  labelled(label, h("input", { name, autocomplete: "off", spellcheck: "false", ...attributes }), hint);
+
+export const checkbox = (label, name, { hint, ...attributes } = {}) =>
+  labelled(label, h("input", { type: "checkbox", name, ...attributes }), hint, "check");
+
+export const textarea = (label, name, { hint, value, ...attributes } = {}) =>
+  labelled(label, h("textarea.code", { name, spellcheck: "false", ...attributes }, value), hint);
+
+/** `options` are values, or `[value, text]`. */
+export function select(label, name, options, { hint, value, ...attributes } = {}) {
+  const option = ([own, text]) => h("option", { value: own, selected: own === value }, text);
+  return labelled(label, h("select", { name, ...attributes }, options.map((one) => option(Array.isArray(one) ? one : [one, one]))), hint);
+}
+
+export function checkboxes(legend, name, values, checked = []) {
+  const boxes = values.map((value) => checkbox(value, name, { value, checked: checked.includes(value) }));
+  return h("fieldset", null, h("legend", null, legend), h("div.choices", null, boxes.length ? boxes : h("small", null, "There are none yet.")));
+}
+
+export const fields = (...content) => h("div.fields", null, content);
+
+function open(title, body, isWide) {
+  const id = newId();
+  const dialog = h(`dialog.${isWide ? "wide" : ""}`, { "aria-labelledby": id, onclose: () => dialog.remove() }, body(h("h2", { id }, title)));
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/** Shows something until it is closed. */
+export function show(title, content, { isWide } = {}) {
+  const close = h("button", { type: "button", onclick: () => dialog.close() }, "Close");
+  const dialog = open(title, (header) => h("div.stack", null, header, content, h("div.dialog-end", null, actions(close))), isWide);
+  return dialog;
+}
+
+/** A form that stays open, with the error, until `submit(FormData)` succeeds. */
+export function form(title, content, verb, submit, { isWide, isDangerous } = {}) {
+  const problem = h("div");
+  const ok = h(`button.primary.${isDangerous ? "danger" : ""}`, { type: "submit" }, verb);
+  const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
+  const onsubmit = (event) => {
+    event.preventDefault();
+    fill(problem);
+    const run = async () => {
+      await submit(new FormData(event.target));
+      dialog.close();
+    };
+    whileBusy(ok, run).catch((error) => fill(problem, errorNotice(error)));
+  };
+  const end = h("div.dialog-end.stack.tight", null, problem, actions(cancel, ok));
+  const dialog = open(title, (header) => h("form.stack", { onsubmit }, header, content, end), isWide);
+  return dialog;
+}
+
+export const confirm = (title, text, verb, action) => form(title, h("p", null, text), verb, action, { isDangerous: true });
+
+/** Text with a button that copies it. Browsers allow that only over TLS and on localhost. */
+export function copyable(label, text) {
+  const copy = () => navigator.clipboard.writeText(text).then(() => toast(`${label} copied.`));
+  const header = h("div.row.toolbar", null, h("strong", null, label), navigator.clipboard && button("Copy", copy, { style: "small", subject: label }));
+  return h("div.stack.tight", null, header, h("pre", null, text));
+}

@@ -1,0 +1,98 @@
+import { admin } from "../api.js";
+import { chart } from "../chart.js";
+import { fields, input, select } from "../dialog.js";
+import { card, empty, go, h, heading, later, link, muted, notice, route, stats } from "../dom.js";
+import { bytes, count, duration, sum, time, who } from "../format.js";
+import { grid } from "../grid.js";
+
+/** The title, the interval of the charts, and its length in minutes. */
+const PERIODS = {
+  "1h": ["Last hour", "2m", 2],
+  "24h": ["Last 24 hours", "1h", 60],
+  "7d": ["Last 7 days", "6h", 360],
+  "30d": ["Last 30 days", "1d", 1440],
+};
+const SERIES_MAX = 5;
+
+export const warnings = (response) => (response.warnings ?? []).map(({ message }) => notice("warn", message));
+const refused = (one) => one.denied + one.throttled + one.failed;
+const recipientOf = (one) => (one.recipient?.startsWith("token:") && one.description) || one.recipient || "unknown";
+const filterOf = ({ period, share, recipient }) => ({ since: period, share: share || undefined, recipient: recipient || undefined });
+
+/** Bytes and mean latency over time, for the largest shares or recipients. */
+export async function activityCharts(view, { isBrief } = {}) {
+  const [, interval, minutes] = PERIODS[view.period];
+  const { since, until, summary } = await admin("POST", "/share-activity", { ...filterOf(view), interval });
+  const step = minutes * 60_000;
+  const first = Math.floor(Date.parse(since) / step) * step;
+  const times = Array.from({ length: Math.floor((Date.parse(until) - first) / step) + 1 }, (_, n) => first + n * step);
+  const groups = [...Map.groupBy(summary, view.by === "recipient" ? recipientOf : (one) => one.share)];
+  groups.sort((a, b) => sum(b[1], (one) => one.bytes) - sum(a[1], (one) => one.bytes));
+  if (groups.length > SERIES_MAX) groups.push(["all others", groups.splice(SERIES_MAX).flatMap(([, rows]) => rows)]);
+  const series = (value) => groups.map(([name, rows]) => {
+    const byTime = Map.groupBy(rows, (one) => Math.floor((Date.parse(one.start) - first) / step));
+    return { name, values: times.map((_, n) => (byTime.has(n) ? value(byTime.get(n)) : null)) };
+  });
+  const mean = (requests, latency) => (rows) => {
+    const n = sum(rows, (one) => one[requests]);
+    return n ? sum(rows, (one) => one[requests] * one[latency].meanMs) / n : null;
+  };
+  const plot = (title, value, options) => card(title, chart(`${title} by ${view.by}`, times, series(value), options));
+  const latency = plot("Mean query latency", mean("queries", "queryLatency"), { format: duration });
+  const sent = plot("Bytes sent", (rows) => sum(rows, (one) => one.bytes), { isBars: true, format: bytes, base: 1024 });
+  if (isBrief) return h("div.columns", null, sent, latency);
+  return [
+    h("div.columns", null, sent, latency),
+    h("div.columns", null,
+      plot("Queries", (rows) => sum(rows, (one) => one.queries), { isBars: true, format: count }),
+      plot("Mean download time of a file", mean("reads", "readLatency"), { format: duration })),
+  ];
+}
+
+export function activityGrid(rows, options) {
+  const number = (title, value, format = count) => ({ title, value, isNumber: true, cell: (one) => (value(one) == null ? muted("–") : format(value(one))) });
+  return grid("activity", [
+    { title: "Share", value: (one) => one.share, cell: (one) => link(one.share, ["shares", one.share]) },
+    { title: "Table", value: (one) => one.table && `${one.schema}.${one.table}`, cell: (one) => (one.table ? `${one.schema}.${one.table}` : muted("listings")) },
+    { title: "Recipient", value: recipientOf, cell: (one) => who(recipientOf(one)) },
+    number("Queries", (one) => one.queries),
+    number("Files", (one) => one.reads),
+    number("Bytes", (one) => one.bytes, bytes),
+    number("Query p99", (one) => (one.queries ? one.queryLatency.p99Ms : null), duration),
+    number("Refused", refused),
+    { title: "Last request", value: (one) => one.lastAt, cell: (one) => time(one.lastAt) },
+  ], rows.toSorted((a, b) => b.bytes - a.bytes), options);
+}
+
+/** `view` is `{ period, by, share, recipient }`. */
+export async function activity(view) {
+  const [response, charts] = await Promise.all([admin("POST", "/share-activity", filterOf(view)), activityCharts(view)]);
+  const rows = response.summary;
+  if (!rows.length) return [warnings(response), card(null, empty("No activity in this period", "Recipients' queries and downloads appear here."))];
+  return [
+    warnings(response),
+    stats([
+      ["Queries", count(sum(rows, (one) => one.queries))],
+      ["Files read", count(sum(rows, (one) => one.reads))],
+      ["Bytes sent", bytes(sum(rows, (one) => one.bytes))],
+      ["Refused or failed", count(sum(rows, refused))],
+    ]),
+    charts,
+    card(`${PERIODS[view.period][0]}, by table and recipient`, activityGrid(rows, { exportAs: "activity.csv" })),
+  ];
+}
+
+export function activityPage(_, query) {
+  const view = { ...query, period: Object.hasOwn(PERIODS, query.period) ? query.period : "24h", by: query.by === "recipient" ? "recipient" : "share" };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go(route(["activity"], Object.fromEntries(new FormData(event.target))));
+  };
+  const filters = h("form.card.stack", { onsubmit }, fields(
+    select("Period", "period", Object.entries(PERIODS).map(([value, [title]]) => [value, title]), { value: view.period }),
+    select("Chart by", "by", [["share", "Share"], ["recipient", "Recipient"]], { value: view.by }),
+    input("Share", "share", { value: view.share, placeholder: "All" }),
+    input("Recipient", "recipient", { value: view.recipient, placeholder: "All" }),
+    h("button.primary.beside-fields", { type: "submit" }, "Show")));
+  return [heading("Activity", { subtitle: "Who reads what, and how fast, over all nodes." }), filters, later(() => activity(view))];
+}

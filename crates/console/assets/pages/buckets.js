@@ -1,0 +1,118 @@
+import { listBuckets, listObjects, path, s3, unlessDenied } from "../api.js";
+import { deltaTable, listWarehouses, routeOf } from "../catalog.js";
+import { button, confirm, form, input, show } from "../dialog.js";
+import { badge, card, empty, errorNotice, fill, go, h, heading, link, meter, notice, route, row, toast } from "../dom.js";
+import { bytes, plural, sum, time } from "../format.js";
+import { actionColumn, grid } from "../grid.js";
+import { upload } from "../upload.js";
+
+function createBucket() {
+  const name = input("Name", "name", { required: true, hint: "3 to 63 lower-case letters, digits, dots and hyphens." });
+  form("Create bucket", name, "Create", async (data) => {
+    await s3("PUT", path`/${data.get("name")}`);
+    go(route(["buckets", data.get("name")]));
+  });
+}
+
+const openBucket = () => form("Open bucket", input("Name", "name", { required: true }), "Open", (data) => go(route(["buckets", data.get("name")])));
+
+async function bucketList() {
+  const [buckets, warehouses] = await Promise.all([unlessDenied(listBuckets(), null), listWarehouses()]);
+  const isWarehouse = new Set(warehouses.map(({ name }) => name));
+  const remove = ({ name }) => () => confirm(`Delete ${name}?`, "Only an empty bucket can be deleted.", "Delete", async () => {
+    await s3("DELETE", path`/${name}`);
+    go();
+  });
+  const ifEmpty = buckets
+    ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.")
+    : empty("You may not list buckets", "You can still open one that your policies allow.", button("Open bucket", openBucket));
+  return [
+    heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: button("Create bucket", createBucket, { style: "primary" }) }),
+    card(null, grid("buckets", [
+      { title: "Name", value: ({ name }) => name, cell: ({ name }) => row(link(name, ["buckets", name]), isWarehouse.has(name) && badge("warehouse", "info")) },
+      { title: "Created", value: ({ created }) => created, cell: ({ created }) => time(created) },
+      actionColumn((bucket) => !isWarehouse.has(bucket.name) && button("Delete", remove(bucket), { style: "danger", subject: bucket.name })),
+    ], buckets ?? [], { ifEmpty })),
+  ];
+}
+
+/** Closing the dialog cancels the upload. */
+async function uploadFiles(bucket, prefix, files, mayReplace) {
+  const [total, status, cancel] = [sum(files, (file) => file.size), h("div.stack.tight"), new AbortController()];
+  const dialog = show(`Uploading ${plural(files.length, "file")}`, [status, h("small", null, "Closing this dialog cancels the upload.")]);
+  dialog.addEventListener("close", () => cancel.abort());
+  let sent = 0;
+  const progress = (more) => fill(status, meter("Upload", (sent += more) / total), `${bytes(sent)} of ${bytes(total)}`);
+  progress(0);
+  try {
+    await upload(bucket, prefix, files, { progress, signal: cancel.signal, mayReplace });
+    dialog.close();
+    toast(`Uploaded ${plural(files.length, "file")}.`);
+  } catch (error) {
+    if (cancel.signal.aborted) toast("Upload cancelled. Files that were complete are kept.");
+    fill(status, errorNotice(error));
+    if (error.status === 412) {
+      dialog.close();
+      confirm("Replace existing objects?", "The folder has objects with the same names.", "Replace", () => void uploadFiles(bucket, prefix, files, true));
+    }
+  }
+  go();
+}
+
+function uploadButton(text, bucket, prefix, { isFolder, style }) {
+  const onchange = () => {
+    const files = [...picker.files];
+    picker.value = "";
+    if (files.length) uploadFiles(bucket, prefix, files, false);
+  };
+  const picker = h("input", { type: "file", hidden: true, multiple: true, webkitdirectory: isFolder, onchange });
+  return [picker, button(text, () => picker.click(), { style })];
+}
+
+async function folderPage(bucket, prefix) {
+  const entries = [];
+  const nameOf = ({ key }) => key.slice(prefix.length);
+  const remove = ({ key }) => () => confirm("Delete object?", `${key} is deleted from ${bucket}.`, "Delete", async () => {
+    await s3("DELETE", path`/${bucket}/${key}`);
+    go();
+  });
+  const buttons = (entry) => !entry.isFolder && ![".", ".."].includes(entry.key) && [
+    h("a.button", { href: path`/download/${bucket}/${entry.key}`, download: nameOf(entry), "aria-label": `Download ${nameOf(entry)}` }, "Download"),
+    button("Delete", remove(entry), { style: "danger", subject: nameOf(entry) }),
+  ];
+  const view = grid("objects", [
+    { title: "Name", value: nameOf, cell: (entry) => (entry.isFolder ? link(nameOf(entry), ["buckets", bucket], { prefix: entry.key }) : nameOf(entry)) },
+    { title: "Size", isNumber: true, value: (entry) => entry.size, cell: (entry) => !entry.isFolder && bytes(entry.size) },
+    { title: "Modified", value: (entry) => entry.modified, cell: (entry) => time(entry.modified, "") },
+    actionColumn(buttons),
+  ], entries, { ifEmpty: empty("Nothing here yet", "Upload files, or the folder of a Delta table to share it.") });
+  const more = h("div");
+  const load = async (token) => {
+    const { folders, objects, next } = await listObjects(bucket, prefix, token);
+    entries.push(...folders, ...objects.filter(({ key }) => key !== prefix));
+    view.setRows(entries);
+    fill(more, next && row(`The first ${plural(entries.length, "name")} are loaded.`, button("Load more", () => load(next)))).hidden = !next;
+  };
+  await load();
+
+  const levels = prefix.split("/").slice(0, -1);
+  const names = [bucket, ...levels];
+  const crumbs = names.slice(0, -1).map((name, n) => link(name || "(empty)", ["buckets", bucket], { prefix: levels.slice(0, n).map((level) => `${level}/`).join("") }));
+  const jump = () => form("Go to folder", input("Path", "path", { value: prefix, hint: "A folder exists once a file is uploaded to it." }), "Open",
+    (data) => go(route(["buckets", bucket], { prefix: data.get("path").replace(/^\/+/, "").replace(/([^/])$/, "$1/") })));
+  return [
+    heading(names.at(-1) || "(empty)", {
+      crumbs: [link("Buckets", ["buckets"]), crumbs],
+      buttons: [
+        button("Go to folder", jump),
+        uploadButton("Upload folder", bucket, prefix, { isFolder: true }),
+        uploadButton("Upload files", bucket, prefix, { style: "primary" }),
+      ],
+    }),
+    entries.some(({ key }) => key === `${prefix}_delta_log/`)
+      && notice("", "This folder is a Delta table. ", h("a", { href: routeOf(deltaTable(bucket, levels.join("/"))) }, "Open the table")),
+    card(null, [view, more]),
+  ];
+}
+
+export const bucketsPage = ([bucket], { prefix = "" }) => (bucket ? folderPage(bucket, prefix) : bucketList());

@@ -1,0 +1,94 @@
+import { admin, path, unlessDenied } from "../api.js";
+import { button } from "../dialog.js";
+import { badge, card, empty, errorNotice, fill, go, h, heading, meter, muted, notice, row, stats, toast } from "../dom.js";
+import { bytes, duration, localTime, plural, sum, time } from "../format.js";
+import { actionColumn, grid } from "../grid.js";
+
+const REFRESH_MS = 5000;
+const TONES = { ok: "good", done: "good", running: "info", draining: "warn", suspect: "warn", down: "bad", failed: "bad" };
+const JOBS = { heal: "Heal", debts: "Heal backlog", orphans: "Orphan search", move: "Rebalance", scrub: "Scrub", census: "Verify", restripe: "Restripe" };
+
+const state = (name) => badge(name, TONES[name]);
+const isPresent = (drive) => !["replaced", "removed"].includes(drive.state);
+
+/** Of the drives that respond. */
+export function capacity(drives) {
+  const known = drives.filter((drive) => drive.freeBytes != null);
+  return { free: sum(known, (drive) => drive.freeBytes), total: sum(known, (drive) => drive.capacityBytes) };
+}
+
+export function healthNotice({ cluster_ok: isOk, reasons, can_lose_drives: drives, can_lose_nodes: nodes }) {
+  let [tone, word] = ["good", "Healthy."];
+  if (!isOk) [tone, word] = ["bad", "Some data can't be read or written."];
+  else if (reasons.length || drives == null) [tone, word] = ["warn", "Degraded."];
+  else if (drives === 0) [tone, word] = ["warn", "No redundancy."];
+  let margin = `Can lose any ${plural(drives ?? 0, "drive")}${nodes ? `, or ${plural(nodes, "node")}` : ""}.`;
+  if (!drives) margin = drives == null ? "How much can be lost is unknown." : "The next drive failure loses data.";
+  return notice(tone, h("strong", null, word), isOk && ` ${margin}`, reasons.map((reason) => h("p", null, reason)));
+}
+
+function driveTile(drive) {
+  const used = 1 - drive.freeBytes / drive.capacityBytes;
+  return h(`li.${TONES[drive.state] ?? ""}`, { title: `${drive.path} (${drive.id})` },
+    row(h("strong", null, drive.path.split("/").filter(Boolean).at(-1)), state(drive.state)),
+    drive.freeBytes != null && [meter(`Used space of ${drive.path}`, used, used > 0.9 ? "bad" : ""), h("small", null, `${bytes(drive.freeBytes)} free`)],
+    drive.reason && h("small", null, drive.reason));
+}
+
+function nodeCard(node, drives) {
+  const own = drives.filter((drive) => drive.node === node.id).sort((a, b) => a.path.localeCompare(b.path, "en", { numeric: true }));
+  const body = [h("small", null, node.doorAddress, node.startedAt && ` · started ${localTime(node.startedAt)}`), h("ul.drives", null, own.map(driveTile))];
+  return card(`Node ${node.id}`, body, node.lost && badge("lost", "bad"), node.leavingSince && badge("draining", "warn"), state(node.state));
+}
+
+function status(info) {
+  const [nodes, drives] = [info.nodes.filter((node) => node.state !== "removed"), info.drives.filter(isPresent)];
+  const { free, total } = capacity(drives);
+  const up = (items) => `${items.filter((item) => item.state === "ok").length} of ${items.length}`;
+  const [data, parity] = (info.geometry ?? "").split("+").map(Number);
+  return [
+    healthNotice(info.health),
+    stats([
+      ["Nodes up", up(nodes)],
+      ["Drives up", up(drives)],
+      ["Erasure coding", info.geometry ?? "None", data > 0 && `${data} data and ${parity} parity shards`],
+      ["Free space", bytes(free), `of ${bytes(total)} raw${data ? `; about ${bytes((free * data) / (data + parity))} usable` : ""}`],
+    ]),
+    h("div.nodes", null, nodes.map((node) => nodeCard(node, drives))),
+  ];
+}
+
+function jobProgress(job) {
+  if (job.state !== "running") return [job.writesLost > 0 && badge(`${job.writesLost} lost`, "bad"), muted(job.message || `${plural(job.writes, "object")}, ${bytes(job.bytes)}`)];
+  return [meter(`Progress of job ${job.id}`, job.groupsDone / job.groupsTotal), job.etaS > 0 && h("small", null, `${duration(job.etaS * 1000)} left`)];
+}
+
+export async function clusterPage() {
+  const act = (url, done) => async () => {
+    await admin("POST", url);
+    toast(done);
+    go();
+  };
+  const jobs = grid("jobs", [
+    { title: "Job", value: (job) => JOBS[job.kind] ?? job.kind },
+    { title: "Node", value: (job) => job.node },
+    { title: "State", value: (job) => job.state, cell: (job) => state(job.state) },
+    { title: "Started", value: (job) => job.startedMs, cell: (job) => time(job.startedMs) },
+    { title: "Progress", cell: jobProgress },
+    actionColumn((job) => job.state === "running" && ["heal", "census"].includes(job.kind)
+      && button("Stop", act(path`/jobs/${job.id}/stop`, "Job stopped."), { subject: `job ${job.id}` })),
+  ], [], { pageSize: 10, ifEmpty: empty("No jobs", "Heal, rebalance and scrub start by themselves when they are needed.") });
+  const jobsCard = card("Jobs", jobs, button("Verify all data", act("/census", "Verification started.")), button("Heal now", act("/heal", "Heal started.")));
+  const live = h("div.stack");
+  const load = async () => {
+    const [info, list] = await Promise.all([admin("GET", "/info"), unlessDenied(admin("GET", "/jobs"), null)]);
+    fill(live, status(info), list?.silentNodes?.length > 0 && notice("warn", `The jobs of nodes ${list.silentNodes.join(", ")} are unknown.`));
+    jobsCard.hidden = !list;
+    if (!jobs.querySelector("tbody").contains(document.activeElement)) jobs.setRows((list?.jobs ?? []).toSorted((a, b) => b.startedMs - a.startedMs));
+  };
+  // An old state must not pass for the current one.
+  const poll = () => setTimeout(() => live.isConnected && load().catch((error) => fill(live, errorNotice(error))).then(poll), REFRESH_MS);
+  await load();
+  poll();
+  return [heading("Cluster", { subtitle: "Updates every five seconds." }), live, jobsCard];
+}

@@ -1,0 +1,81 @@
+// The maintenance of a table. An Iceberg table has it in the catalog, and a Delta table as an option of a share.
+
+import { admin, catalog, path } from "../api.js";
+import { catalogPath, isDelta } from "../catalog.js";
+import { button, checkbox, confirm, form, input } from "../dialog.js";
+import { badge, card, empty, go, h, link, muted, toast } from "../dom.js";
+import { bytes, plural, time } from "../format.js";
+import { actionColumn, grid } from "../grid.js";
+import { editOptions } from "./share-tables.js";
+
+/** The title of each job, and what a run does. */
+const JOBS = {
+  icebergCompaction: ["Compaction", "Small files are rewritten into larger ones. The rows stay the same."],
+  icebergSnapshotManagement: ["Snapshot expiry", "Old snapshots are removed for good, and can no longer be read."],
+  icebergUnreferencedFileRemoval: ["Unreferenced file removal", "Files that no snapshot uses are deleted for good."],
+};
+const SETTINGS = {
+  interval: "Interval (minutes)",
+  targetFileSizeMB: "Target file size (MB)",
+  maxSnapshotAgeHours: "Keep snapshots for (hours)",
+  minSnapshotsToKeep: "Keep at least (snapshots)",
+  unreferencedDays: "Unreferenced for (days)",
+  noncurrentDays: "Keep deleted files for (days)",
+};
+
+const settingsText = (settings) => Object.entries(settings).map(([name, value]) => `${SETTINGS[name] ?? name}: ${value}`);
+const outcome = (state, isGood, ...details) => [badge(state.toLowerCase(), isGood ? "good" : /fail/i.test(state) ? "bad" : ""), " ", details];
+
+async function icebergMaintenance(table) {
+  const url = `/warehouses${catalogPath(table)}/maintenance`;
+  const { configuration } = await catalog("GET", url);
+  const jobs = await Promise.all(Object.entries(JOBS).map(async ([name, [title, effect]]) => {
+    const { status } = await catalog("GET", `${url}/${name}/status`);
+    return { name, title, effect, isOn: configuration[name].status === "enabled", settings: configuration[name].settings[name], last: status[name].lastRun };
+  }));
+  const configure = (job) => () => form(job.title, [
+    checkbox("Run on a schedule", "enabled", { checked: job.isOn, hint: job.effect }),
+    Object.entries(job.settings).map(([name, value]) => input(SETTINGS[name] ?? name, name, { type: "number", min: 0, required: true, value })),
+  ], "Save", async (data) => {
+    // The others keep following the warehouse.
+    const changed = Object.keys(job.settings).map((name) => [name, Number(data.get(name))]).filter(([name, value]) => value !== job.settings[name]);
+    const value = { status: data.has("enabled") ? "enabled" : "disabled", settings: { [job.name]: Object.fromEntries(changed) } };
+    await catalog("PATCH", `${url}/${job.name}`, { value });
+    go();
+  });
+  const run = (job) => () => confirm(`Run ${job.title.toLowerCase()} now?`, `${job.effect} ${settingsText(job.settings).join("; ")}.`, "Run", async () => {
+    const { status } = await catalog("POST", `${url}/${job.name}/run`, {});
+    toast(`${job.title}: ${status[job.name].status.toLowerCase()}.`);
+    go();
+  });
+  const lastRun = ({ last }) => (last
+    ? outcome(last.status, last.status === "Successful", time(last.endedMs, ""), h("br"), muted(last.message ?? last.error ?? `${plural(last.files ?? 0, "file")}, ${bytes(last.bytes ?? 0)}`))
+    : muted("Never"));
+  return card(null, grid("maintenance jobs", [
+    { title: "Job", cell: (job) => job.title },
+    { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
+    { title: "Settings", cell: (job) => settingsText(job.settings).map((text) => h("p.muted", null, text)) },
+    { title: "Last run", cell: lastRun },
+    actionColumn((job) => [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
+  ], jobs));
+}
+
+async function deltaMaintenance(table, uses) {
+  const command = h("code", null, `lakeport table optimize ALIAS/${table.bucket}/${table.location}`);
+  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."]));
+  const rows = await Promise.all(uses.map(async (use) => {
+    const { tables } = await admin("GET", path`/shares/${use.share}/maintenance`);
+    return { ...use, last: tables.find(({ schema, name }) => schema === use.schema && name === use.table.name) };
+  }));
+  const lastRun = ({ last }) => (last
+    ? outcome(last.state, last.state === "succeeded", time(last.endedAt, ""), h("br"), muted(last.message ?? `${plural(last.removedFiles ?? 0, "file")} compacted`))
+    : muted("Never"));
+  return card(null, grid("maintenance schedules", [
+    { title: "Share", cell: (use) => link(use.share, ["shares", use.share]) },
+    { title: "Compaction and checkpoints", cell: ({ table: { options } }) => (options?.maintenance ? badge(`every ${options.maintenance}`, "good") : badge("off")) },
+    { title: "Last run", cell: lastRun },
+    actionColumn((use) => button("Configure", () => editOptions(use.share, use.schema, use.table), { subject: use.share })),
+  ], rows));
+}
+
+export const maintenance = (table, uses) => (isDelta(table) ? deltaMaintenance(table, uses) : icebergMaintenance(table));

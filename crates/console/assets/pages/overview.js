@@ -1,0 +1,42 @@
+import { admin, session, unlessDenied } from "../api.js";
+import { card, empty, h, heading, later, link, stats } from "../dom.js";
+import { bytes, count } from "../format.js";
+import { activityCharts, activityGrid } from "./activity.js";
+import { capacity, healthNotice } from "./cluster.js";
+
+function firstSteps() {
+  const step = (title, ...text) => h("li", null, h("strong", null, title), h("p.muted", null, text));
+  return card("Share your first table", h("ol.steps", null,
+    step("Add a table", "Upload a Delta table's folder to a ", link("bucket", ["buckets"]), ", write one with any engine, or run ",
+      h("code", null, "lakeport table import"), " on a CSV or Parquet file."),
+    step("Create a share", "Pick ", link("tables", ["tables"]), ", and choose their history, columns and rows."),
+    step("Issue a profile", "Open the ", link("share", ["shares"]), " and download a profile for pandas, Spark, Databricks or Power BI.")));
+}
+
+async function recentActivity() {
+  const summary = await unlessDenied(admin("POST", "/share-activity", { since: "24h" }), null);
+  if (!summary) return null;
+  if (!summary.summary.length) return card("Last 24 hours", empty("No reads yet", "Recipients' queries and downloads appear here."));
+  return [await activityCharts({ period: "24h", by: "share" }, { isBrief: true }), card("Last 24 hours", activityGrid(summary.summary, { pageSize: 10 }))];
+}
+
+export async function overviewPage() {
+  const info = await unlessDenied(admin("GET", "/info"), null);
+  if (!info) {
+    const text = ["Your policies don't show the state of the store. Try ", link("buckets", ["buckets"]), ", ", link("tables", ["tables"]), " or ", link("shares", ["shares"]), "."];
+    return [heading("Overview"), card(null, empty(`Signed in as ${session.user}`, text))];
+  }
+  const { counts } = info;
+  const { free, total } = capacity(info.drives);
+  return [
+    heading("Overview"),
+    healthNotice(info.health),
+    stats([
+      ["Shares", link(count(counts.shares), ["shares"])],
+      ["Shared tables", count(counts.sharedTables)],
+      ["Buckets", link(count(counts.buckets), ["buckets"])],
+      ["Free space", link(bytes(free), ["cluster"]), `of ${bytes(total)} raw`],
+    ]),
+    counts.shares ? later(recentActivity) : firstSteps(),
+  ];
+}

@@ -1,0 +1,61 @@
+// Uploads files, large ones in parts.
+
+import { errorOf, inParallel, path, query, s3, session, unreachable, xmlText } from "./api.js";
+
+const PART_BYTES = 32 << 20;
+const PARTS_MAX = 10_000;
+
+/** `fetch` does not report the progress of an upload. Resolves to the ETag. */
+function put(url, blob, { progress, signal, condition = {} }) {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const request = new XMLHttpRequest();
+    const abort = () => request.abort();
+    let sent = 0;
+    request.open("PUT", `/api/s3${url}`);
+    request.setRequestHeader("x-csrf-token", session.csrfToken);
+    for (const [name, value] of Object.entries(condition)) request.setRequestHeader(name, value);
+    request.upload.onprogress = ({ loaded }) => {
+      progress(loaded - sent);
+      sent = loaded;
+    };
+    request.onloadend = () => {
+      signal.removeEventListener("abort", abort);
+      if (request.status === 200) resolve(request.getResponseHeader("etag"));
+      else reject(request.status ? errorOf(request.status, request.responseText) : unreachable("PUT"));
+    };
+    signal.addEventListener("abort", abort);
+    request.send(blob);
+  });
+}
+
+async function putInParts(url, file, { condition, ...watch }) {
+  const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
+  const headers = { "content-type": file.type || "application/octet-stream" };
+  const uploadId = xmlText(await s3("POST", `${url}?uploads`, { headers }), "UploadId");
+  const parts = Array.from({ length: Math.ceil(file.size / size) });
+  try {
+    await inParallel(parts, async (_, n) => {
+      const etag = await put(`${url}?${query({ partNumber: n + 1, uploadId })}`, file.slice(n * size, (n + 1) * size), watch);
+      parts[n] = `<Part><PartNumber>${n + 1}</PartNumber><ETag>${etag}</ETag></Part>`;
+    }, 2);
+    const body = `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`;
+    const result = await s3("POST", `${url}?${query({ uploadId })}`, { body, headers: condition });
+    if (result.includes("<Error>")) throw errorOf(500, result);
+  } catch (error) {
+    // If this fails too, the upload expires by itself.
+    await s3("DELETE", `${url}?${query({ uploadId })}`).catch(() => {});
+    throw error;
+  }
+}
+
+/** The log of a Delta table goes last and in order, so that readers never find a commit without its files.
+ * Unless `mayReplace`, an existing object ends the upload with status 412. */
+export async function upload(bucket, prefix, files, { mayReplace, ...watch }) {
+  const condition = mayReplace ? {} : { "if-none-match": "*" };
+  const named = files.map((file) => ({ file, key: prefix + (file.webkitRelativePath || file.name) })).sort((a, b) => (a.key < b.key ? -1 : 1));
+  const isLog = ({ key }) => `/${key}`.includes("/_delta_log/");
+  const one = async ({ file, key }) => (file.size > PART_BYTES ? putInParts : put)(path`/${bucket}/${key}`, file, { condition, ...watch });
+  await inParallel(named.filter((entry) => !isLog(entry)), one, 3);
+  await inParallel(named.filter(isLog), one, 1);
+}

@@ -1,0 +1,268 @@
+//! The session cookie, and the defences against requests that other pages make with it.
+//!
+//! Cookies are sent to all ports of a host, and HTML that users upload is served on the S3 port, so `SameSite` is not
+//! enough. A request must also come from the console's origin, and have a token that only that origin can read.
+
+use crate::proxy::FromConsole;
+use crate::response::Refusal;
+use crate::{Console, is_secure};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use http::header::{COOKIE, ORIGIN, SET_COOKIE};
+use http::{HeaderValue, Request, StatusCode};
+use lakeport_gateway::{AuthError, BODY_TIME_MAX, Principal, RequestInfo, audit, request_host};
+use lakeport_metadata::Freshness;
+use serde::Deserialize;
+use serde_json::json;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const CSRF_HEADER: &str = "x-csrf-token";
+/// An access key and a secret.
+const SIGN_IN_BYTES_MAX: usize = 4_096;
+/// What browsers keep of a cookie.
+const COOKIE_BYTES_MAX: usize = 4_000;
+
+/// A cookie of the console.
+#[derive(Clone, Copy)]
+pub(crate) enum Cookie {
+    Session,
+    /// An OIDC sign-in in progress. It must come along when the provider redirects.
+    SignIn,
+}
+
+impl Console {
+    /// Differs between stores, so that two on one host don't sign each other out.
+    fn cookie_name(&self, cookie: Cookie) -> String {
+        let store = hex::encode(&self.gateway.sealer().derive("console cookie name").expose()[..4]);
+        match cookie {
+            Cookie::Session => format!("lakeport_session_{store}"),
+            Cookie::SignIn => format!("lakeport_sign_in_{store}"),
+        }
+    }
+
+    /// `None` also if there are two: a page on another port has then planted one, for a longer path.
+    pub(crate) fn cookie<'a, B>(&self, request: &'a Request<B>, cookie: Cookie) -> Option<&'a str> {
+        let name = self.cookie_name(cookie);
+        let headers = request.headers().get_all(COOKIE).iter();
+        let pairs = headers
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|value| value.split(';'));
+        let mut values =
+            pairs.filter_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='));
+        values.next().filter(|_| values.next().is_none())
+    }
+
+    /// Adds a `Set-Cookie` header. A life of 0 deletes the cookie.
+    pub(crate) fn set_cookie(
+        &self,
+        response: &mut Response,
+        (cookie, value): (Cookie, &str),
+        life_s: u64,
+        is_secure: bool,
+    ) {
+        let scope = match cookie {
+            Cookie::Session => "Path=/; SameSite=Strict",
+            Cookie::SignIn => "Path=/oidc/; SameSite=Lax",
+        };
+        let is_secure = is_secure
+            || self
+                .settings
+                .url
+                .as_ref()
+                .is_some_and(|url| url.starts_with("https:"));
+        let secure = if is_secure { "; Secure" } else { "" };
+        let text = format!(
+            "{}={value}; Max-Age={life_s}; HttpOnly; {scope}{secure}",
+            self.cookie_name(cookie)
+        );
+        if let Ok(value) = HeaderValue::try_from(text) {
+            response.headers_mut().append(SET_COOKIE, value);
+        }
+    }
+
+    fn csrf_token(&self, session: &str) -> String {
+        let key = hmac::Key::new(
+            hmac::HMAC_SHA256,
+            self.gateway.sealer().derive("console csrf").expose(),
+        );
+        hex::encode(hmac::sign(&key, session.as_bytes()))
+    }
+
+    pub(crate) fn has_csrf_token<B>(&self, request: &Request<B>) -> bool {
+        let given = self
+            .cookie(request, Cookie::Session)
+            .zip(request.headers().get(CSRF_HEADER));
+        given.is_some_and(|(session, given)| {
+            verify_slices_are_equal(self.csrf_token(session).as_bytes(), given.as_bytes()).is_ok()
+        })
+    }
+
+    /// Who is signed in.
+    pub(crate) async fn principal(&self, request: &Request<()>) -> Result<Principal, Refusal> {
+        let principal = match self.cookie(request, Cookie::Session) {
+            Some(token) => {
+                self.gateway
+                    .console_session(token, address_of(request)?)
+                    .await
+            }
+            None => Err(AuthError::Missing),
+        };
+        principal.map_err(|error| {
+            Refusal::of_credentials(&error, "you are not signed in, or your session has ended")
+        })
+    }
+
+    /// Sets the cookie of a new session.
+    pub(crate) async fn start_session(
+        &self,
+        principal: &Principal,
+        response: &mut Response,
+        is_secure: bool,
+    ) -> Result<(), Refusal> {
+        audit::principal(principal);
+        let started = self.gateway.start_console_session(principal).await;
+        let (token, ends) = started.map_err(|error| Refusal::unavailable(&error))?;
+        if token.expose().len() > COOKIE_BYTES_MAX {
+            let message = "your identity names too many policies for a cookie";
+            return Err(Refusal::new(
+                StatusCode::BAD_REQUEST,
+                "InvalidArgument",
+                message,
+                "ask an administrator for fewer",
+            ));
+        }
+        let life_s = ends
+            .secs()
+            .saturating_sub(self.gateway.clock().wall().secs());
+        self.set_cookie(
+            response,
+            (Cookie::Session, token.expose()),
+            life_s.max(1),
+            is_secure,
+        );
+        Ok(())
+    }
+}
+
+pub(crate) fn address_of<B>(request: &Request<B>) -> Result<IpAddr, Refusal> {
+    request
+        .extensions()
+        .get::<RequestInfo>()
+        .map(|info| info.remote)
+        .ok_or_else(Refusal::not_found)
+}
+
+/// False if the browser says that another origin made the request. It sends `Sec-Fetch-Site` only to TLS and loopback
+/// addresses, and `Origin` with everything but a GET.
+pub(crate) fn is_same_origin<B>(request: &Request<B>) -> bool {
+    let header = |name: &str| {
+        request
+            .headers()
+            .get(name)
+            .map(|value| value.to_str().unwrap_or_default())
+    };
+    match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => origin
+            .split_once("://")
+            .is_some_and(|(_, host)| Some(host) == request_host(request)),
+        (None, None) => true,
+    }
+}
+
+/// Tells the page who is signed in, or how to sign in.
+pub(crate) async fn describe(
+    console: &Console,
+    request: &Request<()>,
+) -> Result<Response, Refusal> {
+    let session = match console.principal(request).await {
+        Ok(principal) => json!({
+            "user": principal.name(),
+            "csrfToken": console.cookie(request, Cookie::Session).map(|session| console.csrf_token(session)),
+            "version": env!("CARGO_PKG_VERSION"),
+        }),
+        Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => {
+            let view = console
+                .gateway
+                .metadata()
+                .control(Freshness::Confirmed)
+                .await;
+            let providers = view
+                .ok()
+                .and_then(|view| view.identity_providers().ok())
+                .unwrap_or_default();
+            let names = providers
+                .into_iter()
+                .filter(|provider| provider.enabled)
+                .map(|provider| provider.name);
+            json!({ "identityProviders": names.collect::<Vec<_>>() })
+        }
+        Err(refusal) => return Err(refusal),
+    };
+    Ok(Json(session).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct AccessKey {
+    access_key: String,
+    secret_key: String,
+}
+
+pub(crate) async fn sign_in(
+    State(console): State<Arc<Console>>,
+    request: Request<Body>,
+) -> Response {
+    if request.extensions().get::<FromConsole>().is_none() {
+        return Refusal::not_found().into_response();
+    }
+    audit::login("console:SignIn");
+    with_access_key(&console, request)
+        .await
+        .unwrap_or_else(|refusal| {
+            audit::reason(&refusal.message);
+            refusal.into_response()
+        })
+}
+
+async fn with_access_key(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
+    let (address, is_secure) = (address_of(&request)?, is_secure(&request));
+    let body = axum::body::to_bytes(request.into_body(), SIGN_IN_BYTES_MAX);
+    let body = tokio::time::timeout(BODY_TIME_MAX, body)
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let key: AccessKey = body
+        .and_then(|body| serde_json::from_slice(&body).ok())
+        .ok_or_else(|| {
+            Refusal::new(
+                StatusCode::BAD_REQUEST,
+                "InvalidArgument",
+                "expected JSON with accessKey and secretKey",
+                "",
+            )
+        })?;
+    let principal = console
+        .gateway
+        .check_secret(&key.access_key, &key.secret_key, address)
+        .await;
+    let principal = principal.map_err(|error| {
+        Refusal::of_credentials(&error, "the access key or the secret key is wrong")
+    })?;
+    let mut response = StatusCode::NO_CONTENT.into_response();
+    console
+        .start_session(&principal, &mut response, is_secure)
+        .await?;
+    Ok(response)
+}
+
+pub(crate) fn sign_out<B>(console: &Console, request: &Request<B>) -> Response {
+    let mut response = StatusCode::NO_CONTENT.into_response();
+    console.set_cookie(&mut response, (Cookie::Session, ""), 0, is_secure(request));
+    response
+}

@@ -1,0 +1,219 @@
+//! The console's port. Whatever goes wrong with it, the node starts.
+//!
+//! Earlier releases had no console, so a second node on the same machine may have been given 9001 for its APIs. A console
+//! therefore gives up its port when a node of the same user asks for it, through an abstract Unix socket.
+
+use crate::address;
+use crate::args::ServerArgs;
+use clap::Args;
+use futures::future::BoxFuture;
+use lakeport_console::{Console, ConsoleSettings};
+use lakeport_env::Randomness;
+use lakeport_gateway::{
+    BucketHosts, Dispatch, Listener, ListenerSettings, Shutdown, TlsReloader, request_host,
+};
+use lakeport_types::Secret;
+use std::io;
+use std::net::SocketAddr;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net as unix;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::net::UnixListener;
+
+const DEFAULT_PORT: u16 = 9001;
+/// A browser opens six.
+const CONNECTIONS_MAX: usize = 600;
+/// How long a node waits for a console to give up its port.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
+const SECRET_PREFIX: &str = "LAKEPORT_CONSOLE_CLIENT_SECRET_";
+
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Console")]
+pub(crate) struct ConsoleArgs {
+    /// Listen address of the web console, or off. Without a host, that of --address is used (default: :9001)
+    #[arg(long, env = "LAKEPORT_CONSOLE_ADDRESS", value_name = "HOST:PORT")]
+    console_address: Option<String>,
+    /// URL at which browsers reach the console through a load balancer (default: the address of the request)
+    #[arg(long, env = "LAKEPORT_CONSOLE_URL", value_name = "URL", value_parser = lakeport_settings::parse::endpoint)]
+    console_url: Option<String>,
+    /// Scopes that the console requests from OpenID Connect providers
+    #[arg(
+        long,
+        env = "LAKEPORT_CONSOLE_OIDC_SCOPES",
+        value_name = "SCOPES",
+        default_value = "openid profile email"
+    )]
+    console_oidc_scopes: String,
+}
+
+impl ConsoleArgs {
+    pub(crate) fn settings(&self, api_port: u16) -> ConsoleSettings {
+        let secrets = std::env::vars_os().filter_map(|(name, value)| {
+            let provider = name.to_str()?.strip_prefix(SECRET_PREFIX)?.to_owned();
+            Some((provider, Secret::new(value.into_string().ok()?)))
+        });
+        ConsoleSettings {
+            url: self.console_url.clone(),
+            api_port,
+            oidc_scopes: self.console_oidc_scopes.clone(),
+            client_secrets: secrets.collect(),
+        }
+    }
+
+    /// `None` if the console is off.
+    fn address(&self, api: SocketAddr) -> anyhow::Result<Option<SocketAddr>> {
+        let on_api_host = |port| SocketAddr::new(api.ip(), port);
+        Ok(match self.console_address.as_deref() {
+            None | Some("") => Some(on_api_host(DEFAULT_PORT)),
+            Some("off") => None,
+            Some(text) if text.starts_with(':') => Some(on_api_host(address::parse(text)?.port())),
+            Some(text) => Some(address::parse(text)?),
+        })
+    }
+}
+
+/// A bound port of the console.
+pub(crate) struct ConsolePort {
+    pub(crate) address: SocketAddr,
+    listener: Listener,
+    requests: Option<UnixListener>,
+}
+
+impl ConsolePort {
+    /// `None`, with a warning unless the console is off, if there is no port to be had.
+    pub(crate) fn bind(
+        args: &ServerArgs,
+        (api, has_default_credentials): (SocketAddr, bool),
+        settings: ListenerSettings,
+        tls: Option<Arc<TlsReloader>>,
+        random: Arc<dyn Randomness>,
+    ) -> Option<Self> {
+        let bind = || {
+            let Some(mut address) = args.console.address(api)? else {
+                return Ok(None);
+            };
+            if has_default_credentials && api.ip().is_loopback() && !address.ip().is_loopback() {
+                tracing::warn!(
+                    "the console listens only on loopback, because the root credentials are the default ones"
+                );
+                address.set_ip(api.ip());
+            }
+            // First, so that a node which finds the port taken also finds whom to ask.
+            let requests = listen_for_requests(address.port()).ok();
+            let settings = ListenerSettings {
+                connections_max: CONNECTIONS_MAX,
+                has_metrics: false,
+                ..settings
+            };
+            let listener = Listener::bind(address, settings, tls, random);
+            let listener =
+                listener.map_err(|error| anyhow::anyhow!("can't listen on {address}: {error}"))?;
+            anyhow::Ok(Some(Self {
+                address: listener.address()?,
+                listener,
+                requests,
+            }))
+        };
+        bind().unwrap_or_else(|error| {
+            tracing::warn!("starting without the console: {error:#}; set --console-address to another port, or to off");
+            None
+        })
+    }
+
+    /// Returns the handler of the main port, which redirects browsers to the console, and the task that serves this one.
+    pub(crate) fn serve(
+        self,
+        console: Arc<Console>,
+        apis: Dispatch,
+        hosts: BucketHosts,
+    ) -> (Dispatch, BoxFuture<'static, ()>) {
+        let (port, is_open) = (self.address.port(), Arc::new(AtomicBool::new(true)));
+        let (stop, shutdown) = Shutdown::new();
+        let serving = self.listener.serve(
+            Arc::clone(&console).into_dispatch(Arc::clone(&apis)),
+            shutdown,
+        );
+        let (was_open, requests) = (Arc::clone(&is_open), self.requests);
+        let releasing = async move {
+            next_request(requests).await;
+            tracing::warn!(
+                "closing the console: another node on this machine needs port {port}; set --console-address to another one"
+            );
+            was_open.store(false, Ordering::Relaxed);
+            let _ = stop.send(true);
+        };
+        let main: Dispatch = Arc::new(move |request| {
+            let redirect = console.redirect(&request, port).filter(|_| {
+                is_open.load(Ordering::Relaxed)
+                    && request_host(&request).is_some_and(|host| hosts.bucket(host).is_none())
+            });
+            match redirect {
+                Some(response) => Box::pin(std::future::ready(response)),
+                None => apis(request),
+            }
+        });
+        (
+            main,
+            Box::pin(async move {
+                tokio::join!(serving, releasing);
+            }),
+        )
+    }
+}
+
+fn socket_of(port: u16) -> io::Result<unix::SocketAddr> {
+    unix::SocketAddr::from_abstract_name(format!("lakeport-console-{port}"))
+}
+
+fn listen_for_requests(port: u16) -> io::Result<UnixListener> {
+    let listener = unix::UnixListener::bind_addr(&socket_of(port)?)?;
+    listener.set_nonblocking(true)?;
+    UnixListener::from_std(listener)
+}
+
+/// Waits until a process of this user, or of root, asks for the port.
+async fn next_request(requests: Option<UnixListener>) {
+    let own = rustix::process::geteuid().as_raw();
+    while let Some(listener) = &requests {
+        match listener.accept().await {
+            Ok((asker, _))
+                if asker
+                    .peer_cred()
+                    .is_ok_and(|peer| [0, own].contains(&peer.uid())) =>
+            {
+                return;
+            }
+            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Binds a port that the node needs, and takes it from another node's console if necessary.
+pub(crate) async fn bind_before_consoles<T>(
+    port: u16,
+    bind: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+    let error = match bind() {
+        Err(error) if is_taken(&error) => error,
+        other => return other,
+    };
+    let asked = socket_of(port).and_then(|socket| unix::UnixStream::connect_addr(&socket));
+    let Ok(_request) = asked else {
+        return Err(error);
+    };
+    let released = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            match bind() {
+                Err(error) if is_taken(&error) => {}
+                other => return other,
+            }
+        }
+    };
+    let released = tokio::time::timeout(RELEASE_TIME, released).await;
+    released.unwrap_or(Err(error))
+}
