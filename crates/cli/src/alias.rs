@@ -25,7 +25,7 @@ pub struct AliasArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Add or replace an alias
+    /// Add or replace an alias; it remembers the path given by --ca-file
     Set(SetArgs),
     #[command(before_help = "Examples:\n  lakeport alias list")]
     /// List aliases, without their secrets
@@ -43,6 +43,7 @@ enum Verb {
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport alias set here http://localhost:9000 minioadmin minioadmin
+  lakeport alias set lake https://lake.example.net KEY SECRET --ca-file ca.crt
   printf '%s\\n' \"$KEY\" \"$SECRET\" | lakeport alias set lake https://lake.example.net - -")]
 struct SetArgs {
     /// Alias name
@@ -82,11 +83,16 @@ pub async fn run(args: AliasArgs, context: &Context) -> Result<(), ClientError> 
 async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
     check_name(&args.name)?;
     let url = parse_url(&args.url)?;
+    let ca_file = context.trust.ca_file.as_deref().map(|file| {
+        let absolute = std::fs::metadata(file).and_then(|_| std::path::absolute(file));
+        absolute.map_err(|e| ClientError::local(file.display().to_string(), e))
+    });
     let mut input = std::io::stdin().lock();
     let alias = Alias {
         url: url.as_str().trim_end_matches('/').to_owned(),
         access_key: given_or_read(args.access_key, "access key", &mut input)?,
         secret_key: given_or_read(args.secret_key, "secret key", &mut input)?,
+        ca_file: ca_file.transpose()?,
     };
     drop(input);
     if !args.no_check {

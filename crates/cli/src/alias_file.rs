@@ -32,6 +32,9 @@ pub(crate) struct Alias {
     pub(crate) access_key: String,
     /// Secret key.
     pub(crate) secret_key: String,
+    /// Absolute path of further CA certificates, for commands without `--ca-file`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ca_file: Option<PathBuf>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -160,6 +163,7 @@ mod tests {
             url: format!("http://h{n}:9000"),
             access_key: "k".into(),
             secret_key: "s".into(),
+            ca_file: None,
         }
     }
 

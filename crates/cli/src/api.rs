@@ -297,6 +297,7 @@ mod tests {
             url: format!("http://{closed}"),
             access_key: "k".into(),
             secret_key: "s".into(),
+            ca_file: None,
         };
         let refused = open(alias).call(&api::START_HEAL, [], &()).await;
         assert_eq!(refused.unwrap_err().exit_code(), 3);

@@ -105,7 +105,9 @@ async fn check_share(
             .for_each(|finding| printer.print(finding));
         return Ok(());
     }
-    let options = options(args, Some(&name.share), &context.trust)?;
+    let mut trust = context.trust.clone();
+    trust.ca_file = trust.ca_file.or(crate::alias_of(&name.alias)?.ca_file);
+    let options = options(args, Some(&name.share), &trust)?;
     let (description, expires) = (
         TOKEN_DESCRIPTION.to_owned(),
         Some(format!("{}s", TOKEN_LIFE.as_secs())),

@@ -191,6 +191,7 @@ impl ClientError {
             Self::Refused { code, remedy, .. } if remedy.is_empty() => remedy_of_code(code).to_owned(),
             Self::Refused { remedy, .. } => remedy.clone(),
             Self::Malformed { .. } => "correct the file and run the command again".to_owned(),
+            Self::NotFound { what: "object or folder", .. } => "`lakeport ls` shows the existing names".to_owned(),
             Self::NotFound { .. } => "`list` shows the existing names".to_owned(),
             Self::Local { source, .. } => remedy_of_kind(source.kind()).to_owned(),
             Self::JobFailed { .. } | Self::ChecksFailed(_) | Self::Interrupted => String::new(),
@@ -304,7 +305,11 @@ fn remedy_of_catalog_code(code: &str) -> &'static str {
         "AlreadyExistsException" => "choose another name",
         "NamespaceNotEmptyException" => "remove its tables, views and namespaces first",
         "CommitFailedException" => "another writer changed it: try again",
-        "NoSuchBucket" => "create the bucket first, with any S3 client",
+        "NoSuchBucket" => "`lakeport mb ALIAS/BUCKET` creates one; `lakeport ls ALIAS` lists them",
+        "NoSuchKey" => "`lakeport ls ALIAS/BUCKET` lists the objects",
+        "BucketNotEmpty" => {
+            "`lakeport rm --recursive ALIAS/BUCKET` removes its objects; remove old versions with an S3 client"
+        }
         _ => "",
     }
 }

@@ -11,10 +11,12 @@ mod api;
 pub mod apply;
 mod catalog;
 mod confirm;
+pub mod demo;
 mod doctor;
 mod error;
 mod import;
 mod local_time;
+pub mod objects;
 mod output;
 pub mod recipient;
 mod s3;
@@ -73,6 +75,8 @@ pub fn run(out: Output, command: LocalBoxFuture<'_, Result<(), ClientError>>) ->
         Err(e) => Err(ClientError::local("the runtime", e)),
         Ok(runtime) => runtime.block_on(async {
             tokio::select! {
+                // A command that handles Ctrl-C itself sees it first.
+                biased;
                 done = command => done,
                 _ = tokio::signal::ctrl_c() => Err(ClientError::Interrupted),
             }

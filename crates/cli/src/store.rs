@@ -90,7 +90,7 @@ impl Store {
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .tls_danger_accept_invalid_certs(trust.insecure);
-        if let Some(path) = &trust.ca_file {
+        if let Some(path) = trust.ca_file.as_ref().or(alias.ca_file.as_ref()) {
             let shown = path.display().to_string();
             let pem = std::fs::read(path).map_err(|e| ClientError::local(shown.clone(), e))?;
             let certs = reqwest::Certificate::from_pem_bundle(&pem).map_err(|e| {
@@ -364,6 +364,7 @@ pub(crate) mod tests {
             url,
             access_key: "AKID".into(),
             secret_key: "s3cr3t".into(),
+            ca_file: None,
         };
         (alias, server)
     }

@@ -15,6 +15,7 @@ use std::process::ExitCode;
     name = "lakeport",
     version,
     before_help = "Examples:
+  lakeport demo
   lakeport server /data/d{1...4}
   lakeport alias set here http://localhost:9000 minioadmin minioadmin
   lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
@@ -60,10 +61,14 @@ struct GlobalArgs {
 enum Command {
     /// Run a server
     Server(ServerArgs),
+    /// Start a temporary store with sample tables and a share
+    Demo(client::demo::DemoArgs),
     /// Recover after permanent loss of the metadata quorum
     Recover(RecoverArgs),
     /// Manage aliases: named servers with their credentials
     Alias(client::alias::AliasArgs),
+    #[command(flatten)]
+    Object(client::objects::ObjectCommand),
     /// Manage tables and shares
     Table(client::table::TableArgs),
     /// Share tables through Delta Sharing; short for `table share`
@@ -108,6 +113,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Recover(args) => end(server::recover(&args)),
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, Box::pin(client::alias::run(args, &context))),
+        Command::Demo(args) => client::run(out, Box::pin(client::demo::run(args, out))),
+        Command::Object(command) => {
+            client::run(out, Box::pin(client::objects::run(command, &context)))
+        }
         Command::Table(args) => client::run(out, Box::pin(client::table::run(args, &context))),
         Command::Recipient(args) => {
             client::run(out, Box::pin(client::recipient::run(args, &context)))

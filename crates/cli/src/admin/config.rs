@@ -5,7 +5,7 @@ use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, Setting, SettingValue};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Settings that change while the store runs
 #[derive(Args)]
@@ -68,6 +68,9 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
     match args.verb {
         Verb::List { alias } => {
             let settings = list(&open(&alias)?).await?;
+            for setting in &settings {
+                warn_if_overridden(setting, context);
+            }
             let headings = ["SETTING", "VALUE", "CHANGED BY", "CHANGED", "DESCRIPTION"];
             context
                 .out
@@ -88,6 +91,7 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
                 what: "setting",
                 name: key,
             })?;
+            warn_if_overridden(&setting, context);
             context
                 .out
                 .result("Setting", &setting, || value_text(&setting))
@@ -99,24 +103,67 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
                 value: Some(value.clone()),
             };
             api.call(&api::PUT_SETTING, [&key], &request).await?;
-            let text = format!("{key} is now {value}.");
-            context
-                .out
-                .done("Setting", &json!({ "key": key, "value": value }), &text)
+            let (done, stored) = (
+                format!("{key} is now {value}."),
+                format!("{key} is stored as {value}"),
+            );
+            report(
+                &api,
+                json!({ "key": key, "value": value }),
+                (&done, &stored),
+                context,
+            )
+            .await
         }
         Verb::Delete { alias, key } => {
             check_word("setting", &key)?;
-            open(&alias)?
-                .call(&api::PUT_SETTING, [&key], &SettingValue::default())
+            let api = open(&alias)?;
+            api.call(&api::PUT_SETTING, [&key], &SettingValue::default())
                 .await?;
-            let text = format!("{key} is reset to its default.");
-            context.out.done("Setting", &json!({ "key": key }), &text)
+            let (done, stored) = (
+                format!("{key} is reset to its default."),
+                format!("{key} is reset"),
+            );
+            report(&api, json!({ "key": key }), (&done, &stored), context).await
         }
     }
 }
 
+/// Prints `done`, or `stored` with a warning if the server's environment overrides the setting.
+async fn report(
+    api: &Api,
+    mut object: Value,
+    (done, stored): (&str, &str),
+    context: &Context,
+) -> Result<(), ClientError> {
+    // Whoever may change a setting may not be allowed to list them.
+    let mut settings = list(api).await.unwrap_or_default().into_iter();
+    let Some(variable) = settings
+        .find(|setting| object["key"] == setting.key)
+        .and_then(|setting| setting.overridden_by)
+    else {
+        return context.out.done("Setting", &object, done);
+    };
+    context.out.warning(&format!("the server's environment overrides it with {variable}: unset that on every node, and restart them"));
+    object["overriddenBy"] = variable.into();
+    context.out.done(
+        "Setting",
+        &object,
+        &format!("{stored}, but is not in effect."),
+    )
+}
+
 async fn list(api: &Api) -> Result<Vec<Setting>, ClientError> {
     Ok(api.get(&api::LIST_SETTINGS, []).await?.settings)
+}
+
+fn warn_if_overridden(setting: &Setting, context: &Context) {
+    if let Some(variable) = &setting.overridden_by {
+        context.out.warning(&format!(
+            "the server's environment overrides {} with {variable}",
+            setting.key
+        ));
+    }
 }
 
 fn value_text(setting: &Setting) -> String {

@@ -14,6 +14,7 @@ mod lb_config;
 mod leaving;
 mod node;
 mod policy;
+mod prometheus;
 mod upkeep;
 mod user;
 
@@ -77,6 +78,8 @@ enum Noun {
     Backup(backup::BackupArgs),
     /// Print a load balancer configuration for the current nodes
     LbConfig(lb_config::LbConfigArgs),
+    /// Monitor the store with Prometheus
+    Prometheus(prometheus::PrometheusArgs),
 }
 
 /// Runs a `lakeport admin` command.
@@ -100,6 +103,7 @@ pub async fn run(
         Noun::Drive(args) => upkeep::drive(args, context).await,
         Noun::Job(args) => job::run(args, context).await,
         Noun::Backup(args) => Box::pin(backup::run(args, context, restorer)).await,
+        Noun::Prometheus(args) => prometheus::run(args, context).await,
         Noun::LbConfig(args) => lb_config::run(args, context).await,
     }
 }

@@ -202,6 +202,7 @@ mod tests {
             url: "https://lake.example.net:9000/".into(),
             access_key: "AK".into(),
             secret_key: r#"a'b"c\{{KEY}}"#.into(),
+            ca_file: None,
         };
         let config = config(engine, &alias, "2024-lake", vends).unwrap();
         assert!(!config.contains("{{NAME}}"), "{config}");

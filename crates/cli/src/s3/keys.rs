@@ -84,7 +84,7 @@ impl S3 {
     }
 
     /// Deletes up to a thousand objects, and fails if one of them is still there.
-    pub(super) async fn delete_all(
+    pub(crate) async fn delete_all(
         &self,
         bucket: &str,
         keys: &[String],

@@ -1,24 +1,27 @@
-//! The S3 client of the commands that write tables.
+//! The S3 client of the commands that write tables or copy files.
 //!
 //! `object_store` reads and writes objects. Its requests go through [`transport`], which signs them and sends them to the
 //! alias, so it never uses another host, or credentials from the environment. Listings and deletions are in [`keys`]:
 //! they must keep every key exactly, which `object_store` does not.
 
+mod buckets;
 mod keys;
 mod tables;
 mod transport;
 mod upload;
 
+pub(crate) use buckets::Entry;
 pub(crate) use tables::RemoteTables;
 
 use crate::ClientError;
 use crate::store::{ANSWER_MAX_BYTES, REGION, Store, encode};
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, GetResult, ObjectStore, PutMode, RetryConfig};
 use std::time::Duration;
-use transport::Transport;
+use transport::{S3Error, Transport};
 
 /// How often a download resumes after its response broke off: nodes may stop while a file is read.
 const RESUMES_MAX: usize = 5;
@@ -47,6 +50,31 @@ impl S3 {
             return Err(self.transport.store().foreign(200, cause.as_bytes()));
         }
         object.bytes().await.map_err(|e| self.explain(&e))
+    }
+
+    /// The bytes of an object of any size.
+    pub(crate) async fn read(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
+        let object = self.open(bucket, key, GetOptions::default()).await?;
+        Ok(object.into_stream().map_err(|e| self.explain(&e)))
+    }
+
+    /// The size of an object; `None` if it does not exist.
+    pub(crate) async fn size(&self, bucket: &str, key: &str) -> Result<Option<u64>, ClientError> {
+        let options = GetOptions {
+            head: true,
+            ..GetOptions::default()
+        };
+        match self.open(bucket, key, options).await {
+            Ok(object) => Ok(Some(object.meta.size)),
+            // A response to HEAD has no error document.
+            Err(ClientError::Foreign { status: 404, .. }) => Ok(None),
+            Err(ClientError::Foreign { status: 403, .. }) => Err(S3Error::denied()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Starts reading an object.

@@ -116,6 +116,11 @@ impl Transport {
 }
 
 impl S3Error {
+    pub(super) fn denied() -> ClientError {
+        let (code, message) = ("AccessDenied".to_owned(), "Access denied".to_owned());
+        Self { code, message }.with_status(403)
+    }
+
     pub(super) fn with_status(self, status: u16) -> ClientError {
         ClientError::Refused {
             status,

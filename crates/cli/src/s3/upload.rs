@@ -35,7 +35,7 @@ struct Upload<'a> {
 }
 
 impl S3 {
-    /// Uploads files under keys that nobody else uses. `progress` gets the bytes of each finished request.
+    /// Uploads files, and replaces objects that have their keys. `progress` gets the bytes of each finished request.
     pub(crate) async fn upload(
         &self,
         bucket: &str,

@@ -1,0 +1,369 @@
+//! `lakeport mb`, `rb`, `ls`, `cat`, `cp` and `rm`: buckets and objects without a second tool.
+
+mod copy;
+
+use crate::admin::human_bytes;
+use crate::confirm::confirm;
+use crate::output::escaped;
+use crate::s3::S3;
+use crate::store::Store;
+use crate::{ClientError, Context, alias_of};
+use clap::Subcommand;
+use serde_json::json;
+use std::io::ErrorKind;
+
+/// The commands for buckets and objects.
+#[derive(Subcommand)]
+pub enum ObjectCommand {
+    /// Create a bucket
+    #[command(before_help = "Examples:\n  lakeport mb here/analytics")]
+    Mb {
+        /// The new bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
+        target: String,
+        /// Succeed if the bucket exists
+        #[arg(long, short = 'p')]
+        ignore_existing: bool,
+    },
+    /// Remove an empty bucket
+    #[command(before_help = "Examples:\n  lakeport rb here/analytics")]
+    Rb {
+        /// The bucket
+        #[arg(value_name = "ALIAS/BUCKET")]
+        target: String,
+    },
+    /// List buckets or objects
+    #[command(
+        before_help = "Examples:\n  lakeport ls here\n  lakeport ls -r here/analytics/exports/"
+    )]
+    Ls {
+        /// A store, a bucket, a folder or an object
+        #[arg(value_name = "ALIAS[/BUCKET[/PATH]]")]
+        target: String,
+        /// Include the objects of subfolders
+        #[arg(long, short)]
+        recursive: bool,
+    },
+    /// Copy files to the store, or objects from it
+    Cp(copy::CopyArgs),
+    /// Write objects to standard output
+    #[command(before_help = "Examples:\n  lakeport cat here/analytics/exports/sales.csv")]
+    Cat {
+        /// The objects
+        #[arg(required = true, value_name = "ALIAS/BUCKET/KEY")]
+        targets: Vec<String>,
+    },
+    /// Remove objects
+    #[command(before_help = "Examples:
+  lakeport rm here/analytics/exports/sales.csv
+  lakeport rm -r --force here/analytics/exports/")]
+    Rm {
+        /// The objects, or with --recursive the folders
+        #[arg(required = true, value_name = "ALIAS/BUCKET/KEY")]
+        targets: Vec<String>,
+        /// Remove every object in the folder and its subfolders
+        #[arg(long, short)]
+        recursive: bool,
+        /// Skip the confirmation prompt of --recursive
+        #[arg(long, short, visible_alias = "yes")]
+        force: bool,
+    },
+}
+
+/// `ALIAS[/BUCKET[/KEY]]`. Missing parts are empty.
+#[derive(Clone)]
+struct Remote {
+    s3: S3,
+    alias: String,
+    bucket: String,
+    key: String,
+}
+
+impl Remote {
+    fn parse(text: &str, context: &Context) -> Result<Self, ClientError> {
+        let mut parts = text.splitn(3, '/').map(str::to_owned);
+        let [alias, bucket, key] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        if bucket.is_empty() && !key.is_empty() {
+            return Err(ClientError::usage(
+                format!("'{text}' has an empty bucket name"),
+                "write ALIAS/BUCKET/KEY",
+            ));
+        }
+        let s3 = S3::new(Store::new(alias_of(&alias)?, &context.trust)?);
+        Ok(Self {
+            s3,
+            alias,
+            bucket,
+            key,
+        })
+    }
+
+    fn in_bucket(self) -> Result<Self, ClientError> {
+        match self.bucket.is_empty() {
+            true => Err(ClientError::usage(
+                format!("'{}' names no bucket", self.alias),
+                "write ALIAS/BUCKET",
+            )),
+            false => Ok(self),
+        }
+    }
+
+    fn bucket_only(self) -> Result<Self, ClientError> {
+        match self.key.is_empty() {
+            true => self.in_bucket(),
+            false => Err(ClientError::usage(
+                format!("'{self}' is not a bucket"),
+                "write ALIAS/BUCKET; folders need not be created",
+            )),
+        }
+    }
+
+    /// The prefix of the objects in it, taken as a folder.
+    fn folder(&self) -> String {
+        match self.key.is_empty() || self.key.ends_with('/') {
+            true => self.key.clone(),
+            false => format!("{}/", self.key),
+        }
+    }
+
+    fn with_key(&self, key: String) -> Self {
+        Self {
+            key,
+            ..self.clone()
+        }
+    }
+
+    fn not_found(&self, what: &'static str) -> ClientError {
+        ClientError::NotFound {
+            what,
+            name: self.to_string(),
+        }
+    }
+
+    /// For the name of an object.
+    async fn refuse_if_also_folder(&self, is_recursive: bool) -> Result<(), ClientError> {
+        if is_recursive
+            && !self
+                .s3
+                .entries(&self.bucket, &self.folder(), false, None)
+                .await?
+                .0
+                .is_empty()
+        {
+            let remedy = "add a slash for the folder, or omit --recursive for the object";
+            return Err(ClientError::usage(
+                format!("'{self}' is both an object and a folder"),
+                remedy,
+            ));
+        }
+        Ok(())
+    }
+
+    /// The size of the object; `None` if there is none with this key.
+    async fn size(&self) -> Result<Option<u64>, ClientError> {
+        match self.key.is_empty() {
+            true => Ok(None),
+            false => self.s3.size(&self.bucket, &self.key).await,
+        }
+    }
+}
+
+impl std::fmt::Display for Remote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.key.as_str() {
+            "" => write!(f, "{}/{}", self.alias, self.bucket),
+            key => write!(f, "{}/{}/{}", self.alias, self.bucket, escaped(key, &[])),
+        }
+    }
+}
+
+/// Runs one of these commands.
+pub async fn run(command: ObjectCommand, context: &Context) -> Result<(), ClientError> {
+    let parse = |text: &str| Remote::parse(text, context);
+    let bucket_done = |target: &Remote, done: &str| {
+        let text = format!("Bucket '{}' {done}.", target.bucket);
+        context
+            .out
+            .done("Bucket", &json!({ "bucket": target.bucket }), &text)
+    };
+    match command {
+        ObjectCommand::Mb {
+            target,
+            ignore_existing,
+        } => {
+            let target = parse(&target)?.bucket_only()?;
+            match target.s3.create_bucket(&target.bucket).await {
+                Err(error) if ignore_existing && error.code().starts_with("BucketAlready") => {
+                    bucket_done(&target, "exists")
+                }
+                created => created.and_then(|()| bucket_done(&target, "created")),
+            }
+        }
+        ObjectCommand::Rb { target } => {
+            let target = parse(&target)?.bucket_only()?;
+            target.s3.delete_bucket(&target.bucket).await?;
+            bucket_done(&target, "removed")
+        }
+        ObjectCommand::Ls { target, recursive } => list(&parse(&target)?, recursive, context).await,
+        ObjectCommand::Cp(args) => copy::run(args, context).await,
+        ObjectCommand::Cat { targets } => {
+            for target in targets {
+                match copy::download(
+                    &parse(&target)?.in_bucket()?,
+                    &mut std::io::stdout(),
+                    "standard output",
+                    &|_| {},
+                )
+                .await
+                {
+                    Err(ClientError::Local { source, .. })
+                        if source.kind() == ErrorKind::BrokenPipe =>
+                    {
+                        break;
+                    }
+                    other => other?,
+                }
+            }
+            Ok(())
+        }
+        ObjectCommand::Rm {
+            targets,
+            recursive,
+            force,
+        } => {
+            for target in targets {
+                remove(&parse(&target)?.in_bucket()?, recursive, force, context).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Prints each page as it arrives, so the columns have fixed widths.
+async fn list(target: &Remote, is_recursive: bool, context: &Context) -> Result<(), ClientError> {
+    let (folder, mut token, mut is_empty) = (target.folder(), None, true);
+    let print = |entry: &crate::s3::Entry, kind: &str, base: &str| {
+        context.out.result(kind, entry, || {
+            let time = entry
+                .last_modified
+                .as_deref()
+                .and_then(|time| time.get(..19));
+            let time = time
+                .map(|time| format!("{}Z", time.replace('T', " ")))
+                .unwrap_or_default();
+            let name = entry
+                .key
+                .strip_prefix(base)
+                .filter(|name| !name.is_empty())
+                .unwrap_or(&entry.key);
+            format!(
+                "{time:20}  {:>10}  {}",
+                entry.size.map(human_bytes).unwrap_or_default(),
+                escaped(name, &[])
+            )
+        })
+    };
+    loop {
+        let (entries, next) = match target.bucket.as_str() {
+            "" => target.s3.buckets(token.as_deref()).await?,
+            bucket => {
+                target
+                    .s3
+                    .entries(bucket, &folder, is_recursive, token.as_deref())
+                    .await?
+            }
+        };
+        for entry in &entries {
+            let kind = match entry.size {
+                Some(_) => "Object",
+                None if target.bucket.is_empty() => "Bucket",
+                None => "Folder",
+            };
+            print(entry, kind, &folder)?;
+        }
+        is_empty &= entries.is_empty();
+        token = next;
+        if token.is_none() {
+            break;
+        }
+    }
+    if is_empty && !target.key.is_empty() {
+        let (entries, _) = target
+            .s3
+            .entries(&target.bucket, &target.key, false, None)
+            .await?;
+        let object = entries.iter().find(|entry| entry.key == target.key);
+        return print(
+            object.ok_or_else(|| target.not_found("object or folder"))?,
+            "Object",
+            "",
+        );
+    }
+    if is_empty {
+        context.out.note("no results");
+    }
+    Ok(())
+}
+
+async fn remove(
+    target: &Remote,
+    is_recursive: bool,
+    is_forced: bool,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let done = |n: usize| {
+        let text = format!(
+            "Removed {n} object{} at '{target}'.",
+            if n == 1 { "" } else { "s" }
+        );
+        context.out.done(
+            "Removal",
+            &json!({ "bucket": target.bucket, "key": target.key, "objects": n }),
+            &text,
+        )
+    };
+    let folder = target.folder();
+    let is_object = !(is_recursive && folder == target.key) && target.size().await?.is_some();
+    if is_object {
+        target.refuse_if_also_folder(is_recursive).await?;
+        target
+            .s3
+            .delete_all(&target.bucket, std::slice::from_ref(&target.key))
+            .await?;
+        return done(1);
+    }
+    let (mut entries, mut token) = target
+        .s3
+        .entries(&target.bucket, &folder, true, None)
+        .await?;
+    if entries.is_empty() && token.is_none() && !target.key.is_empty() {
+        return Err(target.not_found("object or folder"));
+    }
+    if !is_recursive {
+        return Err(ClientError::usage(
+            format!("'{target}' is a folder"),
+            "pass --recursive to remove every object in it",
+        ));
+    }
+    if !is_forced {
+        confirm(&format!("Remove every object in '{target}'?"), "--force").await?;
+    }
+    let mut n_removed = 0;
+    loop {
+        let keys: Vec<String> = entries.into_iter().map(|entry| entry.key).collect();
+        if !keys.is_empty() {
+            target.s3.delete_all(&target.bucket, &keys).await?;
+        }
+        n_removed += keys.len();
+        if token.is_none() {
+            return done(n_removed);
+        }
+        context
+            .out
+            .note(&format!("{n_removed} objects removed so far"));
+        (entries, token) = target
+            .s3
+            .entries(&target.bucket, &folder, true, token.as_deref())
+            .await?;
+    }
+}
