@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the MinIO client and an OpenID Connect provider under $1. Where that is not possible it says so, and their tests are skipped.
+# Installs the MinIO client, an OpenID Connect provider and Prometheus under $1. Where that is not possible it says so, and their tests are skipped.
 set -euo pipefail
 to=$1
 cd "$(dirname "$0")/.."
@@ -26,5 +26,17 @@ if [ ! -d "$to/oidc/node_modules/oidc-provider" ]; then
     npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$to/oidc" "oidc-provider@$OIDC_PROVIDER_VERSION"
   else
     echo "the tests of OIDC federation will be skipped: install Node.js and npm" >&2
+  fi
+fi
+
+# Unpacked, because installing the package would start a server.
+if [ ! -x "$to/bin/prometheus" ]; then
+  mkdir -p "$to/prometheus" && cd "$to/prometheus"
+  download() { apt-get download -qq -o APT::Sandbox::User=root prometheus; }
+  if download || { $([ "$(id -u)" -eq 0 ] || echo sudo) apt-get update -qq && download; }; then
+    dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb
+    ln -sf ../prometheus/usr/bin/prometheus ../prometheus/usr/bin/promtool "$to/bin/"
+  else
+    echo "the tests of monitoring will be skipped: put prometheus and promtool into $to/bin" >&2
   fi
 fi

@@ -1,5 +1,6 @@
 // Runs node-oidc-provider on loopback, and prints its issuer. Usage: node oidc_provider.mjs NPM_PREFIX CLIENT_ID…
 // A client's secret is its ID with "-secret". The scope "sharing" gives a JWT for the audience "lakeport"; "other" for another.
+// CLIENT_ID=REDIRECT_URI is a client for browsers, which sign in with any name and password. The client "public" has no secret.
 import { generateKeyPairSync } from "node:crypto";
 import { createServer } from "node:http";
 import { pathToFileURL } from "node:url";
@@ -9,24 +10,26 @@ const { default: Provider } = await import(pathToFileURL(`${prefix}/node_modules
 const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
 const server = createServer();
 
+function client(word) {
+  const [id, redirect] = word.split("=");
+  const secret = id === "public" ? { token_endpoint_auth_method: "none" } : { client_secret: `${id}-secret` };
+  const grant = redirect ? { redirect_uris: [redirect] } : { grant_types: ["client_credentials"], redirect_uris: [], response_types: [] };
+  return { client_id: id, ...secret, ...grant };
+}
+
 server.listen(0, "127.0.0.1", () => {
   const issuer = `http://127.0.0.1:${server.address().port}`;
   const provider = new Provider(issuer, {
     jwks: { keys: [key] },
-    clients: clients.map((id) => ({
-      client_id: id,
-      client_secret: `${id}-secret`,
-      grant_types: ["client_credentials"],
-      redirect_uris: [],
-      response_types: [],
-    })),
+    clients: clients.map(client),
+    findAccount: (_, id) => ({ accountId: id, claims: () => ({ sub: id }) }),
     ttl: { ClientCredentials: 3600 },
     extraTokenClaims: (_, token) => ({ groups: ["staff", `${token.clientId}-team`] }),
     features: {
-      devInteractions: { enabled: false },
+      devInteractions: { enabled: true },
       clientCredentials: { enabled: true },
       resourceIndicators: {
-        defaultResource: () => "urn:example:api",
+        defaultResource: (_, { redirectUris }) => (redirectUris?.length ? undefined : "urn:example:api"),
         getResourceServerInfo: (context) => ({
           scope: "sharing other",
           audience: context.oidc.params.scope === "sharing" ? "lakeport" : "another-service",

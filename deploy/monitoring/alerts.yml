@@ -1,0 +1,146 @@
+# Prometheus alert rules for a scrape job named "lakeport". Test them with `promtool test rules alerts_test.yml`.
+# Each runbook_url is a path in the repository, and below /usr/share/doc/lakeport; put your copy's URL in front.
+# A counter appears with its first event, which increase() does not see: hence the "unless ... offset" in some rules.
+groups:
+  - name: lakeport
+    rules:
+      - alert: LakeportNodeDown
+        expr: up{job="lakeport"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} does not respond to scrapes"
+          runbook_url: docs/operations/runbooks.md#lakeportnodedown
+
+      - alert: LakeportClusterUnhealthy
+        expr: lakeport_cluster_healthy == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some data cannot be read or written through {{ $labels.instance }}"
+          runbook_url: docs/operations/runbooks.md#lakeportclusterunhealthy
+
+      - alert: LakeportNoFailureMargin
+        expr: min by (job) (lakeport_cluster_failures_tolerated{kind="drive"}) < 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The next drive failure makes data unreadable"
+          runbook_url: docs/operations/runbooks.md#lakeportnofailuremargin
+
+      - alert: LakeportDriveFailed
+        expr: lakeport_drive_state == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Drive {{ $labels.drive }} of {{ $labels.instance }} has failed"
+          runbook_url: docs/operations/runbooks.md#lakeportdrivefailed
+
+      - alert: LakeportDriveNearlyFull
+        expr: lakeport_drive_free_bytes / (lakeport_drive_free_bytes + lakeport_drive_used_bytes) < 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Drive {{ $labels.drive }} of {{ $labels.instance }} has less than 10 % free"
+          runbook_url: docs/operations/runbooks.md#lakeportdrivenearlyfull
+
+      - alert: LakeportMetadataCopyLost
+        expr: lakeport_kv_mirror_live_copies < max_over_time(lakeport_kv_mirror_live_copies[1d]) and lakeport_kv_mirror_lost_copies_total > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost a copy of its metadata"
+          runbook_url: docs/operations/runbooks.md#lakeportmetadatacopylost
+
+      - alert: LakeportObjectsLost
+        expr: increase(lakeport_heal_objects_total{result="lost"}[1h]) > 0 or (lakeport_heal_objects_total{result="lost"} > 0 unless lakeport_heal_objects_total{result="lost"} offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "Heal on {{ $labels.instance }} found objects that parity cannot rebuild"
+          runbook_url: docs/operations/runbooks.md#lakeportobjectslost
+
+      - alert: LakeportWritesRefused
+        expr: increase(lakeport_object_write_quorum_lost_total[30m]) > 0 or (lakeport_object_write_quorum_lost_total > 0 unless lakeport_object_write_quorum_lost_total offset 30m)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has refused writes for lack of drives"
+          runbook_url: docs/operations/runbooks.md#lakeportwritesrefused
+
+      - alert: LakeportDrainStuck
+        expr: lakeport_positions_stuck > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A drain cannot finish"
+          runbook_url: docs/operations/runbooks.md#lakeportdrainstuck
+
+      - alert: LakeportBackupOld
+        expr: max by (job) (lakeport_backup_age_seconds) > 2 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last metadata backup is more than two days old"
+          runbook_url: docs/operations/runbooks.md#lakeportbackupold
+
+      - alert: LakeportAuditRecordsDropped
+        expr: increase(lakeport_audit_dropped_total[30m]) > 0 or (lakeport_audit_dropped_total > 0 unless lakeport_audit_dropped_total offset 30m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped audit records for the sink {{ $labels.sink }}"
+          runbook_url: docs/operations/runbooks.md#lakeportauditrecordsdropped
+
+      - alert: LakeportShareErrors
+        expr: sum by (job, share) (rate(lakeport_share_requests_total{outcome="server_error"}[5m])) / sum by (job, share) (rate(lakeport_share_requests_total[5m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 1 % of the requests to share {{ $labels.share }} fail"
+          runbook_url: docs/operations/runbooks.md#lakeportshareerrors
+
+      - alert: LakeportShareSlow
+        expr: histogram_quantile(0.95, sum by (job, share, le) (rate(lakeport_share_request_duration_seconds_bucket{kind="query"}[10m]))) > 5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queries of share {{ $labels.share }} take more than 5 s at the 95th percentile"
+          runbook_url: docs/operations/runbooks.md#lakeportshareslow
+
+      - alert: LakeportTokensExpiring
+        expr: max by (job) (lakeport_sharing_tokens_expiring) > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "Tokens of recipients expire soon"
+          runbook_url: docs/operations/runbooks.md#lakeporttokensexpiring
+
+      - alert: LakeportS3Errors
+        expr: sum by (job) (rate(lakeport_s3_requests_total{code=~"50[0234]"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "S3 requests fail with server errors"
+          runbook_url: docs/operations/runbooks.md#lakeports3errors
+
+      - alert: LakeportMetadataSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(lakeport_raft_fsync_duration_seconds_bucket[5m]))) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata drives of {{ $labels.instance }} are slow"
+          runbook_url: docs/operations/runbooks.md#lakeportmetadataslow
+
+      - alert: LakeportNearLimit
+        expr: process_open_fds{job="lakeport"} / process_max_fds > 0.8 or lakeport_http_connections / lakeport_http_connections_limit > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of connections or file descriptors"
+          runbook_url: docs/operations/runbooks.md#lakeportnearlimit
+
+      - alert: LakeportCertificateExpiring
+        expr: (lakeport_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} expires within two weeks"
+          runbook_url: docs/operations/runbooks.md#lakeportcertificateexpiring

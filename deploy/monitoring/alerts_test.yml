@@ -1,0 +1,246 @@
+# Each alert is silent while all is well, and fires after a fault in the fifth minute.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="lakeport",instance="n1"}', values: 1x4 0x200}
+    alert_rule_test:
+      - {alertname: LakeportNodeDown, eval_time: 4m}
+      - alertname: LakeportNodeDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: lakeport, instance: n1, severity: critical}
+            exp_annotations:
+              summary: Node n1 does not respond to scrapes
+              runbook_url: docs/operations/runbooks.md#lakeportnodedown
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_cluster_healthy{instance="n1"}', values: 1x4 0x200}
+    alert_rule_test:
+      - {alertname: LakeportClusterUnhealthy, eval_time: 4m}
+      - alertname: LakeportClusterUnhealthy
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: critical}
+            exp_annotations:
+              summary: Some data cannot be read or written through n1
+              runbook_url: docs/operations/runbooks.md#lakeportclusterunhealthy
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_cluster_failures_tolerated{kind="drive",instance="n1"}', values: 2x4 0x200}
+    alert_rule_test:
+      - {alertname: LakeportNoFailureMargin, eval_time: 4m}
+      - alertname: LakeportNoFailureMargin
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The next drive failure makes data unreadable
+              runbook_url: docs/operations/runbooks.md#lakeportnofailuremargin
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_drive_state{instance="n1",drive="d"}', values: 1x4 0x200}
+    alert_rule_test:
+      - {alertname: LakeportDriveFailed, eval_time: 4m}
+      - alertname: LakeportDriveFailed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, drive: d, severity: warning}
+            exp_annotations:
+              summary: Drive d of n1 has failed
+              runbook_url: docs/operations/runbooks.md#lakeportdrivefailed
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_drive_free_bytes{instance="n1",drive="d"}', values: 50x4 5x200}
+      - {series: 'lakeport_drive_used_bytes{instance="n1",drive="d"}', values: 50x4 95x200}
+    alert_rule_test:
+      - {alertname: LakeportDriveNearlyFull, eval_time: 4m}
+      - alertname: LakeportDriveNearlyFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, drive: d, severity: warning}
+            exp_annotations:
+              summary: Drive d of n1 has less than 10 % free
+              runbook_url: docs/operations/runbooks.md#lakeportdrivenearlyfull
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_kv_mirror_live_copies{instance="n1"}', values: 3x4 2x200}
+      - {series: 'lakeport_kv_mirror_lost_copies_total{instance="n1"}', values: _x5 1x200}
+    alert_rule_test:
+      - {alertname: LakeportMetadataCopyLost, eval_time: 4m}
+      - alertname: LakeportMetadataCopyLost
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 has lost a copy of its metadata
+              runbook_url: docs/operations/runbooks.md#lakeportmetadatacopylost
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_heal_objects_total{instance="n1",result="lost"}', values: _x5 1x200}
+    alert_rule_test:
+      - {alertname: LakeportObjectsLost, eval_time: 4m}
+      - alertname: LakeportObjectsLost
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, result: lost, severity: critical}
+            exp_annotations:
+              summary: Heal on n1 found objects that parity cannot rebuild
+              runbook_url: docs/operations/runbooks.md#lakeportobjectslost
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_object_write_quorum_lost_total{instance="n1"}', values: _x5 1+1x200}
+    alert_rule_test:
+      - {alertname: LakeportWritesRefused, eval_time: 4m}
+      - alertname: LakeportWritesRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: critical}
+            exp_annotations:
+              summary: n1 has refused writes for lack of drives
+              runbook_url: docs/operations/runbooks.md#lakeportwritesrefused
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_positions_stuck{instance="n1"}', values: 0x4 3x200}
+    alert_rule_test:
+      - {alertname: LakeportDrainStuck, eval_time: 4m}
+      - alertname: LakeportDrainStuck
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: A drain cannot finish
+              runbook_url: docs/operations/runbooks.md#lakeportdrainstuck
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_backup_age_seconds{instance="n1"}', values: 0x4 200000x200}
+    alert_rule_test:
+      - {alertname: LakeportBackupOld, eval_time: 4m}
+      - alertname: LakeportBackupOld
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The last metadata backup is more than two days old
+              runbook_url: docs/operations/runbooks.md#lakeportbackupold
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_audit_dropped_total{instance="n1",sink="webhook"}', values: 0x4 1+1x200}
+    alert_rule_test:
+      - {alertname: LakeportAuditRecordsDropped, eval_time: 4m}
+      - alertname: LakeportAuditRecordsDropped
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, sink: webhook, severity: warning}
+            exp_annotations:
+              summary: n1 has dropped audit records for the sink webhook
+              runbook_url: docs/operations/runbooks.md#lakeportauditrecordsdropped
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_share_requests_total{share="s",outcome="server_error"}', values: 0x4 1+10x200}
+      - {series: 'lakeport_share_requests_total{share="s",outcome="success"}', values: 0+100x205}
+    alert_rule_test:
+      - {alertname: LakeportShareErrors, eval_time: 4m}
+      - alertname: LakeportShareErrors
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {share: s, severity: critical}
+            exp_annotations:
+              summary: More than 1 % of the requests to share s fail
+              runbook_url: docs/operations/runbooks.md#lakeportshareerrors
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_share_request_duration_seconds_bucket{share="s",kind="query",le="5"}', values: 0+1x4 4x200}
+      - {series: 'lakeport_share_request_duration_seconds_bucket{share="s",kind="query",le="10"}', values: 0+1x205}
+      - {series: 'lakeport_share_request_duration_seconds_bucket{share="s",kind="query",le="+Inf"}', values: 0+1x205}
+    alert_rule_test:
+      - {alertname: LakeportShareSlow, eval_time: 4m}
+      - alertname: LakeportShareSlow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {share: s, severity: warning}
+            exp_annotations:
+              summary: Queries of share s take more than 5 s at the 95th percentile
+              runbook_url: docs/operations/runbooks.md#lakeportshareslow
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_sharing_tokens_expiring{instance="n1"}', values: 0x4 1x200}
+    alert_rule_test:
+      - {alertname: LakeportTokensExpiring, eval_time: 4m}
+      - alertname: LakeportTokensExpiring
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: info}
+            exp_annotations:
+              summary: Tokens of recipients expire soon
+              runbook_url: docs/operations/runbooks.md#lakeporttokensexpiring
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_s3_requests_total{code="503"}', values: 0x4 1+1x200}
+      - {series: 'lakeport_s3_requests_total{code="501"}', values: 0+1x205}
+    alert_rule_test:
+      - {alertname: LakeportS3Errors, eval_time: 4m}
+      - alertname: LakeportS3Errors
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: S3 requests fail with server errors
+              runbook_url: docs/operations/runbooks.md#lakeports3errors
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_raft_fsync_duration_seconds_bucket{instance="n1",le="0.1"}', values: 0+1x4 4x200}
+      - {series: 'lakeport_raft_fsync_duration_seconds_bucket{instance="n1",le="1"}', values: 0+1x205}
+      - {series: 'lakeport_raft_fsync_duration_seconds_bucket{instance="n1",le="+Inf"}', values: 0+1x205}
+    alert_rule_test:
+      - {alertname: LakeportMetadataSlow, eval_time: 4m}
+      - alertname: LakeportMetadataSlow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: The metadata drives of n1 are slow
+              runbook_url: docs/operations/runbooks.md#lakeportmetadataslow
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_http_connections{instance="n1"}', values: 1x4 90x200}
+      - {series: 'lakeport_http_connections_limit{instance="n1"}', values: 100x205}
+    alert_rule_test:
+      - {alertname: LakeportNearLimit, eval_time: 4m}
+      - alertname: LakeportNearLimit
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is running out of connections or file descriptors
+              runbook_url: docs/operations/runbooks.md#lakeportnearlimit
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_tls_certificate_expiry_timestamp_seconds{instance="n1"}', values: 0x4 86400x200}
+    alert_rule_test:
+      - {alertname: LakeportCertificateExpiring, eval_time: 4m}
+      - alertname: LakeportCertificateExpiring
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: The TLS certificate of n1 expires within two weeks
+              runbook_url: docs/operations/runbooks.md#lakeportcertificateexpiring
