@@ -95,7 +95,7 @@ impl Founding {
     pub(crate) fn begin(&self, layouts: &[Layout], meta_dirs: &[PathBuf]) -> Result<()> {
         for layout in layouts {
             let home = layout.home();
-            make_dir(&home).with_context(|| home.display().to_string())?;
+            make_dir(&home)?;
             self.write(&home)
                 .with_context(|| format!("{} can't be written", home.display()))?;
         }

@@ -138,12 +138,21 @@ pub(crate) enum Occupancy {
     Foreign,
 }
 
-/// Makes a directory and all above it, and flushes its name.
+/// Makes a directory and all above it, and flushes its name. The error names the directory.
 pub(crate) fn make_dir(path: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(path)?;
-    // The parent of a relative path of one component is the empty path, which can't be opened.
-    if let Some(parent) = std::path::absolute(path)?.parent() {
-        std::fs::File::open(parent)?.sync_all()?;
-    }
-    Ok(())
+    let path = std::path::absolute(path)?;
+    let made = std::fs::create_dir_all(&path).and_then(|()| match path.parent() {
+        Some(parent) => std::fs::File::open(parent)?.sync_all(),
+        None => Ok(()),
+    });
+    made.map_err(|error| {
+        let fix = match error.kind() {
+            std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem => {
+                "\n  fix: make it writable for the user that runs the server, or choose another path"
+            }
+            _ => "",
+        };
+        let message = format!("can't create {}: {error}{fix}", path.display());
+        std::io::Error::new(error.kind(), message)
+    })
 }

@@ -77,7 +77,7 @@ impl MetaStore<'_> {
             named => named.to_vec(),
         };
         for dir in &copies {
-            make_dir(dir).with_context(|| dir.display().to_string())?;
+            make_dir(dir)?;
             RocksKv::clear_copy(dir)?;
         }
         let created = self.opener.metadata(copies, witness_dirs(&drives), true);
