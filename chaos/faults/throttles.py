@@ -1,5 +1,6 @@
 """What control groups take from a node: processor time, and requests of a drive. Nothing fails, it only takes long."""
 
+import errno
 import os
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -24,7 +25,12 @@ def held(node, kind, **limits):
     group.mkdir()
     try:
         for name, value in limits.items():
-            (group / f"{kind}.{name.replace('__', '.')}").write_text(str(value))
+            try:
+                (group / f"{kind}.{name.replace('__', '.')}").write_text(str(value))
+            except OSError as error:
+                # Another fault has just removed the drive.
+                if error.errno != errno.ENODEV:
+                    raise
         move(node.process.pid, group)
         yield
     finally:
