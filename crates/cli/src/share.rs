@@ -1,5 +1,6 @@
 //! `lakeport table share`: make, change, show and remove shares.
 
+mod asterisk;
 mod options;
 
 use crate::admin::audit::activity;
@@ -207,7 +208,13 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         ));
     };
     args.options.refuse_empty_filters()?;
-    let (spec, options) = (parse_spec(spec)?, args.options.options());
+    let (mut spec, options) = (parse_spec(spec)?, args.options.options());
+    let store = context.api(&name.alias)?;
+    if let Spec::Source(source) = &spec
+        && let Some(table) = asterisk::table_at(&store, source).await
+    {
+        spec = Spec::Table(table);
+    }
     let has_options = !options.is_empty();
     let is_known_to_all = matches!(spec, Spec::Table(_)) && !has_options;
     if !matches!(spec, Spec::Source(_)) && !args.options.exclude.is_empty() {
@@ -236,7 +243,6 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         schemas: vec![schema],
         ..ShareView::default()
     };
-    let store = context.api(&name.alias)?;
     let share = store.call(&api::CREATE_SHARE, [], &request).await?;
     // An older server ignores the new fields, and sends no notes. The share has no recipient yet.
     if !is_known_to_all && share.notes.is_empty() {
@@ -257,13 +263,14 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
 
 async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
     let (name, _) = parse_share(&args.words, 0, "table share update ALIAS/SHARE ...")?;
-    let change = change_of(args)?;
+    let mut change = change_of(args)?;
     if change == ShareChange::default() {
         let remedy = "pass --add, --remove, --description, or a table option such as --history";
         return Err(ClientError::usage("nothing to change", remedy));
     }
-    let share = context
-        .api(&name.alias)?
+    let store = context.api(&name.alias)?;
+    asterisk::resolve(&store, &name.share, &mut change).await?;
+    let share = store
         .call(&api::UPDATE_SHARE, [&name.share], &change)
         .await?;
     say_checks(&share, context);

@@ -61,6 +61,10 @@ pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
                 ..SourceView::default()
             }))
         }
+        // With a table after the namespace, `*` is a name.
+        ["*", "uniform" | "iceberg", _, rest] if rest.contains(':') => {
+            parse_table(spec).map(Spec::Table)
+        }
         ["*", "uniform" | "iceberg", warehouse, namespace]
             if !warehouse.is_empty() && !namespace.is_empty() =>
         {

@@ -64,7 +64,8 @@ def test_a_prefix(cli, s3, share, bucket, storage_options):  # noqa: F811
     cli("table", "share", "sync", share.path)
     assert (share.tables(), share.read("b")) == (["b"], ["p/b"])
 
-    assert "is a Delta table" in share.refusal("--add", f"other:*:delta:{bucket}:p/b")
+    s3.put_object(Bucket=bucket, Key=f"broken/_delta_log/{0:020}.json", Body=b"{}")
+    assert "is a Delta table" in share.refusal("--add", f"other:*:delta:{bucket}:broken")
     assert "already shares" in share.refusal("--add", f"s:*:delta:{bucket}:p2")
     assert "fit no table" in share.refusal("--columns", "missing")
     share.update("--exclude", "b")
@@ -98,3 +99,14 @@ def test_sharing_needs_permission_for_future_tables_too(cli, share, bucket, ware
     outsider = make_user(allow("admin:DeltaSharing*"))
     outsider.refused("table", "share", "token", "create", f"{outsider.name}/{share.name}")
     outsider.refused("table", "share", "update", f"{outsider.name}/{share.name}", "--history", "on")
+
+
+def test_an_asterisk_can_still_name_one_table(share, bucket, storage_options, warehouse, namespace):  # noqa: F811
+    catalog, ns = namespace
+    catalog.create_table((ns, "t"), named().schema).append(named("iceberg"))
+    write_deltalake(f"s3://{bucket}/t", named("delta"), storage_options=storage_options)
+    share.create(f"*:delta:{bucket}:t")
+    assert (share.tables(), share.read("*")) == (["*"], ["delta"])
+    for spec, row in (f"uniform:{warehouse}:{ns}:t", "iceberg"), (f"delta:{bucket}:t/", "delta"):
+        share.update("--remove", "s/*", "--add", f"s:*:{spec}")
+        assert (share.tables(), share.read("*")) == (["*"], [row])
