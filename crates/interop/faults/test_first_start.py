@@ -3,6 +3,7 @@
 import socket
 
 import requests
+from store import free_port
 
 
 def test_drives_can_be_named_relative_to_the_current_folder(make_store, monkeypatch):
@@ -14,16 +15,17 @@ def test_drives_can_be_named_relative_to_the_current_folder(make_store, monkeypa
 
 
 def test_the_banner_names_endpoints_and_commands_that_work(make_store):
-    store = make_store(n_drives=1).start()
+    store = make_store(n_drives=1, args=["--console-address", f":{free_port()}"]).start()
     store.terminate()
     log = store.log()
     assert "no redundancy" in log
     store.start()
     banner = [line.strip() for line in log.partition("\nLakeport ")[2].splitlines()]
-    urls = dict(line.split(": ") for line in banner[1:5])
+    urls = dict(line.split(": ") for line in banner[1:6])
     for api, path in ("S3", "/"), ("Iceberg catalog", "/v1/config"), ("Delta Sharing", "/shares"):
         assert requests.get(urls[api].strip() + path, timeout=30).status_code in (401, 403), api
-    assert requests.get(urls["Metrics"].strip(), timeout=30).ok
+    for name in "Console", "Metrics":
+        assert requests.get(urls[name].strip(), timeout=30).ok
     commands = [line.split()[1:] for line in banner if line.startswith("lakeport ")]
     assert len(commands) == 2
     for command in commands:
@@ -37,7 +39,7 @@ def test_the_banner_has_no_secret(make_store):
 
 
 def test_a_first_start_logs_no_warning(make_store):
-    store = make_store(args=["--io", "threads"]).start()
+    store = make_store(args=["--io", "threads", "--console-address", f":{free_port()}"]).start()
     assert [line for line in store.log().splitlines() if " WARN " in line or " ERROR " in line] == []
 
 
