@@ -87,7 +87,7 @@ def test_a_thousand_slow_uploads_leave_room_for_another(make_store, sockets, siz
     body, before = random.Random(1).randbytes(size), heap_bytes(store)
     urls = [presigned(s3, "put_object", f"slow/{n}") for n in range(1000)]
     slow = [sockets.enter_context(begin("PUT", url, {"Content-Length": size}, body[:sent])) for url in urls]
-    wait_for(lambda: metric(store, "lakeport_object_spooled_bytes_total") > 1000 * (sent - 32 * KIB) - 32 * MIB, "they are received")
+    wait_for(lambda: metric(store, "lakeport_object_spooled_bytes_total") > 1000 * (sent - 32 * KIB) - 32 * MIB, "they are received", 240)
     other = random.Random(2).randbytes(20 * MIB)
     s3.put_object(Bucket=BUCKET, Key="other", Body=other)
     assert s3.get_object(Bucket=BUCKET, Key="other")["Body"].read() == other

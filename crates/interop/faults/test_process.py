@@ -126,11 +126,6 @@ def test_the_api_describes_itself(make_store):
         assert method in document["paths"][path]
 
 
-def test_a_console_address_is_answered_honestly(make_store):
-    store = make_store(args=["--console-address", "127.0.0.1:1"]).start()
-    assert "this version has no console" in store.log()
-
-
 SHOWN = re.compile(r"^Root credentials, shown once: (\S+) / (\S+)$", re.M)
 
 

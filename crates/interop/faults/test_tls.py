@@ -73,7 +73,7 @@ def test_every_door_over_https(make_store, tmp_path, monkeypatch):
     ca = ["--ca-file", str(authority.file)]
     told = cli("alias", "set", "it", store.endpoint, ROOT, ROOT, code=3)
     assert "certificate" in told and "--ca-file" in told, told
-    cli("alias", "set", "it", store.endpoint, ROOT, ROOT, *ca)
+    cli("alias", "set", "it", store.endpoint, ROOT, ROOT, env={"SSL_CERT_FILE": str(authority.file)})
     cli("table", "share", "list", "it", code=3)
     cli("table", "share", "list", "it", *ca)
     cli("table", "share", "list", "it", "--insecure")
