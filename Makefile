@@ -13,7 +13,7 @@ export CCACHE_COMPILERCHECK := content
 PACKAGES := ccache clang g++ libclang-dev jq openssl rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help sharing-matrix soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
+.PHONY: help dist test-packages check-aarch64 sharing-matrix soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -28,7 +28,8 @@ venv: ## Make the Python environment with the foreign clients
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
 
-clients: ## Install the MinIO client, mc, and an OpenID Connect provider for the interop tests
+clients: ## Install mc, an OpenID Connect provider, Prometheus and Chromium for the interop tests
+	@deploy/setup.sh chromium
 	@deploy/clients.sh "$(CLIENTS)"
 
 build: setup ## Build the release binary (the first time 40 to 50 minutes on 2 cores)
@@ -132,6 +133,22 @@ test: check build venv balancers clients ## Everything CI runs
 	@"$(VENV)/bin/python" deploy/demo/demo.py --binary "$(BIN)" --exit
 	$(call say,a share read through HAProxy while one of four nodes is killed)
 	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
+
+dist: build ## A stripped tarball and a Debian package, with checksums, in dist/
+	@deploy/setup.sh binutils dpkg-dev
+	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
+
+PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
+test-packages: dist ## Install the packages in a namespace; run the notebooks and the Ansible role (as root)
+	@deploy/setup.sh curl iproute2
+	@deploy/venv.sh "$(PACKAGES_VENV)" crates/interop/packages/requirements.txt
+	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
+
+check-aarch64: setup ## Compile the C and C++ code for aarch64, and type-check the Rust code (needs rustup)
+	@deploy/setup.sh g++-aarch64-linux-gnu
+	@rustup target add aarch64-unknown-linux-gnu
+	@CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \
+	  cargo check --release --locked --bin lakeport --target aarch64-unknown-linux-gnu --config 'profile.release.package."*".opt-level=0'
 
 upgrade: build venv ## Upgrade four nodes in turn under load; OLD=… names the older binary
 	@test -n "$(OLD)" || { echo "make upgrade OLD=… : the binary that runs today" >&2; exit 2; }

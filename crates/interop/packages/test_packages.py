@@ -1,0 +1,147 @@
+"""What `make dist` builds, installed outside the checkout; the notebooks; and what can be checked of the Compose file and the role."""
+
+import json
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import nbformat
+import pytest
+from nbclient import NotebookClient
+
+ROOT = Path(__file__).parents[3]
+sys.path.append(str(ROOT / "crates/interop/faults"))
+from store import BINARY, Store  # noqa: E402
+
+DIST = Path(os.environ.get("LAKEPORT_DIST", ROOT / "dist"))
+TOOLS = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin:/sbin:/bin"
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for namespaces")
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=600, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def on_a_copy_of_this_machine(folder, script):
+    """Runs a script without a network, with overlays on the system's folders, and ends all that it started."""
+    (folder / "script").write_text(f"""
+        ip link set lo up
+        mount -t tmpfs none /mnt && mount -t tmpfs none /run && mount -t tmpfs none /media
+        for name in etc usr var; do
+          mkdir /media/$name /media/$name.work
+          mount -t overlay none -o lowerdir=/$name,upperdir=/media/$name,workdir=/media/$name.work /$name
+        done
+        {script}""")
+    environment = {"PATH": TOOLS, "HOME": str(folder), "LANG": "C.UTF-8"}
+    return run("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-euxo", "pipefail", "script",
+               cwd=folder, env=environment)
+
+
+def readme_example(server):
+    """The README's commands, with the clients that are installed here."""
+    section = (ROOT / "README.md").read_text().split("## Share a table")[1]
+    start, commands = re.findall(r"```sh\n(.*?)```", section, re.S)[:2]
+    commands = "".join(line for line in commands.splitlines(keepends=True) if "pip install" not in line)
+    return f"""
+        {server} {start.strip()} &
+        until curl -fs localhost:9000/_lakeport/health/ready; do kill -0 $!; sleep 0.1; done
+        {commands}
+        curl -fs localhost:9001/ | grep -q Lakeport
+        MALLOC_CONF=confirm_conf:true lakeport --version 2>&1"""
+
+
+def assert_example_ran(output):
+    assert re.search(r"Alice +95000", output) and "Set conf value: dirty_decay_ms:1000" in output, output
+
+
+def test_checksums():
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=DIST).count(": OK") == 3
+
+
+@as_root
+def test_the_tarball(tmp_path):
+    [tarball] = DIST.glob("*.tar.gz")
+    script = f"tar -xzf {tarball} --strip-components=1 -C /usr/local; PATH=/usr/local/bin:$PATH; {readme_example('')}"
+    assert_example_ran(on_a_copy_of_this_machine(tmp_path, script))
+
+
+@as_root
+def test_the_debian_package(tmp_path):
+    [package] = DIST.glob("*.deb")
+    output = on_a_copy_of_this_machine(tmp_path, f"""
+        dpkg --install {package}
+        test "$(stat -c %a /etc/lakeport/lakeport.env)" = 600
+        grep -q ^ExecStart=/usr/bin/lakeport /lib/systemd/system/lakeport.service
+        bash -n /usr/share/bash-completion/completions/lakeport
+        setpriv --reuid lakeport lakeport server /usr/d1 2>&1 | grep -A1 "can't create /usr/d1: Permission denied" > refused || true
+        grep 'fix: make it writable' refused
+        cd /var/lib/lakeport
+        {readme_example("setpriv --reuid lakeport --regid lakeport --clear-groups env HOME=/var/lib/lakeport")}
+        echo '# mine' >> /etc/lakeport/lakeport.env
+        dpkg --install {package}
+        grep -q mine /etc/lakeport/lakeport.env
+        dpkg --purge lakeport
+        test ! -e /usr/bin/lakeport -a -d /var/lib/lakeport/data/d1""")
+    assert_example_ran(output)
+
+
+@as_root
+def test_the_role_configures_a_node_of_a_working_cluster(tmp_path):
+    """There is no systemd here, so four nodes are started by hand from the configuration that the role wrote."""
+    [package] = DIST.glob("*.deb")
+    nodes = [f"127.0.0.{n}" for n in range(1, 5)]
+    (tmp_path / "inventory.json").write_text(json.dumps({"lakeport": {
+        "hosts": {node: {"lakeport_drives": [f"/mnt/n{n}"]} for n, node in enumerate(nodes, 1)},
+        "vars": {"ansible_connection": "local", "ansible_become": False, "ansible_python_interpreter": sys.executable,
+                 "lakeport_package": str(package), "lakeport_tune_kernel": False, "lakeport_join_secret": secrets.token_hex(32),
+                 "lakeport_root_user": "admin", "lakeport_root_password": "it's $ecret \"1\""}}}))
+    play = f"ansible-playbook -i inventory.json {ROOT}/deploy/ansible/site.yml --skip-tags service --limit {nodes[0]}"
+    output = on_a_copy_of_this_machine(tmp_path, f"""
+        ansible-playbook -i {ROOT}/deploy/ansible/inventory.yml {ROOT}/deploy/ansible/site.yml --syntax-check
+        if {play}; then exit 1; fi
+        for n in 1 2 3 4; do mkdir /mnt/n$n; mount -t tmpfs none /mnt/n$n; done
+        {play}
+        {play} | grep 'changed=0'
+        set -a; . /etc/lakeport/lakeport.env
+        for n in 1 2 3 4; do lakeport server $LAKEPORT_DRIVES --address 127.0.0.$n:9000 & done
+        for n in 1 2 3 4; do until curl -fs 127.0.0.$n:9000/_lakeport/health/ready; do kill -0 $!; sleep 0.1; done; done
+        lakeport alias set here http://127.0.0.1:9000 admin "it's \\$ecret \\"1\\""
+        lakeport admin node list here --json""")
+    assert output.count('"kind":"Node"') == 4, output
+
+
+def test_the_compose_file_is_valid():
+    compose = [program] if (program := shutil.which("docker-compose")) else ["docker", "compose"]
+    if not shutil.which(compose[0]) or subprocess.run([*compose, "version"], capture_output=True).returncode:
+        pytest.skip("needs Docker Compose")
+    file, environment = ROOT / "deploy/container/compose.yaml", os.environ | {"LAKEPORT_ROOT_PASSWORD": "a password"}
+    services = json.loads(run(*compose, "--file", file, "config", "--format", "json", env=environment))["services"]
+    assert services["jupyter"]["environment"]["JUPYTER_TOKEN"] == "a password"
+    for service in services.values():
+        assert all(Path(volume["source"]).exists() for volume in service.get("volumes", []) if volume["type"] == "bind")
+        if build := service.get("build"):
+            assert f" AS {build['target']}\n" in Path(os.path.normpath(f"{build['context']}/{build['dockerfile']}")).read_text()
+
+
+def test_the_notebooks(tmp_path, monkeypatch):
+    """Twice, and on all interfaces as in the Compose file, where the catalog vends no credentials."""
+    credentials = {"LAKEPORT_ROOT_USER": "admin", "LAKEPORT_ROOT_PASSWORD": "a password"}
+    store = Store(tmp_path, address="0.0.0.0", args=["--allow-folders", "--console-address", "off"], env=credentials)
+    for name, value in (store.env | {"LAKEPORT_URL": store.endpoint, "PATH": f"{Path(BINARY).parent}:{TOOLS}"}).items():
+        monkeypatch.setenv(name, value)
+    try:
+        store.start()
+        for _ in range(2):
+            text = ""
+            for file in sorted(ROOT.glob("deploy/notebooks/*.ipynb")):
+                notebook = NotebookClient(nbformat.read(file, 4), timeout=120, resources={"metadata": {"path": tmp_path}}).execute()
+                text += "".join(output.get("text", "") for cell in notebook.cells for output in cell.get("outputs", []))
+            assert "10000 orders of 100 customers" in text and "Regions now: emea\n" in text and "error:" not in text, text
+    finally:
+        store.close()

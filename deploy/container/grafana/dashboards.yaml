@@ -1,0 +1,3 @@
+apiVersion: 1
+providers:
+  - {name: Lakeport, folder: Lakeport, type: file, options: {path: /dashboards}}

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Packs the binary $1 into the folder $2: a tarball, a Debian package, the debug symbols and checksums.
+set -euo pipefail
+umask 022
+binary=$(realpath "$1")
+mkdir -p "$2" && out=$(realpath "$2")
+cd "$(dirname "$0")/../.."
+version=$("$binary" --version | cut -d' ' -f2)
+name=lakeport-$version-linux-$(uname -m)
+deb=lakeport_${version}_$(dpkg --print-architecture).deb
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# The tarball has the layout of /usr/local.
+tree=$work/$name
+install -d "$tree"/{bin,share/{doc/lakeport,lakeport,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}}
+objcopy --only-keep-debug --compress-debug-sections "$binary" "$out/$name.debug"
+objcopy --strip-all --add-gnu-debuglink="$out/$name.debug" "$binary" "$tree/bin/lakeport"
+"$binary" completion bash >"$tree/share/bash-completion/completions/lakeport"
+"$binary" completion zsh >"$tree/share/zsh/vendor-completions/_lakeport"
+"$binary" completion fish >"$tree/share/fish/vendor_completions.d/lakeport.fish"
+cp -r README.md LICENSE SECURITY.md CONTRIBUTING.md docs "$tree/share/doc/lakeport"
+cp -r deploy/{ansible,monitoring,notebooks,systemd} "$tree/share/lakeport"
+tar --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -czf "$out/$name.tar.gz" "$name"
+
+root=$work/debian/lakeport
+install -d "$root"/{DEBIAN,etc/lakeport,lib/systemd/system}
+mv "$tree" "$root/usr"
+cp LICENSE "$root/usr/share/doc/lakeport/copyright"
+sed 's|/usr/local/bin/|/usr/bin/|' deploy/systemd/lakeport.service >"$root/lib/systemd/system/lakeport.service"
+install -m 600 deploy/systemd/lakeport.env "$root/etc/lakeport/"
+echo /etc/lakeport/lakeport.env >"$root/DEBIAN/conffiles"
+install -m 755 deploy/package/{postinst,prerm,postrm} "$root/DEBIAN/"
+touch "$work/debian/control"
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/lakeport" | cut -d= -f2-)
+cat >"$root/DEBIAN/control" <<EOF
+Package: lakeport
+Version: $version
+Architecture: $(dpkg --print-architecture)
+Maintainer: Lakeport maintainers
+Installed-Size: $(du -sk "$root" | cut -f1)
+Depends: adduser, $libraries
+Recommends: ca-certificates
+Section: net
+Priority: optional
+Description: distributed object store that shares its tables
+ One binary per node serves S3 with erasure coding, an Iceberg REST catalog
+ and Delta Sharing. It is also the command-line client.
+EOF
+dpkg-deb --root-owner-group -Zgzip --build "$root" "$out/$deb" >/dev/null
+
+cd "$out"
+sha256sum "$name.tar.gz" "$deb" "$name.debug" >SHA256SUMS
+du -h "$name.tar.gz" "$deb" "$name.debug"
