@@ -40,6 +40,8 @@ class Reader:
         known = ("AWS_", "LAKEPORT_", "MC_", "XDG_")
         self.env = {name: value for name, value in os.environ.items() if not name.startswith(known)}
         self.env |= {"HOME": str(home), "PATH": f"{commands}:{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        # Root's record of its stores is outside HOME, and would outlive a temporary folder whose name is used again.
+        self.env["XDG_STATE_HOME"] = str(home / "state")
         self.folder = home / "folder"
         self.folder.mkdir()
 
