@@ -104,7 +104,7 @@ def test_buckets_are_made_and_removed(cli, s3, bucket):
 
 
 def test_the_environment_of_minio(tmp_path):
-    for name, text in {"user": "myadmin\n", "password": "my secret 123\n", "empty": "\n"}.items():
+    for name, text in {"user": "myadmin\n", "password": "\ufeffmy secret 123\r\n", "empty": "\n"}.items():
         (tmp_path / name).write_text(text)
     store = Store(tmp_path, n_drives=0, env={
         "MINIO_VOLUMES": f"{tmp_path}/d{{1...3}} {tmp_path}/d4", "MINIO_ROOT_USER_FILE": f"{tmp_path}/user",

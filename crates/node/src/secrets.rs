@@ -73,7 +73,8 @@ pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> 
                 return Ok(None);
             }
             let text = text.with_context(|| format!("{name}: can't read {path}"))?;
-            match text.trim() {
+            // Editors on Windows may start a file with a byte order mark.
+            match text.trim_start_matches('\u{feff}').trim() {
                 "" => bail!("{name}: {path} is empty"),
                 secret => Ok(Some(secret.to_owned())),
             }
