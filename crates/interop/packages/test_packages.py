@@ -79,8 +79,10 @@ def test_the_debian_package(tmp_path):
         test "$(stat -c %a /etc/lakeport/lakeport.env)" = 600
         grep -q ^ExecStart=/usr/bin/lakeport /lib/systemd/system/lakeport.service
         bash -n /usr/share/bash-completion/completions/lakeport
-        setpriv --reuid lakeport lakeport server /usr/d1 2>&1 | grep -A1 "can't create /usr/d1: Permission denied" > refused || true
-        grep 'fix: make it writable' refused
+        HOME=/root setpriv --reuid lakeport lakeport server /usr/d1 2> refused || true
+        grep 'fix: set LAKEPORT_STATE_DIR' refused
+        LAKEPORT_STATE_DIR=/var/lib/lakeport setpriv --reuid lakeport lakeport server /usr/d1 2> refused || true
+        grep -A1 "can't create /usr/d1: Permission denied" refused | grep 'fix: make it writable'
         cd /var/lib/lakeport
         {readme_example("setpriv --reuid lakeport --regid lakeport --clear-groups env HOME=/var/lib/lakeport")}
         echo '# mine' >> /etc/lakeport/lakeport.env

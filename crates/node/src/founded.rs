@@ -45,11 +45,18 @@ impl Founded {
     }
 
     fn read(&self) -> io::Result<BTreeMap<PathBuf, ClusterId>> {
-        match std::fs::read(&self.file) {
+        let known = match std::fs::read(&self.file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::other),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
             Err(e) => Err(e),
-        }
+        };
+        known.map_err(|error| {
+            let message = format!(
+                "can't read {}: {error}\n  fix: set LAKEPORT_STATE_DIR to a directory that this user can write to",
+                self.file.display()
+            );
+            io::Error::new(error.kind(), message)
+        })
     }
 
     /// The first of these paths that held a store, and which.
