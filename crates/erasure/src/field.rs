@@ -25,12 +25,14 @@ const fn product(a: u8, b: u8) -> u8 {
 
 /// For each coefficient, "multiply by it" as the 8x8 bit matrix that GF2P8AFFINEQB wants: byte 7-i
 /// of the word selects the input bits whose parity is output bit i.
+#[cfg(any(test, target_arch = "x86_64"))]
 pub(crate) static AFFINE: [u64; 256] = affine_table();
 
 /// For each coefficient, its products with the 16 low nibbles, then with the 16 high nibbles: what
 /// PSHUFB looks up.
 pub(crate) static NIBBLES: [[u8; 32]; 256] = nibble_table();
 
+#[cfg(any(test, target_arch = "x86_64"))]
 const fn affine_table() -> [u64; 256] {
     let mut table = [0; 256];
     let mut coefficient = 0;

@@ -4,7 +4,9 @@
 //! Up to four outputs are computed in one pass over the inputs, since the passes, not the
 //! multiplications, are what costs. This folder holds the crate's only `unsafe`.
 
-#[cfg(target_arch = "x86_64")]
+#[cfg(target_arch = "aarch64")]
+mod neon;
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod vector;
 #[cfg(target_arch = "x86_64")]
 mod x86;
@@ -43,6 +45,8 @@ enum Form {
     Gfni256,
     #[cfg(target_arch = "x86_64")]
     Avx2,
+    #[cfg(target_arch = "aarch64")]
+    Neon,
     Scalar,
 }
 
@@ -71,12 +75,16 @@ impl Kernel {
                 kernels.push(Self(Form::Avx2));
             }
         }
+        #[cfg(target_arch = "aarch64")]
+        if std::arch::is_aarch64_feature_detected!("neon") {
+            kernels.push(Self(Form::Neon));
+        }
         kernels.push(Self(Form::Scalar));
         kernels
     }
 
     /// The form this process uses: the best available, or the one that the environment variable
-    /// `LAKEPORT_EC_KERNEL` names (`gfni512`, `gfni256`, `avx2`, `scalar`) if that is available.
+    /// `LAKEPORT_EC_KERNEL` names (`gfni512`, `gfni256`, `avx2`, `neon`, `scalar`) if that is available.
     pub fn chosen() -> Self {
         static CHOSEN: OnceLock<Kernel> = OnceLock::new();
         *CHOSEN.get_or_init(|| {
@@ -96,6 +104,8 @@ impl Kernel {
             Form::Gfni256 => "gfni256",
             #[cfg(target_arch = "x86_64")]
             Form::Avx2 => "avx2",
+            #[cfg(target_arch = "aarch64")]
+            Form::Neon => "neon",
             Form::Scalar => "scalar",
         }
     }
@@ -123,6 +133,8 @@ impl Kernel {
                 Form::Scalar => scalar::pass(rows, srcs, outs, mode),
                 #[cfg(target_arch = "x86_64")]
                 form => x86::pass(form, rows, srcs, outs, mode),
+                #[cfg(target_arch = "aarch64")]
+                Form::Neon => vector::pass::<neon::Neon>(rows, srcs, outs, mode),
             }
         }
     }

@@ -1,12 +1,14 @@
 //! The loop that all vector forms share, written once over [`Vector`].
 //!
 //! Everything here is `#[inline(always)]` and without target features of its own, so that it takes
-//! on those of the entry in `x86` that it is inlined into.
+//! on those of the [`Entry`] that it is inlined into.
 #![allow(unsafe_code)]
 #![expect(
     clippy::needless_range_loop,
     reason = "constant bounds over several arrays at once, which the compiler unrolls"
 )]
+
+use super::{MAX_CELLS, Mode, Row};
 
 /// A SIMD register full of field elements.
 pub(super) trait Vector: Copy {
@@ -63,6 +65,55 @@ pub(super) struct Job<'a, V: Vector, const N: usize> {
     pub(super) srcs: &'a [*const u8],
     pub(super) outs: [*mut u8; N],
     pub(super) len: usize,
+}
+
+/// A form's entry to [`run`], which carries its target features and fences what it streamed.
+pub(super) trait Entry: Vector {
+    /// # Safety
+    /// As [`run`], with aligned outputs where `mode` is [`Mode::Stream`].
+    unsafe fn enter<const N: usize>(job: &Job<'_, Self, N>, mode: Mode);
+}
+
+/// One pass for one to four outputs. [`super::Kernel::run`] checked that all slices are equally long
+/// and that there are at most [`MAX_CELLS`] inputs.
+pub(super) fn pass<V: Entry>(rows: &[Row], srcs: &[&[u8]], outs: &mut [&mut [u8]], mode: Mode) {
+    match outs {
+        [] => {}
+        [a] => enter::<V, 1>(rows, srcs, [a], mode),
+        [a, b] => enter::<V, 2>(rows, srcs, [a, b], mode),
+        [a, b, c] => enter::<V, 3>(rows, srcs, [a, b, c], mode),
+        [a, b, c, d] => enter::<V, 4>(rows, srcs, [a, b, c, d], mode),
+        more => unreachable!("{} outputs in one pass", more.len()),
+    }
+}
+
+fn enter<V: Entry, const N: usize>(rows: &[Row], srcs: &[&[u8]], outs: [&mut [u8]; N], mode: Mode) {
+    let len = outs[0].len();
+    let aligned = outs.iter().all(|out| out.as_ptr().addr() % V::BYTES == 0);
+    let mode = match mode {
+        Mode::Stream if !aligned => Mode::Write,
+        mode => mode,
+    };
+
+    let mut coefficients = [[V::coefficient(0); N]; MAX_CELLS];
+    let mut inputs = [std::ptr::null(); MAX_CELLS];
+    for (i, src) in srcs.iter().enumerate() {
+        inputs[i] = src.as_ptr();
+        for j in 0..N {
+            coefficients[i][j] = V::coefficient(rows[j][i]);
+        }
+    }
+    let job = Job::<V, N> {
+        coefficients: &coefficients[..srcs.len()],
+        srcs: &inputs[..srcs.len()],
+        outs: outs.map(|out| out.as_mut_ptr()),
+        len,
+    };
+    // SAFETY: a `Kernel` of this form exists only where its features were detected. All pointers
+    // come from live slices of `len` bytes (checked in `Kernel::run`), of which the outputs are
+    // borrowed exclusively, so none overlaps another. Streaming was ruled out above unless every
+    // output is aligned.
+    unsafe { V::enter(&job, mode) }
 }
 
 /// Runs the whole job. `ADD` adds to the outputs, `STREAM` writes around the cache.
@@ -145,8 +196,8 @@ unsafe fn tail<V: Vector, const N: usize, const ADD: bool>(job: &Job<'_, V, N>, 
     const { assert!(V::BYTES <= WIDEST) };
     let rest = job.len - at;
     let mut sums = [[0u8; WIDEST]; N];
-    let mut copies = [[0u8; WIDEST]; super::MAX_CELLS];
-    let mut srcs = [std::ptr::null(); super::MAX_CELLS];
+    let mut copies = [[0u8; WIDEST]; MAX_CELLS];
+    let mut srcs = [std::ptr::null(); MAX_CELLS];
     // SAFETY: `rest < BYTES <= WIDEST` bytes are copied from and to places of which the caller
     // promised that many; everything else happens in the local arrays, each WIDEST bytes long.
     unsafe {

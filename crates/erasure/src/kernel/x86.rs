@@ -4,8 +4,8 @@
 //! the multiplication instruction of GFNI is tied to another one.
 #![allow(unsafe_code)]
 
-use super::vector::{Job, Vector, run};
-use super::{Form, MAX_CELLS, Mode, Row};
+use super::vector::{self, Entry, Job, Vector, run};
+use super::{Form, Mode, Row};
 use crate::field::{AFFINE, NIBBLES};
 use std::arch::x86_64::*;
 
@@ -177,7 +177,10 @@ macro_rules! entry {
                 unsafe {
                     match mode {
                         Mode::Write => $name::<N, false, false>(job),
-                        Mode::Stream => $name::<N, false, true>(job),
+                        Mode::Stream => {
+                            $name::<N, false, true>(job);
+                            _mm_sfence();
+                        }
                         Mode::Add => $name::<N, true, false>(job),
                     }
                 }
@@ -186,68 +189,16 @@ macro_rules! entry {
     };
 }
 
-trait Entry: Vector {
-    /// # Safety
-    /// As [`run`], with the streaming conditions where `mode` is [`Mode::Stream`].
-    unsafe fn enter<const N: usize>(job: &Job<'_, Self, N>, mode: Mode);
-}
-
 entry!(gfni512, Gfni512, "avx512f,avx512bw,gfni");
 entry!(gfni256, Gfni256, "avx2,gfni");
 entry!(avx2, Avx2, "avx2");
 
-/// One pass for one to four outputs. [`super::Kernel::run`] checked that all slices are equally long
-/// and that there are at most [`MAX_CELLS`] inputs.
+/// As [`vector::pass`], in the given form.
 pub(super) fn pass(form: Form, rows: &[Row], srcs: &[&[u8]], outs: &mut [&mut [u8]], mode: Mode) {
     match form {
-        Form::Gfni512 => by_outputs::<Gfni512>(rows, srcs, outs, mode),
-        Form::Gfni256 => by_outputs::<Gfni256>(rows, srcs, outs, mode),
-        Form::Avx2 => by_outputs::<Avx2>(rows, srcs, outs, mode),
+        Form::Gfni512 => vector::pass::<Gfni512>(rows, srcs, outs, mode),
+        Form::Gfni256 => vector::pass::<Gfni256>(rows, srcs, outs, mode),
+        Form::Avx2 => vector::pass::<Avx2>(rows, srcs, outs, mode),
         Form::Scalar => super::scalar::pass(rows, srcs, outs, mode),
-    }
-}
-
-fn by_outputs<V: Entry>(rows: &[Row], srcs: &[&[u8]], outs: &mut [&mut [u8]], mode: Mode) {
-    match outs {
-        [] => {}
-        [a] => enter::<V, 1>(rows, srcs, [a], mode),
-        [a, b] => enter::<V, 2>(rows, srcs, [a, b], mode),
-        [a, b, c] => enter::<V, 3>(rows, srcs, [a, b, c], mode),
-        [a, b, c, d] => enter::<V, 4>(rows, srcs, [a, b, c, d], mode),
-        more => unreachable!("{} outputs in one pass", more.len()),
-    }
-}
-
-fn enter<V: Entry, const N: usize>(rows: &[Row], srcs: &[&[u8]], outs: [&mut [u8]; N], mode: Mode) {
-    let len = outs[0].len();
-    let aligned = outs.iter().all(|out| out.as_ptr().addr() % V::BYTES == 0);
-    let mode = match mode {
-        Mode::Stream if !aligned => Mode::Write,
-        mode => mode,
-    };
-
-    let mut coefficients = [[V::coefficient(0); N]; MAX_CELLS];
-    let mut inputs = [std::ptr::null(); MAX_CELLS];
-    for (i, src) in srcs.iter().enumerate() {
-        inputs[i] = src.as_ptr();
-        for j in 0..N {
-            coefficients[i][j] = V::coefficient(rows[j][i]);
-        }
-    }
-    let job = Job::<V, N> {
-        coefficients: &coefficients[..srcs.len()],
-        srcs: &inputs[..srcs.len()],
-        outs: outs.map(|out| out.as_mut_ptr()),
-        len,
-    };
-    // SAFETY: a `Kernel` of this form exists only where its features were detected. All pointers
-    // come from live slices of `len` bytes (checked in `Kernel::run`), of which the outputs are
-    // borrowed exclusively, so none overlaps another. Streaming was ruled out above unless every
-    // output is aligned, and is fenced here.
-    unsafe {
-        V::enter(&job, mode);
-        if mode == Mode::Stream {
-            _mm_sfence();
-        }
     }
 }
