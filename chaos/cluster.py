@@ -43,7 +43,9 @@ class Node(Store):
     def __init__(self, cluster, name, home, n_drives, address="127.0.0.1", space=None, disk_bytes=DISK_BYTES):
         home.mkdir()
         secret = {"LAKEPORT_JOIN_SECRET": cluster.secret, "LAKEPORT_ROOT_USER": ROOT, "LAKEPORT_ROOT_PASSWORD": ROOT,
-                  "LAKEPORT_RAFT_LOG_ENTRIES": str(cluster.log_entries)}
+                  "LAKEPORT_RAFT_LOG_ENTRIES": str(cluster.log_entries),
+                  # Cached reads hide what happened to the drives, so only one node has a cache.
+                  "LAKEPORT_BLOCK_CACHE": "16MiB" if name == "n2" else "off"}
         self.clock = home / "clock"
         super().__init__(home, n_drives=n_drives, address=address, env=secret | (clocks.environment(self.clock) if cluster.jumps else {}))
         self.cluster, self.name, self.space, self.cluster_port = cluster, name, space, free_port()

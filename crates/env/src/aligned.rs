@@ -83,6 +83,11 @@ impl AlignedBuf {
         self.pages.len() * ALIGN
     }
 
+    /// Bytes of memory that it takes, which may be more than its capacity.
+    pub fn allocated(&self) -> usize {
+        self.pages.capacity() * ALIGN
+    }
+
     /// Changes the length. Panics when it is above the capacity.
     pub fn set_len(&mut self, len: usize) {
         assert!(

@@ -8,6 +8,8 @@ from cluster import Cluster
 from store import Store
 
 LONG = os.environ.get("LAKEPORT_FAULTS") == "long"
+# A read from the cache would hide what happened to the drives.
+os.environ.setdefault("LAKEPORT_BLOCK_CACHE", "off")
 
 
 @pytest.fixture

@@ -26,6 +26,9 @@ pub(crate) struct BudgetArgs {
     /// Buffers of heal and rebalance (default: 1/128 of --memory, at most 64MiB)
     #[arg(long, env = "LAKEPORT_HEAL_MEMORY", value_name = "SIZE", value_parser = parse_size)]
     heal_memory: Option<usize>,
+    /// Cache of object data that is read repeatedly, or `off` (default: 1/8 of --memory)
+    #[arg(long, env = "LAKEPORT_BLOCK_CACHE", value_name = "SIZE", value_parser = parse_size_or_off)]
+    block_cache: Option<usize>,
     /// Cache of object locations and block hashes (default: 1/64 of --memory)
     #[arg(long, env = "LAKEPORT_OBJECT_CACHE", value_name = "SIZE", value_parser = parse_size)]
     object_cache: Option<usize>,
@@ -61,6 +64,13 @@ fn parse_size(text: &str) -> Result<usize, &'static str> {
         .ok_or("expected a whole number with a unit, at least 16MiB, such as 512MiB or 4GiB")
 }
 
+fn parse_size_or_off(text: &str) -> Result<usize, String> {
+    match text {
+        "off" | "0" => Ok(0),
+        size => parse_size(size).map_err(|expected| format!("{expected}, or off")),
+    }
+}
+
 /// What this node may use. Each size is an upper bound: memory is allocated when it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Budgets {
@@ -68,6 +78,7 @@ pub(crate) struct Budgets {
     pub(crate) upload_bytes: usize,
     pub(crate) download_bytes: usize,
     pub(crate) heal_bytes: usize,
+    pub(crate) block_cache_bytes: usize,
     pub(crate) object_cache_bytes: usize,
     pub(crate) table_cache_bytes: usize,
     pub(crate) catalog_cache_bytes: usize,
@@ -86,7 +97,7 @@ impl ServerArgs {
 }
 
 impl BudgetArgs {
-    /// The defaults add up to about five eighths of the memory. The rest is for connections, queries and the Raft logs.
+    /// The defaults add up to about three quarters of the memory. The rest is for connections, queries and the Raft logs.
     fn on(&self, machine: Machine) -> Budgets {
         let detected = usize::try_from(machine.memory_bytes).unwrap_or(BUDGET_MAX);
         let memory = self.memory.unwrap_or(detected);
@@ -103,6 +114,7 @@ impl BudgetArgs {
             download_bytes: self.download_memory.unwrap_or(3 * part(16)),
             // With more in flight, clients queue behind heal at the drives.
             heal_bytes: self.heal_memory.unwrap_or(part(128).min(64 * MIB)),
+            block_cache_bytes: self.block_cache.unwrap_or(part(8)),
             object_cache_bytes: self.object_cache.unwrap_or(part(64)),
             table_cache_bytes: self.table_cache.unwrap_or(part(16)),
             catalog_cache_bytes: self.catalog_cache.unwrap_or(part(32)),
@@ -124,6 +136,7 @@ impl Budgets {
             ("upload_memory", self.upload_bytes),
             ("download_memory", self.download_bytes),
             ("heal_memory", self.heal_bytes),
+            ("block_cache", self.block_cache_bytes),
             ("object_cache", self.object_cache_bytes),
             ("table_cache", self.table_cache_bytes),
             ("catalog_cache", self.catalog_cache_bytes),
@@ -160,6 +173,7 @@ impl Budgets {
             rebuild_memory_bytes: sixth,
             heal_memory_bytes: self.heal_bytes,
             cache_bytes: self.object_cache_bytes,
+            block_cache_bytes: self.block_cache_bytes,
             ..lakeport_object::Settings::default()
         }
     }

@@ -1,8 +1,10 @@
 use crate::error::Error;
 use crate::limits::{HASH_BATCH, HASH_IN_PLACE};
+use crate::md5_queue::Md5Queue;
 use bytes::Bytes;
 use lakeport_checksum::s3::{Algorithm, Hasher, Md5};
-use tokio::task::JoinHandle;
+use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// Pieces of one batch. However short a piece is, it keeps a read buffer of its connection alive.
 const BATCH_PIECES: usize = 128;
@@ -25,42 +27,58 @@ impl Digests {
     }
 }
 
-/// Hashes a body as it passes. MD5 runs at half a gigabyte a second, slower than everything else
-/// on the way to the drives, so batches are hashed on a thread of their own while the next ones are
-/// received, encoded and written. One batch is hashed while another fills: memory stays bounded,
-/// and a slow client occupies no thread.
+/// Hashes a body as it passes. MD5 and SHA are slower than everything else on the way to the drives, so batches are
+/// hashed on other threads while the next ones are received, encoded and written. One batch is hashed while another
+/// fills: memory stays bounded, and a slow client occupies no thread.
 pub(crate) struct Digester {
-    state: Option<State>,
-    running: Option<JoinHandle<State>>,
+    queue: Arc<Md5Queue>,
+    /// Its number in the queue, from the first batch on.
+    upload: Option<u64>,
+    md5: Hashing<Md5>,
+    shas: Hashing<Hashers>,
+    /// Fast enough to run in place, while the bytes are in the processor's cache.
+    crcs: Hashers,
     batch: Vec<Bytes>,
     batch_bytes: usize,
 }
 
-struct State {
-    md5: Md5,
-    others: Vec<(Algorithm, Hasher)>,
+type Hashers = Vec<(Algorithm, Hasher)>;
+
+enum Hashing<T> {
+    Idle(T),
+    Busy(oneshot::Receiver<T>),
+    Taken,
 }
 
-impl State {
-    fn update(&mut self, batch: &[Bytes]) {
-        for bytes in batch {
-            self.md5.update(bytes);
-            for (_, hasher) in &mut self.others {
-                hasher.update(bytes);
-            }
+impl<T> Hashing<T> {
+    async fn take(&mut self) -> Result<T, Error> {
+        match std::mem::replace(self, Self::Taken) {
+            Self::Idle(state) => Ok(state),
+            Self::Busy(result) => result.await.map_err(|_| lost()),
+            Self::Taken => Err(lost()),
+        }
+    }
+}
+
+fn update(hashers: &mut Hashers, batch: &[Bytes]) {
+    for bytes in batch {
+        for (_, hasher) in hashers.iter_mut() {
+            hasher.update(bytes);
         }
     }
 }
 
 impl Digester {
-    pub(crate) fn new(algorithms: &[Algorithm]) -> Self {
-        let others = algorithms.iter().map(|a| (*a, Hasher::new(*a))).collect();
+    pub(crate) fn new(queue: &Arc<Md5Queue>, algorithms: &[Algorithm]) -> Self {
+        let hashers = algorithms.iter().map(|a| (*a, Hasher::new(*a)));
+        let (shas, crcs) =
+            hashers.partition(|(a, _)| matches!(a, Algorithm::Sha1 | Algorithm::Sha256));
         Self {
-            state: Some(State {
-                md5: Md5::new(),
-                others,
-            }),
-            running: None,
+            queue: Arc::clone(queue),
+            upload: None,
+            md5: Hashing::Idle(Md5::new()),
+            shas: Hashing::Idle(shas),
+            crcs,
             batch: Vec::new(),
             batch_bytes: 0,
         }
@@ -68,6 +86,7 @@ impl Digester {
 
     /// Takes the next bytes of the body.
     pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
+        update(&mut self.crcs, std::slice::from_ref(&bytes));
         self.batch_bytes += bytes.len();
         self.batch.push(bytes);
         if self.batch_bytes >= HASH_BATCH || self.batch.len() >= BATCH_PIECES {
@@ -76,47 +95,51 @@ impl Digester {
         Ok(())
     }
 
-    /// Hashes what was pushed, so that its memory is freed without further input.
+    /// Hashes or queues what was pushed, so that the upload no longer holds its memory.
     pub(crate) async fn flush(&mut self) -> Result<(), Error> {
-        if self.batch_bytes > HASH_IN_PLACE {
-            return self.hash_batch().await;
+        if self.batch.is_empty() {
+            return Ok(());
         }
-        if !self.batch.is_empty() {
-            let mut state = self.idle_state().await?;
-            state.update(&std::mem::take(&mut self.batch));
-            self.batch_bytes = 0;
-            self.state = Some(state);
-        }
+        let (mut md5, mut shas) = self.take_states().await?;
+        let batch = std::mem::take(&mut self.batch);
+        let is_small = std::mem::take(&mut self.batch_bytes) <= HASH_IN_PLACE;
+        self.shas = if is_small || shas.is_empty() {
+            update(&mut shas, &batch);
+            Hashing::Idle(shas)
+        } else {
+            let ((done, result), batch) = (oneshot::channel(), batch.clone());
+            tokio::task::spawn_blocking(move || {
+                update(&mut shas, &batch);
+                // The upload may have been abandoned.
+                let _ = done.send(shas);
+            });
+            Hashing::Busy(result)
+        };
+        self.md5 = if is_small {
+            batch.iter().for_each(|bytes| md5.update(bytes));
+            Hashing::Idle(md5)
+        } else {
+            Hashing::Busy(self.queue.submit(&mut self.upload, md5, batch))
+        };
         Ok(())
     }
 
     /// The digests of all bytes pushed.
     pub(crate) async fn finish(mut self) -> Result<Digests, Error> {
         self.flush().await?;
-        let state = self.idle_state().await?;
-        let values = state.others.into_iter().map(|(a, h)| (a, h.finish()));
+        let (md5, shas) = self.take_states().await?;
+        let hashers = self.crcs.into_iter().chain(shas);
         Ok(Digests {
-            md5: state.md5.finish().0,
-            values: values.collect(),
+            md5: md5.finish().0,
+            values: hashers.map(|(a, hasher)| (a, hasher.finish())).collect(),
         })
     }
 
-    async fn hash_batch(&mut self) -> Result<(), Error> {
-        let mut state = self.idle_state().await?;
-        let batch = std::mem::take(&mut self.batch);
-        self.batch_bytes = 0;
-        self.running = Some(tokio::task::spawn_blocking(move || {
-            state.update(&batch);
-            state
-        }));
-        Ok(())
-    }
-
-    async fn idle_state(&mut self) -> Result<State, Error> {
-        if let Some(running) = self.running.take() {
-            return running.await.map_err(|_| lost());
+    async fn take_states(&mut self) -> Result<(Md5, Hashers), Error> {
+        if matches!(&self.md5, Hashing::Busy(result) if result.is_empty()) {
+            self.queue.hurry();
         }
-        self.state.take().ok_or_else(lost)
+        Ok((self.md5.take().await?, self.shas.take().await?))
     }
 }
 

@@ -1,7 +1,8 @@
 use crate::bucket::BucketCache;
-use crate::get::{HedgeClock, SlowDrives, TrailerCache};
+use crate::get::{BlockCache, HedgeClock, SlowDrives, TrailerCache};
 use crate::heal_notes::HealNotes;
 use crate::holders::PlaceCache;
+use crate::md5_queue::Md5Queue;
 use crate::memory::Budget;
 use crate::settings::Settings;
 use lakeport_env::{Clock, Randomness};
@@ -49,6 +50,8 @@ struct Inner {
     buckets: BucketCache,
     places: PlaceCache,
     trailers: TrailerCache,
+    blocks: Option<BlockCache>,
+    md5_queue: Arc<Md5Queue>,
     hedge: HedgeClock,
     slow_drives: SlowDrives,
     slow_writes: SlowDrives,
@@ -77,6 +80,8 @@ impl Engine {
                 buckets: BucketCache::default(),
                 places: PlaceCache::new(settings.cache_bytes / 2),
                 trailers: TrailerCache::new(settings.cache_bytes / 2),
+                blocks: BlockCache::new(settings.block_cache_bytes),
+                md5_queue: Md5Queue::new(),
                 heal_notes: HealNotes::default(),
                 codecs: Mutex::default(),
                 hedge,
@@ -160,6 +165,14 @@ impl Engine {
 
     pub(crate) fn trailers(&self) -> &TrailerCache {
         &self.inner.trailers
+    }
+
+    pub(crate) fn block_cache(&self) -> Option<&BlockCache> {
+        self.inner.blocks.as_ref()
+    }
+
+    pub(crate) fn md5_queue(&self) -> &Arc<Md5Queue> {
+        &self.inner.md5_queue
     }
 
     pub(crate) fn hedge(&self) -> &HedgeClock {

@@ -26,6 +26,7 @@ mod heal_notes;
 mod holders;
 pub mod limits;
 mod list;
+mod md5_queue;
 mod memory;
 mod multipart;
 mod object_info;

@@ -13,6 +13,8 @@ pub struct Settings {
     pub spool: Spool,
     /// Bytes of cached object locations and verified trailers.
     pub cache_bytes: usize,
+    /// Bytes of cached object data. With 0, every read goes to the drives.
+    pub block_cache_bytes: usize,
     /// Bytes that all reads of this node may hold together without fetching ahead: for each the piece
     /// that is sent and the one that is fetched. A read that finds no room waits.
     pub read_memory_bytes: usize,
@@ -51,6 +53,7 @@ impl Default for Settings {
             upload_memory_wait: Duration::from_secs(10),
             spool: Spool::new(|| vec![std::env::temp_dir()]),
             cache_bytes: 128 * 1024 * 1024,
+            block_cache_bytes: 0,
             read_memory_bytes: 1024 * 1024 * 1024,
             read_memory_wait: Duration::from_secs(10),
             rebuild_memory_bytes: 256 * 1024 * 1024,

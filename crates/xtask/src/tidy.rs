@@ -18,7 +18,7 @@ const MAX_LINES: usize = 900;
 /// Both are layer 0: the doors to the world speak of moments and ids.
 const BESIDE: (&str, &str) = ("lakeport-env", "lakeport-types");
 const FAST_BUILD: &str = ".cargo/fast.toml";
-const UNSAFE_CRATES: [&str; 2] = ["uring", "erasure"];
+const UNSAFE_CRATES: [&str; 3] = ["uring", "erasure", "checksum"];
 
 pub(crate) fn run() -> Result<()> {
     let root = root();

@@ -1,18 +1,44 @@
+#[cfg(target_arch = "x86_64")]
+mod x86;
+
 use super::algorithm::decode_exact;
 use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use md5::Digest as _;
+use md5::block_api::compress;
 use std::fmt;
+
+const BLOCK: usize = 64;
+type Block = [u8; BLOCK];
+/// Bodies that the vector kernel hashes at once.
+#[cfg(target_arch = "x86_64")]
+const LANES: usize = 8;
 
 /// Computes the MD5 that S3 uses as ETag and in `Content-MD5`, over a body that comes in pieces.
 /// It says nothing about intent: anyone can make two bodies with one MD5.
-#[derive(Clone, Default)]
-pub struct Md5(md5::Md5);
+#[derive(Clone)]
+pub struct Md5 {
+    state: [u32; 4],
+    n_blocks: u64,
+    /// The bytes after the last whole block.
+    partial: Block,
+    n_partial: usize,
+}
 
 /// An MD5 digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Md5Digest(pub [u8; 16]);
+
+impl Default for Md5 {
+    fn default() -> Self {
+        Self {
+            state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476],
+            n_blocks: 0,
+            partial: [0; BLOCK],
+            n_partial: 0,
+        }
+    }
+}
 
 impl Md5 {
     /// A hasher that has seen nothing.
@@ -22,12 +48,78 @@ impl Md5 {
 
     /// Takes the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        let (blocks, rest) = self.align(bytes).as_chunks();
+        compress(&mut self.state, blocks);
+        self.n_blocks += blocks.len() as u64;
+        self.align(rest);
+    }
+
+    /// Takes bytes until it is at a block boundary with a whole block ahead, or none are left. Returns the rest.
+    fn align<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
+        while !bytes.is_empty() && (self.n_partial > 0 || bytes.len() < BLOCK) {
+            let (taken, rest) = bytes.split_at(bytes.len().min(BLOCK - self.n_partial));
+            self.partial[self.n_partial..][..taken.len()].copy_from_slice(taken);
+            self.n_partial += taken.len();
+            if self.n_partial == BLOCK {
+                compress(&mut self.state, &[self.partial]);
+                (self.n_blocks, self.n_partial) = (self.n_blocks + 1, 0);
+            }
+            bytes = rest;
+        }
+        bytes
+    }
+
+    /// How many bodies [`Self::update_many`] hashes in about the time of one, on this processor.
+    pub fn lanes() -> usize {
+        #[cfg(target_arch = "x86_64")]
+        if x86::Kernel::available().next().is_some() {
+            return LANES;
+        }
+        1
+    }
+
+    /// Takes the next bytes of several bodies, at least until one of the slices is empty. What remains of each slice
+    /// was not taken.
+    pub fn update_many(bodies: &mut [(&mut Self, &[u8])]) {
+        #[cfg(target_arch = "x86_64")]
+        if let Some(kernel) = x86::Kernel::available().next()
+            && (2..=LANES).contains(&bodies.len())
+        {
+            return Self::update_lanes(kernel, bodies);
+        }
+        for (hasher, bytes) in bodies {
+            hasher.update(std::mem::take(bytes));
+        }
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    fn update_lanes(kernel: x86::Kernel, bodies: &mut [(&mut Self, &[u8])]) {
+        let mut n_blocks = usize::MAX;
+        for (hasher, bytes) in bodies.iter_mut() {
+            *bytes = hasher.align(bytes);
+            n_blocks = n_blocks.min(bytes.len() / BLOCK);
+        }
+        // Spare lanes repeat a body.
+        let body = |lane: usize| &bodies[lane % bodies.len()];
+        let mut states: x86::States =
+            std::array::from_fn(|word| std::array::from_fn(|lane| body(lane).0.state[word]));
+        let lanes = std::array::from_fn(|lane| &body(lane).1.as_chunks().0[..n_blocks]);
+        kernel.compress(&mut states, lanes);
+        for (lane, (hasher, bytes)) in bodies.iter_mut().enumerate() {
+            hasher.state = states.map(|word| word[lane]);
+            hasher.n_blocks += n_blocks as u64;
+            *bytes = hasher.align(&bytes[n_blocks * BLOCK..]);
+        }
     }
 
     /// The digest of everything seen.
-    pub fn finish(self) -> Md5Digest {
-        Md5Digest(self.0.finalize().into())
+    pub fn finish(mut self) -> Md5Digest {
+        let bits = (self.n_blocks * BLOCK as u64 + self.n_partial as u64).wrapping_mul(8);
+        self.update(&[0x80]);
+        self.update(&[0; BLOCK][..(2 * BLOCK - 8 - self.n_partial) % BLOCK]);
+        self.update(&bits.to_le_bytes());
+        let words = self.state.map(u32::to_le_bytes);
+        Md5Digest(std::array::from_fn(|at| words[at / 4][at % 4]))
     }
 
     /// The digest of bytes that are all there.
@@ -135,6 +227,28 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn bodies_hashed_together_equal_the_library(
+            bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..700), 1..11),
+            piece in 1..400usize,
+        ) {
+            let mut lanes: Vec<_> = bodies.iter().map(|body| (Md5::new(), &body[..])).collect();
+            while lanes.iter().any(|(_, rest)| !rest.is_empty()) {
+                let open = lanes.iter_mut().filter(|(_, rest)| !rest.is_empty());
+                let (mut step, rests): (Vec<_>, Vec<_>) =
+                    open.map(|(hasher, rest)| ((hasher, &(*rest)[..piece.min(rest.len())]), rest)).unzip();
+                Md5::update_many(&mut step);
+                prop_assert!(step.iter().any(|(_, left)| left.is_empty()));
+                for ((_, left), rest) in step.iter().zip(rests) {
+                    *rest = &rest[piece.min(rest.len()) - left.len()..];
+                }
+            }
+            for ((hasher, _), body) in lanes.into_iter().zip(&bodies) {
+                let expected: [u8; 16] = <md5::Md5 as md5::Digest>::digest(body).into();
+                prop_assert_eq!(hasher.finish().0, expected);
+            }
+        }
+
         #[test]
         fn texts_come_back_and_pieces_do_not_matter(bytes in prop::collection::vec(any::<u8>(), 0..500), piece in 1..100usize) {
             let digest = Md5::digest(&bytes);

@@ -236,6 +236,9 @@ impl ObjectBody {
         };
         if hasher.finish() != expected.to_be_bytes() {
             metrics::counter!("lakeport_bitrot_detected_total", "by" => "object").increment(1);
+            if let Some(cache) = self.engine.block_cache() {
+                cache.clear();
+            }
             return Err(Error::Corrupt {
                 what: "the object does not match its stored CRC64NVME".to_owned(),
             });

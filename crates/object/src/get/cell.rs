@@ -31,13 +31,31 @@ impl Engine {
             len: narrow(span.len)?,
             first_block: span.first_block,
         };
-        let data = self.read_cell(target, range).await?;
+        let data = self.read_cached(target, range).await?;
         let skip = span.skip as usize;
         let end = skip + slice.len as usize;
         if end > data.len() {
             return Err(out_of_cell());
         }
-        Ok(Bytes::from_owner(data).slice(skip..end))
+        Ok(data.slice(skip..end))
+    }
+
+    async fn read_cached(&self, target: &Target, range: CellRange) -> Result<Bytes, Error> {
+        let (cache, shard) = (self.block_cache(), target.stripes.shard(range.shard));
+        let cell_len = target
+            .stripes
+            .layout
+            .shard_cell_len(range.stripe, range.shard);
+        if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len)) {
+            return Ok(blocks);
+        }
+        let buffer = self.read_cell(target, range).await?;
+        let capacity = buffer.allocated();
+        let blocks = Bytes::from_owner(buffer);
+        if let Some(cache) = cache {
+            cache.offer(shard, range, &blocks, capacity);
+        }
+        Ok(blocks)
     }
 
     /// Whole blocks of a cell. A read that would fail looks first whether the shards have moved.

@@ -1,6 +1,7 @@
 //! Reading: the record, the range, one read for each cell, and nothing unverified on the way out.
 
 mod around;
+mod block_cache;
 mod body;
 mod breaker;
 mod cell;
@@ -16,6 +17,7 @@ mod stripe;
 mod target;
 mod trailers;
 
+pub(crate) use block_cache::BlockCache;
 pub use body::ObjectBody;
 pub(crate) use hedge::HedgeClock;
 pub use object::{GetAnswer, GetRequest, HeadAnswer, PartInfo};

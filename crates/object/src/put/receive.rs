@@ -81,7 +81,7 @@ impl Engine {
                 return Err(Error::TooLarge { limit: spec.limit });
             }
             let stored = spec.checks.stored();
-            let mut digester = Digester::new(&spec.checks.algorithms());
+            let mut digester = Digester::new(self.md5_queue(), &spec.checks.algorithms());
             let mut source = Source::new(body, spec.size, spec.limit, self.settings().body_idle);
             let (head, ended) = read_head(&mut source).await?;
             if ended {

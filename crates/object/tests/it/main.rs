@@ -6,6 +6,7 @@
     reason = "helpers of a test binary"
 )]
 
+mod block_cache;
 mod buckets;
 mod bytes;
 mod conditional;
