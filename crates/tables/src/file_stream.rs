@@ -1,10 +1,12 @@
 use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut};
 use crate::iceberg::scan;
-use crate::kernel::{FileBatch, guarded, scan_files};
-use crate::limits::CACHED_FILES_BYTES_MAX;
+use crate::index::{Builder, FileIndex, IndexCursor, Unit};
+use crate::kernel::{Cancel, FileBatch, guarded, scan_files};
+use crate::limits::SNAPSHOT_DEADLINE;
+use crate::predicate::Pruning;
 use crate::reader::TableReader;
-use crate::snapshot::{Log, Source, TableSnapshot};
+use crate::snapshot::{Source, TableSnapshot};
 use crate::totals::Totals;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,15 +15,15 @@ use uuid::Uuid;
 /// Limits of [`FileStream::read_ahead`], which delays the first line of a response.
 const READ_AHEAD_FILES: usize = 1_000;
 const READ_AHEAD_BYTES: usize = 8 * 1024 * 1024;
+/// New manifests of an Iceberg table that are indexed before a response begins. With more, the table is scanned.
+const NEW_MANIFESTS_MAX: usize = 1_000;
+const NEW_FILES_MAX: u64 = 100_000;
 
 /// The files of a table, batch after batch, while its log is read. Dropping it stops the reading.
 pub struct FileStream(Reading);
 
 enum Reading {
-    Remembered {
-        files: Arc<[FileBatch]>,
-        next: usize,
-    },
+    Indexed(Box<IndexCursor>),
     Scan {
         /// Read ahead, and not taken yet.
         ahead: VecDeque<FileBatch>,
@@ -34,15 +36,27 @@ impl FileStream {
     /// before is not all.
     pub async fn next(&mut self) -> Option<Result<FileBatch, Error>> {
         match &mut self.0 {
-            Reading::Remembered { files, next } => {
-                let batch = files.get(*next)?.clone();
-                *next += 1;
-                Some(Ok(batch))
-            }
+            Reading::Indexed(cursor) => cursor.next().await.transpose(),
             Reading::Scan { ahead, files } => match ahead.pop_front() {
                 Some(batch) => Some(Ok(batch)),
                 None => files.next().await,
             },
+        }
+    }
+
+    /// Lets the stream omit files that the hints rule out, where that is cheaper than returning them. Others of them
+    /// still come.
+    pub fn skip_unmatched(&mut self, pruning: &Pruning) {
+        if let Reading::Indexed(cursor) = &mut self.0 {
+            cursor.skip_unmatched(pruning);
+        }
+    }
+
+    /// How many files were omitted since the last call.
+    pub fn take_skipped(&mut self) -> u64 {
+        match &mut self.0 {
+            Reading::Indexed(cursor) => std::mem::take(&mut cursor.n_skipped),
+            Reading::Scan { .. } => 0,
         }
     }
 
@@ -68,16 +82,28 @@ impl FileStream {
     }
 }
 
+/// Whether the order of files matters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Any,
+    /// That of a scan, which an index no longer has once a new checkpoint is written.
+    Scan,
+}
+
 /// The files of a snapshot. A scan counts against the share of `client`.
 pub(crate) async fn files_of(
     reader: &Arc<TableReader>,
     snapshot: &Arc<TableSnapshot>,
     client: Option<Uuid>,
+    order: Order,
 ) -> Result<FileStream, Error> {
-    if let Some(files) = &snapshot.files {
-        let files = Arc::clone(files);
-        return Ok(FileStream(Reading::Remembered { files, next: 0 }));
+    if let Some(cursor) = indexed(reader, snapshot, order).await {
+        metrics::counter!("lakeport_sharing_snapshot_cache_hits_total", "kind" => "index")
+            .increment(1);
+        return Ok(FileStream(Reading::Indexed(Box::new(cursor))));
     }
+    metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "index")
+        .increment(1);
     let (scanning, scanned) = (Arc::clone(reader), Arc::clone(snapshot));
     let work = move |giver: &mut Giver<FileBatch>| {
         let outcome = guarded(|| scan_all(&scanning, &scanned, giver));
@@ -92,60 +118,146 @@ pub(crate) async fn files_of(
     Ok(FileStream(Reading::Scan { ahead, files }))
 }
 
+/// `None` when the snapshot has to be scanned.
+async fn indexed(
+    reader: &Arc<TableReader>,
+    snapshot: &Arc<TableSnapshot>,
+    order: Order,
+) -> Option<IndexCursor> {
+    if snapshot.is_view {
+        return Some(IndexCursor::new(&reader.indexes, Vec::new(), None));
+    }
+    let units = snapshot.units()?;
+    let cached: Vec<_> = units.iter().map(|unit| reader.indexes.get(unit)).collect();
+    let indexes = match cached.iter().cloned().collect::<Option<Vec<_>>>() {
+        Some(indexes) => indexes,
+        None => add_manifests(reader, snapshot, units, cached).await?,
+    };
+    let is_reordered = |index: &Arc<FileIndex>| index.checkpoint != snapshot.checkpoint();
+    if order == Order::Scan && indexes.iter().any(is_reordered) {
+        return None;
+    }
+    snapshot.learn_from(&indexes);
+    let modified = match &snapshot.source {
+        Source::Log(_) => None,
+        Source::Iceberg(iceberg, _) => Some(iceberg.timestamp),
+    };
+    Some(IndexCursor::new(&reader.indexes, indexes, modified))
+}
+
+/// Indexes the manifests that an Iceberg snapshot does not share with earlier ones, if they are small. Errors are left
+/// for the scan to report.
+async fn add_manifests(
+    reader: &Arc<TableReader>,
+    snapshot: &Arc<TableSnapshot>,
+    units: Vec<Unit>,
+    cached: Vec<Option<Arc<FileIndex>>>,
+) -> Option<Vec<Arc<FileIndex>>> {
+    let mut missing = units
+        .iter()
+        .zip(&cached)
+        .filter(|(_, index)| index.is_none());
+    let (n_units, n_files) = missing.try_fold((0, 0_u64), |(n_units, n_files), (unit, _)| {
+        Some((n_units + 1, n_files.checked_add(unit.n_files?)?))
+    })?;
+    if n_units == units.len() || n_units > NEW_MANIFESTS_MAX || n_files > NEW_FILES_MAX {
+        return None;
+    }
+    let (scanning, scanned) = (Arc::clone(reader), Arc::clone(snapshot));
+    let work = move |cancel: &Cancel| {
+        let mut builder = Builder::new(&scanning.indexes);
+        let mut add = |unit: &Unit| {
+            let mut fits = true;
+            let push = |batch: FileBatch| {
+                fits = batch.rows().all(|row| builder.push(&row).is_some());
+                fits
+            };
+            scan_unit(&scanning, &scanned, Some(unit), cancel, push).ok()?;
+            let index = fits.then(|| builder.finish(None))??;
+            Some(scanning.indexes.insert(unit, index))
+        };
+        let both = units.iter().zip(cached);
+        Ok(both
+            .map(|(unit, index)| index.or_else(|| add(unit)))
+            .collect())
+    };
+    reader.pool.run(SNAPSHOT_DEADLINE, work).await.ok()?
+}
+
+/// Scans one part of a snapshot, or all of it.
+fn scan_unit(
+    reader: &TableReader,
+    snapshot: &TableSnapshot,
+    unit: Option<&Unit>,
+    cancel: &Cancel,
+    give: impl FnMut(FileBatch) -> bool,
+) -> Result<(), Error> {
+    match &snapshot.source {
+        Source::Log(log) => scan_files(&*log.engine, log.kernel.clone(), cancel, give),
+        Source::Iceberg(iceberg, _) => {
+            let files = reader.files_in(snapshot.table.clone()).until(cancel);
+            let all = 0..iceberg.manifests.len();
+            let manifests = unit.map_or(all, |unit| unit.manifests.clone());
+            scan(&files, iceberg, manifests, &reader.deletes, give)
+        }
+    }
+}
+
+/// Hands all files to the client, and fills the snapshot's index unless another scan is doing that.
 fn scan_all(
     reader: &Arc<TableReader>,
     snapshot: &Arc<TableSnapshot>,
     giver: &mut Giver<FileBatch>,
 ) -> Result<(), Error> {
     let cancel = giver.cancel.clone();
-    let mut kept = Kept::default();
-    let mut totals = Totals::default();
-    let give = |batch: FileBatch| {
-        totals.add(&batch);
-        kept.keep(&batch);
-        giver.give(batch)
+    let units = snapshot.units();
+    let permit = units
+        .as_ref()
+        .and_then(|_| snapshot.indexing.try_acquire().ok());
+    let mut builder = permit.as_ref().map(|_| Builder::new(&reader.indexes));
+    let (mut totals, mut built, mut is_too_large) = (Totals::default(), Vec::new(), false);
+    let parts: Vec<Option<&Unit>> = match &units {
+        Some(units) => units.iter().map(Some).collect(),
+        None => vec![None],
     };
-    match snapshot.source.clone() {
-        Source::Log(Log { engine, kernel, .. }) => scan_files(&*engine, kernel, &cancel, give)?,
-        Source::Iceberg(iceberg, _) => {
-            let files = reader.files_in(snapshot.table.clone()).until(&cancel);
-            scan(&files, &iceberg, &reader.deletes, give)?;
+    for unit in parts {
+        let mut is_wanted = true;
+        let give = |batch: FileBatch| {
+            totals.add(&batch);
+            let fails =
+                |builder: &mut Builder<'_>| batch.rows().any(|row| builder.push(&row).is_none());
+            if let Some(failed) = builder.take_if(fails) {
+                is_too_large = failed.is_too_large();
+                built.clear();
+            }
+            is_wanted = giver.give(batch);
+            is_wanted
+        };
+        scan_unit(reader, snapshot, unit, &cancel, give)?;
+        if !is_wanted {
+            break;
         }
+        match builder
+            .as_mut()
+            .and_then(|builder| builder.finish(snapshot.checkpoint()))
+        {
+            Some(index) => built.push(index),
+            None => is_too_large |= builder.take().is_some_and(|failed| failed.is_too_large()),
+        }
+    }
+    if let Some(permit) = permit.filter(|_| is_too_large) {
+        permit.forget();
     }
     giver.finish()?;
     // Fails when they are known, or when `TableReader::totals` is about to set them.
     let _ = snapshot.totals.set(totals);
-    if !kept.is_too_much {
-        remember(reader, snapshot, kept.batches);
+    if builder.is_some() {
+        let both = units.iter().flatten().zip(built);
+        let indexes: Vec<_> = both
+            .map(|(unit, index)| reader.indexes.insert(unit, index))
+            .collect();
+        snapshot.learn_from(&indexes);
+        reader.catch_up_index(snapshot);
     }
     Ok(())
-}
-
-/// All batches so far, while they are few enough to be remembered.
-#[derive(Default)]
-struct Kept {
-    batches: Vec<FileBatch>,
-    bytes: usize,
-    is_too_much: bool,
-}
-
-impl Kept {
-    fn keep(&mut self, batch: &FileBatch) {
-        self.bytes += batch.memory();
-        self.is_too_much |= self.bytes > CACHED_FILES_BYTES_MAX;
-        match self.is_too_much {
-            true => self.batches = Vec::new(),
-            false => self.batches.push(batch.clone()),
-        }
-    }
-}
-
-/// Keeps the files, unless the table has gone on.
-fn remember(reader: &TableReader, snapshot: &TableSnapshot, files: Vec<FileBatch>) {
-    let name = snapshot.name();
-    let known = reader.cache.get(&name);
-    if known.is_some_and(|known| known.is_same(snapshot)) {
-        let whole = Arc::new(snapshot.with_files(files.into()));
-        reader.cache.insert(name, whole);
-    }
 }

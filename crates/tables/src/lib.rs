@@ -22,6 +22,7 @@ mod features;
 mod file_stream;
 mod handed_out;
 mod iceberg;
+mod index;
 mod kernel;
 mod limits;
 mod listing;

@@ -48,8 +48,6 @@ pub(crate) const COMMIT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub(crate) const READ_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Default size of all caches of tables.
 pub(crate) const CACHE_BYTES: u64 = 512 * 1024 * 1024;
-/// Bytes of one remembered file list. Larger tables are scanned anew.
-pub(crate) const CACHED_FILES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Tables remembered, for sizing the cache's index.
 pub(crate) const CACHED_TABLES: usize = 4_096;
 /// Bytes of all hints of one query together; the reference server has the same limit.

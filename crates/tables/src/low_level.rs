@@ -65,8 +65,8 @@ impl TableSnapshot {
         cancel: &Cancel,
         mut each: impl FnMut(&FileBatch) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        if let Some(batches) = &self.files {
-            return batches.iter().try_for_each(each);
+        if self.is_view {
+            return Ok(());
         }
         let log = self.log()?;
         let mut seen = Ok(());

@@ -1,6 +1,7 @@
 use crate::error::Error;
-use crate::file_stream::{FileStream, files_of};
+use crate::file_stream::{FileStream, Order, files_of};
 use crate::iceberg::DeleteCaches;
+use crate::index::{self, ByMemory, FileIndexes};
 use crate::kernel::{
     Executor, KernelEngine, KernelPool, build_engine, load, load_newer, version_as_of, version_from,
 };
@@ -40,8 +41,9 @@ pub enum At {
 pub struct Settings {
     /// Queries that read logs at once.
     pub threads: usize,
-    /// Bytes of all caches: half for snapshots and file lists, an eighth for the results of suspended scans, and the
-    /// rest for the manifests and deletes of Iceberg tables. The listings of paged queries get another half.
+    /// Bytes of all caches: a quarter for file indexes, an eighth each for their column bounds, for snapshots and for
+    /// the results of suspended scans, and the rest for the manifests and deletes of Iceberg tables. The listings of
+    /// paged queries get another half, and indexes that are being built or still being sent another quarter.
     pub cache_bytes: u64,
     /// Longest pause of a client between two batches of files, after which its scan is suspended.
     pub stall: Duration,
@@ -74,10 +76,8 @@ pub struct TableReader {
     /// What was read of the delete files of Iceberg tables.
     pub(crate) deletes: Arc<DeleteCaches>,
     pub(crate) listings: Arc<Listings>,
+    pub(crate) indexes: Arc<FileIndexes>,
 }
-
-#[derive(Clone)]
-pub(crate) struct ByMemory;
 
 impl Weighter<Name, Arc<TableSnapshot>> for ByMemory {
     fn weight(&self, _: &Name, snapshot: &Arc<TableSnapshot>) -> u64 {
@@ -105,7 +105,8 @@ impl TableReader {
             suspended_kib: Arc::new(Semaphore::new(suspended_kib as usize)),
             stall: settings.stall,
             executor: Arc::new(Executor::new(handle.clone())),
-            cache: Cache::with_weighter(CACHED_TABLES, settings.cache_bytes / 2, ByMemory),
+            cache: index::cache(CACHED_TABLES, eighth),
+            indexes: FileIndexes::new(2 * eighth, eighth),
             deletes: Arc::new(DeleteCaches::new(eighth)),
             listings: Listings::new(settings.cache_bytes / 2),
             handle,
@@ -191,7 +192,7 @@ impl TableReader {
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,
     ) -> BoxFuture<'a, Result<FileStream, Error>> {
-        Box::pin(async move { files_of(self, snapshot, None).await })
+        Box::pin(async move { files_of(self, snapshot, None, Order::Any).await })
     }
 
     /// The same for a client, who gets no more than its part of the threads.
@@ -203,7 +204,19 @@ impl TableReader {
         snapshot: &'a Arc<TableSnapshot>,
         client: Uuid,
     ) -> BoxFuture<'a, Result<FileStream, Error>> {
-        Box::pin(async move { files_of(self, snapshot, Some(client)).await })
+        Box::pin(async move { files_of(self, snapshot, Some(client), Order::Any).await })
+    }
+
+    /// The same for a client who takes only the first files, and must get the same ones from every node.
+    ///
+    /// # Errors
+    /// As [`TableReader::files`].
+    pub fn first_files_for<'a>(
+        self: &'a Arc<Self>,
+        snapshot: &'a Arc<TableSnapshot>,
+        client: Uuid,
+    ) -> BoxFuture<'a, Result<FileStream, Error>> {
+        Box::pin(async move { files_of(self, snapshot, Some(client), Order::Scan).await })
     }
 
     async fn latest(&self, table: &TableRef) -> Result<Arc<TableSnapshot>, Error> {
@@ -246,6 +259,11 @@ impl TableReader {
         })
     }
 
+    /// Whether the log still has the snapshot's commit, and later ones.
+    pub(crate) async fn is_continued(&self, snapshot: &TableSnapshot) -> bool {
+        matches!(self.end_of_log(snapshot).await, Ok(End::Grown))
+    }
+
     /// The identity of a version's commit, and the version that the log goes on with behind it.
     async fn around_end(
         &self,
@@ -270,7 +288,8 @@ impl TableReader {
         if loaded.kernel.version() == known.version {
             return Ok(known);
         }
-        self.remember(&known.table, loaded, engine).await
+        self.remember(&known.table, loaded, engine, Some(&known))
+            .await
     }
 
     async fn load_latest(&self, table: &TableRef) -> Result<Arc<TableSnapshot>, Error> {
@@ -283,7 +302,7 @@ impl TableReader {
         let for_load = Arc::clone(&engine);
         let load = move |cancel: &_| load(&*for_load, None, cancel);
         let loaded = self.pool.run(SNAPSHOT_DEADLINE, load).await?;
-        self.remember(table, loaded, engine).await
+        self.remember(table, loaded, engine, None).await
     }
 
     async fn remember(
@@ -291,6 +310,7 @@ impl TableReader {
         table: &TableRef,
         loaded: crate::kernel::Loaded,
         engine: KernelEngine,
+        earlier: Option<&TableSnapshot>,
     ) -> Result<Arc<TableSnapshot>, Error> {
         let version = loaded.kernel.version();
         let (head, next) = self.around_end(table, version).await?;
@@ -303,6 +323,9 @@ impl TableReader {
             return Err(Error::InvalidLog { what });
         }
         let snapshot = Arc::new(TableSnapshot::new(table.clone(), loaded, engine, head)?);
+        if let Some(earlier) = earlier {
+            self.update_index(earlier, &snapshot).await;
+        }
         if head.is_some() {
             self.keep(&snapshot);
         }

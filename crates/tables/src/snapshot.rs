@@ -1,6 +1,6 @@
 use crate::error::Error;
 use crate::iceberg::{IcebergSnapshot, IcebergState, LoadedIceberg};
-use crate::kernel::{FileBatch, KernelEngine, KernelSnapshot, Loaded};
+use crate::kernel::{KernelEngine, KernelSnapshot, Loaded, checkpoint_of};
 use crate::schema::TableSchema;
 use crate::table_ref::TableRef;
 use crate::totals::Totals;
@@ -8,7 +8,7 @@ use delta_kernel::actions::{Metadata, Protocol};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
 /// The protocol action of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,8 +89,8 @@ pub struct TableSnapshot {
     /// The schema, read.
     pub schema: TableSchema,
     pub(crate) source: Source,
-    /// All files, for tables that are small enough.
-    pub(crate) files: Option<Arc<[FileBatch]>>,
+    /// One permit, for the scan that fills its file index. It is never returned if the table is too large for that.
+    pub(crate) indexing: Semaphore,
     /// Whether a live file has a deletion vector, once somebody had to know.
     pub(crate) uses_vectors: OnceLock<bool>,
     /// Set by the first complete scan.
@@ -118,7 +118,7 @@ impl TableSnapshot {
                 engine,
                 head,
             }),
-            files: None,
+            indexing: Semaphore::new(1),
             uses_vectors: OnceLock::new(),
             is_view: false,
             table,
@@ -144,27 +144,10 @@ impl TableSnapshot {
             },
             totals: Arc::default(),
             source: Source::Iceberg(Arc::new(loaded.iceberg), state),
-            files: None,
+            indexing: Semaphore::new(1),
             uses_vectors: OnceLock::new(),
             is_view: false,
             table,
-        }
-    }
-
-    /// The same with its files.
-    pub(crate) fn with_files(&self, files: Arc<[FileBatch]>) -> Self {
-        Self {
-            table: self.table.clone(),
-            version: self.version,
-            timestamp: self.timestamp,
-            protocol: self.protocol.clone(),
-            metadata: self.metadata.clone(),
-            schema: self.schema.clone(),
-            source: self.source.clone(),
-            files: Some(files),
-            uses_vectors: self.uses_vectors.clone(),
-            totals: Arc::clone(&self.totals),
-            is_view: self.is_view,
         }
     }
 
@@ -190,7 +173,7 @@ impl TableSnapshot {
             protocol,
             metadata,
             source: self.source.clone(),
-            files: Some(Arc::new([])),
+            indexing: Semaphore::new(0),
             uses_vectors: OnceLock::from(uses_vectors),
             totals: Arc::default(),
             is_view: true,
@@ -215,29 +198,22 @@ impl TableSnapshot {
         }
     }
 
-    /// Whether both are the same state of the same table.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let head = |of: &Self| match &of.source {
-            Source::Log(log) => log.head,
-            Source::Iceberg(..) => Some(0),
-        };
-        self.version == other.version && head(self).is_some() && head(self) == head(other)
+    /// The version of the Delta checkpoint that a scan starts from.
+    pub(crate) fn checkpoint(&self) -> Option<u64> {
+        match &self.source {
+            Source::Log(log) => checkpoint_of(&log.kernel),
+            Source::Iceberg(..) => None,
+        }
     }
 
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> u64 {
-        let files = self
-            .files
-            .iter()
-            .flat_map(|f| f.iter())
-            .map(FileBatch::memory)
-            .sum::<usize>();
         let source = match &self.source {
             Source::Log(log) => log.kernel.estimated_owned_heap_size_bytes(),
             Source::Iceberg(snapshot, _) => snapshot.memory(),
         };
         let own = source + self.metadata.schema_string.len();
-        (files + 2 * own + 4_096) as u64
+        (2 * own + 4_096) as u64
     }
 
     /// A table property.

@@ -96,7 +96,7 @@ impl TableRef {
     pub fn key(&self, relative: &str) -> String {
         match self.prefix.as_str() {
             "" => relative.to_owned(),
-            prefix => format!("{prefix}/{relative}"),
+            prefix => [prefix, "/", relative].concat(),
         }
     }
 
@@ -184,7 +184,10 @@ fn relative_vector(vector: &DeletionVector<'_>) -> Option<String> {
 }
 
 fn decode(text: &str) -> Option<Cow<'_, str>> {
-    percent_decode_str(text).decode_utf8().ok()
+    match text.contains('%') {
+        true => percent_decode_str(text).decode_utf8().ok(),
+        false => Some(text.into()),
+    }
 }
 
 /// `scheme:rest`, when it begins like a URI. A relative path with a colon in it has a slash before.

@@ -1,7 +1,7 @@
 //! The size of a table.
 
 use crate::error::Error;
-use crate::kernel::FileBatch;
+use crate::kernel::{FileBatch, FileRow};
 use crate::reader::TableReader;
 use crate::snapshot::TableSnapshot;
 use futures::future::BoxFuture;
@@ -32,10 +32,21 @@ impl Totals {
     }
 
     pub(crate) fn add(&mut self, batch: &FileBatch) {
-        self.n_files += batch.len() as u64;
-        let sizes = batch.rows().map(|row| row.size());
-        let bytes = sizes.fold(self.bytes, u64::saturating_add);
-        self.bytes = bytes.min(BYTES_MAX);
+        batch.rows().for_each(|row| self.add_file(&row));
+    }
+
+    pub(crate) fn add_file(&mut self, row: &FileRow<'_>) {
+        self.n_files += 1;
+        self.bytes = self.bytes.saturating_add(row.size()).min(BYTES_MAX);
+    }
+}
+
+impl std::iter::Sum for Totals {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |all, part| Self {
+            n_files: all.n_files + part.n_files,
+            bytes: all.bytes.saturating_add(part.bytes).min(BYTES_MAX),
+        })
     }
 }
 

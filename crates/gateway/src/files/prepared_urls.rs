@@ -8,6 +8,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use aws_lc_rs::hmac;
 
 /// Makes URLs that are equal, byte for byte, to those of [`UrlSigner::sign`].
+#[derive(Clone)]
 pub struct PreparedUrls {
     endpoint: String,
     query: String,
@@ -60,13 +61,11 @@ impl PreparedUrls {
         for part in ["GET\n", &path, "\n", &self.query, &self.request_tail] {
             request.update(part.as_bytes());
         }
-        let mut hash = [0; 64];
-        hex::encode_to_slice(request.finish(), &mut hash).expect("a hash has 32 bytes");
         let mut text = hmac::Context::with_key(&self.key);
         text.update(self.text_head.as_bytes());
-        text.update(&hash);
-        hex::encode_to_slice(text.sign(), &mut hash).expect("a signature has 32 bytes");
-        let signature = std::str::from_utf8(&hash).expect("hex is ASCII");
+        text.update(&to_hex(request.finish().as_ref()));
+        let signature = to_hex(text.sign().as_ref());
+        let signature = std::str::from_utf8(&signature).expect("hex is ASCII");
 
         let len = self.endpoint.len() + path.len() + self.query.len() + 96;
         let mut url = String::with_capacity(len);
@@ -82,6 +81,17 @@ impl PreparedUrls {
         }
         url
     }
+}
+
+/// A SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
+fn to_hex(digest: &[u8]) -> [u8; 64] {
+    let digest: &[u8; 32] = digest.try_into().expect("SHA-256 has 32 bytes");
+    let digit = |n: u8| n + if n < 10 { b'0' } else { b'a' - 10 };
+    let mut text = [0; 64];
+    for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(digest) {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
+    }
+    text
 }
 
 #[cfg(test)]

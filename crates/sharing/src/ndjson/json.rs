@@ -4,7 +4,14 @@ use std::io::Write as _;
 
 /// A string with its quotes.
 pub(super) fn string(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(&mut *out, text).expect("memory takes everything");
+    // Without an early exit this is vectorised, and most of a response is URLs, which need no escapes.
+    let is_special = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    if text.bytes().fold(false, |any, byte| any | is_special(byte)) {
+        return serde_json::to_writer(&mut *out, text).expect("memory takes everything");
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
 }
 
 /// A number.

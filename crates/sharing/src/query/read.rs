@@ -291,7 +291,10 @@ impl<'a> Read<'a> {
             Subject::Snapshot(snapshot) => {
                 // Choosing the format may need a scan of its own, which must not wait for this one's thread.
                 let mut head = self.head(&subject, &pin, None).await?;
-                let files = tables.files_for(snapshot, self.client).await;
+                let files = match self.request.row_limit() {
+                    Some(_) => tables.first_files_for(snapshot, self.client).await,
+                    None => tables.files_for(snapshot, self.client).await,
+                };
                 let mut files = files.map_err(|error| self.found.explain(error))?;
                 // Most faults of a table show in its first files, while the response can still have an error status.
                 let read = files.read_ahead().await;

@@ -114,7 +114,7 @@ fn count_rows(rows_left: &mut Option<u64>, row: &FileRow<'_>) {
 
 impl Selection {
     pub(super) fn new(
-        files: Files,
+        mut files: Files,
         view: TableView,
         table: &SharedTable,
         hints: Option<&QueryRequest>,
@@ -124,8 +124,12 @@ impl Selection {
         let sql = hints.map_or(&[][..], |hints| &hints.predicate_hints);
         let json = hints.and_then(|hints| hints.json_predicate_hints.as_deref());
         let schema = &view.snapshot().schema;
+        let source_pruning = view.source_pruning(sql, json);
+        if let Files::Snapshot(files, _) = &mut files {
+            files.skip_unmatched(&source_pruning);
+        }
         Self {
-            source_pruning: view.source_pruning(sql, json),
+            source_pruning,
             view_pruning: match view.is_identity() {
                 true => Pruning::new(schema, &[], None),
                 false => Pruning::new(schema, sql, json),
@@ -259,7 +263,11 @@ impl Selection {
     }
 
     async fn fetch(&mut self) -> Result<(), TableError> {
-        let Some(Listed { change, positions }) = self.files.next().await? else {
+        let next = self.files.next().await?;
+        if let Files::Snapshot(files, _) = &mut self.files {
+            self.n_pruned += files.take_skipped();
+        }
+        let Some(Listed { change, positions }) = next else {
             self.is_exhausted = true;
             return Ok(());
         };

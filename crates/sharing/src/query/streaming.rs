@@ -2,15 +2,17 @@
 
 use super::body::{Counted, Lines};
 use super::selection::{Chosen, Selected, Selection};
-use super::sign::FileSigner;
+use super::sign::{FileSigner, FileUrls};
 use crate::capabilities::Format;
 use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use crate::query_sign::UrlOf as _;
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
-use lakeport_tables::{Change, Changed, FileRow, TableRef, VectorPlace};
-use std::sync::Arc;
+use lakeport_tables::{Change, Changed, FileRow, TableRef, TableSnapshot, VectorPlace};
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+use tokio::sync::Semaphore;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
 /// runtime signs without a pause.
@@ -19,6 +21,13 @@ pub(super) const FILES_PER_CHUNK: usize = 256;
 pub(super) const FILES_OF_FIRST_CHUNK: usize = 16;
 /// Bytes of a line, about, for the size of buffers.
 const LINE_BYTES: usize = 1_200;
+/// Signing limits the speed of a long response, so a second thread takes part of a chunk with this many files.
+const SHARED_FILES_MIN: usize = 128;
+
+/// Such threads, for all responses together. A response that finds none free signs alone.
+static HELPERS: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new(std::thread::available_parallelism().map_or(0, |cpus| cpus.get() / 2))
+});
 
 /// What a client is told of commits that changed the protocol or the metadata.
 pub(super) struct History {
@@ -46,7 +55,7 @@ impl Lines for Streaming {
         let mut out = std::mem::take(&mut self.start);
         let is_waiting = matches!(selected, Selected::Waiting);
         match selected {
-            Selected::Files(chosen) => self.write_files(&mut out, &chosen).await?,
+            Selected::Files(chosen) => self.write_files(&mut out, chosen).await?,
             Selected::State(change) => self.write_state(&mut out, &change)?,
             Selected::Waiting => {}
         }
@@ -56,7 +65,7 @@ impl Lines for Streaming {
                     refresh_token: self.refresh_token.take(),
                     next_page_token: self.selection.next_page_token(),
                     min_url_expiration_timestamp: (self.n_files > 0)
-                        .then(|| self.lines.urls.expiry_ms()),
+                        .then(|| self.lines.urls.urls.expiry_ms()),
                     ..EndStreamAction::default()
                 };
                 end.write(&mut out);
@@ -98,23 +107,38 @@ impl Streaming {
         }
     }
 
-    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
+    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: Vec<Chosen>) -> Result<(), Error> {
         let snapshot = Arc::clone(self.selection.view.snapshot());
+        let rows = || chosen.iter().flat_map(Chosen::rows);
         if self.lines.urls.has_choice() {
-            let keys = keys_of(&snapshot.table, chosen.iter().flat_map(Chosen::rows));
+            let keys = keys_of(&snapshot.table, rows());
             self.lines.urls.look_up(keys).await;
         }
-        out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
-        for files in chosen {
-            if let Some((versioned, _)) = files.commit {
-                self.lines.versioned = Some(versioned);
-            }
-            let action = files.commit.map(|(_, action)| action);
-            for row in files.rows() {
-                self.lines.write(out, &snapshot.table, action, &row)?;
-                self.n_files += 1;
-            }
-        }
+        let n_files = rows().count();
+        self.n_files += n_files as u64;
+        out.reserve(n_files * LINE_BYTES);
+        let chunk = Arc::new(Chunk {
+            lines: FileLines {
+                urls: Arc::clone(&self.lines.urls.urls),
+                format: self.lines.format,
+                versioned: self.lines.versioned,
+                misreads_pairs: self.lines.misreads_pairs,
+            },
+            snapshot,
+            chosen,
+        });
+        let helper = (n_files >= SHARED_FILES_MIN).then(|| HELPERS.try_acquire().ok());
+        let Some(permit) = helper.flatten() else {
+            return chunk.write(out, 0..n_files);
+        };
+        // This thread takes more, because the other one has to wake up first.
+        let (split, shared) = (n_files / 16 * 9, Arc::clone(&chunk));
+        let rest = tokio::task::spawn_blocking(move || {
+            let (_permit, mut out) = (permit, Vec::with_capacity((n_files - split) * LINE_BYTES));
+            shared.write(&mut out, split..n_files).map(|()| out)
+        });
+        chunk.write(out, 0..split)?;
+        out.extend_from_slice(&rest.await.map_err(|_| Error::panicked())??);
         Ok(())
     }
 
@@ -136,6 +160,27 @@ impl Streaming {
                 state.metadata(out, &metadata, TableFacts::of_version(Some(version)))?;
             }
             _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The files of one chunk, with all that their lines need.
+struct Chunk {
+    lines: FileLines<Arc<FileUrls>>,
+    snapshot: Arc<TableSnapshot>,
+    chosen: Vec<Chosen>,
+}
+
+impl Chunk {
+    fn write(&self, out: &mut Vec<u8>, files: Range<usize>) -> Result<(), Error> {
+        let mut lines = self.lines.clone();
+        let all = self.chosen.iter();
+        let all = all.flat_map(|chosen| chosen.rows().map(|row| (chosen.commit, row)));
+        for (commit, row) in all.take(files.end).skip(files.start) {
+            let (versioned, action) = commit.unzip();
+            lines.versioned = versioned.or(lines.versioned);
+            lines.write(out, &self.snapshot.table, action, &row)?;
         }
         Ok(())
     }

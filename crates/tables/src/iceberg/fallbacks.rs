@@ -56,6 +56,16 @@ impl Fallbacks {
         self.identities.get(&spec_id)?.get(&column).copied()
     }
 
+    /// Changes with any result of [`Self::identity`].
+    pub(super) fn identities_digest(&self) -> Digest {
+        let mut all = Vec::new();
+        for (spec, columns) in &self.identities {
+            all.extend(columns.iter().map(|column| (spec, column)));
+        }
+        all.sort_unstable();
+        digest(&all)
+    }
+
     pub(super) fn default(&self, column: i32) -> Option<&Json> {
         self.defaults.get(&column)
     }

@@ -28,7 +28,7 @@ const SCHEMA_BYTES_MAX: u64 = 2 * 1024 * 1024;
 const CONCURRENT_READS: usize = 16;
 
 /// A collision-resistant name for a value, valid within this process.
-pub(super) type Digest = [u8; 16];
+pub(crate) type Digest = [u8; 16];
 
 /// The columns of a Parquet file, as its Parquet schema alone describes them.
 #[derive(Debug)]
@@ -193,7 +193,7 @@ pub(super) fn field_id(field: &Field) -> Option<i32> {
     id.parse().ok()
 }
 
-pub(super) fn digest(value: &impl Hash) -> Digest {
+pub(crate) fn digest(value: &impl Hash) -> Digest {
     struct Blake(blake3::Hasher);
 
     impl Hasher for Blake {

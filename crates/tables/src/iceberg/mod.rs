@@ -35,6 +35,7 @@ mod virtual_vector;
 
 pub use catalog::CatalogTable;
 pub(crate) use changes::IcebergChanges;
+pub(crate) use file_schema::{Digest, digest};
 pub use for_view::IcebergUse;
 pub(crate) use gather::DeleteCaches;
 pub use open::VectorObject;

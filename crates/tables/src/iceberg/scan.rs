@@ -1,18 +1,22 @@
 //! The live data files of a snapshot, in the form in which those of a Delta log come.
 
 use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget};
+use super::file_schema::digest;
 use super::files::{Files, explain};
 use super::for_view::{IcebergOrigin, ORIGIN_TAG};
 use super::gather::{DeleteCaches, Gathered, Gatherer};
 use super::inventory::{check, is_listed};
-use super::state::IcebergSnapshot;
+use super::state::{IcebergSnapshot, IcebergState};
 use super::virtual_vector::{GatheredFor, VirtualVector};
 use crate::error::Error;
+use crate::index::Unit;
 use crate::kernel::{FileBatch, OwnFile, OwnVector};
 use crate::limits::BATCH_ROWS;
+use crate::table_ref::TableRef;
 use lakeport_iceberg::{DataFile, Entry, ManifestFile, ManifestReader};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes from which on a batch is handed out, however few its files are: statistics may hold long texts.
@@ -28,11 +32,42 @@ const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b'=');
 
-/// Hands the live files of a snapshot to `give`, batch after batch, until it says no. Holds one batch
+impl IcebergSnapshot {
+    /// Its parts for the file index. A key covers all that [`scan`] depends on but the snapshot's time, so a later
+    /// snapshot finds the manifests that it shares with this one. Deletes apply across manifests, and make it one part.
+    pub(crate) fn units(&self, table: &TableRef, state: &IcebergState) -> Vec<Unit> {
+        if !self.deletes.is_empty() {
+            return vec![Unit {
+                key: digest(state),
+                manifests: 0..self.manifests.len(),
+                n_files: None,
+            }];
+        }
+        let columns = format!("{:?}", (&self.stats, &self.layout.partitions));
+        let stale: BTreeSet<_> = self.layout.stale_metrics.iter().collect();
+        let partitions = (&self.partition_keys, self.fallbacks.identities_digest());
+        let is_for_view = self.facts.is_some();
+        let layout = digest(&(table, state.uuid, columns, stale, partitions, is_for_view));
+        let unit = |(at, manifest): (usize, &ManifestFile)| {
+            let lacks_ids = self.manifests_without_ids.contains(&manifest.path);
+            let listed = (manifest.spec_id, manifest.added_snapshot_id, lacks_ids);
+            Unit {
+                key: digest(&(layout, &manifest.path, listed)),
+                manifests: at..at + 1,
+                n_files: manifest.n_live_files,
+            }
+        };
+        let manifests = self.manifests.iter().enumerate();
+        manifests.filter(|(_, m)| !m.is_empty()).map(unit).collect()
+    }
+}
+
+/// Hands the live files in some manifests of a snapshot to `give`, batch after batch, until it says no. Holds one batch
 /// and one block of a manifest at a time.
 pub(crate) fn scan(
     files: &Files,
     snapshot: &IcebergSnapshot,
+    manifests: Range<usize>,
     caches: &DeleteCaches,
     give: impl FnMut(FileBatch) -> bool,
 ) -> Result<(), Error> {
@@ -42,7 +77,7 @@ pub(crate) fn scan(
     let whole = Part {
         version: snapshot.version,
         timestamp: snapshot.timestamp,
-        manifests: &snapshot.manifests,
+        manifests: &snapshot.manifests[manifests],
         deletes: &snapshot.deletes,
         added_by: None,
     };

@@ -128,7 +128,37 @@ impl FileBatch {
         action: FileAction,
     ) -> Result<Option<Self>, Error> {
         let files = part(actions, action.as_str())?;
-        let listed = BooleanArray::from(listed(files, action)?);
+        Self::of_lines(files, listed(files, action)?, action)
+    }
+
+    /// As [`Self::of_action`], also with the files whose rows only moved. Like a scan, it refuses an added file that
+    /// lacks a required field.
+    pub(crate) fn all_of_action(
+        actions: &StructArray,
+        action: FileAction,
+    ) -> Result<Option<Self>, Error> {
+        let files = part(actions, action.as_str())?;
+        let present: Vec<bool> = (0..files.len()).map(|row| files.is_valid(row)).collect();
+        let required: &[&'static str] = match action {
+            FileAction::Add => &["partitionValues", "modificationTime", "dataChange"],
+            _ => &["dataChange"],
+        };
+        for name in required {
+            let values = column(files, name)?;
+            if (0..files.len()).any(|row| present[row] && values.is_null(row)) {
+                let what = format!("a file without {name}");
+                return Err(Error::InvalidLog { what });
+            }
+        }
+        Self::of_lines(files, present, action)
+    }
+
+    fn of_lines(
+        files: &StructArray,
+        listed: Vec<bool>,
+        action: FileAction,
+    ) -> Result<Option<Self>, Error> {
+        let listed = BooleanArray::from(listed);
         if listed.true_count() == 0 {
             return Ok(None);
         }

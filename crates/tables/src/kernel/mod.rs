@@ -31,8 +31,8 @@ pub use new_file::{FileShape, NewFile};
 pub(crate) use own_files::{OwnFile, OwnVector};
 pub(crate) use pool::{KernelPool, guarded};
 pub(crate) use read::{
-    KernelEngine, Loaded, build_engine, load, load_later, load_newer, scan_files, version_as_of,
-    version_from,
+    KernelEngine, Loaded, build_engine, checkpoint_of, load, load_later, load_newer, scan_files,
+    version_as_of, version_from,
 };
 pub use removed::RemovedFile;
 pub use view_files::{FileStats, VectorContent, ViewFile, ViewVector};

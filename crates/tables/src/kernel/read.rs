@@ -133,6 +133,11 @@ fn check_beginning(kernel: &SnapshotRef) -> Result<(), Error> {
     }
 }
 
+/// The version of the checkpoint that a scan of the snapshot starts from.
+pub(crate) fn checkpoint_of(kernel: &SnapshotRef) -> Option<u64> {
+    kernel.log_segment().checkpoint_version
+}
+
 /// The last version at or before a time.
 pub(crate) fn version_as_of(
     engine: &dyn Engine,

@@ -175,15 +175,21 @@ fn longs() -> Int64Builder {
 impl FileBatch {
     /// The files of these records, which must all be of one table.
     pub(crate) fn of_records<'a>(records: impl Iterator<Item = &'a [u8]>) -> Result<Self, Error> {
-        let pairs = || MapBuilder::with_capacity(None, texts(), texts(), 0);
-        let (mut path, mut stats, mut provider) = (texts(), texts(), texts());
+        let records: Vec<&[u8]> = records.collect();
+        let (n_files, bytes) = (
+            records.len(),
+            records.iter().map(|record| record.len()).sum(),
+        );
+        let pairs = || MapBuilder::with_capacity(None, texts(), texts(), n_files);
+        let longs = || Int64Builder::with_capacity(n_files);
+        // Paths and statistics are most of a record.
+        let long_texts = || StringBuilder::with_capacity(n_files, bytes / 2);
+        let (mut path, mut stats, mut provider) = (long_texts(), long_texts(), texts());
         let (mut size, mut modified, mut row_id, mut version) =
             (longs(), longs(), longs(), longs());
         let (mut partition_values, mut tags) = (pairs(), pairs());
         let mut vectors = VectorColumns::new();
-        let mut bytes = 0;
         for record in records {
-            bytes += record.len();
             let mut fields = Fields(record);
             path.append_option(fields.text()?);
             size.append_option(fields.long()?);
@@ -209,6 +215,14 @@ impl FileBatch {
             clustering_provider: provider.finish(),
             bytes,
         })
+    }
+
+    /// The same files, all with this modification time if there is one.
+    pub(crate) fn modified_at(mut self, time: Option<i64>) -> Self {
+        if let Some(time) = time {
+            self.modified = vec![time; self.len()].into();
+        }
+        self
     }
 
     /// Some of its files, by their indexes in rising order.

@@ -18,8 +18,8 @@ const WHOLE_MINUTE_OFFSETS_SINCE: i64 = 3 * 365 * DAY_MICROS;
 const MINUTE_MICROS: i64 = 60_000_000;
 
 /// A column of the table that hints can be evaluated on.
-#[derive(Clone, Debug)]
-pub(super) struct PrunedColumn {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PrunedColumn {
     physical: Vec<String>,
     pub(super) kind: Kind,
     pub(super) is_partition: bool,
@@ -44,8 +44,16 @@ pub(super) struct Values {
 
 /// One file, with its statistics parsed.
 pub(super) struct FileFacts<'a, 'b> {
-    pub(super) row: &'a FileRow<'b>,
-    pub(super) stats: Option<Json>,
+    row: &'a FileRow<'b>,
+    stats: Option<Json>,
+}
+
+impl<'a, 'b> FileFacts<'a, 'b> {
+    pub(super) fn new(row: &'a FileRow<'b>, needs_stats: bool) -> Self {
+        let stats = needs_stats.then(|| row.stats()).flatten();
+        let stats = stats.and_then(|text| serde_json::from_str(text).ok());
+        Self { row, stats }
+    }
 }
 
 impl PrunedColumn {
@@ -73,6 +81,26 @@ impl PrunedColumn {
         match self.is_partition {
             true => self.of_partition(file.row),
             false => self.of_stats(file.stats.as_ref()),
+        }
+    }
+
+    /// As [`Self::values`], with bounds that can all be compared with each other: decimals get the column's scale.
+    pub(super) fn sortable_values(&self, file: &FileFacts<'_, '_>) -> Values {
+        let rescaled = |bound: Value| match bound {
+            Value::Decimal(digits, scale) => {
+                let factor = 10_i128.checked_pow(u32::from(self.scale).checked_sub(scale)?)?;
+                Some(Value::Decimal(
+                    digits.checked_mul(factor)?,
+                    self.scale.into(),
+                ))
+            }
+            other => Some(other),
+        };
+        let values = self.values(file);
+        Values {
+            min: values.min.and_then(rescaled),
+            max: values.max.and_then(rescaled),
+            ..values
         }
     }
 

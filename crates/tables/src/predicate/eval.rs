@@ -1,15 +1,22 @@
 use super::bounds::{FileFacts, PrunedColumn, Values};
+use super::columnar::ColumnBounds;
 use super::literal::LiteralRange;
 use super::{ColumnRef, Comparison, Kind, Predicate, Value, ValueType, json, sql};
 use crate::kernel::{FileBatch, FileRow};
 use crate::limits::{COMPARISONS_MAX, HINT_TEXT_MAX};
 use crate::schema::TableSchema;
 use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// Columns of one query whose bounds are taken from the file index. Hints on further ones are evaluated file by file.
+const INDEXED_COLUMNS_MAX: usize = 16;
 
 /// Skips files that certainly have no row that a query wants.
 #[derive(Clone, Debug, Default)]
 pub struct Pruning {
     predicates: Vec<Bound>,
+    /// Those that [`Self::candidates`] needs.
+    columns: Vec<PrunedColumn>,
     needs_stats: bool,
     n_comparisons: usize,
 }
@@ -34,11 +41,13 @@ struct BoundColumn {
     column: PrunedColumn,
     /// A `long` that the client casts to `int`: larger values wrap around or become null.
     is_narrowed: bool,
+    /// Its place in [`Pruning::columns`].
+    indexed: Option<usize>,
 }
 
 /// Whether a predicate may be true, and whether it may be false, for some row of a file. For null it is neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct MayBe {
+pub(super) struct MayBe {
     yes: bool,
     no: bool,
 }
@@ -47,10 +56,22 @@ impl MayBe {
     const ANYTHING: Self = Self::new(true, true);
     const TRUE: Self = Self::new(true, false);
     const FALSE: Self = Self::new(false, true);
-    const NULL: Self = Self::new(false, false);
+    pub(super) const NULL: Self = Self::new(false, false);
 
-    const fn new(yes: bool, no: bool) -> Self {
+    pub(super) const fn new(yes: bool, no: bool) -> Self {
         Self { yes, no }
+    }
+
+    fn negated(self) -> Self {
+        Self::new(self.no, self.yes)
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self::new(self.yes & other.yes, self.no | other.no)
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self::new(self.yes | other.yes, self.no & other.no)
     }
 }
 
@@ -137,10 +158,32 @@ impl Pruning {
             return None;
         }
         self.needs_stats |= !column.is_partition;
+        let is_narrowed = cast == Some(ValueType::Int) && found.type_name == "long";
+        let is_wanted = !is_narrowed && self.columns.len() < INDEXED_COLUMNS_MAX;
+        if is_wanted && !self.columns.contains(&column) {
+            self.columns.push(column.clone());
+        }
+        let indexed = self.columns.iter().position(|other| *other == column);
         Some(BoundColumn {
-            is_narrowed: cast == Some(ValueType::Int) && found.type_name == "long",
+            indexed: indexed.filter(|_| !is_narrowed),
+            is_narrowed,
             column,
         })
+    }
+
+    pub(crate) fn columns(&self) -> &[PrunedColumn] {
+        &self.columns
+    }
+
+    /// Which files may have matching rows, given their bounds for each of [`Self::columns`].
+    pub(crate) fn candidates(&self, bounds: &[Arc<ColumnBounds>], n_files: usize) -> Vec<bool> {
+        let all = fold(
+            &self.predicates,
+            bounds,
+            vec![MayBe::TRUE; n_files],
+            MayBe::and,
+        );
+        all.iter().map(|file| file.yes).collect()
     }
 
     /// Which files of a batch may have matching rows.
@@ -153,9 +196,7 @@ impl Pruning {
         if self.is_empty() {
             return true;
         }
-        let stats = self.needs_stats.then(|| row.stats()).flatten();
-        let stats = stats.and_then(|text| serde_json::from_str(text).ok());
-        let file = FileFacts { row, stats };
+        let file = FileFacts::new(row, self.needs_stats);
         self.predicates
             .iter()
             .all(|predicate| predicate.on(&file).yes)
@@ -194,17 +235,9 @@ impl Bound {
     fn on(&self, file: &FileFacts<'_, '_>) -> MayBe {
         match self {
             Self::Unknown => MayBe::ANYTHING,
-            Self::Not(inner) => {
-                let inner = inner.on(file);
-                MayBe::new(inner.no, inner.yes)
-            }
-            Self::And(all) => all
-                .iter()
-                .map(|p| p.on(file))
-                .fold(MayBe::TRUE, |a, b| MayBe::new(a.yes && b.yes, a.no || b.no)),
-            Self::Or(all) => all.iter().map(|p| p.on(file)).fold(MayBe::FALSE, |a, b| {
-                MayBe::new(a.yes || b.yes, a.no && b.no)
-            }),
+            Self::Not(inner) => inner.on(file).negated(),
+            Self::And(all) => all.iter().map(|p| p.on(file)).fold(MayBe::TRUE, MayBe::and),
+            Self::Or(all) => all.iter().map(|p| p.on(file)).fold(MayBe::FALSE, MayBe::or),
             Self::IsNull(column) => column.values(file).map_or(MayBe::ANYTHING, |values| {
                 MayBe::new(values.may_be_null, values.may_be_value)
             }),
@@ -217,6 +250,45 @@ impl Bound {
             }),
         }
     }
+
+    /// As [`Self::on`], for many files at once.
+    fn on_all(&self, bounds: &[Arc<ColumnBounds>], n_files: usize) -> Vec<MayBe> {
+        let each = |value: MayBe| vec![value; n_files];
+        let known = match self {
+            Self::Unknown => None,
+            Self::Not(inner) => {
+                let inner = inner.on_all(bounds, n_files).into_iter();
+                Some(inner.map(MayBe::negated).collect())
+            }
+            Self::And(all) => Some(fold(all, bounds, each(MayBe::TRUE), MayBe::and)),
+            Self::Or(all) => Some(fold(all, bounds, each(MayBe::FALSE), MayBe::or)),
+            Self::IsNull(column) => column.indexed.map(|at| bounds[at].null_tests()),
+            Self::Compare {
+                column,
+                comparison,
+                literal,
+            } => column
+                .indexed
+                .map(|at| bounds[at].compare(*comparison, literal)),
+        };
+        known.unwrap_or_else(|| each(MayBe::ANYTHING))
+    }
+}
+
+/// Combines the results of predicates with those in `files`.
+fn fold(
+    predicates: &[Bound],
+    bounds: &[Arc<ColumnBounds>],
+    mut files: Vec<MayBe>,
+    combine: impl Fn(MayBe, MayBe) -> MayBe,
+) -> Vec<MayBe> {
+    for predicate in predicates {
+        let results = predicate.on_all(bounds, files.len());
+        for (file, result) in files.iter_mut().zip(results) {
+            *file = combine(*file, result);
+        }
+    }
+    files
 }
 
 fn compare(values: &Values, comparison: Comparison, literal: &LiteralRange) -> MayBe {
@@ -225,12 +297,21 @@ fn compare(values: &Values, comparison: Comparison, literal: &LiteralRange) -> M
     }
     let low = values.min.as_ref().and_then(|v| v.compare(&literal.high));
     let high = values.max.as_ref().and_then(|v| v.compare(&literal.low));
+    verdict((low, high), values.may_be_nan, comparison)
+}
+
+/// `low` is how a file's minimum compares with the literal's upper end, and `high` its maximum with the lower end.
+#[inline]
+pub(super) fn verdict(
+    (low, high): (Option<Ordering>, Option<Ordering>),
+    nan: bool,
+    comparison: Comparison,
+) -> MayBe {
     // Whether there may be values below, above and at the literal.
     let below = low.is_none_or(Ordering::is_lt);
     let above = high.is_none_or(Ordering::is_gt);
     let at = low.is_none_or(Ordering::is_le) && high.is_none_or(Ordering::is_ge);
     // NaN is greater than every number in Spark and DuckDB, and unordered in pandas and Arrow.
-    let nan = values.may_be_nan;
     match comparison {
         Comparison::Equal => MayBe::new(at, below || above || nan),
         Comparison::NotEqual => MayBe::new(below || above || nan, at),

@@ -8,12 +8,14 @@
 //! `eval` compares the ranges.
 
 mod bounds;
+mod columnar;
 mod eval;
 mod json;
 mod literal;
 mod sql;
 mod value;
 
+pub(crate) use columnar::ColumnBounds;
 pub use eval::Pruning;
 use literal::{Literal, LiteralType};
 pub use value::{Kind, Value};

@@ -6,6 +6,7 @@ mod checkpoints;
 mod history;
 mod hostile;
 mod iceberg;
+mod index;
 mod listings;
 mod log_files;
 mod logs;

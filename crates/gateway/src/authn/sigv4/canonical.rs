@@ -20,7 +20,9 @@ pub fn encode(text: &str) -> String {
 
 /// Encodes a path, keeping `/`.
 pub fn encode_path(path: &str) -> String {
-    utf8_percent_encode(path, PATH).to_string()
+    let mut encoded = String::with_capacity(path.len() + 16);
+    encoded.extend(utf8_percent_encode(path, PATH));
+    encoded
 }
 
 /// The canonical form of a raw (still encoded) path: decoded once and encoded strictly, so that

@@ -1,5 +1,6 @@
 use super::recipient::{expected, read};
 use super::story::Lake;
+use lakeport_tables::{Error, IcebergState};
 
 /// Every version, as it was when it was the last and as it is found later.
 async fn check(name: &str) {
@@ -35,6 +36,30 @@ async fn appends_and_rewrites() {
             .schema_string
             .contains(r#""comment":"what it is called""#)
     );
+}
+
+/// A reader that has indexed the manifests of earlier versions lists what a new reader lists.
+#[tokio::test(flavor = "multi_thread")]
+async fn indexed_manifests_are_reused_only_where_they_mean_the_same() {
+    async fn files(lake: &Lake, state: &IcebergState) -> Result<Vec<String>, Error> {
+        let snapshot = lake.reader.open_iceberg(state).await?;
+        let (mut stream, mut files) = (lake.reader.files(&snapshot).await?, Vec::new());
+        while let Some(batch) = stream.next().await {
+            files.extend(batch?.rows().map(|row| {
+                let values: Vec<_> = row.partition_values().chain(row.tags()).collect();
+                let facts = (row.path(), row.size(), row.modification_time(), row.stats());
+                format!("{facts:?} {values:?} {:?}", row.deletion_vector())
+            }));
+        }
+        Ok(files)
+    }
+    let lake = Lake::new();
+    for story in &lake.stories {
+        for state in (0..story.versions.len()).map(|n| story.state(n)) {
+            let expected = files(&lake.reopened(), &state).await;
+            assert_eq!(files(&lake, &state).await, expected, "{state:?}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

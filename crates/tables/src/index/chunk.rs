@@ -1,0 +1,100 @@
+//! What an index consists of. Chunks never change, and the indexes of successive versions share them.
+
+use crate::error::Error;
+use crate::kernel::{FileBatch, FileRow};
+use crate::totals::Totals;
+use percent_encoding::percent_decode_str;
+use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The live files of a Delta snapshot, or of Iceberg manifests.
+pub(crate) struct FileIndex {
+    pub(super) parts: Vec<Part>,
+    /// The Delta checkpoint that the scan started from. A scan from another one has another order.
+    pub(crate) checkpoint: Option<u64>,
+}
+
+/// A chunk at one version.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub(super) chunk: Arc<Chunk>,
+    /// Which of its files commits have removed, if any.
+    pub(super) removed: Option<Arc<[bool]>>,
+    /// Of its live files.
+    pub(super) totals: Totals,
+    pub(super) has_vectors: bool,
+}
+
+/// Consecutive files of a scan.
+pub(super) struct Chunk {
+    /// Unique in the process.
+    pub(super) id: u64,
+    /// For each file a length and a record, compressed together.
+    pub(super) compressed: Box<[u8]>,
+    pub(super) plain_len: usize,
+    /// One [`path_hash`] for each file, sorted.
+    pub(super) hashes: Box<[u32]>,
+    pub(super) memory: OwnedSemaphorePermit,
+}
+
+/// A checkpoint may encode a path differently than its commit did.
+pub(super) fn decoded_path<'a>(row: &FileRow<'a>) -> Cow<'a, [u8]> {
+    percent_decode_str(row.path()).into()
+}
+
+pub(super) fn path_hash(decoded: &[u8]) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(decoded);
+    (hasher.finish() >> u32::BITS) as u32
+}
+
+impl FileIndex {
+    pub(super) fn memory(&self) -> u64 {
+        self.parts.iter().map(Part::memory).sum::<u64>() + 128
+    }
+}
+
+impl Part {
+    pub(super) fn memory(&self) -> u64 {
+        let removed = self.removed.as_ref().map_or(0, |removed| removed.len());
+        (self.chunk.memory.num_permits() * 1024 + removed + size_of::<Self>()) as u64
+    }
+
+    pub(super) fn is_live(&self, file: usize) -> bool {
+        self.removed.as_ref().is_none_or(|removed| !removed[file])
+    }
+}
+
+impl Chunk {
+    pub(super) fn n_files(&self) -> usize {
+        self.hashes.len()
+    }
+
+    /// Whether it may have a file with one of these sorted hashes.
+    pub(super) fn may_have(&self, hashes: &[u32]) -> bool {
+        let (few, many) = match hashes.len() < self.hashes.len() {
+            true => (hashes, &*self.hashes),
+            false => (&*self.hashes, hashes),
+        };
+        few.iter().any(|hash| many.binary_search(hash).is_ok())
+    }
+
+    /// The wanted files, which are named by their number in the chunk.
+    pub(super) fn decode(&self, is_wanted: impl Fn(usize) -> bool) -> Result<FileBatch, Error> {
+        let plain = zstd::bulk::decompress(&self.compressed, self.plain_len);
+        let plain = plain.map_err(|error| Error::Internal {
+            what: format!("the file index can't be read: {error}"),
+        })?;
+        let mut rest = &plain[..];
+        let records = std::iter::from_fn(|| {
+            let (len, tail) = rest.split_first_chunk()?;
+            let (record, tail) = tail.split_at_checked(usize::from_le_bytes(*len))?;
+            rest = tail;
+            Some(record)
+        });
+        let wanted = records.enumerate().filter(|(file, _)| is_wanted(*file));
+        FileBatch::of_records(wanted.map(|(_, record)| record))
+    }
+}

@@ -1,0 +1,99 @@
+//! Reads the files of a snapshot from its indexes.
+
+use super::FileIndexes;
+use super::chunk::{Chunk, FileIndex, Part};
+use crate::error::Error;
+use crate::iceberg::{Digest, digest};
+use crate::kernel::FileBatch;
+use crate::predicate::{ColumnBounds, Pruning};
+use std::sync::Arc;
+
+/// The files that have not been read yet. It holds no thread.
+pub(crate) struct IndexCursor {
+    cache: Arc<FileIndexes>,
+    indexes: std::vec::IntoIter<Arc<FileIndex>>,
+    /// The index that is being read, and its next part.
+    current: Option<(Arc<FileIndex>, usize)>,
+    /// The modification time of all files of an Iceberg snapshot.
+    modified: Option<i64>,
+    /// With the cache key of each of its columns.
+    pruning: Option<(Pruning, Vec<Digest>)>,
+    pub(crate) n_skipped: u64,
+}
+
+impl IndexCursor {
+    pub(crate) fn new(
+        cache: &Arc<FileIndexes>,
+        indexes: Vec<Arc<FileIndex>>,
+        modified: Option<i64>,
+    ) -> Self {
+        Self {
+            cache: Arc::clone(cache),
+            indexes: indexes.into_iter(),
+            current: None,
+            modified,
+            pruning: None,
+            n_skipped: 0,
+        }
+    }
+
+    pub(crate) fn skip_unmatched(&mut self, pruning: &Pruning) {
+        let keys: Vec<Digest> = pruning.columns().iter().map(digest).collect();
+        self.pruning = (!keys.is_empty()).then(|| (pruning.clone(), keys));
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<FileBatch>, Error> {
+        loop {
+            // Nothing else in a long listing lets the thread's other requests run.
+            tokio::task::yield_now().await;
+            let Some(part) = self.next_part() else {
+                return Ok(None);
+            };
+            let mut wanted = self.candidates(&part.chunk)?;
+            if let Some(removed) = &part.removed {
+                for (is_wanted, is_removed) in wanted.iter_mut().zip(removed.iter()) {
+                    *is_wanted &= !is_removed;
+                }
+            }
+            let n_wanted = wanted.iter().filter(|is_wanted| **is_wanted).count();
+            self.n_skipped += part.totals.n_files - n_wanted as u64;
+            if n_wanted > 0 {
+                let batch = part.chunk.decode(|file| wanted[file])?;
+                return Ok(Some(batch.modified_at(self.modified)));
+            }
+        }
+    }
+
+    fn next_part(&mut self) -> Option<Part> {
+        loop {
+            if let Some((index, next)) = &mut self.current
+                && let Some(part) = index.parts.get(*next)
+            {
+                *next += 1;
+                return Some(part.clone());
+            }
+            self.current = Some((self.indexes.next()?, 0));
+        }
+    }
+
+    /// Which files of a chunk the hints may keep.
+    fn candidates(&self, chunk: &Chunk) -> Result<Vec<bool>, Error> {
+        let Some((pruning, keys)) = &self.pruning else {
+            return Ok(vec![true; chunk.n_files()]);
+        };
+        let cache = &self.cache.bounds;
+        let cached = keys.iter().map(|key| cache.get(&(chunk.id, *key)));
+        let bounds = match cached.collect::<Option<Vec<_>>>() {
+            Some(bounds) => bounds,
+            None => {
+                let bounds = ColumnBounds::of(&chunk.decode(|_| true)?, pruning.columns());
+                for (key, bounds) in keys.iter().zip(&bounds) {
+                    cache.insert((chunk.id, *key), Arc::clone(bounds));
+                }
+                self.cache.report();
+                bounds
+            }
+        };
+        Ok(pruning.candidates(&bounds, chunk.n_files()))
+    }
+}
