@@ -13,7 +13,7 @@ export CCACHE_COMPILERCHECK := content
 PACKAGES := ccache clang g++ libclang-dev jq openssl rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
-.PHONY: help dist test-packages check-aarch64 sharing-matrix soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
+.PHONY: help dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars upgrade s3-tests setup venv balancers clients build dev docs demo cluster test check unit interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing trino-iceberg pyiceberg-tests kill faults bench bench-tools chaos sim
 
 help: ## List the commands
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -144,11 +144,18 @@ test-packages: dist ## Install the packages in a namespace; run the notebooks an
 	@deploy/venv.sh "$(PACKAGES_VENV)" crates/interop/packages/requirements.txt
 	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
 
-check-aarch64: setup ## Compile the C and C++ code for aarch64, and type-check the Rust code (needs rustup)
-	@deploy/setup.sh g++-aarch64-linux-gnu
+# ROCKSDB_LIB_DIR skips RocksDB's C++, which a type check does not need.
+AARCH64 := CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \
+  CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc ROCKSDB_LIB_DIR=/usr/lib \
+  CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="qemu-aarch64 -L /usr/aarch64-linux-gnu" cargo
+AARCH64_FLAGS := --release --locked --target aarch64-unknown-linux-gnu --config 'profile.release.package."*".opt-level=0'
+test-aarch64: setup ## Run the erasure coding tests for aarch64 under QEMU (needs rustup)
+	@deploy/setup.sh g++-aarch64-linux-gnu qemu-user
 	@rustup target add aarch64-unknown-linux-gnu
-	@CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \
-	  cargo check --release --locked --bin lakeport --target aarch64-unknown-linux-gnu --config 'profile.release.package."*".opt-level=0'
+	@$(AARCH64) test $(AARCH64_FLAGS) --package lakeport-erasure --lib --tests
+
+check-aarch64: test-aarch64 ## The same, and type-check the whole binary for aarch64
+	@$(AARCH64) check $(AARCH64_FLAGS) --bin lakeport
 
 upgrade: build venv ## Upgrade four nodes in turn under load; OLD=… names the older binary
 	@test -n "$(OLD)" || { echo "make upgrade OLD=… : the binary that runs today" >&2; exit 2; }
@@ -241,16 +248,19 @@ faults: build venv balancers ## Drives that vanish, rot and return, killed nodes
 # What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
-BENCH_PARTS := erasure s3 one-drive metadata million sharing paging fairness audit cluster transport catalog full-node
-bench: bench-tools ## All benchmarks, with results in benches/results (about 50 minutes; docs/reference/performance.md)
-	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+BENCH_MINIO := $(HOME)/.cache/lakeport-bench/minio
+BENCH_PARTS := erasure s3 minio tpch one-drive metadata million sharing selective paging fairness audit cluster transport catalog full-node
+bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 # One part, such as `make bench-s3`.
 $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
-	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
 	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
+	@deploy/setup.sh iproute2
+	@benches/get-minio.sh "$(BENCH_MINIO)" || echo "MinIO could not be installed: the comparisons with it are skipped"

@@ -3,8 +3,8 @@
 
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
-Parts: erasure, s3, one-drive, metadata, million, sharing, paging, fairness, audit, cluster, transport, catalog, full-node;
-all of them when none is named. See
+Parts: erasure, s3, minio, tpch, one-drive, metadata, million, sharing, selective, paging, fairness, audit, cluster,
+transport, catalog, full-node; all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
@@ -18,7 +18,8 @@ from pathlib import Path
 from harness import results
 from harness.context import Context
 
-PARTS = ["erasure", "s3", "one-drive", "metadata", "million", "sharing", "paging", "fairness", "audit", "cluster", "transport", "catalog", "full-node"]
+PARTS = ["erasure", "s3", "minio", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
+         "fairness", "audit", "cluster", "transport", "catalog", "full-node"]
 
 
 def main():
@@ -33,7 +34,9 @@ def main():
                         help="keep the store of the part `million` here, and fill it only when it isn't there")
     parser.add_argument("--segments", type=int, help="segments per drive of the part `full-node` (default: 74,500, as in 20 TB)")
     parser.add_argument("--rounds", type=int, help="repetitions, where a part has them")
-    parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction")
+    parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
+                        "of the part `minio`: one, four, one-tls, four-tls")
+    parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the part `selective` to compare with")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")
     options = parser.parse_args()

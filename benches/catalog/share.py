@@ -17,7 +17,7 @@ LIMIT_S = 900
 
 
 def run(context):
-    n_files = 2_000 if context.quick else 100_000
+    n_files = 20_000 if context.quick else 100_000
     rounds = context.options.rounds or (1 if context.quick else 3)
     profile, out = context.home / "catalog.share", context.home / "catalog-share.json"
     measured = {name: [] for name in SCHEMAS}
@@ -65,6 +65,6 @@ def report_of(n_files, rounds, measured):
     markdown = f"""{table(["a query of all files", "cold: first line ms", "all s", "warm: first line ms", "all s", "files/s", "server CPU s each", "peak MB over idle"], rows)}
 
 Iceberg takes {ratio('cold_total_s')} times as long as Delta when it is cold, and {ratio('total_s_p50')} times when it is warm. Cold is the first query after a start of the
-server, warm the median of those behind it. One client, on one connection; the data files don't exist, since sharing never opens them. The manifests are
+server, warm the median of those behind it. One client, on one connection; only one data file of each commit exists, for its footer. The manifests are
 PyIceberg's, of 10,000 files each. Medians of {rounds} rounds."""
     return {"files": n_files, "rounds": rounds, "results": measured, "markdown": markdown}

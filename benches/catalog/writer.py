@@ -4,12 +4,14 @@
     writer.py named --endpoint http://127.0.0.1:9000 --table t --files 100000
     writer.py small --endpoint http://127.0.0.1:9000 --table t --files 2000
 
-`named`: the files stand in real manifests, with statistics, and do not exist: sharing never opens them. `small`:
+`named`: the files stand in real manifests, with statistics, and only the first of each commit exists: sharing a table of
+more than 10,000 files reads no other footer. `small`:
 real files of about a mebibyte, in as many commits as a job that appends now and then makes. Prints how many files
 there are, and their bytes.
 """
 
 import argparse
+import io
 import json
 import struct
 import sys
@@ -17,6 +19,7 @@ import uuid
 
 import numpy
 import pyarrow as pa
+import pyarrow.parquet as pq
 from pyiceberg.catalog import load_catalog
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.schema import Schema
@@ -40,17 +43,22 @@ def named(table, n_files):
     for start in range(0, n_files, NAMED_AT_ONCE):
         with table.transaction() as transaction, transaction.update_snapshot().fast_append() as append:
             for n in range(start, min(start + NAMED_AT_ONCE, n_files)):
-                append.append_data_file(named_file(table.location(), n))
+                append.append_data_file(named_file(table, n, exists=n == start))
 
 
-def named_file(location, n):
+def named_file(table, n, exists):
     """A file with the statistics that PyIceberg takes from the footers of those that it writes."""
     long, double = (lambda x: struct.pack("<q", x)), (lambda x: struct.pack("<d", x))
     minute = 60_000_000
     columns = range(1, 5)
+    path, size = f"{table.location()}/data/00000-{n}-{uuid.uuid4()}.parquet", 10_000 + n
+    if exists:
+        pq.write_table(rows(numpy.random.default_rng(n), 0, 1)[:ROWS], body := io.BytesIO())
+        with table.io.new_output(path).create() as file:
+            size = file.write(body.getvalue())
     return DataFile.from_args(
-        content=DataFileContent.DATA, file_path=f"{location}/data/00000-{n}-{uuid.uuid4()}.parquet", file_format=FileFormat.PARQUET,
-        partition=Record(), record_count=ROWS, file_size_in_bytes=10_000 + n, column_sizes=dict.fromkeys(columns, 2_500),
+        content=DataFileContent.DATA, file_path=path, file_format=FileFormat.PARQUET,
+        partition=Record(), record_count=ROWS, file_size_in_bytes=size, column_sizes=dict.fromkeys(columns, 2_500),
         value_counts=dict.fromkeys(columns, ROWS), null_value_counts=dict.fromkeys(columns, 0), nan_value_counts={},
         lower_bounds={1: long(n * ROWS), 2: b"a%08d" % n, 3: double(n), 4: long(n * minute)},
         upper_bounds={1: long(n * ROWS + ROWS - 1), 2: b"z%08d" % n, 3: double(n + 1), 4: long(n * minute + minute - 1)},

@@ -1,7 +1,9 @@
 """What the audit log costs a GET: the same server with `audit.enabled` on and off, in alternating rounds."""
 
 import json
+import math
 import os
+import statistics
 import subprocess
 import urllib.request
 from typing import Any
@@ -12,7 +14,7 @@ from deltalake import write_deltalake
 from harness.context import Context, Fault, Server, median
 from harness.results import short, table
 
-SAYS = "GETs of shared files and of plain objects with the audit log on and off (about 5 minutes)"
+SAYS = "GETs of shared files and of plain objects with the audit log on and off (about 8 minutes)"
 ROOT = "minioadmin"
 TARGET_PERCENT = 5.0
 # Small files are the worst case: the cost is per request.
@@ -63,7 +65,7 @@ def measure(context: Context, server: Server, load: dict[str, Any], state: str, 
 
 
 def run(context: Context) -> dict[str, Any]:
-    rounds, seconds = context.options.rounds or (2 if context.quick else 10), 2 if context.quick else 4
+    rounds, seconds = context.options.rounds or (4 if context.quick else 60), 1
     server = context.server()
     server.start()
     cli(context, "alias", "set", "it", f"http://{server.address}", ROOT, ROOT)
@@ -72,22 +74,26 @@ def run(context: Context) -> dict[str, Any]:
     context.load("put", server.address, [server.process.pid], count=100, **plain)
     loads = {f"shared file of {name}": shared_file(context, server, size) for name, size in SIZES.items()}
     loads["plain object of 4 KiB (not recorded)"] = plain
-    rows, results = [], []
+    rows: list[list[str]] = []
+    results: list[dict[str, Any]] = []
     for name, load in loads.items():
         measure(context, server, load, "on", 1)
         # Each pair has the other order than the one before, so that drift cancels out.
         orders = [("on", "off") if n % 2 else ("off", "on") for n in range(rounds)]
         pairs = [{state: measure(context, server, load, state, seconds) for state in order} for order in orders]
-        losses = [100 * (1 - pair["on"]["per_second"] / pair["off"]["per_second"]) for pair in pairs]
+        logs = [math.log(pair["on"]["per_second"] / pair["off"]["per_second"]) for pair in pairs]
+        loss, error = 100 * (1 - math.exp(statistics.mean(logs))), 100 * 2 * statistics.stdev(logs) / math.sqrt(rounds)
         medians = [short(median([pair[state][what] for pair in pairs])) for what in ("per_second", "cpu_us") for state in ("off", "on")]
-        rows.append([name, *medians, f"{median(losses):.1f} %", f"{min(losses):.1f} to {max(losses):.1f} %"])
-        results.append({"load": name, "pairs": pairs, "overhead_percent": median(losses)})
-        context.say(f"{name}: {median(losses):.1f} %")
+        rows.append([name, *medians, f"{loss:.1f} ± {error:.1f} %"])
+        results.append({"load": name, "pairs": pairs, "overhead_percent": loss, "error_percent": error})
+        context.say(f"{name}: {loss:.1f} ± {error:.1f} %")
     met = all(result["overhead_percent"] <= TARGET_PERCENT for result in results)
-    head = ["", "GET/s off", "GET/s on", "CPU µs off", "CPU µs on", "throughput lost", "range of the pairs"]
+    head = ["", "GET/s off", "GET/s on", "CPU µs off", "CPU µs on", "throughput lost"]
     markdown = f"""Target, at most {TARGET_PERCENT:.0f} % of GET throughput: {"met" if met else "**missed**"}.
 
 {table(head, rows)}
 
-Medians of {rounds} pairs of {seconds} s, 16 clients on the same machine. Every recorded GET was found in the log, and none was dropped."""
+{rounds} pairs of {seconds} s, 16 clients on the same machine.
+The loss is the geometric mean of the pairs, with its 95 % confidence interval.
+Every recorded GET was found in the log, and none was dropped."""
     return {"results": results, "met": met, "markdown": markdown}

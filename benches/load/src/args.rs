@@ -1,6 +1,9 @@
 //! The command line.
 
+use crate::transport::trusting;
+use rustls::ClientConfig;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +60,8 @@ pub(crate) struct Args {
     /// Processes whose use is reported.
     pub(crate) pids: Vec<u32>,
     pub(crate) directory: PathBuf,
+    /// With it, connections use TLS.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 pub(crate) const USAGE: &str =
@@ -65,7 +70,7 @@ pub(crate) const USAGE: &str =
   [--access-key K] [--secret-key S] [--bucket bench] [--prefix o/] [--size 4096] [--keys 1000]
   [--clients 16] [--seconds 5] [--warmup-seconds 0] [--count N] [--range-bytes 65536]
   [--range-step 65536] [--range-from N] [--page 1000] [--signed-payload yes|no] [--anonymous yes|no] [--pids 1,2]
-  [--directory DIR] [--target /PATH?QUERY]
+  [--directory DIR] [--target /PATH?QUERY] [--ca-file PEM]
 bench-load catalog …: has a usage of its own";
 
 impl Args {
@@ -104,6 +109,7 @@ impl Args {
             target: None,
             pids: Vec::new(),
             directory: PathBuf::new(),
+            tls: None,
         };
         while let Some(name) = args.next() {
             let value = args.next().ok_or(format!("{name} wants a value"))?;
@@ -153,6 +159,7 @@ impl Args {
                 self.pids = pids.collect::<Result<_, _>>().map_err(|e| fault(&e))?;
             }
             "--directory" => self.directory = value.into(),
+            "--ca-file" => self.tls = Some(trusting(&value).map_err(|e| fault(&e))?),
             "--address" => self.address = value,
             "--access-key" => self.access_key = value,
             "--secret-key" => self.secret_key = value,

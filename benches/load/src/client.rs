@@ -37,7 +37,7 @@ pub(crate) fn key(args: &Args, n: u64) -> String {
 pub(crate) fn run(shared: &Shared<'_>, index: usize) -> Seen {
     let args = shared.args;
     let mut signer = Signer::new(&args.access_key, &args.secret_key, &args.address);
-    let mut connection = Connection::new(&args.address);
+    let mut connection = Connection::new(&args.address).with_tls(args.tls.clone());
     let mut random = seed(index);
     let mut seen = Seen::default();
     while let Some(n) = next(shared, &mut random) {

@@ -1,18 +1,18 @@
 //! One kept-alive HTTP/1.1 connection, as plain as a load generator can be.
 
+use crate::transport::{Stream, connect};
+use rustls::ClientConfig;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
+use std::sync::Arc;
 
 const READ_BYTES: usize = 256 << 10;
 /// Longest head of an answer: a server that sends more is broken.
 const MAX_HEAD_BYTES: usize = 64 << 10;
-/// A request that hangs is a fault to report, not to wait for.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Connection {
     address: String,
-    stream: Option<TcpStream>,
+    tls: Option<Arc<ClientConfig>>,
+    stream: Option<Box<dyn Stream>>,
     buffer: Vec<u8>,
     /// Bytes in `buffer` that were read and not yet used.
     filled: std::ops::Range<usize>,
@@ -34,11 +34,16 @@ impl Connection {
     pub(crate) fn new(address: &str) -> Self {
         Self {
             address: address.to_owned(),
+            tls: None,
             stream: None,
             buffer: vec![0; READ_BYTES],
             filled: 0..0,
             tag: String::new(),
         }
+    }
+
+    pub(crate) fn with_tls(self, tls: Option<Arc<ClientConfig>>) -> Self {
+        Self { tls, ..self }
     }
 
     /// The entity tag of the last answer; empty if it had none.
@@ -70,11 +75,7 @@ impl Connection {
         sink: &mut dyn FnMut(&[u8]),
     ) -> io::Result<Answer> {
         if self.stream.is_none() {
-            let stream = TcpStream::connect(&self.address)?;
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(TIMEOUT))?;
-            stream.set_write_timeout(Some(TIMEOUT))?;
-            self.stream = Some(stream);
+            self.stream = Some(connect(&self.address, self.tls.as_ref())?);
             self.filled = 0..0;
         }
         self.send(head, body)?;
@@ -99,11 +100,12 @@ impl Connection {
             let mut both = Vec::with_capacity(head.len() + body.len());
             both.extend_from_slice(head.as_bytes());
             both.extend_from_slice(body);
-            stream.write_all(&both)
+            stream.write_all(&both)?;
         } else {
             stream.write_all(head.as_bytes())?;
-            stream.write_all(body)
+            stream.write_all(body)?;
         }
+        stream.flush()
     }
 
     fn read_head(&mut self) -> io::Result<(u16, Framing, bool)> {

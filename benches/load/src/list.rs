@@ -17,7 +17,7 @@ pub(crate) struct Listed {
 /// When an answer is no page of a listing, or keys come out of order.
 pub(crate) fn run(args: &Args) -> Result<Listed, String> {
     let mut signer = Signer::new(&args.access_key, &args.secret_key, &args.address);
-    let mut connection = Connection::new(&args.address);
+    let mut connection = Connection::new(&args.address).with_tls(args.tls.clone());
     let mut listed = Listed {
         keys: 0,
         pages: Vec::new(),

@@ -16,6 +16,7 @@ mod list;
 mod measured;
 mod process;
 mod sign;
+mod transport;
 
 use args::{Args, Operation};
 use bodies::Bodies;
@@ -61,7 +62,7 @@ fn make_bucket(args: &Args) -> Result<Value, String> {
     let mut head = signer.head("PUT", &format!("/{}", args.bucket), "", sign::UNSIGNED);
     head += "content-length: 0\r\n\r\n";
     let mut said = Vec::new();
-    let mut connection = connection::Connection::new(&args.address);
+    let mut connection = connection::Connection::new(&args.address).with_tls(args.tls.clone());
     let answer = connection.exchange(&head, &[], &mut |part| said.extend_from_slice(part));
     let answer = answer.map_err(|e| e.to_string())?;
     match answer.status {
