@@ -52,7 +52,10 @@ def upload(store: peers.Store, folder: Path) -> Any:
 
 def share(context: Context, store: peers.Store, names: list[str]) -> Callable[[str], list[str]]:
     """Shares the tables, and returns what queries the URLs of one."""
-    store.cli(context, "table", "share", "create", "it/tpch", "s", *(f"{name}:delta:bench:{name}" for name in names))
+    first, *others = [f"{name}:delta:bench:{name}" for name in names]
+    store.cli(context, "table", "share", "create", "it/tpch", "s", first)
+    for spec in others:
+        store.cli(context, "table", "share", "update", "it/tpch", "--add", f"s:{spec}")
     profile = json.loads(store.cli(context, "table", "share", "token", "create", "it/tpch", "--json"))["profile"]
 
     def urls(name: str) -> list[str]:
