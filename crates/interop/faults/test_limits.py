@@ -165,8 +165,9 @@ def recipients(tmp_path_factory):
         delta_log(s3, "small", 0, 1)
         store.cli("table", "share", "create", "it/share", "s", f"large:delta:{BUCKET}:large")
         store.cli("table", "share", "update", "it/share", "--add", f"s:small:delta:{BUCKET}:small")
-        # Only now: sharing a table caches its file list, and a cached list needs no scan.
         delta_log(s3, "large", 1, N_FILES)
+        # Sharing a table has indexed it, and an indexed table needs no scan.
+        store.restart()
         with ThreadPoolExecutor(4) as pool:
             tokens = list(pool.map(lambda _: store.cli_json("table", "share", "token", "create", "it/share")[0], range(201)))
         tables = f"{tokens[0]['profile']['endpoint'].rstrip('/')}/shares/share/schemas/s/tables"
@@ -180,7 +181,7 @@ def file_ids(lines):
     return [action[kind]["id"] for action in actions for kind in ("file", "add") if kind in action]
 
 
-@pytest.mark.parametrize("kind", ["delta", "changes", pytest.param("iceberg", marks=long_only)])
+@pytest.mark.parametrize("kind", ["delta", "indexed", "changes", pytest.param("iceberg", marks=long_only)])
 def test_two_hundred_stalled_recipients_leave_room_for_another(recipients, sockets, kind):
     store, s3, tables, (other, *stalling) = recipients
     method, url, body = "POST", f"{tables}/large/query", b"{}"
@@ -189,6 +190,8 @@ def test_two_hundred_stalled_recipients_leave_room_for_another(recipients, socke
     elif kind == "iceberg":
         share_iceberg_table(store, s3)
         url = f"{tables}/iceberg/query"
+    elif kind == "indexed":
+        requests.post(url, body, headers=other, timeout=120).raise_for_status()
     suspended, before = metric(store, "lakeport_sharing_scans_suspended_total"), heap_bytes(store)
     stalled = []
     for wave in range(0, 200, 20):
@@ -196,11 +199,12 @@ def test_two_hundred_stalled_recipients_leave_room_for_another(recipients, socke
         stalled += [sockets.enter_context(response(sockets.enter_context(client))) for client in clients]
     assert {answer.status for answer in stalled} == {200}
 
-    # After a commit the small table is not cached, so its query needs a thread.
+    # Reading a new commit of the small table needs a thread.
     version = int(requests.get(f"{tables}/small/version", headers=other, timeout=60).headers["Delta-Table-Version"]) + 1
     delta_log(s3, "small", version, 1)
     assert len(file_ids(requests.post(f"{tables}/small/query", json={}, headers=other, timeout=60).text)) == version + 1
-    wait_for(lambda: metric(store, "lakeport_sharing_scans_suspended_total") >= suspended + 200, "no stalled response has a thread")
+    n_scans = 0 if kind == "indexed" else 200
+    wait_for(lambda: metric(store, "lakeport_sharing_scans_suspended_total") >= suspended + n_scans, "no stalled response has a thread")
     wait_for(lambda: heap_bytes(store) - before < 200 * 3 * MIB, "they hold little memory")
 
     expected = file_ids(requests.request(method, url, data=body, headers=other, timeout=120).text)
