@@ -173,7 +173,6 @@ impl EndStreamAction {
 }
 
 /// Writes the lines of files.
-#[derive(Clone)]
 pub(crate) struct FileLines<U> {
     pub(crate) format: Format,
     pub(crate) versioned: Option<Versioned>,

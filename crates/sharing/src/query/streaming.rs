@@ -10,7 +10,6 @@ use crate::query_sign::UrlOf as _;
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
 use lakeport_tables::{Change, Changed, FileRow, TableRef, TableSnapshot, VectorPlace};
-use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use tokio::sync::Semaphore;
 
@@ -21,7 +20,7 @@ pub(super) const FILES_PER_CHUNK: usize = 256;
 pub(super) const FILES_OF_FIRST_CHUNK: usize = 16;
 /// Bytes of a line, about, for the size of buffers.
 const LINE_BYTES: usize = 1_200;
-/// Signing limits the speed of a long response, so a second thread takes part of a chunk with this many files.
+/// Signing limits the speed of a long response, so a second thread takes a chunk with at least this many files.
 const SHARED_FILES_MIN: usize = 128;
 
 /// Such threads, for all responses together. A response that finds none free signs alone.
@@ -107,7 +106,35 @@ impl Streaming {
         }
     }
 
+    /// Writes these files, and when another thread can take them, also what follows them.
     async fn write_files(&mut self, out: &mut Vec<u8>, chosen: Vec<Chosen>) -> Result<(), Error> {
+        let chunk = self.chunk(chosen).await;
+        let is_long = chunk.n_files >= SHARED_FILES_MIN
+            && self.selection.view.is_identity()
+            && !self.selection.is_over();
+        let Some(permit) = is_long.then(|| HELPERS.try_acquire().ok()).flatten() else {
+            return chunk.write(out);
+        };
+        // This thread takes fewer, because it also reads the files.
+        let n_more = chunk.n_files / 4 * 3;
+        let mut first = std::mem::take(out);
+        let first = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            first.reserve((chunk.n_files + n_more) * LINE_BYTES);
+            chunk.write(&mut first).map(|()| first)
+        });
+        let mut more = Vec::new();
+        match self.selection.next(n_more).await? {
+            Selected::Files(chosen) => self.chunk(chosen).await.write(&mut more)?,
+            Selected::State(change) => self.write_state(&mut more, &change)?,
+            Selected::Waiting => {}
+        }
+        *out = first.await.map_err(|_| Error::panicked())??;
+        out.extend_from_slice(&more);
+        Ok(())
+    }
+
+    async fn chunk(&mut self, chosen: Vec<Chosen>) -> Chunk {
         let snapshot = Arc::clone(self.selection.view.snapshot());
         let rows = || chosen.iter().flat_map(Chosen::rows);
         if self.lines.urls.has_choice() {
@@ -116,8 +143,7 @@ impl Streaming {
         }
         let n_files = rows().count();
         self.n_files += n_files as u64;
-        out.reserve(n_files * LINE_BYTES);
-        let chunk = Arc::new(Chunk {
+        Chunk {
             lines: FileLines {
                 urls: Arc::clone(&self.lines.urls.urls),
                 format: self.lines.format,
@@ -126,20 +152,8 @@ impl Streaming {
             },
             snapshot,
             chosen,
-        });
-        let helper = (n_files >= SHARED_FILES_MIN).then(|| HELPERS.try_acquire().ok());
-        let Some(permit) = helper.flatten() else {
-            return chunk.write(out, 0..n_files);
-        };
-        // This thread takes more, because the other one has to wake up first.
-        let (split, shared) = (n_files / 16 * 9, Arc::clone(&chunk));
-        let rest = tokio::task::spawn_blocking(move || {
-            let (_permit, mut out) = (permit, Vec::with_capacity((n_files - split) * LINE_BYTES));
-            shared.write(&mut out, split..n_files).map(|()| out)
-        });
-        chunk.write(out, 0..split)?;
-        out.extend_from_slice(&rest.await.map_err(|_| Error::panicked())??);
-        Ok(())
+            n_files,
+        }
     }
 
     fn write_state(&self, out: &mut Vec<u8>, change: &Change) -> Result<(), Error> {
@@ -170,17 +184,18 @@ struct Chunk {
     lines: FileLines<Arc<FileUrls>>,
     snapshot: Arc<TableSnapshot>,
     chosen: Vec<Chosen>,
+    n_files: usize,
 }
 
 impl Chunk {
-    fn write(&self, out: &mut Vec<u8>, files: Range<usize>) -> Result<(), Error> {
-        let mut lines = self.lines.clone();
-        let all = self.chosen.iter();
-        let all = all.flat_map(|chosen| chosen.rows().map(|row| (chosen.commit, row)));
-        for (commit, row) in all.take(files.end).skip(files.start) {
-            let (versioned, action) = commit.unzip();
-            lines.versioned = versioned.or(lines.versioned);
-            lines.write(out, &self.snapshot.table, action, &row)?;
+    fn write(mut self, out: &mut Vec<u8>) -> Result<(), Error> {
+        out.reserve(self.n_files * LINE_BYTES);
+        for files in &self.chosen {
+            let (versioned, action) = files.commit.unzip();
+            self.lines.versioned = versioned.or(self.lines.versioned);
+            for row in files.rows() {
+                self.lines.write(out, &self.snapshot.table, action, &row)?;
+            }
         }
         Ok(())
     }
