@@ -5,7 +5,6 @@ use lakeport_gateway::{
 };
 use lakeport_types::NodeId;
 use std::collections::HashMap;
-use std::sync::Arc;
 
 /// What the data-file URLs of one query have in common.
 pub(crate) struct Signing {
@@ -22,16 +21,9 @@ pub(crate) struct Signing {
 /// Makes the data-file URLs of one query. Each names a node that holds the file, as far as these are known.
 pub(crate) struct FileSigner {
     pub(crate) signing: Signing,
+    expiry_ms: u64,
     /// `None` when there is no other node.
     finder: Option<HolderFinder>,
-    pub(super) urls: Arc<FileUrls>,
-}
-
-/// All that signing needs, which threads can share.
-#[derive(Clone)]
-pub(crate) struct FileUrls {
-    bucket: String,
-    expiry_ms: u64,
     /// Of the files at hand.
     holders: HashMap<String, NodeId>,
     /// URLs that name this node, and those that name others.
@@ -60,14 +52,11 @@ impl Signing {
 impl FileSigner {
     pub(super) fn new(signing: Signing, finder: Option<HolderFinder>) -> Self {
         Self {
-            urls: Arc::new(FileUrls {
-                bucket: signing.bucket.clone(),
-                expiry_ms: signing.signer.expiry_ms(signing.expires_s),
-                own: signing.prepare(signing.node),
-                others: HashMap::new(),
-                buckets: HashMap::new(),
-                holders: HashMap::new(),
-            }),
+            expiry_ms: signing.signer.expiry_ms(signing.expires_s),
+            own: signing.prepare(signing.node),
+            others: HashMap::new(),
+            buckets: HashMap::new(),
+            holders: HashMap::new(),
             signing,
             finder,
         }
@@ -80,9 +69,7 @@ impl FileSigner {
             ..self.signing.grant
         };
         let urls = self.signing.prepare_for(self.signing.node, grant);
-        Arc::make_mut(&mut self.urls)
-            .buckets
-            .insert(bucket.to_owned(), urls);
+        self.buckets.insert(bucket.to_owned(), urls);
     }
 
     /// Whether [`Self::look_up`] is of any use.
@@ -95,21 +82,21 @@ impl FileSigner {
         let Some(finder) = &mut self.finder else {
             return;
         };
-        let urls = Arc::make_mut(&mut self.urls);
-        urls.holders = finder.find(keys).await;
-        for holder in urls.holders.values() {
-            if *holder != self.signing.node && !urls.others.contains_key(holder) {
-                urls.others.insert(*holder, self.signing.prepare(*holder));
+        self.holders = finder.find(keys).await;
+        for holder in self.holders.values() {
+            if *holder != self.signing.node && !self.others.contains_key(holder) {
+                let urls = self.signing.prepare(*holder);
+                self.others.insert(*holder, urls);
             }
         }
     }
 }
 
-impl UrlOf for Arc<FileUrls> {
+impl UrlOf for FileSigner {
     fn url(&self, key: &str) -> String {
         let holder = self.holders.get(key);
         let urls = holder.and_then(|holder| self.others.get(holder));
-        let path = ["/", &self.bucket, "/", key].concat();
+        let path = ["/", &self.signing.bucket, "/", key].concat();
         urls.unwrap_or(&self.own).url(&path)
     }
 

@@ -2,16 +2,15 @@
 
 use super::body::{Counted, Lines};
 use super::selection::{Chosen, Selected, Selection};
-use super::sign::{FileSigner, FileUrls};
+use super::sign::FileSigner;
 use crate::capabilities::Format;
 use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use crate::query_sign::UrlOf as _;
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
-use lakeport_tables::{Change, Changed, FileRow, TableRef, TableSnapshot, VectorPlace};
-use std::sync::{Arc, LazyLock};
-use tokio::sync::Semaphore;
+use lakeport_tables::{Change, Changed, FileRow, TableRef, VectorPlace};
+use std::sync::Arc;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
 /// runtime signs without a pause.
@@ -20,13 +19,6 @@ pub(super) const FILES_PER_CHUNK: usize = 256;
 pub(super) const FILES_OF_FIRST_CHUNK: usize = 16;
 /// Bytes of a line, about, for the size of buffers.
 const LINE_BYTES: usize = 1_200;
-/// Signing limits the speed of a long response, so a second thread takes a chunk with at least this many files.
-const SHARED_FILES_MIN: usize = 128;
-
-/// Such threads, for all responses together. A response that finds none free signs alone.
-static HELPERS: LazyLock<Semaphore> = LazyLock::new(|| {
-    Semaphore::new(std::thread::available_parallelism().map_or(0, |cpus| cpus.get() / 2))
-});
 
 /// What a client is told of commits that changed the protocol or the metadata.
 pub(super) struct History {
@@ -54,7 +46,7 @@ impl Lines for Streaming {
         let mut out = std::mem::take(&mut self.start);
         let is_waiting = matches!(selected, Selected::Waiting);
         match selected {
-            Selected::Files(chosen) => self.write_files(&mut out, chosen).await?,
+            Selected::Files(chosen) => self.write_files(&mut out, &chosen).await?,
             Selected::State(change) => self.write_state(&mut out, &change)?,
             Selected::Waiting => {}
         }
@@ -64,7 +56,7 @@ impl Lines for Streaming {
                     refresh_token: self.refresh_token.take(),
                     next_page_token: self.selection.next_page_token(),
                     min_url_expiration_timestamp: (self.n_files > 0)
-                        .then(|| self.lines.urls.urls.expiry_ms()),
+                        .then(|| self.lines.urls.expiry_ms()),
                     ..EndStreamAction::default()
                 };
                 end.write(&mut out);
@@ -106,54 +98,24 @@ impl Streaming {
         }
     }
 
-    /// Writes these files, and when another thread can take them, also what follows them.
-    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: Vec<Chosen>) -> Result<(), Error> {
-        let chunk = self.chunk(chosen).await;
-        let is_long = chunk.n_files >= SHARED_FILES_MIN
-            && self.selection.view.is_identity()
-            && !self.selection.is_over();
-        let Some(permit) = is_long.then(|| HELPERS.try_acquire().ok()).flatten() else {
-            return chunk.write(out);
-        };
-        // This thread takes fewer, because it also reads the files.
-        let n_more = chunk.n_files / 4 * 3;
-        let mut first = std::mem::take(out);
-        let first = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            first.reserve((chunk.n_files + n_more) * LINE_BYTES);
-            chunk.write(&mut first).map(|()| first)
-        });
-        let mut more = Vec::new();
-        match self.selection.next(n_more).await? {
-            Selected::Files(chosen) => self.chunk(chosen).await.write(&mut more)?,
-            Selected::State(change) => self.write_state(&mut more, &change)?,
-            Selected::Waiting => {}
-        }
-        *out = first.await.map_err(|_| Error::panicked())??;
-        out.extend_from_slice(&more);
-        Ok(())
-    }
-
-    async fn chunk(&mut self, chosen: Vec<Chosen>) -> Chunk {
+    async fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
         let snapshot = Arc::clone(self.selection.view.snapshot());
-        let rows = || chosen.iter().flat_map(Chosen::rows);
         if self.lines.urls.has_choice() {
-            let keys = keys_of(&snapshot.table, rows());
+            let keys = keys_of(&snapshot.table, chosen.iter().flat_map(Chosen::rows));
             self.lines.urls.look_up(keys).await;
         }
-        let n_files = rows().count();
-        self.n_files += n_files as u64;
-        Chunk {
-            lines: FileLines {
-                urls: Arc::clone(&self.lines.urls.urls),
-                format: self.lines.format,
-                versioned: self.lines.versioned,
-                misreads_pairs: self.lines.misreads_pairs,
-            },
-            snapshot,
-            chosen,
-            n_files,
+        out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
+        for files in chosen {
+            if let Some((versioned, _)) = files.commit {
+                self.lines.versioned = Some(versioned);
+            }
+            let action = files.commit.map(|(_, action)| action);
+            for row in files.rows() {
+                self.lines.write(out, &snapshot.table, action, &row)?;
+                self.n_files += 1;
+            }
         }
+        Ok(())
     }
 
     fn write_state(&self, out: &mut Vec<u8>, change: &Change) -> Result<(), Error> {
@@ -174,28 +136,6 @@ impl Streaming {
                 state.metadata(out, &metadata, TableFacts::of_version(Some(version)))?;
             }
             _ => {}
-        }
-        Ok(())
-    }
-}
-
-/// The files of one chunk, with all that their lines need.
-struct Chunk {
-    lines: FileLines<Arc<FileUrls>>,
-    snapshot: Arc<TableSnapshot>,
-    chosen: Vec<Chosen>,
-    n_files: usize,
-}
-
-impl Chunk {
-    fn write(mut self, out: &mut Vec<u8>) -> Result<(), Error> {
-        out.reserve(self.n_files * LINE_BYTES);
-        for files in &self.chosen {
-            let (versioned, action) = files.commit.unzip();
-            self.lines.versioned = versioned.or(self.lines.versioned);
-            for row in files.rows() {
-                self.lines.write(out, &self.snapshot.table, action, &row)?;
-            }
         }
         Ok(())
     }
