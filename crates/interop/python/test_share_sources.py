@@ -62,7 +62,8 @@ def test_a_prefix(cli, s3, share, bucket, storage_options):  # noqa: F811
     for item in s3.list_objects_v2(Bucket=bucket, Prefix="p/a/_delta_log/")["Contents"]:
         s3.delete_object(Bucket=bucket, Key=item["Key"])
     cli("table", "share", "sync", share.path)
-    assert (share.tables(), share.read("b")) == (["b"], ["p/b"])
+    assert (share.tables(), list(skipped(share))) == (["b"], ["a", "nested", "v1.2"])
+    assert share.read("b") == ["p/b"]
 
     s3.put_object(Bucket=bucket, Key=f"broken/_delta_log/{0:020}.json", Body=b"{}")
     assert "is a Delta table" in share.refusal("--add", f"other:*:delta:{bucket}:broken")

@@ -453,8 +453,11 @@ impl Round<'_> {
                 ));
             }
             let name = name.filter(|name| !table.discovered || *name == table.name);
-            let is_there = name
-                .is_some_and(|name| candidates.remove(&name).is_some_and(|found| found.is_ok()));
+            let is_there = name.is_some_and(|name| match candidates.get(&name) {
+                // It stays a candidate, so that this round also reports why it is removed.
+                Some(Err(_)) if table.discovered => false,
+                _ => candidates.remove(&name).is_some_and(|found| found.is_ok()),
+            });
             if table.discovered && !is_there {
                 if self.command.remove_tables.len() < REMOVALS_MAX {
                     let (schema, table) = (table.schema, table.name);
