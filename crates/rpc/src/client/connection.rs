@@ -1,4 +1,6 @@
-use super::limits::{CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, STREAM_WINDOW_BYTES};
+use super::limits::{
+    CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, READ_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+};
 use super::pulse::{Heard, Pulse};
 use crate::beside::{Arriving, Beside, Leaving};
 use futures::future::BoxFuture;
@@ -11,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
@@ -48,7 +51,7 @@ impl Connection {
                 })?;
                 stream.set_nodelay(true)?;
                 pings.keep_short(&stream);
-                let stream = Heard::new(stream, pulse);
+                let stream = BufReader::with_capacity(READ_BUFFER_BYTES, Heard::new(stream, pulse));
                 let stream = TlsConnector::from(tls).connect(name, stream).await?;
                 let mut builder = Builder::new(TokioExecutor::new());
                 builder

@@ -11,6 +11,8 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Largest HTTP/2 frame: a cell of 1 MiB is four of them, not 64.
 pub(crate) const HTTP_FRAME_BYTES: u32 = 256 * 1024;
+/// Bytes read from a socket at once. Without a buffer, rustls makes a system call for each record of 16 KiB, or more.
+pub(crate) const READ_BUFFER_BYTES: usize = 128 * 1024;
 
 /// How a connection on which nothing arrives is asked for a sign of life.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,7 @@
 use super::dispatch;
 use crate::client::limits::{
-    BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, STREAM_WINDOW_BYTES,
+    BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, READ_BUFFER_BYTES,
+    STREAM_WINDOW_BYTES,
 };
 use crate::error::Refusal;
 use crate::service::{Caller, Services};
@@ -19,6 +20,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -168,8 +170,12 @@ impl Connection {
     }
 
     /// Finds out who is there, and whether it comes for shards.
-    async fn greet(&self, stream: TcpStream) -> io::Result<(Caller, bool, TlsStream<TcpStream>)> {
+    async fn greet(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(Caller, bool, TlsStream<BufReader<TcpStream>>)> {
         stream.set_nodelay(true)?;
+        let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
         let wanted = self.tls.server(hello.client_hello().server_name());
         let is_bulk = {
@@ -198,7 +204,7 @@ impl Connection {
         self,
         caller: Caller,
         is_bulk: bool,
-        stream: TlsStream<TcpStream>,
+        stream: TlsStream<BufReader<TcpStream>>,
         watcher: Watcher,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -225,7 +231,7 @@ impl Connection {
                 true => BULK_PINGS,
                 false => QUICK_PINGS,
             };
-            pings.keep_short(stream.get_ref().0);
+            pings.keep_short(stream.get_ref().0.get_ref());
             let mut builder = Builder::new(TokioExecutor::new());
             builder
                 .timer(TokioTimer::new())

@@ -6,7 +6,7 @@ use crate::local::Limits;
 use crate::store::ShardWrite;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use lakeport_checksum::Hash;
 use lakeport_drive::Trailer;
 use lakeport_env::AlignedBuf;
@@ -16,7 +16,7 @@ use lakeport_types::{DriveId, NodeId};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -25,13 +25,26 @@ const PIECES_AHEAD: usize = 1;
 /// A shard is open as long as its upload; who has gone away is found out by the connection.
 const ALLOWED: Duration = Duration::from_secs(24 * 3_600);
 
+/// A first cell up to this size is held back until the shard is finished. Its three pieces then leave in one network
+/// write, which saves both nodes two wake-ups.
+const HELD_BYTES_MAX: usize = 128 * 1024;
+/// Held cells are outside the upload budget, so they take 32 MiB at most.
+static HELD_CELLS: Semaphore = Semaphore::const_new(256);
+
+type Response = Result<Frame, lakeport_rpc::Error>;
+
 /// A shard on its way to a drive of another node.
 pub(super) struct RemoteWrite {
+    peers: Arc<Peers>,
+    node: NodeId,
     drive: DriveId,
-    /// None after the last piece.
+    /// Pieces from before the call began.
+    held: Vec<Frame>,
+    held_cell: Option<SemaphorePermit<'static>>,
+    /// None before the call begins, and after the last piece.
     pieces: Option<mpsc::Sender<Frame>>,
-    /// The node's one answer. It comes early when something went wrong.
-    answer: JoinHandle<Result<Frame, lakeport_rpc::Error>>,
+    /// The node's one answer, once the call has begun. It comes early when something went wrong.
+    answer: Option<JoinHandle<Response>>,
     limits: Limits,
 }
 
@@ -48,28 +61,31 @@ impl RemoteWrite {
         begin: wire::Begin,
         limits: Limits,
     ) -> Self {
-        let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
-        let first = piece(piece::Kind::Begin(begin), Bytes::new());
-        let frames = stream::unfold(
-            (Some(first), waiting),
-            |(first, mut waiting): (Option<Frame>, mpsc::Receiver<Frame>)| async move {
-                let next = match first {
-                    Some(first) => first,
-                    None => waiting.recv().await?,
-                };
-                Some((next, (None, waiting)))
-            },
-        );
-        let answer = tokio::spawn(async move {
-            let sent = peers.send(node, Lane::Bulk, (SERVICE, WRITE), frames, ALLOWED);
-            sent.await
-        });
         Self {
+            peers,
+            node,
             drive,
-            pieces: Some(pieces),
-            answer,
+            held: vec![piece(piece::Kind::Begin(begin), Bytes::new())],
+            held_cell: None,
+            pieces: None,
+            answer: None,
             limits,
         }
+    }
+
+    /// Begins the call for a shard that is streamed.
+    fn open(&mut self) {
+        let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
+        let later = stream::unfold(waiting, |mut waiting| async move {
+            Some((waiting.recv().await?, waiting))
+        });
+        let frames = stream::iter(std::mem::take(&mut self.held)).chain(later);
+        let (peers, node) = (Arc::clone(&self.peers), self.node);
+        self.pieces = Some(pieces);
+        self.answer = Some(tokio::spawn(async move {
+            let sent = peers.send(node, Lane::Bulk, (SERVICE, WRITE), frames, ALLOWED);
+            sent.await
+        }));
     }
 
     fn failed(&self, reason: impl ToString) -> Error {
@@ -109,10 +125,25 @@ impl RemoteWrite {
         }
     }
 
+    /// Waits for the response. If the call has not begun, it consists of the held pieces.
     async fn outcome(&mut self, after: Duration) -> Result<(), Error> {
         let drive = self.drive;
-        let answered = match timeout(after, &mut self.answer).await {
-            Ok(answered) => answered,
+        let responding = async {
+            match &mut self.answer {
+                Some(answer) => answer.await,
+                None => {
+                    let frames = stream::iter(std::mem::take(&mut self.held));
+                    let (peers, call) = (&self.peers, (SERVICE, WRITE));
+                    Ok(peers
+                        .send(self.node, Lane::Bulk, call, frames, ALLOWED)
+                        .await)
+                }
+            }
+        };
+        let frame = match timeout(after, responding).await {
+            Ok(Ok(Ok(frame))) => frame,
+            Ok(Ok(Err(error))) => return Err(self.failed(error)),
+            Ok(Err(error)) => return Err(self.failed(error)),
             Err(_) => {
                 return Err(Error::Deadline {
                     drive,
@@ -120,11 +151,6 @@ impl RemoteWrite {
                     after,
                 });
             }
-        };
-        let frame = match answered {
-            Ok(Ok(frame)) => frame,
-            Ok(Err(error)) => return Err(self.failed(error)),
-            Err(error) => return Err(self.failed(error)),
         };
         let reply = wire::Reply::decode(frame.head).map_err(|e| self.failed(e))?;
         match reply.kind {
@@ -142,13 +168,27 @@ impl ShardWrite for RemoteWrite {
             hashes: put_hashes(&blocks),
         });
         let piece = piece(append, Bytes::from_owner(data));
+        if self.answer.is_none() {
+            if self.held_cell.is_none()
+                && piece.body.len() <= HELD_BYTES_MAX
+                && let Ok(permit) = HELD_CELLS.try_acquire()
+            {
+                self.held.push(piece);
+                self.held_cell = Some(permit);
+                return Ok(());
+            }
+            self.open();
+        }
         self.send(piece, true, self.limits.append_deadline).await
     }
 
     async fn finish(mut self: Box<Self>, trailer: Trailer) -> Result<(), Error> {
-        let finish = piece::Kind::Finish(put_trailer(&trailer));
+        let finish = piece(piece::Kind::Finish(put_trailer(&trailer)), Bytes::new());
         let after = self.limits.flush_deadline;
-        self.send(piece(finish, Bytes::new()), false, after).await?;
+        match self.answer {
+            Some(_) => self.send(finish, false, after).await?,
+            None => self.held.push(finish),
+        }
         self.pieces = None;
         self.outcome(after).await
     }
@@ -156,13 +196,17 @@ impl ShardWrite for RemoteWrite {
     async fn abort(mut self: Box<Self>) {
         // The stream ends without an end of the shard: the other node gives it up, and says so.
         self.pieces = None;
-        let _ = self.outcome(self.limits.append_deadline).await;
+        if self.answer.is_some() {
+            let _ = self.outcome(self.limits.append_deadline).await;
+        }
     }
 }
 
 impl Drop for RemoteWrite {
     /// Breaks the stream off, unless it has ended.
     fn drop(&mut self) {
-        self.answer.abort();
+        if let Some(answer) = &self.answer {
+            answer.abort();
+        }
     }
 }
