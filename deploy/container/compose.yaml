@@ -18,7 +18,7 @@ services:
     command: [server, "/data/d{1...4}", --allow-folders]
     environment: *root
     ports: ["127.0.0.1:9000:9000", "127.0.0.1:9001:9001"]
-    volumes: ["data:/data"]
+    volumes: ["data:/data", "keys:/keys"]
 
   jupyter:
     build: {<<: *build, target: jupyter}
@@ -68,3 +68,4 @@ services:
 volumes:
   config:
   data:
+  keys:

@@ -13,6 +13,8 @@ routes! {
     PUT_POLICY: Put "/policies/{name}", CreatePolicy, PolicyDocument => ();
     /// Remove an unattached policy
     DELETE_POLICY: Delete "/policies/{name}", DeletePolicy, () => ();
+    /// Say whether a request would be allowed, and by which statements
+    EXPLAIN_ACCESS: Post "/explain", GetPolicy, AccessQuestion => AccessExplanation;
 }
 
 /// A named policy.
@@ -53,4 +55,47 @@ pub struct PolicyDocument {
     pub id: Option<String>,
     /// One statement, or a list of them.
     pub statement: Value,
+}
+
+/// A request to evaluate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AccessQuestion {
+    /// A user name, `root` or `anonymous`.
+    pub user: String,
+    /// Such as `s3:GetObject`.
+    pub action: String,
+    /// `BUCKET`, `BUCKET/KEY`, their ARN, or the ARN of a share or recipient (default: the store).
+    #[serde(default)]
+    pub resource: String,
+    /// Condition keys as `KEY=VALUE`, such as `aws:SourceIp=10.0.0.1`.
+    #[serde(default)]
+    pub context: Vec<String>,
+}
+
+/// The statement by which one policy decides a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MatchedStatement {
+    /// Policy name; absent for the bucket's policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// Its `Sid`, or `#` and its position.
+    pub statement: String,
+    /// `Allow` or `Deny`.
+    pub effect: String,
+}
+
+/// A decision with its reasons.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessExplanation {
+    /// Whether the request would be allowed.
+    pub allowed: bool,
+    /// Why.
+    pub reason: String,
+    /// The ARN that was evaluated.
+    pub resource: String,
+    /// Of each policy that has one.
+    pub statements: Vec<MatchedStatement>,
 }

@@ -50,6 +50,9 @@ pub struct User {
     /// Those of them that are disabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_keys: Vec<String>,
+    /// The groups that the user is in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// For the `If-Match` header of an update.
     pub revision: u64,
 }

@@ -14,7 +14,7 @@ use lakeport_gateway::{
 use lakeport_iam::Action;
 use lakeport_metadata::control::{basis_absent, check_access_key_id};
 use lakeport_proto::control::{AccessKeyRow, DeleteAccessKey, PutAccessKey, SetKeyStatus, command};
-use lakeport_types::parse_duration;
+use lakeport_types::{TimestampMs, parse_duration};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -32,16 +32,51 @@ async fn create(
     Path(user): Path<String>,
     body: Body<api::AccessKeySpec>,
 ) -> Result<(StatusCode, Json<api::AccessKeyIssued>), AdminError> {
-    caller.authorize(&Resource::Server).await?;
-    // A key of somebody else puts all that they may do into the caller's hands.
-    if caller.principal.name() != user {
-        let attach = Action::AttachPolicy;
-        caller.authorize_also(attach, &Resource::Server).await?;
-    }
+    authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
     let spec = body.parse_or_default()?;
+    let expires = match spec.expires.as_deref() {
+        None | Some("") => None,
+        Some(text) => {
+            let life = parse_duration(text).map_err(|e| AdminError::invalid(e.to_string()))?;
+            Some(admin.gateway.clock().wall().plus(life))
+        }
+    };
+    let (row, issued) = new_key(&admin, user, spec, expires)?;
+    let put = PutAccessKey {
+        key: Some(row),
+        based_on: basis_absent(),
+    };
+    admin
+        .propose(command::Kind::PutAccessKey(put), &issued.access_key)
+        .await?;
+    Ok((StatusCode::CREATED, Json(issued)))
+}
+
+/// A secret of somebody else puts all that they may do into the caller's hands.
+pub(crate) async fn authorize_issuing(
+    caller: &Caller,
+    action: Action,
+    user: &str,
+) -> Result<(), AdminError> {
+    caller.authorize_also(action, &Resource::Server).await?;
+    if caller.principal.name() != user {
+        caller
+            .authorize_also(Action::AttachPolicy, &Resource::Server)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Validates or generates an ID and a secret. Nothing is stored yet.
+pub(crate) fn new_key(
+    admin: &Admin,
+    user: String,
+    spec: api::AccessKeySpec,
+    expires: Option<TimestampMs>,
+) -> Result<(AccessKeyRow, api::AccessKeyIssued), AdminError> {
     let id = spec
         .access_key
-        .unwrap_or_else(|| random_text(&admin, 20, ID_ALPHABET));
+        .unwrap_or_else(|| random_text(admin, 20, ID_ALPHABET));
     check_access_key_id(&id).map_err(|e| AdminError::invalid(format!("access key '{id}': {e}")))?;
     let is_kept = [FILE_KEY_PREFIX, TEMPORARY_KEY_PREFIX];
     let is_kept = is_kept.iter().any(|prefix| id.starts_with(prefix));
@@ -52,43 +87,33 @@ async fn create(
     }
     let secret = spec
         .secret_key
-        .unwrap_or_else(|| random_text(&admin, 40, SECRET_ALPHABET));
+        .unwrap_or_else(|| random_text(admin, 40, SECRET_ALPHABET));
     if secret.len() < SECRET_MIN {
         return Err(AdminError::invalid(
             "a secret key must have at least 8 characters",
         ));
     }
-    let expires = match spec.expires.as_deref() {
-        None | Some("") => None,
-        Some(text) => {
-            let life = parse_duration(text).map_err(|e| AdminError::invalid(e.to_string()))?;
-            Some(admin.gateway.clock().wall().plus(life))
-        }
+    let row = AccessKeyRow {
+        access_key_id: id.clone(),
+        user: user.clone(),
+        secret: Some(
+            admin
+                .gateway
+                .sealer()
+                .sealed(&access_key_purpose(&id), secret.as_bytes()),
+        ),
+        enabled: true,
+        description: spec.description,
+        expires_ms: expires.map_or(0, |at| at.0),
+        ..AccessKeyRow::default()
     };
-    let sealed = admin
-        .gateway
-        .sealer()
-        .sealed(&access_key_purpose(&id), secret.as_bytes());
-    let command = command::Kind::PutAccessKey(PutAccessKey {
-        key: Some(AccessKeyRow {
-            access_key_id: id.clone(),
-            user: user.clone(),
-            secret: Some(sealed),
-            enabled: true,
-            description: spec.description,
-            expires_ms: expires.map_or(0, |at| at.0),
-            ..AccessKeyRow::default()
-        }),
-        based_on: basis_absent(),
-    });
-    admin.propose(command, &id).await?;
     let issued = api::AccessKeyIssued {
         access_key: id,
         secret_key: secret,
         user,
         expires_at: expires.map(print_time),
     };
-    Ok((StatusCode::CREATED, Json(issued)))
+    Ok((row, issued))
 }
 
 const ID_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
@@ -122,7 +147,7 @@ async fn set_status(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn remove(
+pub(crate) async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(id): Path<String>,

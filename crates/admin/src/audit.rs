@@ -238,10 +238,19 @@ pub(crate) async fn note_change(command: &command::Kind) {
             format!("description={:?}", token.description)
         }
         Kind::PutUser(put) => put.user.as_ref().map_or_else(String::new, |user| {
+            let (policies, groups) = (user.policies.join(","), user.groups.join(","));
+            let detail = format!("enabled={} policies={policies}", user.enabled);
+            if groups.is_empty() {
+                detail
+            } else {
+                format!("{detail} groups={groups}")
+            }
+        }),
+        Kind::PutGroup(put) => put.group.as_ref().map_or_else(String::new, |group| {
             format!(
                 "enabled={} policies={}",
-                user.enabled,
-                user.policies.join(",")
+                group.enabled,
+                group.policies.join(",")
             )
         }),
         Kind::PutAccessKey(put) => put.key.as_ref().map_or_else(String::new, |key| {

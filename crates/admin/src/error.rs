@@ -78,6 +78,7 @@ impl AdminError {
                 return Self::no_such("NoSuchToken", "token", subject);
             }
             Reason::NoSuchUser => return Self::no_such("NoSuchUser", "user", subject),
+            Reason::NoSuchGroup => (ErrorClass::NotFound, "NoSuchGroup", refused.detail.clone()),
             Reason::NoSuchPolicy => (
                 ErrorClass::NotFound,
                 "NoSuchPolicy",
@@ -128,7 +129,7 @@ impl AdminError {
         Self::new(class, code, message)
     }
 
-    fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         match self.class {
             ErrorClass::NotFound => StatusCode::NOT_FOUND,
             ErrorClass::AlreadyExists => StatusCode::CONFLICT,
@@ -190,8 +191,27 @@ impl From<ReadError> for AdminError {
     }
 }
 
-/// A failed proof of identity in this door's form.
-pub(crate) fn auth_error(error: &AuthError, _: &RequestInfo) -> Response {
+impl From<AuthError> for AdminError {
+    fn from(error: AuthError) -> Self {
+        of_auth(&error)
+    }
+}
+
+/// An error of the engine, the KMS or the lifecycle job.
+pub(crate) fn of_storage(error: impl HasClass + std::fmt::Display) -> AdminError {
+    let code = match error.class() {
+        ErrorClass::NotFound => "NotFound",
+        ErrorClass::AlreadyExists => "AlreadyExists",
+        ErrorClass::InvalidInput => "InvalidArgument",
+        ErrorClass::OutcomeUnknown => "OutcomeUnknown",
+        ErrorClass::Unavailable | ErrorClass::Throttled => "Unavailable",
+        ErrorClass::OutOfSpace => "StorageFull",
+        _ => "Internal",
+    };
+    AdminError::new(error.class(), code, error.to_string())
+}
+
+pub(crate) fn of_auth(error: &AuthError) -> AdminError {
     let code = match error {
         AuthError::UnknownKey => "InvalidAccessKeyId",
         AuthError::SignatureMismatch => "SignatureDoesNotMatch",
@@ -201,7 +221,12 @@ pub(crate) fn auth_error(error: &AuthError, _: &RequestInfo) -> Response {
         AuthError::TooLarge { .. } => "TooLarge",
         _ => "InvalidCredentials",
     };
-    let mut response = AdminError::new(error.class(), code, error.to_string()).into_response();
+    AdminError::new(error.class(), code, error.to_string())
+}
+
+/// A failed authentication in this API's form.
+pub(crate) fn auth_error(error: &AuthError, _: &RequestInfo) -> Response {
+    let mut response = of_auth(error).into_response();
     if let AuthError::TooLarge { .. } = error {
         *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
     }

@@ -36,7 +36,7 @@ fn shown(policy: &PolicyDocument) -> api::Policy {
     }
 }
 
-async fn put(
+pub(crate) async fn put(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
@@ -78,7 +78,7 @@ async fn put(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn get(
+pub(crate) async fn get(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,
@@ -90,7 +90,7 @@ async fn get(
     Ok(Json(policy))
 }
 
-async fn list(
+pub(crate) async fn list(
     State(admin): State<Admin>,
     caller: Caller,
 ) -> Result<Json<api::PolicyList>, AdminError> {
@@ -105,7 +105,7 @@ async fn list(
     Ok(Json(api::PolicyList { policies }))
 }
 
-async fn remove(
+pub(crate) async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

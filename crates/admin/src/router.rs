@@ -16,6 +16,7 @@ use axum::Router;
 use lakeport_audit::Audit;
 use lakeport_gateway::{Gateway, Health};
 use lakeport_heal::Upkeep;
+use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_object::Engine;
@@ -98,6 +99,8 @@ pub struct AdminSettings {
     pub backups: Arc<dyn BackupService>,
     /// Rotates the sealing key.
     pub sealing_key: Arc<dyn SealingKeyRotation>,
+    /// Evaluates lifecycle rules.
+    pub lifecycle: Arc<Lifecycle>,
 }
 
 /// State of the handlers.
@@ -121,6 +124,7 @@ pub struct Admin {
     pub(crate) audit: Audit,
     pub(crate) backups: Arc<dyn BackupService>,
     pub(crate) sealing_key: Arc<dyn SealingKeyRotation>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
 }
 
 impl Admin {
@@ -162,6 +166,10 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(crate::tables::routes)
         .with(tokens::routes)
         .with(upkeep::routes)
+        .with(crate::buckets::routes)
+        .with(crate::explain::routes)
+        .with(crate::kms::routes)
+        .with(crate::user_groups::routes)
         .with(users::routes);
     let admin = Admin {
         gateway: settings.gateway,
@@ -182,7 +190,9 @@ pub fn router(settings: AdminSettings) -> Router {
         audit: settings.audit,
         backups: settings.backups,
         sealing_key: settings.sealing_key,
+        lifecycle: settings.lifecycle,
     };
     let activation = crate::recipients::activation::routes(Arc::clone(&admin.gateway));
-    routes.finish(admin).merge(activation)
+    let minio = crate::minio::router(admin.clone());
+    routes.finish(admin).merge(activation).merge(minio)
 }

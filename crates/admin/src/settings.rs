@@ -11,6 +11,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{SetSetting, command};
+use lakeport_settings::ENCRYPTION_DEFAULT;
 use lakeport_types::ErrorClass;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -59,6 +60,9 @@ async fn put(
     let new = body.parse()?;
     let value = new.value.map(|text| declared.validate(&text)).transpose();
     let value = value.map_err(|e| AdminError::invalid(format!("{key}: {e}")))?;
+    if let Some(value) = value.as_ref().filter(|_| key == ENCRYPTION_DEFAULT.name()) {
+        crate::kms::check_default(&admin, value).await?;
+    }
     let command = command::Kind::SetSetting(SetSetting {
         key: key.clone(),
         unset: value.is_none(),

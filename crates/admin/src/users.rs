@@ -12,7 +12,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, User, check_identity_name};
+use lakeport_metadata::control::{ControlView, User, basis_revision, check_identity_name};
 use lakeport_proto::control::{DeleteUser, PutUser, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -84,6 +84,39 @@ async fn get(
     view_of(&admin, &name).await.map(Json)
 }
 
+/// Tries of a change that others keep overtaking.
+pub(crate) const ATTEMPTS: usize = 8;
+
+/// Changes an existing user, and keeps what others change at the same time. The caller has authorised it.
+pub(crate) async fn edit(
+    admin: &Admin,
+    name: &str,
+    change: &(dyn Fn(&mut UserRow) + Sync),
+) -> Result<(), AdminError> {
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        let user = admin.control(Freshness::Linearizable).await?.user(name)?;
+        let user = user.ok_or_else(|| AdminError::no_such("NoSuchUser", "user", name))?;
+        let mut row = UserRow {
+            name: user.name,
+            enabled: user.enabled,
+            policies: user.policies,
+            groups: user.groups,
+            description: user.description,
+            ..UserRow::default()
+        };
+        change(&mut row);
+        let put = PutUser {
+            user: Some(row),
+            based_on: basis_revision(user.revision),
+        };
+        match admin.propose(command::Kind::PutUser(put), name).await {
+            Err(error) if error.is_stale() && attempts.next().is_some() => {}
+            result => return result.map(drop),
+        }
+    }
+}
+
 async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
     let user = view.user(name)?;
@@ -98,6 +131,7 @@ fn shown(view: &ControlView, user: User) -> Result<api::User, AdminError> {
         disabled_keys: disabled.map(|key| key.id.clone()).collect(),
         access_keys: access_keys.into_iter().map(|key| key.id).collect(),
         name: user.name,
+        groups: user.groups,
         enabled: user.enabled,
         policies: user.policies,
         description: user.description,
@@ -120,7 +154,7 @@ async fn list(
     Ok(Json(api::UserList { users }))
 }
 
-async fn remove(
+pub(crate) async fn remove(
     State(admin): State<Admin>,
     caller: Caller,
     Path(name): Path<String>,

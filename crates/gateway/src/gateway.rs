@@ -9,6 +9,7 @@ use crate::authn::recipients::TokenUses;
 use crate::authn::sealing::Sealer;
 use crate::authn::sessions::Sessions;
 use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
+use crate::authz::bucket_policy::BucketPolicies;
 use crate::authz::resource::Context;
 use crate::files::shown_files::FileNames;
 use crate::http::request::RequestInfo;
@@ -64,6 +65,7 @@ pub struct Gateway {
     pub(crate) keys: KeyCache,
     pub(crate) sessions: Sessions,
     pub(crate) parsed_policies: Cache<(String, u64), Arc<Policy>>,
+    pub(crate) bucket_policies: BucketPolicies,
     pub(crate) settings: GatewaySettings,
     /// `scheme://host:port` this process answers at, for when no endpoint is set.
     pub(crate) detected_endpoint: ArcSwap<String>,
@@ -126,6 +128,7 @@ impl Gateway {
             root: deps.root,
             keys: KeyCache::new(),
             parsed_policies: Cache::new(PARSED_POLICIES),
+            bucket_policies: BucketPolicies::default(),
             settings,
             detected_endpoint: ArcSwap::from_pointee("http://localhost:9000".to_owned()),
         })

@@ -35,6 +35,15 @@ impl EvalContext {
         self
     }
 
+    /// Sets a tag of the kind [`crate::EXISTING_OBJECT_TAG`] or [`crate::REQUEST_OBJECT_TAG`].
+    pub fn set_tag(&mut self, kind: &'static str, tag: &str, value: &str) -> &mut Self {
+        self.values.insert(
+            canonical_key(&format!("{kind}/{tag}")),
+            vec![value.to_owned()],
+        );
+        self
+    }
+
     /// Asks about every value of a key at once. A condition on it then keeps an Allow from applying, and not a Deny.
     pub fn set_unknown(&mut self, key: &'static str) -> &mut Self {
         self.unknown.insert(canonical_key(key));
@@ -42,7 +51,11 @@ impl EvalContext {
     }
 
     pub(crate) fn is_unknown(&self, canonical_key: &str) -> bool {
-        self.unknown.contains(canonical_key)
+        self.unknown.contains(
+            canonical_key
+                .split_once('/')
+                .map_or(canonical_key, |(kind, _)| kind),
+        )
     }
 
     /// Sets the time of the request, for `aws:CurrentTime` and `aws:EpochTime`.
@@ -64,8 +77,11 @@ impl EvalContext {
     }
 }
 
-/// Keys are compared without case, and the time has two names.
+/// Keys are compared without case, except for the names of tags, and the time has two names.
 pub(crate) fn canonical_key(key: &str) -> String {
+    if let Some((kind, tag)) = key.split_once('/') {
+        return format!("{}/{tag}", kind.to_ascii_lowercase());
+    }
     let key = key.to_ascii_lowercase();
     match key.as_str() {
         "aws:currenttime" => "aws:epochtime".to_owned(),

@@ -1,6 +1,6 @@
 use crate::action::Names;
 use crate::context::EvalContext;
-use crate::policy::{BucketPolicy, Effect, Policy, Requester, Statement};
+use crate::policy::{Effect, Policy, Statement};
 
 /// The statement that decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,22 +116,6 @@ pub fn allows_by_name<'p>(
         statement.names_in(folder, resource, context)
             && statement.applies(action, resource, context)
     })
-}
-
-/// Judges an action by the policy of a bucket. A user is allowed what either this or their own
-/// policies allow, and denied what either denies.
-pub fn evaluate_bucket_policy(
-    policy: &BucketPolicy,
-    requester: Requester<'_>,
-    action: &str,
-    resource: &str,
-    context: &EvalContext,
-) -> Decision {
-    let statements = policy.statements.iter().enumerate();
-    let about = statements.filter(|(_, (principals, _))| principals.contain(requester));
-    let statements = about.map(|(s, (_, statement))| (0, s, statement));
-    let action = Names::of(action);
-    decide(statements, |s| s.applies(action, resource, context))
 }
 
 fn decide<'p>(

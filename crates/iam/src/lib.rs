@@ -21,11 +21,10 @@ mod policy;
 
 pub use action::Action;
 pub use built_in::{BUILT_IN_POLICIES, BuiltInPolicy, built_in_policy};
-pub use condition::{CONDITION_KEYS, Network};
+pub use condition::{CONDITION_KEYS, EXISTING_OBJECT_TAG, Network, REQUEST_OBJECT_TAG};
 pub use context::EvalContext;
 pub use error::Error;
 pub use evaluate::{
-    Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_bucket_policy,
-    evaluate_prefix, evaluate_some,
+    Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_prefix, evaluate_some,
 };
-pub use policy::{BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, Requester, STATEMENTS_MAX};
+pub use policy::{BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, STATEMENTS_MAX};

@@ -1,7 +1,7 @@
 //! Text with `*` for any run of characters, `?` for any one, and `${key}` for a value of the
 //! request.
 
-use crate::condition::is_condition_key;
+use crate::condition::is_variable;
 use crate::context::{EvalContext, canonical_key};
 
 /// Whether a text fits, as far as the request tells.
@@ -206,7 +206,7 @@ fn variable(name: &str) -> Result<Token, String> {
         "*" => Ok(Token::Char('*')),
         "?" => Ok(Token::Char('?')),
         "$" => Ok(Token::Char('$')),
-        name if is_condition_key(name) => Ok(Token::Variable(canonical_key(name))),
+        name if is_variable(name) => Ok(Token::Variable(canonical_key(name))),
         name => Err(format!("unknown policy variable ${{{name}}}")),
     }
 }

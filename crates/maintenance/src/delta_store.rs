@@ -166,6 +166,7 @@ impl TableWriter for EngineWriter {
                 key: ObjectKey::new(key.as_str()).map_err(unavailable)?,
                 version_id: None,
                 precondition: Precondition::default(),
+                bypass_governance: false,
             })
         };
         let items = keys.iter().map(item).collect::<Result<_, StoreError>>()?;

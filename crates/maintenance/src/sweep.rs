@@ -267,7 +267,9 @@ impl Sweep<'_> {
         needed: &Needed<'_>,
         own: u64,
     ) -> Result<(), Error> {
-        let old = old.iter().filter(|object| !needed.has(&object.key));
+        let old = old
+            .iter()
+            .filter(|object| !needed.has(&object.key) && !self.site.engine.is_locked(object));
         let (items, old): (Vec<_>, Vec<&ObjectInfo>) = old
             .filter_map(|object| Some((this_very(object)?, *object)))
             .unzip();
@@ -298,9 +300,10 @@ impl Sweep<'_> {
                         erased.map_err(failed)?;
                     }
                 }
-                // Somebody has deleted it, or written it anew.
+                // Somebody has deleted, overwritten or locked it.
                 Err(
                     lakeport_object::Error::PreconditionFailed
+                    | lakeport_object::Error::Locked { .. }
                     | lakeport_object::Error::NoSuchKey { .. },
                 ) => {}
                 Err(error) => return Err(failed(error)),

@@ -5,8 +5,10 @@ mod timeouts;
 use self::timeouts::TimeoutArgs;
 use crate::budgets::BudgetArgs;
 use crate::console::ConsoleArgs;
+use crate::kms::KmsArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// A node may come to vote in all of them, and has room for 256 groups, with the control plane: a store with more
 /// would be founded, and never open (docs/formats/vote-guard.md).
@@ -109,11 +111,17 @@ pub struct ServerArgs {
     #[arg(long, env = "LAKEPORT_HOLD_FEATURE_LEVEL", value_name = "LEVEL",
         value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) hold_feature_level: Option<u32>,
+    /// Length of a day in lifecycle rules. For testing rules only: a shorter day expires objects early
+    #[arg(long, env = "LAKEPORT_LIFECYCLE_DAY", value_name = "DURATION", default_value = "1d",
+        value_parser = |text: &str| lakeport_settings::parse::duration(text, "1s", "1d"))]
+    pub(crate) lifecycle_day: Duration,
     /// Further authorities that identity providers are trusted by: a global option.
     #[arg(skip)]
     pub(crate) ca_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) console: Box<ConsoleArgs>,
+    #[command(flatten)]
+    pub(crate) kms: Box<KmsArgs>,
     #[command(flatten)]
     pub(crate) resources: Box<BudgetArgs>,
     #[command(flatten)]

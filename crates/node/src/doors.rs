@@ -3,6 +3,7 @@
 use crate::budgets::Budgets;
 use crate::cluster::Links;
 use axum::Router;
+use lakeport_catalog::extension::CatalogDoor;
 use lakeport_catalog::{Neighbours, TurnService};
 use lakeport_cluster::ClusterNode;
 use lakeport_gateway::Gateway;
@@ -48,7 +49,7 @@ pub(crate) fn catalog(
     duties: Arc<dyn Duties>,
     (links, node): (Option<&Links>, &Arc<ClusterNode>),
     budgets: &Budgets,
-) -> (Maintenance, Router) {
+) -> (Maintenance, Router, Arc<CatalogDoor>) {
     let settings = lakeport_catalog::Settings {
         cache_bytes: budgets.catalog_cache_bytes as u64,
     };
@@ -69,5 +70,6 @@ pub(crate) fn catalog(
         links.services.add(MaintenanceService::NAME, runs);
     }
     let maintenance = catalog.scheduler(move || duties.tends_cluster());
-    (maintenance, catalog.routes())
+    let door = Arc::clone(catalog.door());
+    (maintenance, catalog.routes(), door)
 }

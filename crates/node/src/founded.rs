@@ -18,23 +18,23 @@ pub(crate) struct Founded {
     file: PathBuf,
 }
 
+/// The state directory of this user; `None` if there is none.
+pub(crate) fn state_dir() -> Option<PathBuf> {
+    let named = std::env::var_os("LAKEPORT_STATE_DIR").map(PathBuf::from);
+    let xdg = || std::env::var_os("XDG_STATE_HOME").map(|d| PathBuf::from(d).join("lakeport"));
+    let root = || {
+        rustix::process::geteuid()
+            .is_root()
+            .then(|| "/var/lib/lakeport".into())
+    };
+    let home = || std::env::var_os("HOME").map(|d| PathBuf::from(d).join(".local/state/lakeport"));
+    named.or_else(xdg).or_else(root).or_else(home)
+}
+
 impl Founded {
-    /// In the state directory of this user; `None` when there is none to be had.
+    /// In the state directory.
     pub(crate) fn of_this_user() -> Option<Self> {
-        let named = std::env::var_os("LAKEPORT_STATE_DIR").map(PathBuf::from);
-        let xdg = || std::env::var_os("XDG_STATE_HOME").map(|d| PathBuf::from(d).join("lakeport"));
-        let root = || {
-            rustix::process::geteuid()
-                .is_root()
-                .then(|| "/var/lib/lakeport".into())
-        };
-        let home =
-            || std::env::var_os("HOME").map(|d| PathBuf::from(d).join(".local/state/lakeport"));
-        named
-            .or_else(xdg)
-            .or_else(root)
-            .or_else(home)
-            .map(|dir| Self::in_dir(&dir))
+        state_dir().map(|dir| Self::in_dir(&dir))
     }
 
     /// In a directory.

@@ -28,7 +28,10 @@ const REPLACEMENTS: [(&str, &str); 12] = [
         "MINIO_PROMETHEUS",
         "use `lakeport admin prometheus generate`",
     ),
-    ("MINIO_KMS", "objects are NOT encrypted at rest"),
+    (
+        "MINIO_KMS",
+        "objects are NOT encrypted by default; run `lakeport admin config set ALIAS encryption.default sse-s3`",
+    ),
 ];
 
 /// Logs names only: the values may be secrets.

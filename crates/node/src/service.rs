@@ -24,6 +24,7 @@ use lakeport_gateway::{
     BucketHosts, DataFiles, Doors, Gateway, GatewaySettings, Health, RootCredentials, TlsReloader,
 };
 use lakeport_heal::{Duties, Everything, Upkeep};
+use lakeport_kms::Kms;
 use lakeport_maintenance::Maintenance;
 use lakeport_metadata::MetadataError;
 use lakeport_object::Engine;
@@ -52,7 +53,8 @@ pub(crate) struct Service {
     backups: Backups,
     key_rotation: Arc<KeyRotation>,
     share_discovery: BoxFuture<'static, ()>,
-    upload_expiry: BoxFuture<'static, ()>,
+    lifecycle: BoxFuture<'static, ()>,
+    kms: Arc<Kms>,
     rewrite_cache: BoxFuture<'static, ()>,
     audit: (Audit, TableAccess),
     console: Arc<Console>,
@@ -127,13 +129,14 @@ impl Service {
     ) -> Result<Self> {
         let links = setup.cluster.map(|(_, links)| Arc::clone(links));
         let (everywhere, shards) = shards(links.as_ref(), &store);
-        let engine = engine(setup, &store, Arc::clone(&shards));
+        let kms = crate::kms::open(setup, &store, links.as_deref())?;
+        let engine = engine(setup, &store, Arc::clone(&shards), Arc::clone(&kms));
         let gateway = gateway(setup, &store, root)?;
         let peers = links.as_ref().map(|links| Arc::clone(&links.peers));
         let health = NodeHealth::new(Arc::clone(&store.node), peers, Arc::clone(&shards));
         let duties = duties(setup, &store);
         let upkeep = upkeep(setup, &store, &engine, Arc::clone(&duties));
-        let upload_expiry = upload_expiry(&engine, &duties);
+        let led = Arc::clone(&duties);
         let replacer = replacer(setup, &store, &upkeep);
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &upkeep);
@@ -151,8 +154,9 @@ impl Service {
         let (discovery, share_discovery) =
             share_discovery(&gateway, &tables, &engine, &audit, &duties);
         let cluster = (links.as_deref(), &store.node);
-        let (maintenance, catalog) =
+        let (maintenance, catalog, catalog_door) =
             super::doors::catalog(&gateway, &engine, &tables, duties, cluster, &budgets);
+        let lifecycle = crate::lifecycle::lifecycle(catalog_door, setup.args.lifecycle_day);
         let voters = Arc::clone(&store.node);
         let member = links.is_some().then(|| {
             let (cluster, node) = (store.cluster, store.node.node());
@@ -169,6 +173,7 @@ impl Service {
             audit: audit.clone(),
             backups: Arc::new(backups.clone()),
             sealing_key: key_rotation.clone(),
+            lifecycle: Arc::clone(&lifecycle),
             gateway: Arc::clone(&gateway),
             tables: Arc::clone(&tables),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
@@ -216,7 +221,8 @@ impl Service {
             backups,
             key_rotation,
             share_discovery,
-            upload_expiry,
+            lifecycle: Box::pin(lifecycle.run(move |group| led.tends(group))),
+            kms,
             rewrite_cache,
             audit: (audit, audit_table),
             doors,
@@ -269,7 +275,8 @@ impl Service {
         background.spawn(self.share_discovery);
         background.spawn(self.backups.run());
         background.spawn(sweep_after_restore(&self.store));
-        background.spawn(self.upload_expiry);
+        background.spawn(self.lifecycle);
+        background.spawn(crate::kms::synchronize(self.kms));
         background.spawn(self.rewrite_cache);
         background.spawn(lakeport_gateway::fold_metrics());
         let console_url = console_port
@@ -399,7 +406,7 @@ fn shards(
     (everywhere, shards)
 }
 
-fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>) -> Engine {
+fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>, kms: Arc<Kms>) -> Engine {
     let deps = lakeport_object::Deps {
         metadata: store.node.client(),
         shards,
@@ -417,6 +424,7 @@ fn engine(setup: &Setup<'_>, store: &Store, shards: Arc<dyn ShardStore>) -> Engi
     };
     let settings = lakeport_object::Settings {
         spool: lakeport_object::Spool::new(homes),
+        kms: Some(kms),
         body_idle: setup.args.timeouts.resolve().body,
         ..setup.args.budgets().of_objects()
     };
@@ -478,13 +486,6 @@ fn share_discovery(
     let duties = Arc::clone(duties);
     let task = Arc::clone(&discovery).run(move || duties.tends_cluster());
     (discovery, Box::pin(task))
-}
-
-fn upload_expiry(engine: &Engine, duties: &Arc<dyn Duties>) -> BoxFuture<'static, ()> {
-    let duties = Arc::clone(duties);
-    Box::pin(lakeport_s3::expire_uploads(engine.clone(), move |group| {
-        duties.tends(group)
-    }))
 }
 
 /// Lets `tables` filter and rewrite shared tables. Also returns the task that evicts from their cache.

@@ -21,6 +21,12 @@ pub enum BodyError {
         /// What is wrong with it.
         what: String,
     },
+    /// It is longer than its form's policy allows.
+    #[error("the file is larger than the policy's content-length-range allows")]
+    TooLarge,
+    /// It is shorter than its form's policy allows.
+    #[error("the file is smaller than the policy's content-length-range allows")]
+    TooSmall,
     /// A signature within the body does not fit.
     #[error("a chunk signature of the body is invalid")]
     BadSignature,
@@ -46,9 +52,12 @@ pub enum BodyError {
 impl HasClass for BodyError {
     fn class(&self) -> ErrorClass {
         match self {
-            Self::ClientGone | Self::Idle | Self::Malformed { .. } | Self::NotAsSigned => {
-                ErrorClass::InvalidInput
-            }
+            Self::ClientGone
+            | Self::Idle
+            | Self::TooLarge
+            | Self::TooSmall
+            | Self::Malformed { .. }
+            | Self::NotAsSigned => ErrorClass::InvalidInput,
             Self::BadSignature | Self::NotAllowed => ErrorClass::Forbidden,
             Self::Unconfirmed => ErrorClass::Unavailable,
             Self::Source { class, .. } => *class,

@@ -1,3 +1,4 @@
+use crate::encryption::CustomerKey;
 use crate::error::Error;
 use lakeport_types::TimestampMs;
 
@@ -30,6 +31,8 @@ pub struct ReadConditions {
     pub if_modified_since: Option<TimestampMs>,
     /// `If-Unmodified-Since`.
     pub if_unmodified_since: Option<TimestampMs>,
+    /// Needed to read the bytes of an object with SSE-C, and refused for any other.
+    pub customer_key: Option<CustomerKey>,
 }
 
 impl ReadConditions {

@@ -2,6 +2,7 @@ use crate::body::{BodyError, BodyStream};
 use crate::bucket::BucketHandle;
 use crate::checks::BodyChecks;
 use crate::conditions::ReadConditions;
+use crate::encryption::{Sse, check_customer_key};
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::get::{GetRequest, ObjectBody};
@@ -31,7 +32,23 @@ pub struct CopySource<'a> {
 impl CopySource<'_> {
     pub(crate) fn judge(&self, record: &index::ObjectVersion) -> Result<(), Error> {
         self.conditions
-            .judge_source(&record.etag, TimestampMs(record.modified_ms))
+            .judge_source(&record.etag, TimestampMs(record.modified_ms))?;
+        check_customer_key(
+            record.encryption.as_ref(),
+            self.conditions.customer_key.as_ref(),
+        )
+    }
+
+    /// Reads it, whatever it is by now.
+    pub(crate) fn read(&self) -> GetRequest<'_> {
+        GetRequest {
+            version_id: self.version_id.clone(),
+            conditions: ReadConditions {
+                customer_key: self.conditions.customer_key.clone(),
+                ..ReadConditions::default()
+            },
+            ..GetRequest::new(self.bucket, self.key.clone())
+        }
     }
 
     pub(crate) fn judge_info(&self, info: &ObjectInfo) -> Result<(), Error> {
@@ -56,6 +73,10 @@ pub struct CopyRequest<'a> {
     pub owner: String,
     /// Empty: STANDARD.
     pub storage_class: String,
+    /// `None`: the default of the bucket or the store, whatever the source has.
+    pub encryption: Option<Sse>,
+    /// `None`: the bucket's default retention.
+    pub lock: Option<index::ObjectLock>,
     /// A checksum the copy is to have; those of the source when absent.
     pub checksum: Option<Algorithm>,
     /// Judged when the copy is committed.
@@ -117,17 +138,11 @@ impl Engine {
         }
         let meta = meta_of_copy(request, &record);
         meta.check()?;
-        if can_share(request, &record) {
+        self.check_lock(request.bucket, request.lock).await?;
+        if can_share(request, &record) && self.has_wanted_encryption(request, &record).await? {
             return self.share(request, &record, &meta).await;
         }
-        let get = GetRequest {
-            bucket: source.bucket,
-            key: source.key.clone(),
-            version_id: source.version_id.clone(),
-            range: None,
-            part_number: None,
-            conditions: ReadConditions::default(),
-        };
+        let get = source.read();
         let answer = self.get(&get).await?;
         if answer.info.commit_order != record.commit_order {
             return Ok(None);
@@ -153,6 +168,30 @@ impl Engine {
             committed,
             source_version_id: version_id(&record),
         }))
+    }
+
+    /// Whether the source's bytes are encrypted as those of the copy must be. Each bucket has its own keys.
+    async fn has_wanted_encryption(
+        &self,
+        request: &CopyRequest<'_>,
+        record: &index::ObjectVersion,
+    ) -> Result<bool, Error> {
+        let wanted = self
+            .effective_sse(request.bucket, request.encryption.as_ref())
+            .await?;
+        let Some(encryption) = &record.encryption else {
+            return Ok(wanted.is_none());
+        };
+        let customer = || {
+            request
+                .source
+                .conditions
+                .customer_key
+                .clone()
+                .map(Sse::Customer)
+        };
+        let has = Sse::of(encryption).or_else(customer);
+        Ok(wanted.is_some() && has == wanted && request.source.bucket.id == request.bucket.id)
     }
 
     /// One more holder for the same bytes.
@@ -237,6 +276,8 @@ fn meta_of_copy(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> Obj
         tags,
         owner: request.owner.clone(),
         storage_class: request.storage_class.clone(),
+        encryption: request.encryption.clone(),
+        lock: request.lock,
     }
 }
 

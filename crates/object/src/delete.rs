@@ -31,6 +31,8 @@ pub struct DeleteItem {
     pub version_id: Option<String>,
     /// Judged when the deletion is committed.
     pub precondition: index::Precondition,
+    /// Whether a governance retention is overridden.
+    pub bypass_governance: bool,
 }
 
 /// What came of a deletion.
@@ -71,6 +73,7 @@ impl Engine {
                     nonce: nonce.clone(),
                     owner: request.owner.clone(),
                     retry: retry.clone(),
+                    bypass_governance: request.item.bypass_governance,
                 })
             };
             match self.commit(request.bucket, None, make).await? {

@@ -1,4 +1,5 @@
 use crate::bucket::BucketCache;
+use crate::encryption::DefaultCache;
 use crate::get::{BlockCache, HedgeClock, SlowDrives, TrailerCache};
 use crate::heal_notes::HealNotes;
 use crate::holders::PlaceCache;
@@ -48,6 +49,7 @@ struct Inner {
     heal_memory: Budget,
     prefetch_memory: Budget,
     buckets: BucketCache,
+    default_encryption: DefaultCache,
     places: PlaceCache,
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
@@ -78,6 +80,7 @@ impl Engine {
                     settings.prefetch_memory_bytes,
                 ),
                 buckets: BucketCache::default(),
+                default_encryption: DefaultCache::default(),
                 places: PlaceCache::new(settings.cache_bytes / 2),
                 trailers: TrailerCache::new(settings.cache_bytes / 2),
                 blocks: BlockCache::new(settings.block_cache_bytes),
@@ -157,6 +160,10 @@ impl Engine {
 
     pub(crate) fn bucket_cache(&self) -> &BucketCache {
         &self.inner.buckets
+    }
+
+    pub(crate) fn default_encryption(&self) -> &DefaultCache {
+        &self.inner.default_encryption
     }
 
     pub(crate) fn places(&self) -> &PlaceCache {

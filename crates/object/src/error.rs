@@ -123,6 +123,23 @@ pub enum Error {
         /// The limit.
         limit: &'static str,
     },
+    /// Object Lock protects the version; nothing was changed.
+    #[error("the object version is protected by Object Lock: {why}")]
+    Locked {
+        /// By what.
+        why: String,
+    },
+    /// Object Lock would be combined with another versioning state; nothing was changed.
+    #[error("Object Lock needs versioning: enable versioning first, and do not suspend it")]
+    LockNeedsVersioning,
+    /// The write does not fit into the bucket's quota; nothing was stored.
+    #[error(
+        "the bucket's quota is exceeded: delete objects and old versions, or raise it with `lakeport admin quota set`"
+    )]
+    QuotaExceeded,
+    /// A master key can't be used; nothing was changed.
+    #[error(transparent)]
+    Kms(#[from] lakeport_kms::Error),
     /// No placement group has space left.
     #[error("no space is left")]
     OutOfSpace,
@@ -138,6 +155,13 @@ pub enum Error {
         /// Which.
         what: String,
     },
+}
+
+impl Error {
+    /// For retention or a legal hold in a bucket without Object Lock.
+    pub const LOCK_NOT_ENABLED: Self = Self::InvalidRequest {
+        what: "Bucket is missing Object Lock Configuration: enable it with PutObjectLockConfiguration",
+    };
 }
 
 /// A delete marker.
@@ -180,6 +204,7 @@ impl HasClass for Error {
             Self::BucketNotEmpty { .. }
             | Self::PreconditionFailed
             | Self::NotModified { .. }
+            | Self::LockNeedsVersioning
             | Self::StaleRevision => ErrorClass::PreconditionFailed,
             Self::IsDeleteMarker { .. }
             | Self::RangeNotSatisfiable { .. }
@@ -193,7 +218,9 @@ impl HasClass for Error {
             Self::OutcomeUnknown { .. } => ErrorClass::OutcomeUnknown,
             Self::Unavailable { .. } | Self::SourceGone => ErrorClass::Unavailable,
             Self::Busy { .. } => ErrorClass::Throttled,
-            Self::OutOfSpace => ErrorClass::OutOfSpace,
+            Self::OutOfSpace | Self::QuotaExceeded => ErrorClass::OutOfSpace,
+            Self::Locked { .. } => ErrorClass::Forbidden,
+            Self::Kms(error) => error.class(),
             Self::Corrupt { .. } => ErrorClass::Corruption,
             Self::Internal { .. } => ErrorClass::Internal,
         }

@@ -19,6 +19,7 @@ mod conditions;
 mod copy;
 mod delete;
 mod digest;
+mod encryption;
 mod engine;
 mod error;
 mod get;
@@ -30,6 +31,7 @@ mod md5_queue;
 mod memory;
 mod multipart;
 mod object_info;
+mod object_lock;
 mod object_meta;
 pub mod progress;
 mod put;
@@ -51,11 +53,16 @@ pub use checks::{BodyChecks, LateChecks, LateValues};
 pub use conditions::{EtagSet, ReadConditions};
 pub use copy::{Copied, CopyMetadata, CopyRequest, CopySource};
 pub use delete::{DeleteItem, DeleteRequest, DeletedObject};
+pub use encryption::{CustomerKey, Rewrapped, Sse, check_customer_key};
 pub use engine::{Deps, Engine};
 pub use error::{DeleteMarker, Error, PartsProblem};
 pub use get::{GetAnswer, GetRequest, HeadAnswer, ObjectBody, PartInfo, RangeSpec};
 pub use heal_notes::{Finding, HealNote, HealNotes};
-pub use lakeport_proto::index::Precondition;
+pub use lakeport_kms::Error as KmsError;
+pub use lakeport_proto::index::{
+    BucketUsage, Encryption, EncryptionMode, LegalHold, LockConfiguration, ObjectLock,
+    Precondition, RetentionMode,
+};
 pub use list::{ListObjects, ListVersions, ObjectsPage, VersionsPage};
 pub use multipart::{
     CompleteUpload, CopyPart, CreateUpload, ListParts, ListUploads, NamedPart, PartDone, PartEntry,

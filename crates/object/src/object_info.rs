@@ -43,6 +43,10 @@ pub struct ObjectInfo {
     /// Raft index of its commit: no two commits in a bucket that follow each other share one, so it
     /// names this very version, also where the version id is `null`.
     pub commit_order: u64,
+    /// How it is encrypted. Not known in listings.
+    pub encryption: Option<index::Encryption>,
+    /// Its retention and legal hold.
+    pub lock: Option<index::ObjectLock>,
 }
 
 /// A checksum as a client sees it.
@@ -76,6 +80,8 @@ impl ObjectInfo {
             owner: record.owner,
             storage_class: record.storage_class,
             commit_order: record.commit_order,
+            encryption: record.encryption,
+            lock: record.lock,
         }
     }
 

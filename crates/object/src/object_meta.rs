@@ -1,3 +1,4 @@
+use crate::encryption::Sse;
 use crate::error::Error;
 use crate::limits::MAX_METADATA_BYTES;
 use lakeport_proto::index;
@@ -15,6 +16,10 @@ pub struct ObjectMeta {
     pub owner: String,
     /// Empty: STANDARD.
     pub storage_class: String,
+    /// `None`: the default of the bucket or the store.
+    pub encryption: Option<Sse>,
+    /// `None`: the bucket's default retention.
+    pub lock: Option<index::ObjectLock>,
 }
 
 impl ObjectMeta {
@@ -43,6 +48,7 @@ impl ObjectMeta {
             tags: to_tags(&self.tags),
             owner: self.owner.clone(),
             storage_class: self.storage_class.clone(),
+            lock: self.lock,
             ..Default::default()
         }
     }

@@ -1,4 +1,6 @@
 use crate::spool::Spool;
+use lakeport_kms::Kms;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What an operator may tune.
@@ -44,6 +46,8 @@ pub struct Settings {
     pub hedge_ceiling: Duration,
     /// Smallest part but the last.
     pub min_part_bytes: u64,
+    /// The master keys of SSE-S3 and SSE-KMS.
+    pub kms: Option<Arc<Kms>>,
 }
 
 impl Default for Settings {
@@ -66,6 +70,7 @@ impl Default for Settings {
             hedge_floor: Duration::from_millis(10),
             hedge_ceiling: Duration::from_secs(1),
             min_part_bytes: crate::limits::MIN_PART_BYTES,
+            kms: None,
         }
     }
 }

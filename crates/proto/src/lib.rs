@@ -41,3 +41,15 @@ macro_rules! read_here {
 
 read_here!(control::Command, control::Outcome);
 read_here!(index::Command, index::Outcome, index::Query, index::Answer);
+
+impl index::ObjectLock {
+    /// Whether its retention has not ended at this time.
+    pub fn is_retained(&self, now_ms: u64) -> bool {
+        self.mode() != index::RetentionMode::NoRetention && now_ms < self.retain_until_ms
+    }
+
+    /// Whether it keeps its version from being deleted at this time.
+    pub fn is_active(&self, now_ms: u64) -> bool {
+        self.legal_hold() == index::LegalHold::On || self.is_retained(now_ms)
+    }
+}

@@ -91,6 +91,7 @@ impl Cache {
             owner: OWNER.to_owned(),
             versioning: Versioning::Unversioned,
             tags: Vec::new(),
+            object_lock: false,
         };
         match self.engine.create_bucket(request).await {
             Err(ObjectError::BucketExists { .. }) => self.engine.bucket(&bucket_name()?).await,
@@ -168,6 +169,7 @@ impl Cache {
                 key: key(folder, id)?,
                 version_id: None,
                 precondition: Precondition::default(),
+                bypass_governance: false,
             },
             owner: OWNER.to_owned(),
             retry: None,

@@ -114,6 +114,7 @@ impl Cache {
                     key: ObjectKey::new(candidate.key).map_err(internal)?,
                     version_id: None,
                     precondition: Precondition::default(),
+                    bypass_governance: false,
                 });
             }
             for items in items.chunks(PAGE.into()) {

@@ -6,11 +6,14 @@
 use crate::auth::Signer;
 use crate::convert::names;
 use crate::error::{from_denied, from_engine};
+use crate::ops::find_upload;
 use crate::query::{parameter, parameters};
 use crate::supported::{Operation, not_implemented};
+use crate::xml::Document;
 use lakeport_gateway::{Allowed, Context, Gateway, Principal, RequestInfo, Resource};
 use lakeport_iam::Action;
-use lakeport_object::Engine;
+use lakeport_object::{Engine, UploadEntry, UploadId};
+use lakeport_types::{ErrorClass, HasClass};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::path::S3Path;
 use s3s::{S3Request, S3Result, s3_error};
@@ -47,6 +50,19 @@ impl Asker {
             version_id: version_id.cloned(),
             ..self.context.clone()
         }
+    }
+
+    /// Authorises a further action that the request implies.
+    pub(crate) async fn authorize(
+        &self,
+        gateway: &Gateway,
+        action: Action,
+        resource: &Resource,
+    ) -> S3Result<()> {
+        gateway
+            .authorize(&self.principal, action, resource, &self.context)
+            .await
+            .map_err(from_denied)
     }
 
     /// What the request was allowed to do to an object, for as long as its body is on its way.
@@ -92,6 +108,30 @@ impl S3Access for Access {
         context.version_id = named("versionId").filter(|id| !id.is_empty());
         context.over_s3 = true;
         let principal = signer.principal;
+        if matches!(principal, Principal::Anonymous)
+            && query.iter().any(|(name, _)| name.starts_with("response-"))
+        {
+            return Err(s3_error!(
+                InvalidRequest,
+                "An anonymous request can't override response headers. Sign it."
+            ));
+        }
+        let upload = match parameter(&query, "uploadId") {
+            Some(id) => Box::pin(self.upload(cx.s3_op().name(), cx.s3_path(), id)).await?,
+            None => None,
+        };
+        let document = cx.extensions_mut().get::<Document>().cloned();
+        let keys = crate::request_keys::of(
+            cx.s3_op().name(),
+            cx.headers(),
+            document.as_ref(),
+            upload.as_ref(),
+            context.now_ms,
+        );
+        context.request = Some(Arc::new(keys));
+        if let Some(upload) = upload {
+            cx.extensions_mut().insert(upload);
+        }
         // Operations that are not implemented share one action, so that a caller who may do nothing
         // learns only that.
         let action = operation.map_or(Some(Action::UnsupportedS3), |operation| {
@@ -113,6 +153,41 @@ impl S3Access for Access {
         operation.check_headers(cx.method(), cx.headers())?;
         cx.extensions_mut().insert(Asker { principal, context });
         Ok(())
+    }
+}
+
+impl Access {
+    /// The upload that a request adds to or completes. If there is none, the operation says so after authorisation.
+    async fn upload(
+        &self,
+        operation: &str,
+        path: &S3Path,
+        id: &str,
+    ) -> S3Result<Option<UploadEntry>> {
+        let (
+            "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload",
+            S3Path::Object { bucket, key },
+        ) = (operation, path)
+        else {
+            return Ok(None);
+        };
+        let id = names::upload(id);
+        let (Ok(bucket), Ok(key), Ok(id)) = (names::bucket(bucket), names::key(key), id) else {
+            return Ok(None);
+        };
+        let found = async {
+            find_upload(
+                &self.engine,
+                &self.engine.bucket(&bucket).await?,
+                &key,
+                UploadId(id),
+            )
+            .await
+        };
+        match found.await {
+            Err(error) if error.class() == ErrorClass::NotFound => Ok(None),
+            found => found.map(Some).map_err(from_engine),
+        }
     }
 }
 

@@ -14,6 +14,10 @@ use s3s::S3Error;
 #[derive(Clone, Copy)]
 pub(crate) struct PlainEtag;
 
+/// Marks a response whose body is JSON.
+#[derive(Clone, Copy)]
+pub(crate) struct Json;
+
 /// An error as a document.
 pub(crate) fn error_response(error: S3Error) -> Response<s3s::Body> {
     lakeport_gateway::audit::reason(&error.code().as_str());
@@ -46,6 +50,13 @@ pub(crate) fn finish(
             parts.headers.insert("x-minio-error-desc", message);
         }
         return Response::from_parts(parts, Body::empty());
+    }
+    if parts.extensions.get::<Json>().is_some() {
+        parts.headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
+        return Response::from_parts(parts, Body::new(body));
     }
     // Objects are streamed; only XML documents are in memory.
     let own = parts.extensions.remove::<Document>().map(|own| own.0);

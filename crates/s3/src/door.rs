@@ -2,9 +2,11 @@
 
 use crate::access::Access;
 use crate::auth::{Authenticator, Signer};
+use crate::form::Success;
+use crate::ops::RuleCache;
 use crate::protection::DeleteProtection;
 use crate::sts::Sts;
-use crate::{answers, wire};
+use crate::{answers, cors, wire};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -39,6 +41,7 @@ pub struct S3Door {
     sts: Sts,
     auth: Arc<Authenticator>,
     hosts: Arc<BucketHosts>,
+    engine: Engine,
 }
 
 /// What every operation needs. The `S3` trait is implemented on it in `ops`.
@@ -46,6 +49,7 @@ pub(crate) struct Operations {
     pub(crate) engine: Engine,
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) protection: DeleteProtection,
+    pub(crate) lifecycle_rules: RuleCache,
     pub(crate) region: String,
     /// Whether the operator chose the region.
     pub(crate) has_region: bool,
@@ -71,6 +75,7 @@ impl S3Door {
                 engine.clone(),
                 tables,
             ),
+            lifecycle_rules: RuleCache::default(),
             region: region.to_owned(),
             has_region: !settings.region.is_empty(),
         };
@@ -82,7 +87,7 @@ impl S3Door {
         let auth = Authenticator::new(Arc::clone(&gateway), !settings.disable_sigv2);
         builder.set_access(Access {
             gateway: Arc::clone(&gateway),
-            engine,
+            engine: engine.clone(),
         });
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config()))));
         builder.set_host(Hosts(settings.hosts.clone()));
@@ -92,6 +97,7 @@ impl S3Door {
             sts,
             auth: Arc::new(auth),
             hosts: Arc::new(settings.hosts),
+            engine,
         }
     }
 
@@ -107,7 +113,25 @@ impl S3Door {
             let method = request.method().clone();
             let is_head = method == http::Method::HEAD;
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
-            let prepared = wire::prepare(&self.auth, &self.hosts, request).await;
+            let (parts, body) = request.into_parts();
+            let target = wire::target(&parts, &self.hosts);
+            if method == http::Method::OPTIONS {
+                let response = Box::pin(cors::preflight(&self.engine, &parts, &target)).await;
+                return answers::finish(
+                    response.unwrap_or_else(answers::error_response),
+                    false,
+                    &path,
+                    &id,
+                );
+            }
+            let cors = match parts.headers.contains_key(http::header::ORIGIN) {
+                true => Box::pin(cors::allowed(&self.engine, &parts, &target))
+                    .await
+                    .ok()
+                    .flatten(),
+                false => None,
+            };
+            let prepared = wire::prepare(&self.auth, parts, body, &target).await;
             let signer = prepared
                 .as_ref()
                 .ok()
@@ -118,15 +142,12 @@ impl S3Door {
             });
             let handler = async {
                 let answer = match prepared {
-                    Ok(request) => self.service.call(request).await.unwrap_or_else(|error| {
-                        tracing::warn!(error = ?error, "request could not be handled");
-                        answers::error_response(S3Error::new(S3ErrorCode::InternalError))
-                    }),
+                    Ok(request) => self.run(request).await,
                     Err(error) => answers::error_response(error),
                 };
                 answers::finish(answer, is_head, &path, &id)
             };
-            let answer = match grant {
+            let mut answer = match grant {
                 Some(grant) => {
                     self.gateway
                         .limit_file_read(grant, &method, Box::pin(handler))
@@ -134,6 +155,7 @@ impl S3Door {
                 }
                 None => handler.await,
             };
+            answer.headers_mut().extend(cors.into_iter().flatten());
             if let Some(info) = info {
                 tracing::debug!(
                     path,
@@ -146,13 +168,25 @@ impl S3Door {
             answer
         })
     }
+
+    async fn run(&self, mut request: Request<s3s::Body>) -> Response<s3s::Body> {
+        let form = request.extensions_mut().remove::<Success>();
+        let mut response = self.service.call(request).await.unwrap_or_else(|error| {
+            tracing::warn!(error = ?error, "request could not be handled");
+            answers::error_response(S3Error::new(S3ErrorCode::InternalError))
+        });
+        if let Some(form) = form {
+            form.apply(&mut response);
+        }
+        response
+    }
 }
 
 fn config() -> S3Config {
     let mut config = S3Config::default();
     // Complete with 10,000 parts and DeleteObjects with 1,000 long keys fit.
     config.xml_max_body_size = wire::XML_BODY_MAX;
-    // Uploads by HTML form are refused before they are read; should one get by, it has no room.
+    // Uploads by HTML form arrive as PutObject; should one get by, it has no room.
     config.post_object_max_file_size = 0;
     config
 }

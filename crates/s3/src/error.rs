@@ -5,7 +5,7 @@ use crate::headers::format_date;
 use crate::protection::Protected;
 use lakeport_env::Mutant;
 use lakeport_gateway::{AuthError, Denied};
-use lakeport_object::{BodyError, Error, PartsProblem};
+use lakeport_object::{BodyError, DeleteMarker, Error, KmsError, PartsProblem};
 use lakeport_types::{ErrorClass, HasClass};
 use s3s::{S3Error, S3ErrorCode, s3_error};
 
@@ -77,7 +77,7 @@ pub(crate) fn slow_down(message: &'static str) -> S3Error {
     error
 }
 
-fn custom(code: &str, status: u16, message: String) -> S3Error {
+pub(crate) fn custom(code: &str, status: u16, message: String) -> S3Error {
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message);
     if let Ok(status) = http::StatusCode::from_u16(status) {
         error.set_status_code(status);
@@ -105,30 +105,12 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
         }
         Error::BucketExists { .. } => s3_error!(BucketAlreadyExists),
         Error::BucketNotEmpty { .. } => s3_error!(BucketNotEmpty),
-        Error::NoSuchKey { marker } => {
-            let error = s3_error!(NoSuchKey, "The specified key does not exist.");
-            match marker {
-                Some(marker) => with_headers(
-                    error,
-                    &[
-                        ("x-amz-delete-marker", "true".to_owned()),
-                        ("x-amz-version-id", marker.version_id),
-                    ],
-                ),
-                None => error,
-            }
-        }
-        Error::NoSuchVersion => s3_error!(NoSuchVersion),
-        Error::IsDeleteMarker { marker } => with_headers(
-            s3_error!(
-                MethodNotAllowed,
-                "The specified method is not allowed against this resource."
-            ),
-            &[
-                ("x-amz-delete-marker", "true".to_owned()),
-                ("x-amz-version-id", marker.version_id),
-            ],
+        Error::NoSuchKey { marker } => with_marker(
+            s3_error!(NoSuchKey, "The specified key does not exist."),
+            marker,
         ),
+        Error::NoSuchVersion => s3_error!(NoSuchVersion),
+        Error::IsDeleteMarker { marker } => with_marker(s3_error!(MethodNotAllowed), Some(marker)),
         Error::NoSuchUpload => s3_error!(NoSuchUpload),
         Error::PreconditionFailed => s3_error!(PreconditionFailed),
         Error::NotModified { etag, modified } => {
@@ -167,10 +149,43 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
             error.set_code(S3ErrorCode::SlowDown);
             error
         }
+        Error::Locked { .. } => S3Error::with_message(
+            S3ErrorCode::AccessDenied,
+            format!("Access Denied: {message}."),
+        ),
+        Error::LockNeedsVersioning => custom("InvalidBucketState", 409, message),
+        Error::QuotaExceeded => custom("QuotaExceeded", 403, message),
+        Error::Kms(error) => from_kms(&error),
         Error::OutOfSpace => custom("XLakeportStorageFull", 507, message),
         Error::Corrupt { .. } | Error::Internal { .. } => {
             tracing::error!(%message, "request failed");
             s3_error!(InternalError)
+        }
+    }
+}
+
+fn with_marker(error: S3Error, marker: Option<DeleteMarker>) -> S3Error {
+    match marker {
+        Some(marker) => with_headers(
+            error,
+            &[
+                ("x-amz-delete-marker", "true".to_owned()),
+                ("x-amz-version-id", marker.version_id),
+            ],
+        ),
+        None => error,
+    }
+}
+
+fn from_kms(error: &KmsError) -> S3Error {
+    match error {
+        KmsError::NoSuchKey(_) => custom("KMS.NotFoundException", 400, error.to_string()),
+        KmsError::InvalidName | KmsError::Exists(_) => {
+            S3Error::with_message(S3ErrorCode::InvalidArgument, error.to_string())
+        }
+        KmsError::Unavailable(_) => {
+            tracing::warn!(%error, "request refused");
+            slow_down("the KMS is unavailable, try again; the server's log has the cause")
         }
     }
 }
@@ -193,6 +208,8 @@ pub(crate) fn from_body(error: BodyError) -> S3Error {
         BodyError::ClientGone => S3ErrorCode::IncompleteBody,
         BodyError::Idle => S3ErrorCode::RequestTimeout,
         BodyError::Malformed { .. } => S3ErrorCode::IncompleteBody,
+        BodyError::TooLarge => S3ErrorCode::EntityTooLarge,
+        BodyError::TooSmall => S3ErrorCode::EntityTooSmall,
         BodyError::BadSignature => S3ErrorCode::SignatureDoesNotMatch,
         BodyError::NotAllowed => S3ErrorCode::AccessDenied,
         BodyError::Unconfirmed => return slow_down("permissions can't be checked now, try again"),

@@ -36,6 +36,13 @@ pub(crate) fn joined(headers: &HeaderMap, name: &str) -> Option<String> {
     Some(all)
 }
 
+/// Sets a header, if there is a value that a header can have.
+pub(crate) fn set(headers: &mut HeaderMap, name: &'static str, value: Option<&str>) {
+    if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+        headers.insert(name, value);
+    }
+}
+
 /// Normalises `headers`, and takes out the ones that are stored with an object.
 pub(crate) fn normalize(headers: &mut HeaderMap) -> ObjectHeaders {
     rewrite(headers, EXPIRES, |value| Some(expires(value)));

@@ -47,6 +47,24 @@ const OPERATIONS: &[Operation] = {
         plain("HeadBucket", A::ListBucket, ""),
         plain("GetBucketLocation", A::GetBucketLocation, "location"),
         plain("GetBucketPolicy", A::GetBucketPolicy, "policy"),
+        plain("PutBucketPolicy", A::PutBucketPolicy, "policy"),
+        plain("DeleteBucketPolicy", A::DeleteBucketPolicy, "policy"),
+        plain("GetBucketPolicyStatus", A::GetBucketPolicyStatus, "policyStatus"),
+        plain("GetPublicAccessBlock", A::GetBucketPublicAccessBlock, "publicAccessBlock"),
+        plain("PutPublicAccessBlock", A::PutBucketPublicAccessBlock, "publicAccessBlock"),
+        plain("DeletePublicAccessBlock", A::PutBucketPublicAccessBlock, "publicAccessBlock"),
+        plain("GetBucketCors", A::GetBucketCors, "cors"),
+        plain("PutBucketCors", A::PutBucketCors, "cors"),
+        plain("DeleteBucketCors", A::PutBucketCors, "cors"),
+        plain("GetBucketEncryption", A::GetEncryptionConfiguration, "encryption"),
+        plain("PutBucketEncryption", A::PutEncryptionConfiguration, "encryption"),
+        plain("DeleteBucketEncryption", A::PutEncryptionConfiguration, "encryption"),
+        plain("GetObjectLockConfiguration", A::GetBucketObjectLockConfiguration, "object-lock"),
+        plain("PutObjectLockConfiguration", A::PutBucketObjectLockConfiguration, "object-lock"),
+        plain("GetObjectRetention", A::GetObjectRetention, "retention versionId"),
+        plain("PutObjectRetention", A::PutObjectRetention, "retention versionId"),
+        plain("GetObjectLegalHold", A::GetObjectLegalHold, "legal-hold versionId"),
+        plain("PutObjectLegalHold", A::PutObjectLegalHold, "legal-hold versionId"),
         plain("GetBucketVersioning", A::GetBucketVersioning, "versioning"),
         plain("PutBucketVersioning", A::PutBucketVersioning, "versioning"),
         plain("GetBucketAcl", A::GetBucketAcl, "acl"),
@@ -100,12 +118,9 @@ const MARKERS: &str = "continuation-token key-marker marker part-number-marker s
 /// Headers that ask for a feature that is missing, by prefix. Ignoring them would leave a client
 /// believing in an encryption, a lock or a grant that isn't there.
 const UNSUPPORTED_IN_WRITES: [(&str, &str); 8] = [
-    ("x-amz-server-side-encryption", NO_ENCRYPTION),
-    ("x-amz-copy-source-server-side-encryption", NO_ENCRYPTION),
-    (
-        "x-amz-object-lock-",
-        "Object Lock is not supported; enable versioning to keep old versions",
-    ),
+    ("x-amz-server-side-encryption", ONLY_IN_UPLOADS),
+    ("x-amz-copy-source-server-side-encryption", ONLY_IN_UPLOADS),
+    ("x-amz-object-lock-", ONLY_IN_UPLOADS),
     (
         "x-amz-grant-",
         "the only supported ACL is 'private'; grant access with policies",
@@ -127,8 +142,10 @@ const UNSUPPORTED_IN_WRITES: [(&str, &str); 8] = [
         "MinIO replication is not supported; copy the objects with mc mirror",
     ),
 ];
-const NO_ENCRYPTION: &str =
-    "server-side encryption is not supported; encrypt on the client or encrypt the drives";
+const ONLY_IN_UPLOADS: &str = "encryption and Object Lock headers apply to uploads and copies";
+
+/// Subresources that Signature Version 2 does not sign, so that the holder of a URL could add them.
+const UNSIGNED_IN_V2: &str = "encryption legal-hold policyStatus publicAccessBlock retention";
 
 fn contains(list: &str, name: &str) -> bool {
     list.split_ascii_whitespace().any(|listed| listed == name)
@@ -228,7 +245,6 @@ impl Operation {
             "x-amz-copy-source-range" if self.name != "UploadPartCopy" => {
                 Some("copy a range with UploadPartCopy")
             }
-            "x-amz-server-side-encryption-customer-algorithm" => Some(NO_ENCRYPTION),
             "if-match" if self.name == "DeleteObject" => None,
             "if-match" | "if-none-match" if contains(UPLOADS, self.name) => None,
             "if-match" | "if-none-match" | "if-unmodified-since"
@@ -243,13 +259,14 @@ impl Operation {
                 unsupported
                     .find(|(prefix, _)| name.starts_with(prefix))
                     .map(|(_, why)| *why)
+                    .filter(|why| *why != ONLY_IN_UPLOADS || !contains(UPLOADS, self.name))
             }
             _ => None,
         }
     }
 
-    /// Signature Version 2 signs neither `metadata` nor `attributes`. Refuses the presigned URLs that
-    /// would reveal more than their signer meant after the holder added the one or removed the other.
+    /// Signature Version 2 does not sign `metadata`, `attributes` and newer subresources. Refuses the
+    /// presigned URLs that would do more than their signer meant after the holder added or removed one.
     pub(crate) fn check_v2_url(
         &self,
         query: &[(String, String)],
@@ -259,7 +276,8 @@ impl Operation {
             contains(self.parameters, "metadata") && crate::ops::wants_metadata(query);
         let drops_attributes =
             headers.contains_key("x-amz-object-attributes") && self.name != "GetObjectAttributes";
-        match adds_metadata || drops_attributes {
+        let adds_subresource = query.iter().any(|(name, _)| contains(UNSIGNED_IN_V2, name));
+        match adds_metadata || drops_attributes || adds_subresource {
             true => Err(s3_error!(
                 AccessDenied,
                 "Signature Version 2 does not cover this request. Presign it with Signature Version 4."

@@ -4,7 +4,7 @@
 //! - Headers are normalised ([`crate::headers`]).
 //! - The body is decoded and verified as it is read ([`crate::payload`]).
 //! - XML bodies are read whole, within limits, and compared with their Content-MD5 and checksums.
-//! - Uploads by HTML form are refused: `s3s` would read the file into memory first.
+//! - An upload by HTML form becomes a PutObject ([`crate::form`]): `s3s` would read its file into memory.
 
 use crate::auth::{Authenticator, Target};
 use crate::convert::checksums::{header_checksums, parse_md5};
@@ -23,8 +23,9 @@ use lakeport_gateway::{BucketHosts, Timeouts};
 use lakeport_object::BodyError;
 use lakeport_object::limits::MIN_BODY_BYTES_PER_S;
 use lakeport_object::progress::receiving;
+use lakeport_types::BucketName;
 use percent_encoding::percent_decode_str;
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -34,24 +35,26 @@ pub(crate) const XML_BODY_MAX: usize = 8 * 1024 * 1024;
 /// Longest path and query together: a key of 1,024 bytes, three times as long when encoded, and
 /// the parameters of a signature.
 const URI_MAX: usize = 16 * 1024;
-/// Why there are no uploads by HTML form.
-pub(crate) const NO_FORMS: &str =
-    "uploads by HTML form (POST) are not supported; use a presigned PUT";
-
 /// Checks a request and hands it on in the form `s3s` takes.
 ///
 /// # Errors
 /// The error that the client is to see.
 pub(crate) async fn prepare(
     auth: &Authenticator,
-    hosts: &BucketHosts,
-    request: Request<Incoming>,
+    mut parts: Parts,
+    body: Incoming,
+    target: &Target,
 ) -> S3Result<Request<s3s::Body>> {
-    let (mut parts, body) = request.into_parts();
     check_head(&parts)?;
     let query = parameters(&parts.uri);
-    let target = target(&parts, hosts);
-    let authenticated = auth.authenticate(&mut parts, &query, &target).await?;
+    // An upload in parts may be of an object that has this content type.
+    if parts.method == Method::POST
+        && is_form(&parts.headers)
+        && parameter(&query, "uploads").is_none()
+    {
+        return Box::pin(crate::form::prepare(auth, parts, body, &query, target)).await;
+    }
+    let authenticated = auth.authenticate(&mut parts, &query, target).await?;
     parts.uri = query::for_operation(&parts.uri, &query)?;
     let stored = crate::headers::normalize(&mut parts.headers);
     parts.extensions.insert(stored);
@@ -62,7 +65,7 @@ pub(crate) async fn prepare(
     parts.extensions.insert(authenticated.signer);
     let payload = Payload::new(body, &parts.headers, authenticated.chunks)?;
     let trailers = payload.trailers();
-    if !is_document(&parts.method, &query, &target) {
+    if !is_document(&parts.method, &query, target) {
         if let Some(trailers) = trailers {
             parts.extensions.insert(trailers);
         }
@@ -73,7 +76,10 @@ pub(crate) async fn prepare(
     }
     let body = whole(payload, Timeouts::of(&parts.extensions).body).await?;
     check_document(&mut parts.headers, trailers, &query, &body)?;
-    let body = xml::simplify(body)?;
+    let body = match parameter(&query, "policy") {
+        Some(_) => body,
+        None => xml::simplify(body)?,
+    };
     parts.headers.insert(CONTENT_LENGTH, body.len().into());
     parts.extensions.insert(Document(body.clone()));
     Ok(Request::from_parts(parts, s3s::Body::from(body)))
@@ -87,17 +93,18 @@ pub(crate) fn host<'a>(headers: &'a HeaderMap, uri: &'a http::Uri) -> Option<&'a
     header.or_else(|| uri.authority().map(|authority| authority.as_str()))
 }
 
-fn target(parts: &Parts, hosts: &BucketHosts) -> Target {
+pub(crate) fn target(parts: &Parts, hosts: &BucketHosts) -> Target {
     let host_bucket = host(&parts.headers, &parts.uri).and_then(|host| hosts.bucket(host));
     let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
     let path = path.strip_prefix('/').unwrap_or_default();
-    let is_bucket = match host_bucket {
-        Some(_) => path.is_empty(),
-        None => !path.is_empty() && path.split_once('/').is_none_or(|(_, key)| key.is_empty()),
+    let (bucket, key) = match &host_bucket {
+        Some(bucket) => (bucket.as_str(), path),
+        None => path.split_once('/').unwrap_or((path, "")),
     };
     Target {
+        is_bucket: key.is_empty() && (host_bucket.is_some() || !path.is_empty()),
+        bucket: BucketName::new(bucket).ok(),
         host_bucket,
-        is_bucket,
     }
 }
 
@@ -130,7 +137,12 @@ where
 fn is_document(method: &Method, query: &[(String, String)], target: &Target) -> bool {
     let has = |name| parameter(query, name).is_some();
     match *method {
-        Method::PUT => target.is_bucket || has("acl") || has("tagging"),
+        Method::PUT => {
+            target.is_bucket
+                || ["acl", "tagging", "retention", "legal-hold"]
+                    .into_iter()
+                    .any(has)
+        }
         Method::POST => has("delete") || has("uploadId"),
         _ => false,
     }
@@ -168,11 +180,6 @@ fn check_head(parts: &Parts) -> S3Result<()> {
     let uri = &parts.uri;
     if uri.path().len() + uri.query().unwrap_or_default().len() > URI_MAX {
         return Err(s3_error!(InvalidURI, "the request line is too long"));
-    }
-    // An upload in parts may be of an object that has this content type.
-    let starts_upload = || parameter(&parameters(uri), "uploads").is_some();
-    if parts.method == Method::POST && is_form(&parts.headers) && !starts_upload() {
-        return Err(S3Error::with_message(S3ErrorCode::NotImplemented, NO_FORMS));
     }
     Ok(())
 }
@@ -231,11 +238,12 @@ mod tests {
     use http_body::Frame;
 
     #[test]
-    fn forms_are_refused_before_they_are_read() {
-        let is_refused = |method: &str, uri: &str, kind: &str| {
-            let request = Request::builder().method(method).uri(uri);
-            let request = request.header("content-type", kind).body(()).unwrap();
-            check_head(&request.into_parts().0).is_err()
+    fn no_spelling_of_a_form_reaches_s3s() {
+        let has_type = |kind: &str| {
+            is_form(&HeaderMap::from_iter([(
+                CONTENT_TYPE,
+                kind.parse().unwrap(),
+            )]))
         };
         for kind in [
             "multipart/form-data; boundary=x",
@@ -243,12 +251,9 @@ mod tests {
             " multipart/form-data",
             "multipart/form-data+x",
         ] {
-            assert!(is_refused("POST", "/b", kind), "{kind}");
-            // The content type of an object.
-            assert!(!is_refused("PUT", "/b/k", kind));
-            assert!(!is_refused("POST", "/b/k?uploads", kind));
+            assert!(has_type(kind), "{kind}");
         }
-        assert!(!is_refused("POST", "/b?delete", "application/xml"));
+        assert!(!has_type("application/xml"));
     }
 
     /// Reads a document of `n` parts of `len` bytes, with a pause before each.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quick_xml::Reader;
 use quick_xml::escape::escape;
 use quick_xml::events::Event;
-use s3s::xml::{SerResult, Serializer};
+use s3s::xml::{Deserialize, Deserializer, SerResult, Serializer};
 use s3s::{S3Error, S3Result, s3_error};
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -30,6 +30,42 @@ impl Document {
             .and_then(|()| writer.element_with_ns(root, NAMESPACE, content));
         written.map_err(S3Error::internal_error)?;
         Ok(Self(out.into()))
+    }
+
+    /// The document as a type of `s3s`.
+    pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> S3Result<T> {
+        T::deserialize(&mut Deserializer::new(&self.0)).map_err(malformed)
+    }
+
+    /// The name of the first element that is not among these, which `s3s` might skip.
+    pub(crate) fn element_outside(&self, known: &str) -> S3Result<Option<String>> {
+        let mut reader = Reader::from_reader(&self.0[..]);
+        loop {
+            match reader.read_event().map_err(malformed)? {
+                Event::Start(element) | Event::Empty(element) => {
+                    let name = String::from_utf8_lossy(element.name().into_inner());
+                    if !known.split_ascii_whitespace().any(|known| known == name) {
+                        return Ok(Some(name.chars().take(64).collect()));
+                    }
+                }
+                Event::Eof => return Ok(None),
+                _ => {}
+            }
+        }
+    }
+
+    /// Refuses a request whose document has other elements than these.
+    pub(crate) fn check_elements(document: Option<&Self>, known: &str) -> S3Result<()> {
+        match document
+            .map(|document| document.element_outside(known))
+            .transpose()?
+            .flatten()
+        {
+            Some(name) => Err(malformed(format_args!(
+                "the element {name} is not supported here"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Name and raw content of each child of the root element. `s3s` skips children it doesn't know.

@@ -7,7 +7,7 @@
 
 use crate::audit::{self, AuditTable};
 use crate::maintenance::{Job, JobConfig};
-use crate::parse::{self, UrlMode};
+use crate::parse::{self, DefaultEncryption, UrlMode};
 use crate::setting::settings;
 use lakeport_types::Geometry;
 use std::time::Duration;
@@ -253,6 +253,34 @@ settings! {
         default: "off",
         help: "Age at which incomplete multipart uploads are aborted in all buckets, 1m to 366d, or off",
         parse: |text| parse::duration_or_off(text, "1m", "366d"),
+    }
+
+    ENCRYPTION_DEFAULT: DefaultEncryption {
+        name: "encryption.default",
+        default: "off",
+        help: "Encryption of new objects in buckets without a default of their own: off, sse-s3 or sse-kms:KEY",
+        parse: parse::default_encryption,
+    }
+
+    LIFECYCLE_INTERVAL: Option<Duration> {
+        name: "lifecycle.interval",
+        default: "1h",
+        help: "Time between two runs of a bucket's expiration rules, 1s to 7d, or off",
+        parse: |text| parse::duration_or_off(text, "1s", "7d"),
+    }
+
+    LIFECYCLE_RATE: u64 {
+        name: "lifecycle.rate",
+        default: "1000",
+        help: "Object versions that expiration rules delete per second, per node; 0 is unlimited",
+        parse: parse::count,
+    }
+
+    BLOCK_PUBLIC_ACCESS: bool {
+        name: "s3.block_public_access",
+        default: "off",
+        help: "Whether public bucket policies are refused, and existing ones ignored for anonymous requests: on or off",
+        parse: parse::switch,
     }
 
     AUDIT_ENABLED: bool {

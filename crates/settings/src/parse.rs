@@ -140,6 +140,31 @@ pub fn geometry(text: &str) -> Result<Geometry, String> {
     })
 }
 
+/// How objects are encrypted if neither the request nor the bucket specifies it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum DefaultEncryption {
+    /// They are not.
+    #[default]
+    Off,
+    /// SSE-S3.
+    S3,
+    /// SSE-KMS with the master key of this name.
+    Kms(String),
+}
+
+/// `off`, `sse-s3` or `sse-kms:KEY`.
+///
+/// # Errors
+/// Any other text.
+pub fn default_encryption(text: &str) -> Result<DefaultEncryption, String> {
+    match (text, text.strip_prefix("sse-kms:")) {
+        ("off", _) => Ok(DefaultEncryption::Off),
+        ("sse-s3", _) => Ok(DefaultEncryption::S3),
+        (_, Some(key)) if !key.is_empty() => Ok(DefaultEncryption::Kms(key.to_owned())),
+        _ => Err("expected off, sse-s3 or sse-kms:KEY".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -253,6 +253,42 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
     ]
 }
 
+fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
+    let routes = [
+        (
+            "PUT",
+            "/user-groups/{name}",
+            json!({"policies": ["readonly"]}),
+        ),
+        ("GET", "/user-groups/{name}", Value::Null),
+        ("GET", "/user-groups", Value::Null),
+        ("PUT", "/kms/keys/{name}", Value::Null),
+        (
+            "POST",
+            "/kms/keys/{name}/rotate",
+            json!({"rewrapOnly": false}),
+        ),
+        ("GET", "/kms/keys", Value::Null),
+        ("PUT", "/buckets/{name}/quota", json!({"bytes": 1_000})),
+        ("GET", "/buckets/{name}/quota", Value::Null),
+        ("GET", "/buckets/{name}/lifecycle", Value::Null),
+        (
+            "POST",
+            "/buckets/{name}/lifecycle/dry-run",
+            json!({"after": "30d"}),
+        ),
+        (
+            "POST",
+            "/explain",
+            json!({"user": "anonymous", "action": "s3:GetObject", "resource": "lake/k"}),
+        ),
+    ];
+    let request = |(method, route, body): (_, &'static str, _)| {
+        (method, route, route.replace("{name}", "lake"), body)
+    };
+    routes.into_iter().map(request).collect()
+}
+
 fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
         (
@@ -284,6 +320,7 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         owner: "root".to_owned(),
         versioning: Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     };
     world.engine.create_bucket(bucket).await.unwrap();
     let routes = [
@@ -313,6 +350,7 @@ async fn bodies_are_as_the_document_says() {
         .chain(tables(&world).await)
         .chain(membership())
         .chain(audit())
+        .chain(governance())
         .chain(crate::backups::requests())
         .chain(crate::recipients::requests(&world, &issuer).await)
     {

@@ -46,6 +46,7 @@ pub(crate) struct World {
     pub(crate) engine: Engine,
     /// The voters that the index group's leader reports.
     pub(crate) index_voters: Arc<std::sync::Mutex<Vec<u64>>>,
+    _keys: tempfile::TempDir,
 }
 
 struct Well;
@@ -165,7 +166,20 @@ impl World {
             clock: Arc::clone(&clock),
             random,
         };
-        let engine = Engine::new(lakeport_object::Settings::default(), deps);
+        let keys = tempfile::tempdir().unwrap();
+        let key_file = lakeport_kms::KeyFile::open(Ok(keys.path().join("keys")), None).unwrap();
+        let kms = Some(Arc::new(lakeport_kms::Kms::new(
+            key_file,
+            None,
+            std::time::Duration::ZERO,
+        )));
+        let engine = Engine::new(
+            lakeport_object::Settings {
+                kms,
+                ..lakeport_object::Settings::default()
+            },
+            deps,
+        );
         let threads = lakeport_tables::Settings {
             threads: 1,
             ..Default::default()
@@ -189,6 +203,14 @@ impl World {
             ca_file: None,
         });
         let router = router(AdminSettings {
+            lifecycle: Arc::new(lakeport_lifecycle::Lifecycle {
+                engine: engine.clone(),
+                metadata: Arc::clone(gateway.metadata()),
+                clock: Arc::clone(gateway.clock()),
+                rules_of: |_| Vec::new(),
+                imported: Arc::new(NoCatalog),
+                day: lakeport_lifecycle::DAY,
+            }),
             audit: audit.clone(),
             rewriter,
             engine: engine.clone(),
@@ -220,6 +242,7 @@ impl World {
             metadata,
             engine,
             index_voters,
+            _keys: keys,
         }
     }
 
@@ -435,4 +458,13 @@ fn orders() -> MemoryTableStore {
         TimestampMs(1_700_000_000_000),
     );
     store
+}
+
+struct NoCatalog;
+
+#[async_trait::async_trait]
+impl lakeport_lifecycle::ImportedFiles for NoCatalog {
+    async fn in_warehouse(&self, name: &str) -> Result<lakeport_lifecycle::KeySet, String> {
+        Err(format!("there is no warehouse {name}"))
+    }
 }

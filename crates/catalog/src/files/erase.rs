@@ -2,7 +2,7 @@
 //!
 //! A bucket may keep former versions: what is deleted in it lies on behind a mark. That is there for people who delete
 //! something over S3 and want it back. What the catalog itself deletes has had its time, and nobody else would ever
-//! delete it.
+//! delete it. Versions under Object Lock stay.
 
 use lakeport_object::{
     BucketHandle, DeleteItem, Engine, Error, ListVersions, ObjectInfo, Precondition, Versioning,
@@ -58,7 +58,8 @@ impl Eraser<'_> {
         own: RangeInclusive<u64>,
         goes: Filter<'_>,
     ) -> Result<u64, Error> {
-        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, goes))
+        let goes = |version: &ObjectInfo| goes(version) && !self.engine.is_locked(version);
+        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &goes))
             .await
     }
 
@@ -71,7 +72,7 @@ impl Eraser<'_> {
             key.to_owned(),
             Some(key),
             PAGE_OF_FILE,
-            Choice::new(own, &|_| true),
+            Choice::new(own, &|version| !self.engine.is_locked(version)),
         )
         .await
     }
@@ -121,8 +122,10 @@ impl Eraser<'_> {
             for outcome in outcomes.await? {
                 match outcome {
                     Ok(deleted) => n_deleted += u64::from(!deleted.delete_marker),
-                    // Written anew meanwhile, or deleted, by somebody else.
-                    Err(Error::PreconditionFailed | Error::NoSuchKey { .. }) => {}
+                    // Overwritten, deleted or locked meanwhile.
+                    Err(
+                        Error::PreconditionFailed | Error::NoSuchKey { .. } | Error::Locked { .. },
+                    ) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -149,6 +152,7 @@ pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
         key: ObjectKey::new(object.key.clone()).ok()?,
         version_id: Some(object.version_id.clone()),
         precondition,
+        bypass_governance: false,
     })
 }
 
@@ -222,6 +226,8 @@ mod tests {
             storage_class: String::new(),
             n_parts: None,
             commit_order,
+            encryption: None,
+            lock: None,
         }
     }
 

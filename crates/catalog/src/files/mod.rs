@@ -308,6 +308,7 @@ impl MetadataFiles {
                 key: ObjectKey::new(file.place.key()).ok()?,
                 version_id: file.version_id,
                 precondition: Precondition::default(),
+                bypass_governance: false,
             })
         });
         self.delete(bucket, items.collect(), owner).await;
@@ -320,6 +321,7 @@ impl MetadataFiles {
                 key: ObjectKey::new(place.key()).ok()?,
                 version_id: None,
                 precondition: Precondition::default(),
+                bypass_governance: false,
             })
         });
         self.delete(bucket, items.collect(), owner).await;

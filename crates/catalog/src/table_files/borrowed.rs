@@ -9,7 +9,7 @@ use super::site::Site;
 use super::walk::if_readable;
 use crate::door::{CatalogDoor, Warehouse};
 use crate::error::Error;
-use crate::place::key_in;
+use crate::place::{Place, key_in};
 use crate::tables::judged::file_of;
 use crate::tables::tables_of;
 use lakeport_iceberg::{Entry, ManifestFile};
@@ -90,6 +90,22 @@ impl Borrowed {
             search.table(door, warehouse, &row).await?;
         }
         Ok(Self { locations, files })
+    }
+
+    /// Finds the files that any table of a warehouse uses outside its own and added locations.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    pub async fn in_warehouse(door: &CatalogDoor, name: &str) -> Result<Self, Error> {
+        let warehouse = Warehouse::find(&door.view().await?, name)?;
+        let site = Site {
+            engine: door.engine(),
+            bucket: &door.bucket(&warehouse).await?,
+            // The search only uses its bucket.
+            place: &Place::new(name, "-")?,
+            owner: "",
+        };
+        Self::find(door, &warehouse, site, Uuid::nil()).await
     }
 
     /// Whether another table uses the file with this key.

@@ -85,6 +85,7 @@ async fn make_bucket(asked: &Asked, name: &BucketName, upgrades: bool) -> Result
         owner: asked.principal(),
         versioning: Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     };
     match asked.door.engine.create_bucket(bucket).await {
         Ok(_) => Ok(true),

@@ -47,6 +47,9 @@ pub(crate) async fn delete_warehouse(asked: Asked) -> Result<Response, Error> {
         return Ok(empty(StatusCode::NO_CONTENT));
     }
     let warehouse = Warehouse::find(&view, name)?;
+    if force && !keeps_bucket {
+        check_unlocked(&asked.door.engine, &asked.door.bucket(&warehouse).await?).await?;
+    }
     if warehouse.row.n_namespaces > 0 {
         if !force {
             let n = warehouse.row.n_namespaces;
@@ -188,6 +191,36 @@ async fn check_empty(engine: &Engine, bucket: &BucketHandle) -> Result<(), Error
     Err(Error::new(Kind::NotEmpty, message))
 }
 
+/// Refuses a forced removal that Object Lock would stop half way.
+async fn check_unlocked(engine: &Engine, bucket: &BucketHandle) -> Result<(), Error> {
+    let mut next = bucket.settings.object_lock.map(|_| Default::default());
+    while let Some((key_marker, version_marker)) = next {
+        let request = ListVersions {
+            key_marker,
+            version_marker,
+            ..versions(bucket, PAGE)
+        };
+        let page = engine
+            .list_versions(&request)
+            .await
+            .map_err(|error| of_bucket(&error))?;
+        if let Some(locked) = page
+            .versions
+            .iter()
+            .find(|version| engine.is_locked(version))
+        {
+            let message = format!(
+                "Bucket {} can't be deleted: Object Lock protects '{}'. Keep the bucket, or wait until all retention \
+                 periods and legal holds have ended",
+                bucket.name, locked.key
+            );
+            return Err(Error::new(Kind::NotEmpty, message));
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
 /// Deletes every version of every object.
 async fn empty_bucket(engine: &Engine, bucket: &BucketHandle, owner: &str) -> Result<(), Error> {
     loop {
@@ -202,6 +235,7 @@ async fn empty_bucket(engine: &Engine, bucket: &BucketHandle, owner: &str) -> Re
                 key: ObjectKey::new(version.key).ok()?,
                 version_id: Some(version.version_id),
                 precondition: Precondition::default(),
+                bypass_governance: false,
             })
         });
         let outcomes = engine.delete_many(bucket, items.collect(), owner).await;

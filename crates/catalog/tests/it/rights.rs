@@ -164,6 +164,7 @@ async fn a_bucket_of_others_does_not_become_a_warehouse() {
         owner: "eve".into(),
         versioning: lakeport_object::Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     };
     world.engine.create_bucket(bucket).await.unwrap();
     let statements = json!([{"Effect": "Allow", "Action": ["s3tables:*"], "Resource": ["arn:aws:s3tables:::*"]}]);

@@ -346,6 +346,7 @@ impl World {
             key,
             version_id: None,
             precondition: Precondition::default(),
+            bypass_governance: false,
         };
         let outcomes = self.engine.delete_many(&bucket, vec![item], "root").await;
         assert!(outcomes.unwrap().remove(0).unwrap().existed, "{location}");

@@ -174,6 +174,7 @@ async fn a_refused_warehouse_leaves_no_bucket() {
         owner: "ada".into(),
         versioning: Versioning::Enabled,
         tags: Vec::new(),
+        object_lock: false,
     };
     world.engine.create_bucket(bucket).await.unwrap();
     world

@@ -10,13 +10,17 @@ mod idp;
 mod info;
 mod job;
 mod key;
+mod kms;
 mod lb_config;
 mod leaving;
+mod lifecycle;
 mod node;
 mod policy;
 mod prometheus;
+mod quota;
 mod upkeep;
 mod user;
+mod user_group;
 
 use super::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -51,12 +55,20 @@ enum Noun {
     },
     /// Manage users
     User(user::UserArgs),
+    /// Manage groups of users
+    Group(user_group::GroupArgs),
     /// Manage access keys
     Key(key::KeyArgs),
     /// Manage access policies
     Policy(policy::PolicyArgs),
     /// Manage identity providers for temporary credentials
     Idp(idp::IdpArgs),
+    /// Manage the master keys of encryption at rest
+    Kms(kms::KmsArgs),
+    /// Manage bucket quotas
+    Quota(quota::QuotaArgs),
+    /// See what lifecycle rules have deleted, or would delete
+    Lifecycle(lifecycle::LifecycleArgs),
     /// Manage runtime settings
     Config(config::ConfigArgs),
     /// Search the audit log, and manage its sinks
@@ -91,6 +103,10 @@ pub async fn run(
     match args.noun {
         Noun::Info { alias } => info::run(&alias, context).await,
         Noun::User(args) => user::run(args, context).await,
+        Noun::Group(args) => user_group::run(args, context).await,
+        Noun::Kms(args) => kms::run(args, context).await,
+        Noun::Quota(args) => quota::run(args, context).await,
+        Noun::Lifecycle(args) => lifecycle::run(args, context).await,
         Noun::Key(args) => key::run(args, context).await,
         Noun::Policy(args) => policy::run(args, context).await,
         Noun::Idp(args) => idp::run(args, context).await,
@@ -106,6 +122,19 @@ pub async fn run(
         Noun::Prometheus(args) => prometheus::run(args, context).await,
         Noun::LbConfig(args) => lb_config::run(args, context).await,
     }
+}
+
+/// Reads `ALIAS/BUCKET`.
+fn open_bucket(target: &str, context: &Context) -> Result<(crate::api::Api, String), ClientError> {
+    let split = target.trim_end_matches('/').split_once('/');
+    let (alias, bucket) = split.ok_or_else(|| {
+        ClientError::usage(format!("'{target}' names no bucket"), "write ALIAS/BUCKET")
+    })?;
+    crate::target::check_word("bucket", bucket)?;
+    Ok((
+        context.api(&crate::target::parse_alias(alias)?)?,
+        bucket.to_owned(),
+    ))
 }
 
 /// Items separated by commas.

@@ -2,6 +2,7 @@
 
 use super::{read_input, yes_no};
 use crate::api::{Api, Basis};
+use crate::output::{printable, table};
 use crate::target::{check_word, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -44,6 +45,27 @@ enum Verb {
     /// Delete a policy that is not attached to anyone
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),
+    #[command(before_help = "Examples:
+  lakeport admin policy explain here alice s3:GetObject sales/2026/orders.csv
+  lakeport admin policy explain here anonymous s3:ListBucket sales --context s3:prefix=public/
+  lakeport admin policy explain here alice admin:CreateUser")]
+    /// Say whether a request would be allowed, and by which statements
+    Explain(ExplainArgs),
+}
+
+#[derive(Args)]
+struct ExplainArgs {
+    /// Alias of the store
+    alias: String,
+    /// User name, root or anonymous
+    user: String,
+    /// Action, such as s3:GetObject
+    action: String,
+    /// BUCKET, BUCKET/KEY or an ARN (default: the store)
+    resource: Option<String>,
+    /// Condition key of the request (repeatable). Address, TLS and time default to those of this command
+    #[arg(long, value_name = "KEY=VALUE")]
+    context: Vec<String>,
 }
 
 #[derive(Args)]
@@ -97,6 +119,7 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), Clien
             let now = get(&api, &args.name).await?;
             put(&api, args, Basis::of(now.revision), "updated", context).await
         }
+        Verb::Explain(args) => explain(args, context).await,
         Verb::Delete(args) => {
             open(&args.alias, &args.name, context)?
                 .call(&api::DELETE_POLICY, [&args.name], &())
@@ -107,6 +130,41 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), Clien
                 .done("PolicyDeleted", &json!({ "name": args.name }), &text)
         }
     }
+}
+
+async fn explain(args: ExplainArgs, context: &Context) -> Result<(), ClientError> {
+    let question = api::AccessQuestion {
+        user: args.user,
+        action: args.action,
+        resource: args.resource.unwrap_or_default(),
+        context: args.context,
+    };
+    let found = context
+        .api(&parse_alias(&args.alias)?)?
+        .call(&api::EXPLAIN_ACCESS, [], &question)
+        .await?;
+    context.out.result("AccessExplanation", &found, || {
+        let decision = if found.allowed { "Allowed" } else { "Denied" };
+        let head = format!(
+            "{decision}: {} on {} for {}\nReason: {}",
+            question.action, found.resource, question.user, found.reason
+        );
+        let rows = found.statements.iter().map(|matched| {
+            let policy = matched
+                .policy
+                .clone()
+                .unwrap_or_else(|| "(bucket policy)".to_owned());
+            vec![policy, matched.statement.clone(), matched.effect.clone()]
+        });
+        match found.statements.is_empty() {
+            true => printable(&head),
+            false => format!(
+                "{}\n\n{}",
+                printable(&head),
+                table(&["POLICY", "STATEMENT", "EFFECT"], rows)
+            ),
+        }
+    })
 }
 
 fn open(alias: &str, name: &str, context: &Context) -> Result<Api, ClientError> {

@@ -178,6 +178,7 @@ fn user_text(user: &User) -> String {
         format!("User: {}", user.name),
         format!("Enabled: {}", yes_no(user.enabled)),
         format!("Policies: {}", list_text(&user.policies)),
+        format!("Groups: {}", list_text(&user.groups)),
         format!("Access keys: {}", list_text(&user.access_keys)),
         format!("Description: {}", user.description),
         format!("Created: {}", user.created_at),

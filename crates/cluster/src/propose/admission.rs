@@ -67,6 +67,8 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::AbortUpload(_)
         | Kind::PayDebts(_)
         | Kind::FencePlacement(_)
+        | Kind::SetObjectLock(_)
+        | Kind::CountUsage(_)
         | Kind::DropGarbage(_)
         | Kind::QueueOrphans(_) => false,
     }
@@ -136,6 +138,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::SetKeyStatus(_)
         | Kind::SetRootKey(_)
         | Kind::PutPolicy(_)
+        | Kind::PutBucketAccess(_)
         | Kind::DeletePolicy(_)
         | Kind::PutIdentityProvider(_)
         | Kind::DeleteIdentityProvider(_)

@@ -4,7 +4,8 @@
 //! (`table_rights`); a user, or whom an identity provider knows, what their policies say, with an explicit
 //! deny winning; a session what its holder is allowed and its own policy allows as well; a recipient the
 //! reading of their own share and nothing else, and the files of its tables through credentials that came
-//! with them (`shared_files`); nobody else anything. Conditions see only what the server itself found out.
+//! with them (`shared_files`); nobody else anything. The policy of a bucket adds to all of these but
+//! recipients (`bucket_policy`).
 
 use crate::audit;
 use crate::authn::openid::WebIdentity;
@@ -93,8 +94,8 @@ impl Gateway {
     }
 
     /// Whether a principal may perform `action` on `resource`, for answers that leave out what they
-    /// may not see. The rules are those of [`Self::authorize`], but for what rights to tables say of
-    /// files; a no refuses nothing here, so it is neither logged nor counted.
+    /// may not see. The rules are those of [`Self::authorize`], but for bucket policies and what rights to
+    /// tables say of files; a no refuses nothing here, so it is neither logged nor counted.
     pub fn allows(
         &self,
         principal: &Principal,
@@ -104,6 +105,19 @@ impl Gateway {
     ) -> bool {
         let decision = decide(principal, action, resource, context, Holder::Nobody);
         matches!(decision, Ok(Ok(())))
+    }
+
+    /// As [`Self::authorize`], for what a response merely leaves out: a denial is neither logged nor counted.
+    pub async fn is_allowed(
+        &self,
+        principal: &Principal,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> bool {
+        self.rule(principal, action, resource, context)
+            .await
+            .is_ok()
     }
 
     /// Checks only that no policy explicitly denies `action` on `resource`: for what a request implies, and another
@@ -169,31 +183,50 @@ impl Gateway {
                 }
                 return self.may_read_shared(grant, action, resource).await;
             }
-            if let Ok(decided) = decide(principal, action, resource, context, Holder::Unasked) {
-                return decided;
-            }
-            let mut decided = Err(Denied::because("no table permission allows it"));
-            // A yes from confirmed state, a no from its source: the table may be a moment old.
-            for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
-                let view = self.metadata.control(freshness).await;
-                let view = view.map_err(|_| {
-                    Denied::unavailable("table metadata is temporarily unavailable")
-                })?;
-                let request = Request {
-                    principal,
-                    action,
-                    resource,
-                    context,
-                };
-                let decision = request.decide_in(&view, staged);
-                decided =
-                    decision.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
-                if decided.is_ok() {
-                    break;
+            match resource.bucket() {
+                Some(bucket) => {
+                    self.rule_in_bucket(bucket, (principal, action, resource, context), staged)
+                        .await
+                }
+                None => {
+                    self.rule_by_policies(principal, action, resource, context, staged)
+                        .await
                 }
             }
-            decided
         })
+    }
+
+    /// Decides by the policies that the principal carries, and looks up the tables that they concern.
+    pub(crate) async fn rule_by_policies(
+        &self,
+        principal: &Principal,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+        staged: Option<&StagedTable>,
+    ) -> Result<(), Denied> {
+        if let Ok(decided) = decide(principal, action, resource, context, Holder::Unasked) {
+            return decided;
+        }
+        let mut decided = Err(Denied::because("no table permission allows it"));
+        // A yes from confirmed state, a no from its source: the table may be a moment old.
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let view = self.metadata.control(freshness).await;
+            let view =
+                view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
+            let request = Request {
+                principal,
+                action,
+                resource,
+                context,
+            };
+            let decision = request.decide_in(&view, staged);
+            decided = decision.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
+            if decided.is_ok() {
+                break;
+            }
+        }
+        decided
     }
 
     /// Whether a recipient holds a grant on a share: a yes from confirmed state, a no from its
@@ -257,7 +290,7 @@ pub(crate) fn decide(
                 false => Ok(()),
             });
         }
-        Principal::Anonymous => "anonymous requests are not allowed",
+        Principal::Anonymous => "no bucket policy allows anonymous requests",
         // Reading granted shares is decided from the grants themselves.
         Principal::Recipient(_) => "a recipient may only read shares granted to them",
         // So is which files a shared table has.

@@ -2,10 +2,12 @@
 
 use crate::authn::principal::Principal;
 use lakeport_iam::{
-    Action, Decision, EvalContext, Policy, evaluate, evaluate_prefix, evaluate_some,
+    Action, Decision, EXISTING_OBJECT_TAG, EvalContext, Policy, REQUEST_OBJECT_TAG, evaluate,
+    evaluate_prefix, evaluate_some,
 };
 use lakeport_metadata::control::fold_name;
 use std::net::IpAddr;
+use std::sync::Arc;
 use uuid::Uuid;
 
 const SHARE_ARN: &str = "arn:lakeport:sharing:::share/";
@@ -82,6 +84,16 @@ impl Resource {
         }
     }
 
+    /// The bucket, if it is one or is in one.
+    pub(crate) fn bucket(&self) -> Option<&str> {
+        match self {
+            Self::Bucket(bucket) | Self::Object { bucket, .. } | Self::Folder { bucket, .. } => {
+                Some(bucket)
+            }
+            _ => None,
+        }
+    }
+
     /// What policies say to an action on it.
     pub(crate) fn evaluate<'p>(
         &self,
@@ -92,7 +104,10 @@ impl Resource {
         match self {
             Self::Folder { bucket, prefix } => {
                 let prefix = format!("arn:aws:s3:::{bucket}/{prefix}");
-                evaluate_prefix(policies, action.as_str(), &prefix, context)
+                // Its objects may have any tags.
+                let mut context = context.clone();
+                context.set_unknown(EXISTING_OBJECT_TAG);
+                evaluate_prefix(policies, action.as_str(), &prefix, &context)
             }
             Self::SomeShare => evaluate_some(policies, action.as_str(), SHARE_ARN, context),
             Self::SomeRecipient => evaluate_some(policies, action.as_str(), RECIPIENT_ARN, context),
@@ -166,7 +181,16 @@ impl Resource {
     }
 }
 
-/// What conditions may ask about, as the server knows it. Never built from headers.
+/// What an S3 request asks for, as conditions see it.
+#[derive(Clone, Debug, Default)]
+pub struct RequestKeys {
+    /// Condition keys such as `s3:x-amz-acl`, with their values.
+    pub values: Vec<(&'static str, String)>,
+    /// The tags that it sets.
+    pub tags: Vec<(String, String)>,
+}
+
+/// What conditions may ask about, as the server knows it. Only `request` is built from headers.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
     /// The client's address.
@@ -194,6 +218,10 @@ pub struct Context {
     pub register_location: Option<String>,
     /// The server's time, milliseconds since the epoch.
     pub now_ms: u64,
+    /// What an S3 request asks for.
+    pub request: Option<Arc<RequestKeys>>,
+    /// The tags of the stored object. The gateway looks them up if a policy needs them.
+    pub object_tags: Vec<(String, String)>,
 }
 
 impl Context {
@@ -218,9 +246,26 @@ impl Context {
                 let username = identity.username().map(str::to_owned);
                 eval.set_all("jwt:preferred_username", username);
             }
+            // No user can have this name, and a folder of it belongs to nobody.
+            None if principal.name() == Principal::Anonymous.name() => {}
             None => {
                 eval.set("aws:username", principal.name());
             }
+        }
+        for (tag, value) in &self.object_tags {
+            eval.set_tag(EXISTING_OBJECT_TAG, tag, value);
+        }
+        if let Some(request) = &self.request {
+            for (key, value) in &request.values {
+                eval.set(key, value);
+            }
+            for (tag, value) in &request.tags {
+                eval.set_tag(REQUEST_OBJECT_TAG, tag, value);
+            }
+            eval.set_all(
+                "s3:RequestObjectTagKeys",
+                request.tags.iter().map(|(tag, _)| tag.clone()),
+            );
         }
         eval.set("aws:SecureTransport", self.secure.to_string());
         eval.set("aws:EpochTime", (self.now_ms / 1000).to_string());

@@ -183,10 +183,7 @@ impl Gateway {
             match self.rule(&now, *action, resource, context).await {
                 Ok(()) => return Ok(()),
                 Err(denied) if denied.is_unavailable => {
-                    return Err(AuthError::Unavailable(MetadataError::Unavailable {
-                        plane: Plane::Control,
-                        reason: "not_confirmed",
-                    }));
+                    return Err(unconfirmed());
                 }
                 Err(_) => {}
             }
@@ -217,6 +214,14 @@ impl Gateway {
             as_they_were => as_they_were.clone(),
         })
     }
+}
+
+/// For a decision that can't be made now.
+pub(crate) fn unconfirmed() -> AuthError {
+    AuthError::Unavailable(MetadataError::Unavailable {
+        plane: Plane::Control,
+        reason: "not_confirmed",
+    })
 }
 
 /// What a request was allowed when it came.

@@ -61,6 +61,8 @@ async fn copy(world: &World, from: &str, to: &str) {
         checksum: None,
         precondition: Precondition::default(),
         retry: None,
+        encryption: None,
+        lock: None,
     };
     world.engine.copy(&request).await.unwrap();
 }
@@ -83,6 +85,7 @@ async fn of_parts(world: &World, name: &str) -> Bytes {
             number: number.into(),
             size: Some(len as u64),
             checks: BodyChecks::default(),
+            customer_key: None,
         };
         let done = world.engine.put_part(part, body_of(bytes.clone())).await;
         parts.push(NamedPart {

@@ -118,6 +118,7 @@ async fn make_bucket(engine: &Engine, name: &str) -> BucketHandle {
         owner: "alice".to_owned(),
         versioning: Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     };
     engine.create_bucket(create).await.unwrap()
 }
@@ -217,6 +218,7 @@ impl World {
                 key: ObjectKey::new(name).unwrap(),
                 version_id: None,
                 precondition: Precondition::default(),
+                bypass_governance: false,
             },
             owner: "alice".to_owned(),
             retry: None,

@@ -178,6 +178,14 @@ actions! {
     AuditRead = "admin:AuditRead",
     /// Setting and removing the audit webhook.
     AuditUpdate = "admin:AuditUpdate",
+    /// Shows a bucket's quota and usage.
+    GetBucketQuota = "admin:GetBucketQuota",
+    /// Sets or removes a bucket's quota.
+    SetBucketQuota = "admin:SetBucketQuota",
+    /// Lists master keys.
+    KmsKeyStatus = "admin:KMSKeyStatus",
+    /// Creates a master key.
+    KmsCreateKey = "admin:KMSCreateKey",
 
     // Identity.
     /// Making users and changing them.
@@ -200,6 +208,10 @@ actions! {
     GetGroup = "admin:GetGroup",
     /// Listing groups.
     ListGroups = "admin:ListGroups",
+    /// Enables a group.
+    EnableGroup = "admin:EnableGroup",
+    /// Disables a group.
+    DisableGroup = "admin:DisableGroup",
     /// Making access keys.
     CreateAccessKey = "admin:CreateServiceAccount",
     /// Changing, enabling and disabling access keys.

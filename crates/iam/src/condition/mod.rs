@@ -25,14 +25,56 @@ pub const CONDITION_KEYS: &[&str] = &[
     "s3:delimiter",
     "s3:max-keys",
     "s3:VersionId",
+    "aws:Referer",
+    "aws:UserAgent",
+    "s3:RequestObjectTagKeys",
+    "s3:object-lock-legal-hold",
+    "s3:object-lock-mode",
+    "s3:object-lock-remaining-retention-days",
+    "s3:object-lock-retain-until-date",
+    "s3:x-amz-acl",
+    "s3:x-amz-copy-source",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-server-side-encryption",
+    "s3:x-amz-server-side-encryption-aws-kms-key-id",
+    "s3:x-amz-server-side-encryption-customer-algorithm",
+    "s3:x-amz-storage-class",
     "s3tables:namespace",
     "s3tables:tableName",
     "s3tables:viewName",
     "s3tables:registerLocation",
 ];
 
+/// Followed by `/` and a tag key: that tag of the stored object.
+pub const EXISTING_OBJECT_TAG: &str = "s3:ExistingObjectTag";
+
+/// Followed by `/` and a tag key: that tag of the request.
+pub const REQUEST_OBJECT_TAG: &str = "s3:RequestObjectTag";
+
 pub(crate) fn is_condition_key(key: &str) -> bool {
-    CONDITION_KEYS.iter().any(|k| k.eq_ignore_ascii_case(key))
+    match key.split_once('/') {
+        Some((kind, tag)) => {
+            !tag.is_empty()
+                && [EXISTING_OBJECT_TAG, REQUEST_OBJECT_TAG]
+                    .iter()
+                    .any(|k| k.eq_ignore_ascii_case(kind))
+        }
+        None => CONDITION_KEYS.iter().any(|k| k.eq_ignore_ascii_case(key)),
+    }
+}
+
+/// Whether a key may be a policy variable. What a client chooses freely may not, and neither may a tag.
+pub(crate) fn is_variable(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let is_of_request = [
+        "aws:referer",
+        "aws:useragent",
+        "s3:x-amz-",
+        "s3:object-lock-",
+    ]
+    .iter()
+    .any(|start| key.starts_with(start));
+    is_condition_key(&key) && !is_of_request && !key.contains("objecttag")
 }
 
 /// One operator on one key.
@@ -60,6 +102,19 @@ impl Condition {
             key: canonical_key(key),
             test: Test::parse(operator.comparison, values)?,
         })
+    }
+
+    pub(crate) fn is_on_existing_tag(&self) -> bool {
+        self.key
+            .split_once('/')
+            .is_some_and(|(kind, _)| kind.eq_ignore_ascii_case(EXISTING_OBJECT_TAG))
+    }
+
+    /// Whether only requests from particular networks fulfil it.
+    pub(crate) fn limits_source(&self) -> bool {
+        let is_required = !self.if_exists && self.quantifier != Quantifier::ForAllValues;
+        matches!(&self.test, Test::Address { networks, negated: false }
+            if is_required && self.key == "aws:sourceip" && networks.iter().all(|network| network.is_narrow()))
     }
 
     /// Whether the request fulfils it. Several values in the policy mean any of them; several

@@ -8,6 +8,11 @@ pub struct Network {
 }
 
 impl Network {
+    /// S3 counts wider networks as public.
+    pub(super) fn is_narrow(self) -> bool {
+        self.prefix_bits >= if self.address.is_ipv4() { 8 } else { 32 }
+    }
+
     /// Reads `address` or `address/bits`.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = match text.split_once('/') {

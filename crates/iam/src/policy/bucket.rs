@@ -1,92 +1,157 @@
-use super::statement::Statement;
-use super::{in_statement, read};
-use crate::error::Error;
+//! Bucket policies, as policies that are added to those of a requester.
 
-/// Who asks, as bucket policies name them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requester<'a> {
-    /// Nobody known.
-    Anonymous,
-    /// A user, by name.
-    User(&'a str),
-}
+use super::raw::RawStatement;
+use super::statement::Statement;
+use super::{Effect, Policy, check_actions, in_statement, read};
+use crate::condition::Condition;
+use crate::error::Error;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a bucket lets others do to it and in it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BucketPolicy {
-    pub(crate) statements: Vec<(Principals, Statement)>,
-}
-
-/// Whom a statement is about.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Principals {
-    Everybody,
-    /// Users by name.
-    Users(Vec<String>),
-}
-
-impl Principals {
-    pub(crate) fn contain(&self, requester: Requester<'_>) -> bool {
-        match (self, requester) {
-            (Self::Everybody, _) => true,
-            (Self::Users(names), Requester::User(user)) => names.iter().any(|n| n == user),
-            (Self::Users(_), Requester::Anonymous) => false,
-        }
-    }
+    everybody: Arc<Policy>,
+    /// The statements that name a user.
+    users: BTreeMap<String, Arc<Policy>>,
 }
 
 impl BucketPolicy {
     /// Reads the policy of `bucket`. Every statement names its principals and is about the bucket
-    /// or what is in it.
+    /// or what is in it. One without a `Sid` gets its position as that.
     ///
     /// # Errors
-    /// As [`super::Policy::parse`].
+    /// As [`Policy::parse`].
     pub fn parse(document: &str, bucket: &str) -> Result<Self, Error> {
-        let raw = read(document)?;
-        let mut statements = Vec::with_capacity(raw.statements.len());
-        for (at, mut raw) in raw.statements.into_iter().enumerate() {
-            let principals = match raw.principal.take() {
-                None => Err("a bucket policy must have a Principal".to_owned()),
-                Some(named) => principals(&named.0),
-            };
-            let resources = raw.resource.as_ref().or(raw.not_resource.as_ref());
-            let resources = resources.map(|r| r.0.as_slice()).unwrap_or_default();
-            let about = match resources.iter().find(|r| !is_in_bucket(r, bucket)) {
-                Some(other) => Err(format!("{other:?} is not in bucket {bucket}")),
-                None if resources.is_empty() => Err("Resource is missing".to_owned()),
-                None => Ok(()),
-            };
-            let read = principals.and_then(|p| about.map(|()| p));
-            let read = read.and_then(|p| Ok((p, Statement::from_raw(raw)?)));
-            statements.push(read.map_err(|reason| in_statement(at, reason))?);
+        let (mut everybody, mut users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (at, mut raw) in read(document)?.statements.into_iter().enumerate() {
+            raw.sid = raw
+                .sid
+                .filter(|sid| !sid.is_empty())
+                .or_else(|| Some(format!("#{}", at + 1)));
+            let (named, statement) =
+                statement(raw, bucket).map_err(|reason| in_statement(at, reason))?;
+            match named {
+                None => everybody.push(statement),
+                Some(names) => {
+                    for name in names {
+                        users.entry(name).or_default().push(statement.clone());
+                    }
+                }
+            }
         }
-        Ok(Self { statements })
-    }
-
-    /// Whether it lets everybody do something, be it under conditions: what a block of public
-    /// access is about.
-    pub fn is_public(&self) -> bool {
-        self.statements.iter().any(|(principals, statement)| {
-            *principals == Principals::Everybody && statement.effect == super::Effect::Allow
+        if users.values().map(Vec::len).sum::<usize>() > NAMED_USERS_MAX {
+            let reason = format!(
+                "its statements name more than {NAMED_USERS_MAX} users together; use a group's policy"
+            );
+            return Err(Error::Malformed { reason });
+        }
+        let policy = |statements| Arc::new(Policy { statements });
+        Ok(Self {
+            everybody: policy(everybody),
+            users: users
+                .into_iter()
+                .map(|(name, statements)| (name, policy(statements)))
+                .collect(),
         })
     }
+
+    /// As [`Self::parse`], and refuses unknown actions like [`Policy::parse_new`].
+    ///
+    /// # Errors
+    /// As [`Policy::parse_new`].
+    pub fn parse_new(document: &str, bucket: &str) -> Result<Self, Error> {
+        let policy = Self::parse(document, bucket)?;
+        check_actions(document)?;
+        Ok(policy)
+    }
+
+    /// Its statements about everybody, and those that name this user.
+    pub fn about(&self, user: Option<&str>) -> impl Iterator<Item = &Arc<Policy>> {
+        std::iter::once(&self.everybody).chain(user.and_then(|user| self.users.get(user)))
+    }
+
+    /// Whether it allows everybody something, unless that is limited to particular networks.
+    pub fn is_public(&self) -> bool {
+        let mut statements = self.everybody.statements.iter();
+        statements.any(|s| {
+            s.effect == Effect::Allow && !s.conditions.iter().any(Condition::limits_source)
+        })
+    }
+
+    /// Whether it allows everybody something, under any condition.
+    pub fn allows_everybody(&self) -> bool {
+        self.everybody
+            .statements
+            .iter()
+            .any(|s| s.effect == Effect::Allow)
+    }
 }
 
-fn is_in_bucket(resource: &str, bucket: &str) -> bool {
-    let rest = resource.strip_prefix("arn:aws:s3:::");
-    let rest = rest.and_then(|r| r.strip_prefix(bucket));
-    rest.is_some_and(|r| r.is_empty() || r == "*" || r.starts_with('/'))
-}
+/// A statement is kept once for each user that it names.
+const NAMED_USERS_MAX: usize = 256;
 
-fn principals(named: &[String]) -> Result<Principals, String> {
+/// A statement with the users that it names; `None` is everybody.
+fn statement(
+    mut raw: RawStatement,
+    bucket: &str,
+) -> Result<(Option<Vec<String>>, Statement), String> {
+    let named = raw
+        .principal
+        .take()
+        .ok_or("a bucket policy must have a Principal")?
+        .0;
     if named.is_empty() {
         return Err("the list of principals is empty".to_owned());
     }
-    if named.iter().any(|n| n == "*") {
-        return Ok(Principals::Everybody);
+    if named.len() > NAMED_USERS_MAX {
+        return Err(format!(
+            "it names more than {NAMED_USERS_MAX} users; use a group's policy"
+        ));
     }
-    let users = named.iter().map(|n| user_name(n));
-    Ok(Principals::Users(users.collect::<Result<_, _>>()?))
+    let users = match named.iter().any(|name| name == "*") {
+        true => None,
+        false => Some(
+            named
+                .iter()
+                .map(|name| user_name(name))
+                .collect::<Result<_, _>>()?,
+        ),
+    };
+    let resources = raw
+        .resource
+        .as_ref()
+        .or(raw.not_resource.as_ref())
+        .ok_or("Resource is missing")?;
+    if let Some(other) = resources
+        .0
+        .iter()
+        .find(|resource| !is_in_bucket(resource, bucket))
+    {
+        return Err(format!("{other:?} is not in bucket {bucket}"));
+    }
+    let is_s3 = |action: &str| {
+        action == "*"
+            || action
+                .get(..3)
+                .is_some_and(|start| start.eq_ignore_ascii_case("s3:"))
+    };
+    if let Some(other) = raw
+        .action
+        .iter()
+        .flat_map(|texts| &texts.0)
+        .find(|action| !is_s3(action))
+    {
+        return Err(format!("{other:?} is not an S3 action"));
+    }
+    Ok((users, Statement::from_raw(raw)?))
+}
+
+/// A bucket's policy is only asked about that bucket, so `*` as the name means it alone.
+fn is_in_bucket(resource: &str, bucket: &str) -> bool {
+    let rest = resource.strip_prefix("arn:aws:s3:::");
+    let rest = rest.and_then(|r| r.strip_prefix(bucket).or_else(|| r.strip_prefix('*')));
+    rest.is_some_and(|r| r.is_empty() || r == "*" || r.starts_with('/'))
 }
 
 /// `arn:aws:iam::ACCOUNT:user/NAME` with any account, or the name itself.

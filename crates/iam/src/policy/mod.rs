@@ -4,11 +4,12 @@ mod bucket;
 mod raw;
 mod statement;
 
-pub use bucket::{BucketPolicy, Requester};
+pub use bucket::BucketPolicy;
 pub use statement::Effect;
 pub(crate) use statement::Statement;
 
 use crate::action::check_known;
+use crate::condition::Condition;
 use crate::error::Error;
 use raw::RawPolicy;
 use statement::action_pattern;
@@ -57,15 +58,29 @@ impl Policy {
     /// As [`Self::parse`]; or there is no such action.
     pub fn parse_new(document: &str) -> Result<Self, Error> {
         let policy = Self::parse(document)?;
-        for (at, statement) in read(document)?.statements.iter().enumerate() {
-            let named = statement.action.iter().chain(&statement.not_action);
-            for text in named.flat_map(|texts| &texts.0) {
-                let known = action_pattern(text).and_then(|pattern| check_known(text, &pattern));
-                known.map_err(|reason| in_statement(at, reason))?;
-            }
-        }
+        check_actions(document)?;
         Ok(policy)
     }
+
+    /// Whether it has a condition on the tags of a stored object.
+    pub fn needs_object_tags(&self) -> bool {
+        let mut conditions = self
+            .statements
+            .iter()
+            .flat_map(|statement| &statement.conditions);
+        conditions.any(Condition::is_on_existing_tag)
+    }
+}
+
+fn check_actions(document: &str) -> Result<(), Error> {
+    for (at, statement) in read(document)?.statements.iter().enumerate() {
+        let named = statement.action.iter().chain(&statement.not_action);
+        for text in named.flat_map(|texts| &texts.0) {
+            let known = action_pattern(text).and_then(|pattern| check_known(text, &pattern));
+            known.map_err(|reason| in_statement(at, reason))?;
+        }
+    }
+    Ok(())
 }
 
 fn read(document: &str) -> Result<RawPolicy, Error> {

@@ -87,7 +87,7 @@ pub(crate) struct Statement {
     action: Matcher,
     /// `None`: about the cluster.
     resource: Option<Matcher>,
-    conditions: Vec<Condition>,
+    pub(super) conditions: Vec<Condition>,
 }
 
 impl Statement {

@@ -1,6 +1,6 @@
 //! Bucket policies: whom they are about, and where.
 
-use lakeport_iam::{BucketPolicy, Decision, EvalContext, Requester, evaluate_bucket_policy};
+use lakeport_iam::{BucketPolicy, Decision, EXISTING_OBJECT_TAG, EvalContext, evaluate};
 
 fn policy(principal: &str, effect: &str) -> String {
     format!(
@@ -9,12 +9,11 @@ fn policy(principal: &str, effect: &str) -> String {
     )
 }
 
-fn decide(document: &str, requester: Requester<'_>) -> Decision {
+fn decide(document: &str, requester: Option<&str>) -> Decision {
     let policy = BucketPolicy::parse(document, "lake").unwrap();
     let resource = "arn:aws:s3:::lake/k";
-    evaluate_bucket_policy(
-        &policy,
-        requester,
+    evaluate(
+        policy.about(requester).map(AsRef::as_ref),
         "s3:GetObject",
         resource,
         &EvalContext::new(),
@@ -23,10 +22,10 @@ fn decide(document: &str, requester: Requester<'_>) -> Decision {
 
 #[test]
 fn principals() {
-    let (anna, bob) = (Requester::User("anna"), Requester::User("bob"));
+    let (anna, bob) = (Some("anna"), Some("bob"));
     for everybody in [r#""*""#, r#"{"AWS":"*"}"#, r#"{"AWS":["anna","*"]}"#] {
         let document = policy(everybody, "Allow");
-        for requester in [anna, bob, Requester::Anonymous] {
+        for requester in [anna, bob, None] {
             assert!(decide(&document, requester).is_allowed(), "{everybody}");
         }
         assert!(BucketPolicy::parse(&document, "lake").unwrap().is_public());
@@ -39,10 +38,7 @@ fn principals() {
         let document = policy(one, "Allow");
         assert!(decide(&document, anna).is_allowed(), "{one}");
         assert_eq!(decide(&document, bob), Decision::ImplicitDeny);
-        assert_eq!(
-            decide(&document, Requester::Anonymous),
-            Decision::ImplicitDeny
-        );
+        assert_eq!(decide(&document, None), Decision::ImplicitDeny);
         assert!(!BucketPolicy::parse(&document, "lake").unwrap().is_public());
     }
     let deny = policy(r#"{"AWS":"anna"}"#, "Deny");
@@ -68,7 +64,7 @@ fn refusals() {
     assert!(!refused(&about("arn:aws:s3:::lake")));
     for resource in [
         "*",
-        "arn:aws:s3:::*",
+        "arn:aws:s3:::*s/x",
         "arn:aws:s3:::lakes/x",
         "arn:aws:s3:::other/*",
     ] {
@@ -79,4 +75,50 @@ fn refusals() {
     assert!(refused(without), "a principal is needed");
     let not_principal = policy(r#""*""#, "Deny").replace("Principal", "NotPrincipal");
     assert!(refused(&not_principal), "NotPrincipal is not spoken here");
+}
+
+fn with_condition(condition: &str) -> BucketPolicy {
+    let document = policy(r#""*""#, "Allow").replace(
+        r#""Action""#,
+        &format!(r#""Condition":{condition},"Action""#),
+    );
+    BucketPolicy::parse(&document, "lake").unwrap()
+}
+
+#[test]
+fn only_narrow_networks_make_a_policy_private() {
+    let is_public = |operator: &str, network: &str| {
+        with_condition(&format!(
+            r#"{{"{operator}":{{"aws:SourceIp":"{network}"}}}}"#
+        ))
+        .is_public()
+    };
+    assert!(!is_public("IpAddress", "10.0.0.0/8"));
+    assert!(is_public("IpAddress", "0.0.0.0/1"));
+    assert!(is_public("NotIpAddress", "10.0.0.0/8"));
+    assert!(with_condition(r#"{"StringLike":{"aws:Referer":"https://a/*"}}"#).is_public());
+}
+
+#[test]
+fn the_names_of_tags_keep_their_case() {
+    let policy = with_condition(r#"{"StringEquals":{"S3:existingobjecttag/Level":"open"}}"#);
+    let allows = |context: &EvalContext| {
+        let policies = policy.about(None).map(AsRef::as_ref);
+        evaluate(policies, "s3:GetObject", "arn:aws:s3:::lake/k", context).is_allowed()
+    };
+    assert!(allows(EvalContext::new().set_tag(
+        EXISTING_OBJECT_TAG,
+        "Level",
+        "open"
+    )));
+    assert!(!allows(EvalContext::new().set_tag(
+        EXISTING_OBJECT_TAG,
+        "level",
+        "open"
+    )));
+    assert!(!allows(
+        EvalContext::new()
+            .set_tag(EXISTING_OBJECT_TAG, "Level", "open")
+            .set_unknown(EXISTING_OBJECT_TAG)
+    ));
 }

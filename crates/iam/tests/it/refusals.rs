@@ -87,7 +87,7 @@ fn statements() {
         &condition(r#"{"StringIs":{"s3:prefix":"a"}}"#),
         &condition(r#"{"ForSomeValues:StringEquals":{"s3:prefix":"a"}}"#),
         &condition(r#"{"NullIfExists":{"s3:prefix":"true"}}"#),
-        &condition(r#"{"StringEquals":{"aws:Referer":"a"}}"#),
+        &condition(r#"{"StringEquals":{"aws:SourceVpc":"a"}}"#),
         &condition(r#"{"StringEquals":{"s3:prefix":[]}}"#),
         &condition(r#"{"StringEquals":{"s3:prefix":null}}"#),
         &condition(r#"{"StringEquals":{"s3:prefix":{"a":1}}}"#),

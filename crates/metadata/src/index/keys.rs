@@ -13,6 +13,7 @@ pub(super) mod table {
     pub(crate) const BUCKET: u8 = 0x10;
     pub(crate) const BUCKET_DETAILS: u8 = 0x11;
     pub(crate) const DROPPED_BUCKET: u8 = 0x12;
+    pub(crate) const BUCKET_USAGE: u8 = 0x13;
     pub(crate) const CURRENT: u8 = 0x20;
     pub(crate) const OLDER: u8 = 0x21;
     pub(crate) const NULL_AMONG_OLDER: u8 = 0x22;

@@ -75,6 +75,26 @@ pub const MAX_DOCUMENTS: usize = 32;
 /// See [`MAX_DOCUMENTS`].
 pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
 
+/// Master keys that the objects of one bucket may be encrypted with. Every node rereads them each second.
+pub const MAX_BUCKET_KEYS: usize = 256;
+
+/// Version rows after which one `CountUsage` ends, at the end of a key. About 5 ms.
+pub(super) const ROWS_PER_COUNT: usize = 4_096;
+
+/// Bytes of the authentication tag that ends each encrypted block.
+pub const TAG_BYTES: usize = 16;
+
+/// Plaintext bytes of an encrypted block. With its tag it takes 64 KiB, the unit in which shards are verified.
+pub const PLAIN_BLOCK_BYTES: usize = 64 * 1024 - TAG_BYTES;
+
+/// Bytes that a body of `size` bytes takes, with the tags of its blocks if it is encrypted.
+pub fn stored_size(size: u64, is_encrypted: bool) -> u64 {
+    match is_encrypted {
+        true => size.saturating_add(size.div_ceil(PLAIN_BLOCK_BYTES as u64) * TAG_BYTES as u64),
+        false => size,
+    }
+}
+
 /// Range epoch of a new bucket. It rises when the bucket's key range is split over groups.
 pub const INITIAL_RANGE_EPOCH: u64 = 1;
 

@@ -5,7 +5,7 @@ use super::version_id::VersionId;
 use super::version_row::VersionRow;
 use crate::ApplyError;
 use lakeport_kv::{Direction, Rows};
-use lakeport_proto::index::{BucketRow, BucketSettings, Incarnation};
+use lakeport_proto::index::{BucketRow, BucketSettings, BucketUsage, Incarnation};
 use prost::Message;
 use std::ops::Bound;
 
@@ -54,13 +54,28 @@ pub(super) fn bucket_head(
 pub(super) fn whole_bucket(rows: &dyn Rows, mut head: BucketRow) -> Result<BucketRow, ApplyError> {
     let key = keys::of_bucket(keys::table::BUCKET_DETAILS, head.bucket_id);
     if let Some(details) = read_message::<BucketSettings>(rows, &key, "bucket details")? {
-        let versioning = head.settings.take().unwrap_or_default().versioning;
+        let own = head.settings.take().unwrap_or_default();
         head.settings = Some(BucketSettings {
-            versioning,
+            versioning: own.versioning,
+            object_lock: own.object_lock,
+            quota_bytes: own.quota_bytes,
             ..details
         });
     }
+    if head
+        .settings
+        .as_ref()
+        .is_some_and(|settings| settings.quota_bytes > 0)
+    {
+        head.usage = Some(usage(rows, head.bucket_id)?);
+    }
     Ok(head)
+}
+
+/// The usage of a bucket that has a quota.
+pub(super) fn usage(rows: &dyn Rows, bucket_id: u64) -> Result<BucketUsage, ApplyError> {
+    let key = keys::of_bucket(keys::table::BUCKET_USAGE, bucket_id);
+    Ok(read_message(rows, &key, "bucket usage")?.unwrap_or_default())
 }
 
 /// Where a version's row lies.

@@ -55,6 +55,7 @@ impl VersionRow {
             crc64nvme: std::mem::take(&mut version.crc64nvme),
             has_crc64nvme: std::mem::take(&mut version.has_crc64nvme),
             body: version.body.take(),
+            encryption: version.encryption.take(),
             ..ObjectVersion::default()
         };
         let summary_len = version.encoded_len();
@@ -85,12 +86,12 @@ impl VersionRow {
         self.raw.slice(HEAD_LEN..self.rest_at)
     }
 
-    /// Everything but headers, metadata, tags, CRC64NVME and body.
+    /// Everything but headers, metadata, tags, CRC64NVME, encryption and body.
     pub(super) fn summary(&self) -> Result<ObjectVersion, ApplyError> {
         decode(self.summary_bytes())
     }
 
-    /// Only headers, metadata, tags, CRC64NVME and body.
+    /// Only headers, metadata, tags, CRC64NVME, encryption and body.
     pub(super) fn rest(&self) -> Result<ObjectVersion, ApplyError> {
         decode(self.raw.slice(self.rest_at..))
     }

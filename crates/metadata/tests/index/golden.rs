@@ -282,3 +282,83 @@ fn check_writes(rows: &dyn Rows) {
     assert_eq!((status.fence, status.next_epoch), (1, 4));
     assert_eq!(status.lives.len(), 2);
 }
+
+/// Object Lock, a quota, a bucket key, and an encrypted object with a legal hold.
+#[test]
+fn commands_of_level_10_leave_the_released_rows() {
+    use command::Kind as Command;
+    let encryption = Encryption {
+        mode: EncryptionMode::SseKms.into(),
+        kms_key_id: "master".into(),
+        bucket_key_id: vec![1; 16].into(),
+        key_check: Bytes::new(),
+        salt: vec![2; 16].into(),
+    };
+    let settings = BucketSettings {
+        versioning: Versioning::Enabled.into(),
+        object_lock: Some(LockConfiguration {
+            mode: RetentionMode::Compliance.into(),
+            days: 0,
+            years: 7,
+        }),
+        quota_bytes: 1_000,
+        ..BucketSettings::default()
+    };
+    let key = BucketKey {
+        id: vec![1; 16].into(),
+        master_key: "master".into(),
+        wrapped: "wrapped".into(),
+    };
+    let object = ObjectVersion {
+        size: 4,
+        etag: "etag".into(),
+        nonce: vec![3; 8].into(),
+        encryption: Some(encryption),
+        body: Some(Body {
+            kind: Some(body::Kind::Inline(vec![4; 20].into())),
+        }),
+        ..ObjectVersion::default()
+    };
+    let (bucket_id, range_epoch) = (PLAIN, lakeport_metadata::index::limits::INITIAL_RANGE_EPOCH);
+    let hold = ObjectLock {
+        legal_hold: LegalHold::On.into(),
+        ..ObjectLock::default()
+    };
+    let commands = [
+        Command::CreateBucket(CreateBucket {
+            bucket_id,
+            name: "records".into(),
+            settings: Some(settings),
+            owner: "alice".into(),
+        }),
+        Command::SetBucketSettings(SetBucketSettings {
+            bucket_id,
+            based_on_revision: 0,
+            change: Some(set_bucket_settings::Change::Key(key)),
+        }),
+        Command::CountUsage(CountUsage { bucket_id }),
+        Command::CommitVersion(CommitVersion {
+            bucket_id,
+            range_epoch,
+            key: "k".into(),
+            object: Some(object),
+            ..CommitVersion::default()
+        }),
+        Command::SetObjectLock(SetObjectLock {
+            bucket_id,
+            range_epoch,
+            key: "k".into(),
+            lock: Some(hold),
+            ..SetObjectLock::default()
+        }),
+    ];
+    let commands: Vec<_> = (1_000_u64..)
+        .zip(commands.map(IndexMachine::encode_command))
+        .collect();
+    let mut lines: Vec<_> = commands
+        .iter()
+        .map(|(ms, command)| (ms.to_string(), hex::encode(command)))
+        .collect();
+    lines.extend(hex_lines(&play(&commands)));
+    assert_eq!(lines, golden("index-level-10.txt", &lines));
+}

@@ -20,6 +20,8 @@ pub struct CreateBucket {
     pub versioning: Versioning,
     /// Tags from the start.
     pub tags: Vec<(String, String)>,
+    /// Object Lock from the start. It implies versioning.
+    pub object_lock: bool,
 }
 
 /// What an intent in control says of a bucket on its way in.
@@ -45,11 +47,16 @@ impl Engine {
         request: CreateBucket,
     ) -> BoxFuture<'_, Result<BucketHandle, Error>> {
         Box::pin(async move {
-            let settings = index::BucketSettings {
+            let mut settings = index::BucketSettings {
                 versioning: request.versioning.to_row().into(),
                 tags: to_tags(&request.tags),
                 ..Default::default()
             };
+            if request.object_lock {
+                self.require_governance().await?;
+                settings.set_versioning(index::Versioning::Enabled);
+                settings.object_lock = Some(index::LockConfiguration::default());
+            }
             let begin = control::command::Kind::BeginCreateBucket(control::BeginCreateBucket {
                 name: request.name.as_str().to_owned(),
                 owner: request.owner.clone(),

@@ -27,7 +27,7 @@ pub struct UploadExpiry {
 }
 
 /// Reads the rules of a bucket from its settings.
-type RulesOf = fn(&BucketSettings) -> Vec<UploadExpiry>;
+type RulesOf<'a> = &'a (dyn Fn(&BucketSettings) -> Vec<UploadExpiry> + Sync);
 
 impl Engine {
     /// Aborts the expired uploads in the buckets of those index groups that `is_mine`.
@@ -37,7 +37,7 @@ impl Engine {
     pub async fn expire_uploads(
         &self,
         is_mine: &(dyn Fn(IndexGroupId) -> bool + Sync),
-        rules_of: RulesOf,
+        rules_of: RulesOf<'_>,
     ) -> Result<(), Error> {
         let mut after: Option<String> = None;
         loop {
@@ -60,7 +60,7 @@ impl Engine {
         }
     }
 
-    async fn expire_in(&self, bucket: &Bucket, rules_of: RulesOf) -> Result<(), Error> {
+    async fn expire_in(&self, bucket: &Bucket, rules_of: RulesOf<'_>) -> Result<(), Error> {
         let Ok(name) = BucketName::new(&bucket.name) else {
             return Ok(());
         };
@@ -100,7 +100,7 @@ impl Engine {
         &self,
         bucket: &BucketHandle,
         mut uploads: Vec<UploadEntry>,
-        rules_of: RulesOf,
+        rules_of: RulesOf<'_>,
     ) -> Result<Vec<UploadEntry>, Error> {
         if uploads.is_empty() {
             return Ok(uploads);

@@ -1,7 +1,10 @@
+use super::settings::{BucketSettings, settings_of};
 use crate::limits::{BUCKET_CACHE, BUCKET_CACHE_AGE};
 use lakeport_proto::index;
 use lakeport_types::{BucketId, BucketName, IndexGroupId, TimestampMs};
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Whether a bucket keeps former versions.
@@ -52,6 +55,8 @@ pub struct BucketHandle {
     pub created: TimestampMs,
     /// Who made it.
     pub owner: String,
+    /// As last seen, at most a second ago.
+    pub settings: Arc<BucketSettings>,
 }
 
 impl BucketHandle {
@@ -65,6 +70,7 @@ impl BucketHandle {
             versioning: Versioning::of(settings.map_or_else(Default::default, |s| s.versioning())),
             created: TimestampMs(row.created_ms),
             owner: row.owner.clone(),
+            settings: Arc::new(settings_of(row.clone())),
         }
     }
 }
@@ -75,6 +81,8 @@ pub(crate) struct BucketCache {
     handles: Cache<BucketId, (Duration, BucketHandle)>,
     /// By the revision of all bucket names that it was read at.
     places: Cache<BucketName, (u64, BucketId, IndexGroupId)>,
+    /// How often a handle was forgotten.
+    generation: Mutex<u64>,
 }
 
 impl Default for BucketCache {
@@ -82,6 +90,7 @@ impl Default for BucketCache {
         Self {
             handles: Cache::new(BUCKET_CACHE),
             places: Cache::new(BUCKET_CACHE),
+            generation: Mutex::default(),
         }
     }
 }
@@ -111,12 +120,22 @@ impl BucketCache {
         (now.saturating_sub(at) < BUCKET_CACHE_AGE).then_some(handle)
     }
 
-    /// Keeps what was asked at `now`: its age counts from before the question.
-    pub(crate) fn keep(&self, now: Duration, handle: BucketHandle) {
-        self.handles.insert(handle.id, (now, handle));
+    pub(crate) fn generation(&self) -> u64 {
+        *self.generation.lock()
+    }
+
+    /// Keeps what was asked at `now`: its age counts from before the question. A response that a change of settings may
+    /// have overtaken since `generation` is not kept.
+    pub(crate) fn keep(&self, now: Duration, generation: u64, handle: BucketHandle) {
+        let current = self.generation.lock();
+        if *current == generation {
+            self.handles.insert(handle.id, (now, handle));
+        }
     }
 
     pub(crate) fn forget(&self, id: BucketId) {
+        let mut generation = self.generation.lock();
+        *generation += 1;
         self.handles.remove(&id);
     }
 }

@@ -57,15 +57,24 @@ impl Engine {
         id: BucketId,
         group: IndexGroupId,
     ) -> Result<Option<BucketHandle>, Error> {
-        let now = self.clock().monotonic();
-        if let Some(handle) = self.bucket_cache().get(id, now) {
-            return Ok(Some(handle));
+        match self.bucket_cache().get(id, self.clock().monotonic()) {
+            Some(handle) => Ok(Some(handle)),
+            None => self.read_handle(name, id, group).await,
         }
+    }
+
+    async fn read_handle(
+        &self,
+        name: &BucketName,
+        id: BucketId,
+        group: IndexGroupId,
+    ) -> Result<Option<BucketHandle>, Error> {
+        let (now, generation) = (self.clock().monotonic(), self.bucket_cache().generation());
         let ask = query::Kind::GetBucket(GetBucket { bucket_id: id.0 });
         match self.metadata().query_index(group, ask).await? {
             answer::Kind::Bucket(row) => {
                 let handle = BucketHandle::of(name.clone(), group, &row);
-                self.bucket_cache().keep(now, handle.clone());
+                self.bucket_cache().keep(now, generation, handle.clone());
                 Ok(Some(handle))
             }
             answer::Kind::Missing(_) => {
@@ -78,8 +87,7 @@ impl Engine {
 
     /// The same bucket, read again.
     pub(crate) async fn refresh_bucket(&self, old: &BucketHandle) -> Result<BucketHandle, Error> {
-        self.bucket_cache().forget(old.id);
-        let found = self.handle_of(&old.name, old.id, old.group).await?;
+        let found = self.read_handle(&old.name, old.id, old.group).await?;
         found.ok_or_else(|| no_such_bucket(&old.name))
     }
 }

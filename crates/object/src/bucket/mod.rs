@@ -11,6 +11,7 @@ mod expire_uploads;
 mod handle;
 mod list;
 mod lookup;
+mod quota;
 mod recover;
 mod settings;
 

@@ -2,9 +2,11 @@ use super::handle::{BucketHandle, Versioning};
 use super::lookup::no_such_bucket;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::limits::BUCKET_CACHE_AGE;
 use crate::object_meta::{from_tags, to_tags};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{self, answer, command, outcome, query, set_bucket_settings};
 use std::collections::BTreeMap;
 
@@ -19,6 +21,16 @@ pub struct BucketSettings {
     pub documents: BTreeMap<String, Bytes>,
     /// Rises with each change; a change may be based on it.
     pub revision: u64,
+    /// Present if Object Lock is enabled.
+    pub object_lock: Option<index::LockConfiguration>,
+    /// 0: none.
+    pub quota_bytes: u64,
+    /// Present if it has a quota.
+    pub usage: Option<index::BucketUsage>,
+    /// For objects that ask for no encryption.
+    pub default_encryption: Option<index::Encryption>,
+    /// The wrapped keys of its encrypted objects.
+    pub keys: Vec<index::BucketKey>,
 }
 
 /// A change of one setting.
@@ -35,6 +47,14 @@ pub enum SettingsChange {
         /// Its body.
         body: Option<Bytes>,
     },
+    /// Enables Object Lock for ever, with this default retention.
+    ObjectLock(index::LockConfiguration),
+    /// A quota in bytes; 0 removes it.
+    Quota(u64),
+    /// `None` removes the default.
+    DefaultEncryption(Option<index::Encryption>),
+    /// Adds or rewraps a key.
+    Key(index::BucketKey),
 }
 
 impl Engine {
@@ -58,6 +78,28 @@ impl Engine {
         })
     }
 
+    /// Changes a setting that nodes apply from their caches, and returns when none has the former value any more.
+    ///
+    /// # Errors
+    /// As [`Self::set_bucket_settings`].
+    pub async fn configure_bucket(
+        &self,
+        bucket: &BucketHandle,
+        change: SettingsChange,
+    ) -> Result<(), Error> {
+        let view = self.metadata().control(Freshness::Confirmed).await?;
+        let is_alone = view
+            .map()
+            .map_err(MetadataError::from)?
+            .is_some_and(|map| map.nodes.len() == 1);
+        drop(view);
+        self.set_bucket_settings(bucket, 0, change).await?;
+        if !is_alone {
+            tokio::time::sleep(BUCKET_CACHE_AGE).await;
+        }
+        Ok(())
+    }
+
     /// Changes one setting, if the settings still have the revision `based_on`; 0 stands for
     /// whatever they are.
     ///
@@ -75,6 +117,12 @@ impl Engine {
         Box::pin(async move {
             use set_bucket_settings::Change;
             let change = match change {
+                SettingsChange::ObjectLock(configuration) => Change::ObjectLock(configuration),
+                SettingsChange::Quota(bytes) => Change::QuotaBytes(bytes),
+                SettingsChange::DefaultEncryption(default) => {
+                    Change::DefaultEncryption(default.unwrap_or_default())
+                }
+                SettingsChange::Key(key) => Change::Key(key),
                 SettingsChange::Versioning(versioning) => {
                     Change::Versioning(versioning.to_row().into())
                 }
@@ -87,6 +135,12 @@ impl Engine {
                     name,
                 }),
             };
+            if !matches!(
+                change,
+                Change::Versioning(_) | Change::Tags(_) | Change::Document(_)
+            ) {
+                self.require_governance().await?;
+            }
             let command = command::Kind::SetBucketSettings(index::SetBucketSettings {
                 bucket_id: bucket.id.0,
                 based_on_revision: based_on,
@@ -105,12 +159,17 @@ impl Engine {
     }
 }
 
-fn settings_of(row: index::BucketRow) -> BucketSettings {
+pub(super) fn settings_of(row: index::BucketRow) -> BucketSettings {
     let settings = row.settings.unwrap_or_default();
     BucketSettings {
         versioning: Versioning::of(settings.versioning()),
         tags: from_tags(settings.tags),
         documents: settings.documents.into_iter().collect(),
         revision: row.revision,
+        object_lock: settings.object_lock,
+        quota_bytes: settings.quota_bytes,
+        usage: row.usage,
+        default_encryption: settings.default_encryption,
+        keys: settings.keys,
     }
 }

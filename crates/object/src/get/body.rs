@@ -1,4 +1,5 @@
 use super::plan::{Piece, PieceBytes};
+use crate::encryption::Decryptor;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory::Share;
@@ -40,6 +41,7 @@ pub struct ObjectBody {
     /// Bytes still to be given out.
     rest: u64,
     crc: Option<(Hasher, u64)>,
+    decryptor: Option<Box<Decryptor>>,
     is_over: bool,
 }
 
@@ -69,7 +71,13 @@ const NARROW_BYTES: usize = 2 * BLOCK;
 const NARROW_RESERVE_BYTES: usize = 1_100 * 2 * NARROW_BYTES;
 
 impl ObjectBody {
-    pub(crate) fn new(engine: Engine, pieces: Vec<Piece>, len: u64, crc: Option<u64>) -> Self {
+    pub(crate) fn new(
+        engine: Engine,
+        pieces: Vec<Piece>,
+        len: u64,
+        crc: Option<u64>,
+        decryptor: Option<Box<Decryptor>>,
+    ) -> Self {
         Self {
             engine,
             pieces: pieces.into(),
@@ -81,6 +89,7 @@ impl ObjectBody {
             ready: None,
             rest: len,
             crc: crc.map(|expected| (Hasher::new(Algorithm::Crc64Nvme), expected)),
+            decryptor,
             is_over: false,
         }
     }
@@ -217,6 +226,30 @@ impl ObjectBody {
         })
     }
 
+    /// The next bytes as they are stored.
+    fn poll_stored(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Error>> {
+        self.fill();
+        loop {
+            if let Some(ready) = &mut self.ready {
+                let cell = ready.cells.pop_front();
+                if ready.cells.is_empty() {
+                    self.ready = None;
+                }
+                if let Some(cell) = cell {
+                    return Poll::Ready(Ok(cell));
+                }
+            }
+            let Some(fetched) = ready!(self.fetching.get_mut().poll_next_unpin(cx)).transpose()?
+            else {
+                return Poll::Ready(Err(Error::Internal {
+                    what: "the object's data is shorter than its size".to_owned(),
+                }));
+            };
+            self.n_stripes -= usize::from(fetched.is_stripe);
+            self.ready = Some(fetched);
+        }
+    }
+
     /// Counts bytes that are about to be given out, and checks the whole when they are the last.
     fn account(&mut self, bytes: &Bytes) -> Result<(), Error> {
         let n = bytes.len() as u64;
@@ -305,28 +338,14 @@ impl Stream for ObjectBody {
         if this.is_over || this.rest == 0 {
             return Poll::Ready(None);
         }
-        this.fill();
         let next = loop {
-            if let Some(ready) = &mut this.ready {
-                let cell = ready.cells.pop_front();
-                if ready.cells.is_empty() {
-                    this.ready = None;
-                }
-                if let Some(cell) = cell {
-                    break Ok(cell);
-                }
-            }
-            match ready!(this.fetching.get_mut().poll_next_unpin(cx)) {
-                Some(Ok(fetched)) => {
-                    this.n_stripes -= usize::from(fetched.is_stripe);
-                    this.ready = Some(fetched);
-                }
-                Some(Err(error)) => break Err(error),
-                None => {
-                    break Err(Error::Internal {
-                        what: "the object's data is shorter than its size".to_owned(),
-                    });
-                }
+            let stored = ready!(this.poll_stored(cx));
+            match (stored, &mut this.decryptor) {
+                (Ok(stored), Some(decryptor)) => match decryptor.decrypt(&stored) {
+                    Ok(plain) if plain.is_empty() => {}
+                    plain => break plain,
+                },
+                (stored, _) => break stored,
             }
         };
         let result = next.and_then(|bytes| this.account(&bytes).map(|()| bytes));

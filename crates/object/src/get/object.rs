@@ -2,6 +2,7 @@ use super::body::ObjectBody;
 use super::range::RangeSpec;
 use crate::bucket::BucketHandle;
 use crate::conditions::ReadConditions;
+use crate::encryption::Decryptor;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::limits::LOOKUP_ATTEMPTS;
@@ -130,8 +131,19 @@ impl Engine {
             return Ok(None);
         };
         let is_whole = head.range == ByteRange::all(record.size);
-        let crc = (record.has_crc64nvme && is_whole).then_some(record.crc64nvme);
-        let mut body = ObjectBody::new(self.clone(), plan, head.range.len(), crc);
+        let customer_key = request.conditions.customer_key.as_ref();
+        let key = self
+            .read_key(request.bucket, record.encryption.as_ref(), customer_key)
+            .await?;
+        if plan.spans.len() != key.as_ref().map_or(0, |_| plan.pieces.len()) {
+            return Err(Error::Corrupt {
+                what: "an object is only partly encrypted".to_owned(),
+            });
+        }
+        // Decryption authenticates every block.
+        let crc = (record.has_crc64nvme && is_whole && key.is_none()).then_some(record.crc64nvme);
+        let decryptor = key.map(|key| Box::new(Decryptor::new(key, plan.spans)));
+        let mut body = ObjectBody::new(self.clone(), plan.pieces, head.range.len(), crc, decryptor);
         body.fetch_first().await?;
         Ok(Some(GetAnswer {
             info: head.info,
@@ -140,6 +152,20 @@ impl Engine {
             part: head.part,
             body,
         }))
+    }
+
+    /// Reads the stored bytes of a whole body, which is the object or one of its parts. Encrypted ones stay encrypted.
+    pub(crate) async fn get_stored(
+        &self,
+        request: &GetRequest<'_>,
+    ) -> Result<(ObjectInfo, ObjectBody), Error> {
+        let (record, head) = self.find(request).await?;
+        let plan = self.plan(request.bucket, &record, head.range).await?;
+        let pieces = plan.ok_or(Error::NoSuchVersion)?.pieces;
+        let len = pieces.iter().map(|piece| piece.range.len()).sum();
+        let mut body = ObjectBody::new(self.clone(), pieces, len, None, None);
+        body.fetch_first().await?;
+        Ok((head.info, body))
     }
 
     async fn find(

@@ -3,6 +3,7 @@
 use super::target::Target;
 use crate::bucket::BucketHandle;
 use crate::cluster_map::Group;
+use crate::encryption::Span;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::limits::PARTS_PER_PAGE;
@@ -40,6 +41,22 @@ pub(crate) enum PieceBytes {
     Striped(Target),
 }
 
+/// The pieces of a read. Those of an encrypted object hold whole blocks, and each has a span that says what is wanted of it.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) pieces: Vec<Piece>,
+    pub(crate) spans: Vec<Span>,
+}
+
+impl Plan {
+    fn push(&mut self, piece: Piece, span: Span) {
+        self.pieces.push(piece);
+        if !span.salt.is_empty() {
+            self.spans.push(span);
+        }
+    }
+}
+
 /// Placement groups met while planning, so that ten thousand parts share one.
 type Groups = HashMap<PlacementGroupId, Arc<Group>>;
 
@@ -51,24 +68,32 @@ impl Engine {
         bucket: &BucketHandle,
         record: &index::ObjectVersion,
         range: ByteRange,
-    ) -> Result<Option<Vec<Piece>>, Error> {
+    ) -> Result<Option<Plan>, Error> {
+        let mut plan = Plan::default();
         if range.is_empty() {
-            return Ok(Some(Vec::new()));
+            return Ok(Some(plan));
         }
+        let span = Span {
+            salt: record
+                .encryption
+                .as_ref()
+                .map(|e| e.salt.clone())
+                .unwrap_or_default(),
+            size: record.size,
+            range,
+        };
         let mut groups = Groups::new();
         let kind = record.body.as_ref().and_then(|b| b.kind.as_ref());
         let piece = match kind {
-            Some(body::Kind::Inline(bytes)) => inline(bytes, record.size, range)?,
-            Some(body::Kind::Striped(striped)) => {
-                self.striped(striped, record.size, range, &mut groups)
-                    .await?
-            }
+            Some(body::Kind::Inline(bytes)) => inline(bytes, &span)?,
+            Some(body::Kind::Striped(striped)) => self.striped(striped, &span, &mut groups).await?,
             Some(body::Kind::Multipart(parts)) => {
                 return self.plan_parts(bucket, parts, range, &mut groups).await;
             }
             None => return Err(nonsense("a record has no body")),
         };
-        Ok(Some(vec![piece]))
+        plan.push(piece, span);
+        Ok(Some(plan))
     }
 
     async fn plan_parts(
@@ -77,8 +102,8 @@ impl Engine {
         parts: &index::Multipart,
         range: ByteRange,
         groups: &mut Groups,
-    ) -> Result<Option<Vec<Piece>>, Error> {
-        let mut pieces = Vec::new();
+    ) -> Result<Option<Plan>, Error> {
+        let mut plan = Plan::default();
         let mut at = range.start;
         while at < range.end {
             let ask = query::Kind::PartsOfRange(index::PartsOfRange {
@@ -105,7 +130,12 @@ impl Engine {
                     start: at - part.start,
                     end: end.min(range.end) - part.start,
                 };
-                pieces.push(self.part_piece(part, within, groups).await?);
+                let span = Span {
+                    salt: part.salt.clone(),
+                    size: part.size,
+                    range: within,
+                };
+                plan.push(self.part_piece(part, &span, groups).await?, span);
                 at = end.min(range.end);
                 if at == range.end {
                     break;
@@ -115,20 +145,18 @@ impl Engine {
                 return Err(nonsense("the parts of an object end early"));
             }
         }
-        Ok(Some(pieces))
+        Ok(Some(plan))
     }
 
     async fn part_piece(
         &self,
         part: &index::Part,
-        range: ByteRange,
+        span: &Span,
         groups: &mut Groups,
     ) -> Result<Piece, Error> {
         match &part.body {
-            Some(part::Body::Inline(bytes)) => inline(bytes, part.size, range),
-            Some(part::Body::Striped(striped)) => {
-                self.striped(striped, part.size, range, groups).await
-            }
+            Some(part::Body::Inline(bytes)) => inline(bytes, span),
+            Some(part::Body::Striped(striped)) => self.striped(striped, span, groups).await,
             None => Err(nonsense("a part has no body")),
         }
     }
@@ -136,12 +164,11 @@ impl Engine {
     async fn striped(
         &self,
         record: &index::Striped,
-        size: u64,
-        range: ByteRange,
+        span: &Span,
         groups: &mut Groups,
     ) -> Result<Piece, Error> {
         let stripes = Stripes::parse(record)?;
-        if stripes.layout.size != size {
+        if stripes.layout.size != span.stored_size() {
             return Err(nonsense("a record and its stripes differ in size"));
         }
         let group = match groups.get(&stripes.group) {
@@ -163,18 +190,18 @@ impl Engine {
         };
         Ok(Piece {
             bytes: PieceBytes::Striped(target),
-            range,
+            range: span.stored_range(),
         })
     }
 }
 
-fn inline(bytes: &Bytes, size: u64, range: ByteRange) -> Result<Piece, Error> {
-    if bytes.len() as u64 != size {
+fn inline(bytes: &Bytes, span: &Span) -> Result<Piece, Error> {
+    if bytes.len() as u64 != span.stored_size() {
         return Err(nonsense("a record and its inline bytes differ in size"));
     }
     Ok(Piece {
         bytes: PieceBytes::Inline(bytes.clone()),
-        range,
+        range: span.stored_range(),
     })
 }
 

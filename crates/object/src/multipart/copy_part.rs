@@ -1,9 +1,9 @@
-use super::put_part::{PartDone, check_number, storage_class};
+use super::put_part::{PartDone, check_number, encryption, storage_class};
 use super::upload_id::UploadId;
 use crate::bucket::BucketHandle;
 use crate::checks::BodyChecks;
-use crate::conditions::ReadConditions;
 use crate::copy::{CopySource, source_stream};
+use crate::encryption::CustomerKey;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::get::{GetRequest, RangeSpec};
@@ -30,6 +30,8 @@ pub struct CopyPart<'a> {
     pub upload: UploadId,
     /// 1 to 10,000.
     pub number: u32,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<CustomerKey>,
 }
 
 impl Engine {
@@ -65,18 +67,25 @@ impl Engine {
                     limit: MAX_PUT_BYTES,
                 });
             }
-            if let Some(part) = self.shared_part(request, &record, range, algorithm)
+            self.check_quota(request.bucket, &request.key, Some(range.len()))
+                .await?;
+            let key = self
+                .read_key(
+                    request.bucket,
+                    encryption(&upload),
+                    request.customer_key.as_ref(),
+                )
+                .await?;
+            if key.is_none()
+                && record.encryption.is_none()
+                && let Some(part) = self.shared_part(request, &record, range, algorithm)
                 && let Some(done) = self.share_part(request, &record, part).await?
             {
                 return Ok(done);
             }
             let get = GetRequest {
-                bucket: source.bucket,
-                key: source.key.clone(),
-                version_id: source.version_id.clone(),
                 range: request.range,
-                part_number: None,
-                conditions: ReadConditions::default(),
+                ..source.read()
             };
             let answer = self.get(&get).await?;
             if answer.info.commit_order != record.commit_order {
@@ -97,6 +106,7 @@ impl Engine {
                     also: algorithm.into_iter().collect(),
                     ..BodyChecks::default()
                 },
+                key,
             };
             let received = self.receive(spec, source_stream(answer.body)).await?;
             self.commit_part(

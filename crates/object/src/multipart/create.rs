@@ -35,6 +35,10 @@ impl Engine {
     ) -> BoxFuture<'a, Result<UploadId, Error>> {
         Box::pin(async move {
             request.meta.check()?;
+            self.check_lock(request.bucket, request.meta.lock).await?;
+            let key = self
+                .write_key(request.bucket, request.meta.encryption.as_ref())
+                .await?;
             // Uploads of one key are listed by id, so the id starts with the time in milliseconds.
             let mut bytes = [0; 16];
             self.random().fill(&mut bytes);
@@ -42,6 +46,7 @@ impl Engine {
             let upload = UploadId(bytes);
             let object = index::ObjectVersion {
                 nonce: new_nonce(self.random()),
+                encryption: key.map(|key| key.record),
                 ..request.meta.to_record()
             };
             let (algorithm, full_object) = match request.checksum {

@@ -4,6 +4,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::limits::MAX_PAGE;
 use crate::object_info::{ObjectChecksum, from_algorithm, from_checksums};
+use crate::object_meta::from_tags;
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, answer, query};
@@ -82,6 +83,12 @@ pub struct UploadEntry {
     pub storage_class: String,
     /// The checksum of its parts, and whether the object's is over its whole bytes.
     pub checksum: Option<(Algorithm, bool)>,
+    /// How its parts are encrypted.
+    pub encryption: Option<index::Encryption>,
+    /// The lock of the object to be.
+    pub lock: Option<index::ObjectLock>,
+    /// The tags of the object to be.
+    pub tags: Vec<(String, String)>,
 }
 
 /// Uploads in the order of their keys, and of their ids within a key.
@@ -195,6 +202,9 @@ fn upload_entry(upload: index::Upload) -> Result<UploadEntry, Error> {
         key: upload.key,
         created: TimestampMs(upload.created_ms),
         owner: object.owner,
+        encryption: object.encryption,
+        lock: object.lock,
+        tags: from_tags(object.tags),
         storage_class: object.storage_class,
         checksum: checksum.map(|a| (a, upload.checksum_full_object)),
     })

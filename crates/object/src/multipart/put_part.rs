@@ -2,6 +2,7 @@ use super::upload_id::UploadId;
 use crate::body::BodyStream;
 use crate::bucket::BucketHandle;
 use crate::checks::BodyChecks;
+use crate::encryption::CustomerKey;
 use crate::engine::Engine;
 use crate::error::{Error, PartsProblem};
 use crate::limits::{MAX_PARTS, MAX_PUT_BYTES};
@@ -26,6 +27,8 @@ pub struct PutPart<'a> {
     pub size: Option<u64>,
     /// What the body is checked against.
     pub checks: BodyChecks,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<CustomerKey>,
 }
 
 /// A part that was committed.
@@ -64,12 +67,22 @@ impl Engine {
                 &mut request.checks,
                 from_algorithm(upload.checksum_algorithm()),
             )?;
+            self.check_quota(request.bucket, &request.key, request.size)
+                .await?;
+            let key = self
+                .read_key(
+                    request.bucket,
+                    encryption(&upload),
+                    request.customer_key.as_ref(),
+                )
+                .await?;
             let spec = BodySpec {
                 home: request.bucket.group,
                 size: request.size,
                 limit: MAX_PUT_BYTES,
                 storage_class: &storage_class,
                 checks: request.checks,
+                key,
             };
             let received = self.receive(spec, body).await?;
             self.commit_part(
@@ -108,6 +121,7 @@ impl Engine {
             crc64nvme: received.crc64nvme,
             has_crc64nvme: true,
             body: Some(body),
+            salt: received.salt,
             ..Default::default()
         };
         let make = |range_epoch| {
@@ -134,6 +148,10 @@ pub(super) fn check_number(number: u32) -> Result<(), Error> {
         1..=MAX_PARTS => Ok(()),
         _ => Err(Error::Parts(PartsProblem::TooMany)),
     }
+}
+
+pub(super) fn encryption(upload: &index::Upload) -> Option<&index::Encryption> {
+    upload.object.as_ref()?.encryption.as_ref()
 }
 
 pub(super) fn storage_class(upload: &index::Upload) -> String {

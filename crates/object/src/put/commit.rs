@@ -172,6 +172,15 @@ impl Error {
             },
             Reason::StaleRevision => Self::StaleRevision,
             Reason::SourceGone => Self::SourceGone,
+            Reason::ObjectLocked => Self::Locked {
+                why: refused.detail.clone(),
+            },
+            Reason::LockNotEnabled => Self::LOCK_NOT_ENABLED,
+            Reason::LockNeedsVersioning => Self::LockNeedsVersioning,
+            Reason::QuotaExceeded => Self::QuotaExceeded,
+            Reason::TooManyKeys => Self::InvalidRequest {
+                what: "the objects of a bucket can use at most 256 master keys",
+            },
             Reason::MethodNotAllowed => Self::IsDeleteMarker {
                 marker: crate::error::DeleteMarker {
                     version_id: String::new(),

@@ -57,6 +57,8 @@ pub struct Committed {
     pub replayed: bool,
     /// Names this version among all of the bucket's group.
     pub commit_order: u64,
+    /// How it is encrypted.
+    pub encryption: Option<index::Encryption>,
 }
 
 impl Engine {
@@ -76,12 +78,20 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Committed, Error>> {
         Box::pin(async move {
             request.meta.check()?;
+            self.check_lock(request.bucket, request.meta.lock).await?;
+            self.check_quota(request.bucket, &request.key, request.size)
+                .await?;
+            let key = self
+                .write_key(request.bucket, request.meta.encryption.as_ref())
+                .await?;
+            let (encryption, key) = key.map(|key| (key.record, key.key)).unzip();
             let spec = BodySpec {
                 home: request.bucket.group,
                 size: request.size,
                 limit: MAX_PUT_BYTES,
                 storage_class: &request.meta.storage_class,
                 checks: request.checks,
+                key,
             };
             let received = self.receive(spec, body).await?;
             let retry = request.retry.map(|token| index::RetryToken {
@@ -97,6 +107,10 @@ impl Engine {
                 checksums: received.checksums,
                 crc64nvme: received.crc64nvme,
                 has_crc64nvme: true,
+                encryption: encryption.map(|record| index::Encryption {
+                    salt: received.salt,
+                    ..record
+                }),
                 ..request.meta.to_record()
             };
             let (kind, hold) = match received.bytes {
@@ -146,6 +160,7 @@ pub(crate) fn committed(outcome: outcome::Kind) -> Result<Committed, Error> {
             checksums: from_checksums(done.checksums),
             replayed: done.replayed,
             commit_order: done.commit_order,
+            encryption: done.encryption,
         }),
         other => Err(Error::unexpected("Committed", &other)),
     }

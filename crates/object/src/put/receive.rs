@@ -7,6 +7,7 @@ use crate::body::BodyStream;
 use crate::checks::BodyChecks;
 use crate::cluster_map::Group;
 use crate::digest::{Digester, Digests};
+use crate::encryption::Encryptor;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::limits::INLINE_MAX;
@@ -17,7 +18,9 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_env::Mutant;
+use lakeport_kms::Key;
 use lakeport_metadata::Freshness;
+use lakeport_metadata::index::limits::stored_size;
 use lakeport_proto::index;
 use lakeport_types::IndexGroupId;
 use std::pin::pin;
@@ -41,6 +44,8 @@ pub(crate) struct BodySpec<'a> {
     pub(crate) limit: u64,
     pub(crate) storage_class: &'a str,
     pub(crate) checks: BodyChecks,
+    /// Encrypts it.
+    pub(crate) key: Option<Key>,
 }
 
 /// A body that was received whole, checked and made durable, and that nobody can see yet.
@@ -51,6 +56,8 @@ pub(crate) struct Received {
     /// Those that are stored with the object.
     pub(crate) checksums: Vec<index::Checksum>,
     pub(crate) bytes: StoredBytes,
+    /// Empty if it is not encrypted.
+    pub(crate) salt: Bytes,
 }
 
 /// Where a received body is.
@@ -84,14 +91,23 @@ impl Engine {
             let mut digester = Digester::new(self.md5_queue(), &spec.checks.algorithms());
             let mut source = Source::new(body, spec.size, spec.limit, self.settings().body_idle);
             let (head, ended) = read_head(&mut source).await?;
+            let salt = spec
+                .key
+                .as_ref()
+                .map(|_| self.new_salt())
+                .unwrap_or_default();
             if ended {
                 digester.push(head.clone()).await?;
                 let digests = digester.finish().await?;
                 verify(spec.checks, &digests)?;
                 let size = source.received();
-                return received(size, &digests, &stored, StoredBytes::Inline(head));
+                let bytes = match &spec.key {
+                    Some(key) => Encryptor::new(key, &salt).encrypt(&head),
+                    None => head,
+                };
+                return received(size, &digests, &stored, StoredBytes::Inline(bytes), salt);
             }
-            self.receive_striped(spec, source, head, digester, &stored)
+            self.receive_striped(spec, source, head, digester, &stored, salt)
                 .await
         })
     }
@@ -156,23 +172,41 @@ impl Engine {
         head: Bytes,
         mut digester: Digester,
         stored: &[Algorithm],
+        salt: Bytes,
     ) -> Result<Received, Error> {
+        let mut encryptor = spec
+            .key
+            .as_ref()
+            .map(|key| Box::new(Encryptor::new(key, &salt)));
+        let size = spec.size.map(|size| stored_size(size, encryptor.is_some()));
         let chosen = self.choose_group(spec.storage_class).await?;
         let group = Arc::clone(&chosen.group);
         let lease = self.write_ids().next(spec.home).await?;
         let write = lease.id();
-        let mut writer = StripeWriter::new(self, &chosen, write, spec.size);
+        let mut writer = StripeWriter::new(self, &chosen, write, size);
         let hold = Hold::new(self.shards(), lease, writer.targets());
 
         let mut next = Some(head);
         while let Some(bytes) = next {
             digester.push(bytes.clone()).await?;
-            writer.push(&bytes).await?;
+            let mut plain = &bytes[..];
+            match &mut encryptor {
+                Some(encryptor) => {
+                    while let Some(block) = encryptor.next_block(&mut plain) {
+                        writer.push(block).await?;
+                    }
+                }
+                None => writer.push(plain).await?,
+            }
             drop(bytes);
             next = next_piece(&mut source, &mut writer, &mut digester).await?;
         }
         let digests = digester.finish().await?;
         verify(spec.checks, &digests)?;
+        if let Some(encryptor) = encryptor {
+            let last = encryptor.finish();
+            writer.push(&last).await?;
+        }
         let began = Instant::now();
         let written = writer.finish().await?;
         self.learn_of_drives(&group, &written.flushed, began);
@@ -190,7 +224,7 @@ impl Engine {
             roots_hash: written.roots_hash,
         };
         let bytes = StoredBytes::Striped(stripes, hold);
-        received(source.received(), &digests, stored, bytes)
+        received(source.received(), &digests, stored, bytes, salt)
     }
 }
 
@@ -243,6 +277,7 @@ fn received(
     digests: &Digests,
     stored: &[Algorithm],
     bytes: StoredBytes,
+    salt: Bytes,
 ) -> Result<Received, Error> {
     let checksums = stored.iter().filter_map(|algorithm| {
         Some(index::Checksum {
@@ -259,5 +294,6 @@ fn received(
         })?,
         checksums: checksums.collect(),
         bytes,
+        salt,
     })
 }

@@ -174,12 +174,15 @@ impl Engine {
             bucket,
             key,
             version_id: Some(body.version_id.clone()),
-            range: Some(RangeSpec::FromTo(body.start, body.start + size.max(1) - 1)),
+            range: Some(RangeSpec::FromTo(
+                body.start,
+                end_of(body).max(body.start + 1) - 1,
+            )),
             part_number: None,
             conditions: ReadConditions::default(),
         };
-        let answer = self.get(&get).await?;
-        if answer.info.commit_order != body.commit_order || answer.range.len() != size {
+        let (info, stored) = self.get_stored(&get).await?;
+        if info.commit_order != body.commit_order || stored.remaining() != size {
             // The null version was replaced.
             return Err(Error::NoSuchVersion);
         }
@@ -189,9 +192,11 @@ impl Engine {
             limit: size,
             storage_class: &body.storage_class,
             checks: BodyChecks::default(),
+            key: None,
         };
-        let received = self.receive(spec, source_stream(answer.body)).await?;
-        if body.has_crc64nvme && received.crc64nvme != body.crc64nvme {
+        let received = self.receive(spec, source_stream(stored)).await?;
+        // The checksum is that of the plaintext.
+        if body.has_crc64nvme && body.plaintext_size == 0 && received.crc64nvme != body.crc64nvme {
             return Err(Error::Corrupt {
                 what: format!(
                     "the data of '{}' does not match its stored checksum",
@@ -211,6 +216,14 @@ impl Engine {
     }
 }
 
+/// The offset in its object at which a body ends.
+fn end_of(body: &index::StoredBody) -> u64 {
+    match body.plaintext_size {
+        0 => body.start + body.write.as_ref().map_or(0, |write| write.size),
+        size => body.start + size,
+    }
+}
+
 fn move_body(
     bucket: &BucketHandle,
     range_epoch: u64,
@@ -224,7 +237,7 @@ fn move_body(
         key: holder.key.clone(),
         commit_order: holder.commit_order,
         part_number: holder.part_number,
-        part_end: holder.start + held.size,
+        part_end: end_of(holder),
         former_write_id: held.write_id,
         write: Some(new.clone()),
     })

@@ -18,6 +18,7 @@ fn create(text: &str, owner: &str) -> CreateBucket {
         owner: owner.to_owned(),
         versioning: Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     }
 }
 
@@ -124,6 +125,7 @@ async fn a_bucket_that_is_not_empty_stays() {
         number: 1,
         size: None,
         checks: Default::default(),
+        customer_key: None,
     };
     let body = || body_of(pattern(1, 10));
     world.engine.put_part(part(), body()).await.unwrap();

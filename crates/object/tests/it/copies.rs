@@ -31,6 +31,8 @@ fn copy<'a>(
         checksum: None,
         precondition: Precondition::default(),
         retry: None,
+        encryption: None,
+        lock: None,
     }
 }
 

@@ -37,6 +37,7 @@ async fn upload(world: &World, bucket: &BucketHandle) -> UploadId {
         number: 1,
         size: None,
         checks: Default::default(),
+        customer_key: None,
     };
     let body = body_of(pattern(1, 100_000));
     world.engine.put_part(part, body).await.unwrap();
@@ -165,6 +166,7 @@ async fn a_creation_does_not_carry_a_deletion_out() {
         owner: "bob".to_owned(),
         versioning: Versioning::Unversioned,
         tags: Vec::new(),
+        object_lock: false,
     };
     let refused = world.engine.create_bucket(create).await.unwrap_err();
     assert!(matches!(refused, Error::BucketExists { .. }), "{refused}");

@@ -174,6 +174,7 @@ async fn upload_of_parts(world: &World) -> UploadId {
             number: u32::try_from(number).unwrap(),
             size: None,
             checks: Default::default(),
+            customer_key: None,
         };
         let body = body_of(pattern(number, 20_000));
         world.engine.put_part(part, body).await.unwrap();

@@ -278,6 +278,7 @@ fn part<'a>(bucket: &'a BucketHandle, name: &str, upload: UploadId, number: u32)
         number,
         size: None,
         checks: BodyChecks::default(),
+        customer_key: None,
     }
 }
 

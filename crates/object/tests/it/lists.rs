@@ -104,6 +104,7 @@ async fn many_are_deleted_at_once_each_by_itself() {
             if_match: if_match.into_iter().map(str::to_owned).collect(),
             ..Precondition::default()
         },
+        bypass_governance: false,
     };
     for n in 0..300 {
         world.put(&format!("{n}"), &pattern(n, 20)).await.unwrap();

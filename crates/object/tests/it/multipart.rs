@@ -41,6 +41,7 @@ fn part<'a>(bucket: &'a BucketHandle, name: &str, upload: UploadId, number: u32)
         number,
         size: None,
         checks: BodyChecks::default(),
+        customer_key: None,
     }
 }
 
@@ -395,6 +396,7 @@ async fn parts_are_copied_by_reference_or_by_bytes() {
             key: key("o"),
             upload,
             number,
+            customer_key: None,
         };
         let engine = world.engine.clone();
         async move { engine.copy_part(&request).await.unwrap() }
@@ -479,7 +481,7 @@ async fn uploads_expire_by_a_rule_or_by_the_setting_and_not_by_default() {
     let world = Shape::new(2, 1).build().await;
     let left = async |is_mine: bool, rules: fn(&BucketSettings) -> Vec<UploadExpiry>| {
         let is_mine = move |_| is_mine;
-        world.engine.expire_uploads(&is_mine, rules).await.unwrap();
+        world.engine.expire_uploads(&is_mine, &rules).await.unwrap();
         let request = ListUploads {
             bucket: &world.bucket,
             prefix: String::new(),

@@ -180,6 +180,7 @@ pub async fn make_bucket(engine: &Engine, name: &str, versioning: Versioning) ->
         owner: "alice".to_owned(),
         versioning,
         tags: Vec::new(),
+        object_lock: false,
     };
     engine.create_bucket(request).await.unwrap()
 }
@@ -261,6 +262,7 @@ impl World {
                 key: key(name),
                 version_id: version.map(str::to_owned),
                 precondition: Precondition::default(),
+                bypass_governance: false,
             },
             owner: "alice".to_owned(),
             retry: None,

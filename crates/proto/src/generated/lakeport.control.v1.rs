@@ -601,6 +601,39 @@ pub struct BucketRow {
     #[prost(uint64, tag = "9")]
     pub revision: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublicAccessBlock {
+    #[prost(bool, tag = "1")]
+    pub block_public_acls: bool,
+    #[prost(bool, tag = "2")]
+    pub ignore_public_acls: bool,
+    #[prost(bool, tag = "3")]
+    pub block_public_policy: bool,
+    #[prost(bool, tag = "4")]
+    pub restrict_public_buckets: bool,
+}
+/// A bucket's policy and public access block. It is removed with the bucket. Feature level 10.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BucketAccessRow {
+    /// JSON, checked by the proposer; empty: none
+    #[prost(string, tag = "1")]
+    pub policy: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub public_access_block: ::core::option::Option<PublicAccessBlock>,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutBucketAccess {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bucket_id: u64,
+    #[prost(message, optional, tag = "3")]
+    pub access: ::core::option::Option<BucketAccessRow>,
+    #[prost(message, optional, tag = "4")]
+    pub based_on: ::core::option::Option<Basis>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShareRow {
     /// UUID
@@ -1068,7 +1101,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1171,6 +1204,9 @@ pub mod command {
         CancelDeleteBucket(super::CancelDeleteBucket),
         #[prost(message, tag = "64")]
         FinishDeleteBucket(super::FinishDeleteBucket),
+        /// feature level 10
+        #[prost(message, tag = "65")]
+        PutBucketAccess(super::PutBucketAccess),
         #[prost(message, tag = "70")]
         CreateShare(super::CreateShare),
         #[prost(message, tag = "71")]

@@ -80,6 +80,9 @@ pub struct Part {
     pub crc64nvme: u64,
     #[prost(bool, tag = "10")]
     pub has_crc64nvme: bool,
+    /// 16 bytes if the body is encrypted; feature level 10
+    #[prost(bytes = "bytes", tag = "11")]
+    pub salt: ::prost::bytes::Bytes,
     #[prost(oneof = "part::Body", tags = "6, 7")]
     pub body: ::core::option::Option<part::Body>,
 }
@@ -92,6 +95,56 @@ pub mod part {
         #[prost(message, tag = "7")]
         Striped(super::Striped),
     }
+}
+/// How an object is encrypted. As the default of a bucket it has only `mode` and `kms_key_id`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Encryption {
+    #[prost(enumeration = "EncryptionMode", tag = "1")]
+    pub mode: i32,
+    /// SSE-KMS: as the client wrote it
+    #[prost(string, tag = "2")]
+    pub kms_key_id: ::prost::alloc::string::String,
+    /// SSE-S3 and SSE-KMS
+    #[prost(bytes = "bytes", tag = "3")]
+    pub bucket_key_id: ::prost::bytes::Bytes,
+    /// SSE-C: recognises the customer's key
+    #[prost(bytes = "bytes", tag = "4")]
+    pub key_check: ::prost::bytes::Bytes,
+    /// 16 bytes; empty for a multipart object, whose parts have their own
+    #[prost(bytes = "bytes", tag = "5")]
+    pub salt: ::prost::bytes::Bytes,
+}
+/// The key from which a bucket derives the keys of its objects under one master key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BucketKey {
+    /// 16 random bytes
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// its name in the KMS
+    #[prost(string, tag = "2")]
+    pub master_key: ::prost::alloc::string::String,
+    /// encrypted by the KMS
+    #[prost(string, tag = "3")]
+    pub wrapped: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObjectLock {
+    #[prost(enumeration = "RetentionMode", tag = "1")]
+    pub mode: i32,
+    #[prost(uint64, tag = "2")]
+    pub retain_until_ms: u64,
+    #[prost(enumeration = "LegalHold", tag = "3")]
+    pub legal_hold: i32,
+}
+/// With a mode, new versions without a retention get one of `days` or `years`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockConfiguration {
+    #[prost(enumeration = "RetentionMode", tag = "1")]
+    pub mode: i32,
+    #[prost(uint32, tag = "2")]
+    pub days: u32,
+    #[prost(uint32, tag = "3")]
+    pub years: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Checksum {
@@ -166,6 +219,11 @@ pub struct ObjectVersion {
     /// this one within its key. Also set for the null version.
     #[prost(uint64, tag = "17")]
     pub commit_order: u64,
+    /// `size`, `etag` and checksums are those of the plaintext
+    #[prost(message, optional, tag = "18")]
+    pub encryption: ::core::option::Option<Encryption>,
+    #[prost(message, optional, tag = "19")]
+    pub lock: ::core::option::Option<ObjectLock>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -179,6 +237,29 @@ pub struct BucketSettings {
         ::prost::alloc::string::String,
         ::prost::bytes::Bytes,
     >,
+    /// Feature level 10:
+    ///
+    /// present: Object Lock is enabled, for ever
+    #[prost(message, optional, tag = "4")]
+    pub object_lock: ::core::option::Option<LockConfiguration>,
+    /// 0: none
+    #[prost(uint64, tag = "5")]
+    pub quota_bytes: u64,
+    #[prost(message, optional, tag = "6")]
+    pub default_encryption: ::core::option::Option<Encryption>,
+    #[prost(message, repeated, tag = "7")]
+    pub keys: ::prost::alloc::vec::Vec<BucketKey>,
+}
+/// Bytes of all versions of a bucket with a quota.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BucketUsage {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+    /// until then: the last key whose versions are in `bytes`
+    #[prost(string, tag = "3")]
+    pub counted_through: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketRow {
@@ -201,11 +282,14 @@ pub struct BucketRow {
     pub sealed: bool,
     #[prost(string, tag = "8")]
     pub owner: ::prost::alloc::string::String,
+    /// in responses, if it has a quota; stored in a row of its own
+    #[prost(message, optional, tag = "9")]
+    pub usage: ::core::option::Option<BucketUsage>,
 }
 /// Outcome of each kind, when it isn't Refused:
 ///    Epoch      OpenIncarnation, RenewEpoch
-///    BucketRow  CreateBucket (again with the same owner and name: the row as it is), SetBucketSettings
-///    Committed  CommitVersion, CopyVersion, SetTags, CommitPart, CopyPart, CompleteUpload
+///    BucketRow  CreateBucket (again with the same owner and name: the row as it is), SetBucketSettings, CountUsage
+///    Committed  CommitVersion, CopyVersion, SetTags, SetObjectLock, CommitPart, CopyPart, CompleteUpload
 ///    Deleted    DeleteObject (also of what is not there: `existed` is false)
 ///    Done       all others; repeating them is Done again, but AbortUpload (NO_SUCH_UPLOAD)
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -215,7 +299,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -250,6 +334,9 @@ pub mod command {
         SetTags(super::SetTags),
         #[prost(message, tag = "33")]
         CopyVersion(super::CopyVersion),
+        /// feature level 10
+        #[prost(message, tag = "34")]
+        SetObjectLock(super::SetObjectLock),
         #[prost(message, tag = "40")]
         CreateUpload(super::CreateUpload),
         #[prost(message, tag = "41")]
@@ -275,6 +362,9 @@ pub mod command {
         /// no more commits under older maps of a placement group; feature level 9
         #[prost(message, tag = "54")]
         FencePlacement(super::FencePlacement),
+        /// feature level 10
+        #[prost(message, tag = "55")]
+        CountUsage(super::CountUsage),
     }
 }
 /// A node begins a life in this group: it gets its first write epoch. Earlier lives of the node stay
@@ -333,7 +423,7 @@ pub struct SetBucketSettings {
     /// 0: whatever it is
     #[prost(uint64, tag = "2")]
     pub based_on_revision: u64,
-    #[prost(oneof = "set_bucket_settings::Change", tags = "3, 4, 5")]
+    #[prost(oneof = "set_bucket_settings::Change", tags = "3, 4, 5, 6, 7, 8, 9")]
     pub change: ::core::option::Option<set_bucket_settings::Change>,
 }
 /// Nested message and enum types in `SetBucketSettings`.
@@ -346,7 +436,24 @@ pub mod set_bucket_settings {
         Tags(super::Tags),
         #[prost(message, tag = "5")]
         Document(super::Document),
+        /// Feature level 10:
+        #[prost(message, tag = "6")]
+        ObjectLock(super::LockConfiguration),
+        #[prost(uint64, tag = "7")]
+        QuotaBytes(u64),
+        /// without a mode: none
+        #[prost(message, tag = "8")]
+        DefaultEncryption(super::Encryption),
+        /// Replaces the key with this id. Otherwise it is added, unless the bucket has one for its master key.
+        #[prost(message, tag = "9")]
+        Key(super::BucketKey),
     }
+}
+/// Counts the next keys of a bucket whose usage is incomplete.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountUsage {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Tags {
@@ -384,6 +491,14 @@ pub struct Precondition {
     pub if_match_modified_s: u64,
     #[prost(bool, tag = "8")]
     pub has_if_match_modified: bool,
+    /// For DeleteObject, feature level 10:
+    ///
+    /// the version or delete marker has this one; 0: any
+    #[prost(uint64, tag = "9")]
+    pub if_commit_order: u64,
+    /// it is not the newest of its key
+    #[prost(bool, tag = "10")]
+    pub if_noncurrent: bool,
 }
 /// Recognises a client's retry of a command that was applied before.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -434,6 +549,25 @@ pub struct DeleteObject {
     pub owner: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "8")]
     pub retry: ::core::option::Option<RetryToken>,
+    /// feature level 10
+    #[prost(bool, tag = "9")]
+    pub bypass_governance: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetObjectLock {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub range_epoch: u64,
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub version_id: ::prost::alloc::string::String,
+    /// With a legal hold it changes that alone, and otherwise the retention alone.
+    #[prost(message, optional, tag = "5")]
+    pub lock: ::core::option::Option<ObjectLock>,
+    #[prost(bool, tag = "6")]
+    pub bypass_governance: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetTags {
@@ -681,6 +815,8 @@ pub struct Committed {
     pub checksums: ::prost::alloc::vec::Vec<Checksum>,
     #[prost(uint64, tag = "7")]
     pub commit_order: u64,
+    #[prost(message, optional, tag = "8")]
+    pub encryption: ::core::option::Option<Encryption>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deleted {
@@ -1107,6 +1243,9 @@ pub struct StoredBody {
     /// of these bytes
     #[prost(bool, tag = "10")]
     pub has_crc64nvme: bool,
+    /// if they are encrypted; else 0
+    #[prost(uint64, tag = "11")]
+    pub plaintext_size: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BodyPage {
@@ -1238,6 +1377,96 @@ pub struct PartSet {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum EncryptionMode {
+    Unspecified = 0,
+    SseS3 = 1,
+    SseKms = 2,
+    SseC = 3,
+}
+impl EncryptionMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ENCRYPTION_MODE_UNSPECIFIED",
+            Self::SseS3 => "SSE_S3",
+            Self::SseKms => "SSE_KMS",
+            Self::SseC => "SSE_C",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ENCRYPTION_MODE_UNSPECIFIED" => Some(Self::Unspecified),
+            "SSE_S3" => Some(Self::SseS3),
+            "SSE_KMS" => Some(Self::SseKms),
+            "SSE_C" => Some(Self::SseC),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RetentionMode {
+    NoRetention = 0,
+    Governance = 1,
+    Compliance = 2,
+}
+impl RetentionMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::NoRetention => "NO_RETENTION",
+            Self::Governance => "GOVERNANCE",
+            Self::Compliance => "COMPLIANCE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NO_RETENTION" => Some(Self::NoRetention),
+            "GOVERNANCE" => Some(Self::Governance),
+            "COMPLIANCE" => Some(Self::Compliance),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LegalHold {
+    Unset = 0,
+    Off = 1,
+    On = 2,
+}
+impl LegalHold {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unset => "LEGAL_HOLD_UNSET",
+            Self::Off => "LEGAL_HOLD_OFF",
+            Self::On => "LEGAL_HOLD_ON",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LEGAL_HOLD_UNSET" => Some(Self::Unset),
+            "LEGAL_HOLD_OFF" => Some(Self::Off),
+            "LEGAL_HOLD_ON" => Some(Self::On),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum ChecksumAlgorithm {
     Unspecified = 0,
     Crc32 = 1,
@@ -1330,6 +1559,11 @@ pub enum Reason {
     /// the version named is a delete marker
     MethodNotAllowed = 19,
     TooManyParts = 20,
+    ObjectLocked = 21,
+    LockNotEnabled = 22,
+    LockNeedsVersioning = 23,
+    QuotaExceeded = 24,
+    TooManyKeys = 25,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1359,6 +1593,11 @@ impl Reason {
             Self::SizeMismatch => "SIZE_MISMATCH",
             Self::MethodNotAllowed => "METHOD_NOT_ALLOWED",
             Self::TooManyParts => "TOO_MANY_PARTS",
+            Self::ObjectLocked => "OBJECT_LOCKED",
+            Self::LockNotEnabled => "LOCK_NOT_ENABLED",
+            Self::LockNeedsVersioning => "LOCK_NEEDS_VERSIONING",
+            Self::QuotaExceeded => "QUOTA_EXCEEDED",
+            Self::TooManyKeys => "TOO_MANY_KEYS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1385,6 +1624,11 @@ impl Reason {
             "SIZE_MISMATCH" => Some(Self::SizeMismatch),
             "METHOD_NOT_ALLOWED" => Some(Self::MethodNotAllowed),
             "TOO_MANY_PARTS" => Some(Self::TooManyParts),
+            "OBJECT_LOCKED" => Some(Self::ObjectLocked),
+            "LOCK_NOT_ENABLED" => Some(Self::LockNotEnabled),
+            "LOCK_NEEDS_VERSIONING" => Some(Self::LockNeedsVersioning),
+            "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
+            "TOO_MANY_KEYS" => Some(Self::TooManyKeys),
             _ => None,
         }
     }

@@ -3,6 +3,7 @@
 //! `s3s` never sees a signature. Both versions look up their key with [`Gateway::credential`], so
 //! revocation and session tokens work the same for both.
 
+mod form;
 mod v2;
 mod v4;
 
@@ -15,6 +16,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use lakeport_gateway::sigv4::{KeyCache, session_token};
 use lakeport_gateway::{ConsoleCaller, Credential, Gateway, Principal};
+use lakeport_types::BucketName;
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::Arc;
 
@@ -39,6 +41,8 @@ pub(crate) struct Target {
     pub(crate) host_bucket: Option<String>,
     /// Whether it is a bucket, and not an object or the store.
     pub(crate) is_bucket: bool,
+    /// The bucket of the host or the path, if that is a valid name.
+    pub(crate) bucket: Option<BucketName>,
 }
 
 /// Verifies signatures.
@@ -58,7 +62,7 @@ impl Authenticator {
     }
 
     /// Verifies the signature, moves the headers of the query into `parts.headers`, and removes the
-    /// credentials from there. `None` for an anonymous request.
+    /// credentials from there. `None` for an anonymous request that no bucket policy can allow.
     pub(crate) async fn authenticate(
         &self,
         parts: &mut Parts,
@@ -81,14 +85,19 @@ impl Authenticator {
             _ if has("X-Amz-Signature") => (false, true),
             _ if has("AWSAccessKeyId") => (true, true),
             Some(value) => (value.as_bytes().starts_with(b"AWS "), false),
-            None => return Ok(None),
+            None => {
+                let Some(signer) = self.anonymous(target).await else {
+                    return Ok(None);
+                };
+                hoist(query, &mut parts.headers)?;
+                return Ok(Some(Authenticated {
+                    signer,
+                    chunks: None,
+                }));
+            }
         };
-        if is_v2 && !self.accepts_v2 {
-            return Err(s3_error!(
-                InvalidRequest,
-                "Signature Version 2 is turned off on this server. Use AWS4-HMAC-SHA256; in boto3, \
-                 Config(signature_version=\"s3v4\")."
-            ));
+        if is_v2 {
+            self.check_v2()?;
         }
         // Version 4 signs the whole query. Version 2 signs these values as the headers they become.
         let hoisted = hoist(query, &mut parts.headers)?;
@@ -100,6 +109,29 @@ impl Authenticator {
         parts.headers.remove(AUTHORIZATION);
         parts.headers.remove("x-amz-security-token");
         Ok(Some(authenticated))
+    }
+
+    async fn anonymous(&self, target: &Target) -> Option<Signer> {
+        let is_admitted = Box::pin(
+            self.gateway
+                .admits_anonymous(target.bucket.as_ref()?.as_str()),
+        )
+        .await;
+        is_admitted.then_some(Signer {
+            principal: Principal::Anonymous,
+            is_v2_url: false,
+        })
+    }
+
+    fn check_v2(&self) -> S3Result<()> {
+        match self.accepts_v2 {
+            true => Ok(()),
+            false => Err(s3_error!(
+                InvalidRequest,
+                "Signature Version 2 is turned off on this server. Use AWS4-HMAC-SHA256; in boto3, \
+                 Config(signature_version=\"s3v4\")."
+            )),
+        }
     }
 
     async fn credential(&self, access_key: &str, headers: &HeaderMap) -> S3Result<Credential> {

@@ -1,7 +1,7 @@
 //! Conditions of reads and writes.
 
 use super::from_timestamp;
-use lakeport_object::{EtagSet, ReadConditions};
+use lakeport_object::{CustomerKey, EtagSet, ReadConditions};
 use lakeport_proto::index::Precondition;
 use s3s::dto::{ETagCondition, Timestamp};
 use s3s::{S3Error, S3ErrorCode, S3Result};
@@ -50,12 +50,14 @@ pub(crate) fn read(
     if_none_match: Option<&ETagCondition>,
     if_modified_since: Option<&Timestamp>,
     if_unmodified_since: Option<&Timestamp>,
+    customer_key: Option<CustomerKey>,
 ) -> ReadConditions {
     ReadConditions {
         if_match: if_match.map(etags),
         if_none_match: if_none_match.map(etags),
         if_modified_since: if_modified_since.map(from_timestamp),
         if_unmodified_since: if_unmodified_since.map(from_timestamp),
+        customer_key,
     }
 }
 

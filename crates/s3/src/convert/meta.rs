@@ -1,6 +1,6 @@
 //! Headers, user metadata and tags of an object.
 
-use super::encoded_words;
+use super::{encoded_words, lock, sse};
 use http::HeaderName;
 use lakeport_object::ObjectMeta;
 use s3s::dto::{StorageClass, Tag, Timestamp, TimestampFormat};
@@ -26,7 +26,7 @@ const STORED: [&str; 7] = [
 const USER_PREFIX: &str = "x-amz-meta-";
 
 /// Most tags of an object (S3).
-const TAGS_MAX: usize = 10;
+pub(crate) const TAGS_MAX: usize = 10;
 /// Longest user metadata of a request, names and values (S3).
 const USER_METADATA_MAX: usize = 2 * 1024;
 
@@ -89,6 +89,8 @@ pub(crate) fn build<T>(
         tags: tagging.map(parse_tagging).transpose()?.unwrap_or_default(),
         owner,
         storage_class,
+        encryption: sse::of_write(&req.headers)?,
+        lock: lock::of_write(&req.headers)?,
     })
 }
 

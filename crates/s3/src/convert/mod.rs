@@ -4,8 +4,10 @@ pub(crate) mod body;
 pub(crate) mod checksums;
 pub(crate) mod conditions;
 mod encoded_words;
+pub(crate) mod lock;
 pub(crate) mod meta;
 pub(crate) mod names;
+pub(crate) mod sse;
 
 use lakeport_types::TimestampMs;
 use s3s::dto::{ETag, Owner, Timestamp};

@@ -29,8 +29,10 @@ pub(crate) async fn put_bucket(
     let input = req.input;
     let bucket = handle(door, &input.bucket).await?;
     let canned = input.acl.map(|acl| acl.as_str().to_owned());
+    let canned = canned.map(ObjectCannedACL::from);
+    check_acl(door, &input.bucket, canned.as_ref()).await?;
     check(
-        canned.map(ObjectCannedACL::from).as_ref(),
+        canned.as_ref(),
         input.access_control_policy.as_ref(),
         &bucket.owner,
     )?;
@@ -59,6 +61,7 @@ pub(crate) async fn put_object(
     let bucket = handle(door, &input.bucket).await?;
     let name = object_owner(door, &bucket, &input.key, input.version_id.as_ref()).await?;
     let policy = input.access_control_policy.as_ref();
+    check_acl(door, &input.bucket, input.acl.as_ref()).await?;
     check(input.acl.as_ref(), policy, &name)?;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
@@ -100,7 +103,6 @@ fn check(
     policy: Option<&AccessControlPolicy>,
     name: &str,
 ) -> S3Result<()> {
-    check_acl(canned)?;
     let is_given = canned.is_some() || policy.is_some();
     if !is_given {
         return Err(s3_error!(
@@ -154,7 +156,6 @@ mod tests {
         assert!(check(None, Some(&policy(both)), "alice").is_err());
         assert!(check(None, Some(&policy(Vec::new())), "alice").is_err());
         assert!(check(Some(&canned("private")), None, "alice").is_ok());
-        assert!(check(Some(&canned("public-read")), None, "alice").is_err());
         assert!(check(None, None, "alice").is_err());
     }
 }

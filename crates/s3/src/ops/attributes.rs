@@ -2,11 +2,11 @@
 
 use crate::answers::PlainEtag;
 use crate::convert::checksums::{fill_checksums, kind};
-use crate::convert::{etag, names, signed, timestamp};
+use crate::convert::{etag, names, signed, sse, timestamp};
 use crate::door::Operations;
 use crate::error::from_engine;
 use crate::ops::buckets::handle;
-use lakeport_object::{Attributes, AttributesRequest, PartEntry};
+use lakeport_object::{Attributes, AttributesRequest, PartEntry, check_customer_key};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -70,6 +70,11 @@ pub(crate) async fn run(
         .await
         .map_err(from_engine)?;
     let info = &found.info;
+    check_customer_key(
+        info.encryption.as_ref(),
+        sse::of_read(&req.headers)?.as_ref(),
+    )
+    .map_err(from_engine)?;
     let mut checksum = Checksum {
         checksum_type: kind(&info.checksums),
         ..Checksum::default()

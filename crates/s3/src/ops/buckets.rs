@@ -1,4 +1,4 @@
-//! Buckets: list, delete, head, location, policy, versioning.
+//! Buckets: list, delete, head, location, versioning.
 
 use crate::access::Asker;
 use crate::convert::{names, owner, timestamp};
@@ -7,7 +7,7 @@ use crate::error::from_engine;
 use crate::xml::Document;
 use lakeport_gateway::{Context, Principal, Resource};
 use lakeport_iam::Action;
-use lakeport_object::{BucketEntry, BucketPage, SettingsChange, Versioning};
+use lakeport_object::{BucketEntry, BucketPage, BucketSettings, SettingsChange, Versioning};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -27,6 +27,39 @@ pub(crate) async fn handle(
     // A name that no bucket can have is a bucket that does not exist.
     let name = names::bucket(name).map_err(|_| s3_error!(NoSuchBucket))?;
     door.engine.bucket(&name).await.map_err(from_engine)
+}
+
+/// The current settings of a bucket.
+pub(crate) async fn settings(door: &Operations, name: &str) -> S3Result<BucketSettings> {
+    let bucket = handle(door, name).await?;
+    door.engine
+        .bucket_settings(&bucket)
+        .await
+        .map_err(from_engine)
+}
+
+/// Changes a setting. Every node applies it when this returns.
+pub(crate) async fn configure(
+    door: &Operations,
+    name: &str,
+    change: SettingsChange,
+) -> S3Result<()> {
+    let bucket = handle(door, name).await?;
+    door.engine
+        .configure_bucket(&bucket, change)
+        .await
+        .map_err(from_engine)
+}
+
+/// Stores or removes a configuration document.
+pub(crate) async fn put_document(
+    door: &Operations,
+    bucket: &str,
+    name: &str,
+    document: Option<Document>,
+) -> S3Result<()> {
+    let (name, body) = (name.to_owned(), document.map(|document| document.0));
+    configure(door, bucket, SettingsChange::Document { name, body }).await
 }
 
 pub(crate) async fn list(
@@ -163,18 +196,6 @@ pub(crate) async fn location(
     Ok(S3Response::new(GetBucketLocationOutput {
         location_constraint: constraint,
     }))
-}
-
-/// No bucket has a policy: permissions come from the policies of users and groups.
-pub(crate) async fn policy(
-    door: &Operations,
-    req: S3Request<GetBucketPolicyInput>,
-) -> S3Result<S3Response<GetBucketPolicyOutput>> {
-    handle(door, &req.input.bucket).await?;
-    Err(s3_error!(
-        NoSuchBucketPolicy,
-        "The bucket policy does not exist"
-    ))
 }
 
 pub(crate) async fn get_versioning(

@@ -2,7 +2,7 @@
 
 use crate::access::Asker;
 use crate::convert::checksums::{HEADERS, fill_checksums, header_checksums, kind, parse};
-use crate::convert::{conditions, etag, names};
+use crate::convert::{conditions, etag, names, sse};
 use crate::door::Operations;
 use crate::error::from_engine;
 use crate::ops::buckets::handle;
@@ -11,7 +11,9 @@ use crate::ops::overwriting::Overwriting;
 use bytes::Bytes;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_gateway::RequestInfo;
-use lakeport_object::{CompleteUpload, Error, NamedPart, ObjectChecksum, UploadId};
+use lakeport_object::{
+    CompleteUpload, Error, NamedPart, ObjectChecksum, UploadEntry, UploadId, check_customer_key,
+};
 use s3s::dto::{
     ChecksumType, CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart,
 };
@@ -24,6 +26,11 @@ pub(crate) async fn run(
     let asker = Asker::of(&req)?;
     let expected_checksum = object_checksum(&req.headers)?;
     let location = location(&req);
+    let upload = req.extensions.get::<UploadEntry>();
+    // Completing needs no key, and many clients send none. One that is sent must be right.
+    if let (Some(upload), Some(key)) = (upload, sse::customer_key(&req.headers)?) {
+        check_customer_key(upload.encryption.as_ref(), Some(&key)).map_err(from_engine)?;
+    }
     let input = req.input;
     let bucket = handle(door, &input.bucket).await?;
     let named_parts = input
@@ -72,13 +79,24 @@ pub(crate) async fn run(
         bucket: Some(input.bucket.clone()),
         checksum_type: kind(&done.checksums),
         e_tag: Some(etag(&done.etag)),
+        expiration: upload.and_then(|upload| {
+            door.lifecycle_rules.expiration(
+                &bucket,
+                &input.key,
+                (done.size, done.modified),
+                &upload.tags,
+            )
+        }),
         location: Some(location),
         key: Some(input.key),
         version_id: names::made_version(done.version_id),
         ..CompleteMultipartUploadOutput::default()
     };
     fill_checksums!(output, &done.checksums);
-    Ok(S3Response::new(output))
+    Ok(S3Response::with_headers(
+        output,
+        sse::response(done.encryption.as_ref(), &req.headers),
+    ))
 }
 
 /// The URL of the object, as the client addressed it.
@@ -105,7 +123,7 @@ async fn apply_checksum_type(
         return Ok(());
     }
     let (algorithm, is_full) =
-        match find_upload(door, request.bucket, &request.key, request.upload).await {
+        match find_upload(&door.engine, request.bucket, &request.key, request.upload).await {
             Ok(upload) => match upload.checksum {
                 Some(checksum) => checksum,
                 None => return Ok(()),

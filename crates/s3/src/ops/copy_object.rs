@@ -3,15 +3,17 @@
 use crate::access::Asker;
 use crate::convert::checksums::{fill_checksums, kind, named};
 use crate::convert::meta::{self, REDIRECT, parse_tagging};
-use crate::convert::{conditions, etag, names, timestamp};
+use crate::convert::{conditions, etag, names, sse, timestamp};
 use crate::door::Operations;
 use crate::error::{from_denied, from_engine};
 use crate::ops::buckets::{handle, object_resource};
+use crate::ops::object_lock;
 use crate::ops::overwriting::Overwriting;
 use crate::ops::put_object::{check_acl, retry_token};
 use lakeport_iam::Action;
 use lakeport_object::{
-    BucketHandle, CopyMetadata, CopyRequest, CopySource as Source, EtagSet, GetRequest,
+    BucketHandle, CopyMetadata, CopyRequest, CopySource as Source, EtagSet, GetRequest, ObjectLock,
+    Sse,
 };
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -79,15 +81,17 @@ pub(crate) async fn run(
     let asker = Asker::of(&req)?;
     let owner = asker.principal.name();
     let input = &req.input;
-    check_acl(input.acl.as_ref())?;
+    check_acl(door, &input.bucket, input.acl.as_ref()).await?;
     let expected_owner = input.expected_source_bucket_owner.as_ref();
     let from = source(door, &asker, &input.copy_source, expected_owner).await?;
     let bucket = handle(door, &input.bucket).await?;
     let replaces = Replaced::of(&req)?;
+    object_lock::authorize_new(door, &asker, (&input.bucket, &input.key), replaces.lock).await?;
     let is_itself = from.bucket_name == input.bucket.as_str()
         && from.key == input.key.as_str()
         && from.version_id.is_none();
-    if is_itself && !replaces.anything {
+    // Copying an object onto itself is how it gets the default encryption of its bucket.
+    if is_itself && !replaces.anything && bucket.settings.default_encryption.is_none() {
         return Err(s3_error!(
             InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes."
@@ -105,6 +109,7 @@ pub(crate) async fn run(
                 input.copy_source_if_none_match.as_ref(),
                 input.copy_source_if_modified_since.as_ref(),
                 input.copy_source_if_unmodified_since.as_ref(),
+                sse::source_key(&req.headers)?,
             ),
         },
         bucket: &bucket,
@@ -112,6 +117,8 @@ pub(crate) async fn run(
         replace_metadata: replaces.metadata,
         replace_tags: replaces.tags,
         storage_class: replaces.storage_class,
+        encryption: replaces.encryption,
+        lock: replaces.lock,
         checksum: input.checksum_algorithm.as_ref().map(named).transpose()?,
         precondition: over.precondition(),
         retry: retry_token(&req, &owner),
@@ -133,12 +140,16 @@ pub(crate) async fn run(
     };
     fill_checksums!(result, &done.checksums);
     let source_version = copied.source_version_id;
-    Ok(S3Response::new(CopyObjectOutput {
+    let output = CopyObjectOutput {
         copy_object_result: Some(result),
         copy_source_version_id: Some(source_version).filter(|v| !v.is_empty() && v != "null"),
         version_id: names::made_version(done.version_id),
         ..CopyObjectOutput::default()
-    }))
+    };
+    Ok(S3Response::with_headers(
+        output,
+        sse::response(done.encryption.as_ref(), &req.headers),
+    ))
 }
 
 /// Makes a copy keep the metadata of its source and have this redirect location.
@@ -176,6 +187,8 @@ struct Replaced {
     storage_class: String,
     /// A redirect location to add to the metadata of the source.
     redirect: Option<String>,
+    encryption: Option<Sse>,
+    lock: Option<ObjectLock>,
     anything: bool,
 }
 
@@ -206,6 +219,8 @@ impl Replaced {
         let anything = replaces_metadata
             || replaces_tags
             || input.storage_class.is_some()
+            || given.encryption.is_some()
+            || sse::source_key(&req.headers)?.is_some()
             || redirect.is_some();
         Ok(Self {
             metadata: replaces_metadata.then_some(CopyMetadata {
@@ -215,6 +230,8 @@ impl Replaced {
             tags,
             storage_class: given.storage_class,
             redirect: redirect.filter(|_| !replaces_metadata),
+            encryption: given.encryption,
+            lock: given.lock,
             anything,
         })
     }

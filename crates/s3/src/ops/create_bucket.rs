@@ -3,7 +3,7 @@
 use crate::access::Asker;
 use crate::convert::{meta, names};
 use crate::door::Operations;
-use crate::error::{from_denied, from_engine};
+use crate::error::from_engine;
 use crate::ops::tagging::BUCKET_TAGS_MAX;
 use crate::xml::Document;
 use lakeport_gateway::Resource;
@@ -22,27 +22,33 @@ pub(crate) async fn run(
     check_input(door, input)?;
     let document = req.extensions.get::<Document>();
     let tags = document.map(tags_of).transpose()?.unwrap_or_default();
+    let (bucket, object_lock) = (
+        Resource::Bucket(input.bucket.clone()),
+        input.object_lock_enabled_for_bucket == Some(true),
+    );
     if !tags.is_empty() {
-        let bucket = Resource::Bucket(input.bucket.clone());
-        door.gateway
-            .authorize(
-                &asker.principal,
-                Action::PutBucketTagging,
-                &bucket,
-                &asker.context,
-            )
-            .await
-            .map_err(from_denied)?;
+        asker
+            .authorize(&door.gateway, Action::PutBucketTagging, &bucket)
+            .await?;
+    }
+    if object_lock {
+        for action in [
+            Action::PutBucketObjectLockConfiguration,
+            Action::PutBucketVersioning,
+        ] {
+            asker.authorize(&door.gateway, action, &bucket).await?;
+        }
     }
     // In this region S3 lets an owner create a bucket again, which changes nothing. That must not
-    // pass for having set the tags.
-    let may_exist = door.region == "us-east-1" && tags.is_empty();
+    // pass for having set the tags or Object Lock.
+    let may_exist = door.region == "us-east-1" && tags.is_empty() && !object_lock;
     let me = asker.principal.name();
     let request = CreateBucket {
         name: names::bucket(&input.bucket)?,
         owner: me.clone(),
         versioning: Versioning::Unversioned,
         tags,
+        object_lock,
     };
     match door.engine.create_bucket(request).await {
         Ok(_) => {}
@@ -61,12 +67,6 @@ pub(crate) async fn run(
 }
 
 fn check_input(door: &Operations, input: &CreateBucketInput) -> S3Result<()> {
-    if input.object_lock_enabled_for_bucket == Some(true) {
-        return Err(s3_error!(
-            NotImplemented,
-            "Object Lock is not supported; enable versioning to keep old versions"
-        ));
-    }
     if let Some(acl) = &input.acl
         && acl.as_str() != BucketCannedACL::PRIVATE
     {

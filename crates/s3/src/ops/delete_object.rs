@@ -4,7 +4,8 @@ use crate::access::Asker;
 use crate::convert::{conditions, from_timestamp, names};
 use crate::door::Operations;
 use crate::error::{from_engine, from_protected};
-use crate::ops::buckets::handle;
+use crate::ops::buckets::{handle, object_resource};
+use crate::ops::object_lock::bypasses;
 use crate::ops::put_object::retry_token;
 use lakeport_object::{DeleteItem, DeleteRequest};
 use s3s::dto::{DeleteObjectInput, DeleteObjectOutput};
@@ -27,12 +28,22 @@ pub(crate) async fn run(
         precondition.has_if_match_modified = true;
         precondition.if_match_modified_s = from_timestamp(at).secs();
     }
+    let object = object_resource(&input.bucket, &input.key);
+    let bypass_governance = bypasses(
+        door,
+        &asker,
+        input.bypass_governance_retention,
+        &object,
+        &asker.context,
+    )
+    .await?;
     let request = DeleteRequest {
         bucket: &bucket,
         item: DeleteItem {
             key: names::key(&input.key)?,
             version_id: names::version(input.version_id.as_ref()),
             precondition,
+            bypass_governance,
         },
         retry: retry_token(&req, &owner),
         owner,

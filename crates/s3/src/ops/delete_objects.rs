@@ -5,6 +5,7 @@ use crate::convert::{from_timestamp, names};
 use crate::door::Operations;
 use crate::error::{default_message, from_denied, from_engine, from_protected};
 use crate::ops::buckets::{handle, object_resource};
+use crate::ops::object_lock::bypasses;
 use lakeport_iam::Action;
 use lakeport_object::DeleteItem;
 use lakeport_proto::index::Precondition;
@@ -31,7 +32,15 @@ pub(crate) async fn run(
     let mut errors = Vec::new();
     let mut admitted = Vec::with_capacity(asked.len());
     for object in asked {
-        match admit(door, &asker, &input.bucket, &object).await {
+        match admit(
+            door,
+            &asker,
+            &input.bucket,
+            &object,
+            input.bypass_governance_retention,
+        )
+        .await
+        {
             Ok(item) => admitted.push((object, item)),
             Err(error) => errors.push(entry_error(&object, &error)),
         }
@@ -85,6 +94,7 @@ async fn admit(
     asker: &Asker,
     bucket: &str,
     object: &ObjectIdentifier,
+    bypass: Option<bool>,
 ) -> S3Result<DeleteItem> {
     let version_id = names::version(object.version_id.as_ref());
     let action = match version_id {
@@ -101,6 +111,14 @@ async fn admit(
         )
         .await
         .map_err(from_denied)?;
+    let bypass_governance = bypasses(
+        door,
+        asker,
+        bypass,
+        &resource,
+        &asker.context_of(version_id.as_ref()),
+    )
+    .await?;
     let mut precondition = Precondition::default();
     if let Some(etag) = &object.e_tag {
         precondition.if_match = vec![etag.value().to_owned()];
@@ -117,6 +135,7 @@ async fn admit(
         key: names::key(&object.key)?,
         version_id,
         precondition,
+        bypass_governance,
     })
 }
 

@@ -3,16 +3,17 @@
 use crate::access::Asker;
 use crate::convert::body::Exclusive;
 use crate::convert::checksums::{fill_checksums, kind};
-use crate::convert::{conditions, etag, from_timestamp, meta, names, signed, timestamp};
+use crate::convert::{conditions, etag, from_timestamp, meta, names, signed, sse, timestamp};
 use crate::door::Operations;
 use crate::error::from_engine;
-use crate::headers::{joined, parse_date};
+use crate::headers::{joined, parse_date, set};
 use crate::ops::buckets::handle;
+use crate::ops::object_lock;
 use lakeport_gateway::Principal;
 use lakeport_iam::Action;
 use lakeport_object::{
     BucketHandle, Error, GetAnswer, GetRequest, HeadAnswer, ObjectBody, ObjectInfo, RangeSpec,
-    Versioning,
+    Versioning, check_customer_key,
 };
 use lakeport_types::ObjectKey;
 use s3s::dto::*;
@@ -36,6 +37,7 @@ pub(crate) async fn get(
             input.if_none_match.as_ref(),
             input.if_modified_since.as_ref(),
             input.if_unmodified_since.as_ref(),
+            sse::of_read(&req.headers)?,
         ),
     };
     let answer = match joined(&req.headers, "if-range").filter(|_| request.range.is_some()) {
@@ -90,7 +92,30 @@ pub(crate) async fn get(
         ..GetObjectOutput::default()
     };
     fill_checksums!(output, &shown.checksums);
-    Ok(S3Response::new(output))
+    let headers = governance(door, &asker, &bucket, info, &req.headers).await;
+    Ok(S3Response::with_headers(output, headers))
+}
+
+/// The headers for an object's encryption, lock and expiration.
+async fn governance(
+    door: &Operations,
+    asker: &Asker,
+    bucket: &BucketHandle,
+    info: &ObjectInfo,
+    request: &http::HeaderMap,
+) -> http::HeaderMap {
+    let mut headers = sse::response(info.encryption.as_ref(), request);
+    object_lock::show(door, asker, bucket.name.as_str(), info, &mut headers).await;
+    if asker.context.version_id.is_none() {
+        let expiration = door.lifecycle_rules.expiration(
+            bucket,
+            &info.key,
+            (info.size, info.modified),
+            &info.tags,
+        );
+        set(&mut headers, "x-amz-expiration", expiration.as_deref());
+    }
+    headers
 }
 
 /// Reads the range if the object is still the one that `If-Range` names, and else the whole object,
@@ -169,9 +194,15 @@ pub(crate) async fn head(
             input.if_none_match.as_ref(),
             input.if_modified_since.as_ref(),
             input.if_unmodified_since.as_ref(),
+            sse::of_read(&req.headers)?,
         ),
     };
     let head = door.engine.head(&request).await.map_err(from_engine)?;
+    check_customer_key(
+        head.info.encryption.as_ref(),
+        request.conditions.customer_key.as_ref(),
+    )
+    .map_err(from_engine)?;
     let shown = Shown::of(&bucket, &head, input.checksum_mode.as_ref());
     let info = &head.info;
     let mut output = HeadObjectOutput {
@@ -209,7 +240,8 @@ pub(crate) async fn head(
         ..HeadObjectOutput::default()
     };
     fill_checksums!(output, &shown.checksums);
-    let mut response = S3Response::new(output);
+    let headers = governance(door, &asker, &bucket, info, &req.headers).await;
+    let mut response = S3Response::with_headers(output, headers);
     if !info.tags.is_empty() {
         // `s3s` knows this header with GetObject only.
         response

@@ -1,39 +1,47 @@
-//! Lifecycle configurations. The only supported action is `AbortIncompleteMultipartUpload`: a configuration with any
-//! other is refused, so that nobody relies on a rule that has no effect.
+//! Lifecycle configurations. `lakeport_lifecycle` applies them. One with a transition or an unknown element is refused, so
+//! that nobody relies on a rule that has no effect.
 
-use super::buckets::handle;
+use super::buckets::{put_document, settings};
+use crate::convert::{from_timestamp, meta, timestamp};
 use crate::door::Operations;
 use crate::error::from_engine;
+use crate::headers::format_date;
 use crate::xml::Document;
 use bytes::Bytes;
-use http::StatusCode;
-use lakeport_object::{BucketSettings, SettingsChange, UploadExpiry};
+use lakeport_gateway::sigv4::canonical::encode;
+use lakeport_lifecycle::{DAY, DOCUMENT, Expiry, Filter, Rule};
+use lakeport_object::{BucketHandle, BucketSettings};
+use lakeport_types::{BucketId, TimestampMs};
+use quick_cache::sync::Cache;
 use s3s::dto::*;
-use s3s::xml::{Deserialize, Deserializer, SerializeContent};
-use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
+use s3s::xml::SerializeContent;
+use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::collections::HashSet;
-use std::time::Duration;
+use std::sync::Arc;
 
-/// The name under which the XML is kept in the bucket's settings.
-const DOCUMENT: &str = "lifecycle";
 /// S3's limits.
 const RULES_MAX: usize = 1_000;
 const ID_CHARS_MAX: usize = 255;
+const KEPT_VERSIONS_MAX: u32 = 100;
+
 /// What a bucket's settings take.
 const DOCUMENT_BYTES_MAX: usize = 512 * 1024;
+
+const ELEMENTS: &str = "LifecycleConfiguration Rule ID Status Filter And Prefix Tag Key Value ObjectSizeGreaterThan \
+    ObjectSizeLessThan Expiration Days Date ExpiredObjectDeleteMarker NoncurrentVersionExpiration NoncurrentDays \
+    NewerNoncurrentVersions AbortIncompleteMultipartUpload DaysAfterInitiation";
 
 pub(crate) async fn get(
     door: &Operations,
     req: S3Request<GetBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
-    let bucket = handle(door, &req.input.bucket).await?;
-    let settings = door.engine.bucket_settings(&bucket).await;
-    let Some(rules) = stored(&settings.map_err(from_engine)?)? else {
-        return Err(s3_error!(
+    let rules = stored(&settings(door, &req.input.bucket).await?)?;
+    let rules = rules.ok_or_else(|| {
+        s3_error!(
             NoSuchLifecycleConfiguration,
             "The lifecycle configuration does not exist"
-        ));
-    };
+        )
+    })?;
     Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
         rules: Some(rules),
         ..Default::default()
@@ -44,12 +52,11 @@ pub(crate) async fn put(
     door: &Operations,
     req: S3Request<PutBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
-    if let Some(document) = req.extensions.get::<Document>() {
-        check_elements(document)?;
-    }
+    req.extensions.get().map(check_elements).transpose()?;
     let rules = req.input.lifecycle_configuration.map(|all| all.rules);
-    let rules = validated(rules.unwrap_or_default())?;
-    let configuration = BucketLifecycleConfiguration { rules };
+    let configuration = BucketLifecycleConfiguration {
+        rules: validated(rules.unwrap_or_default())?,
+    };
     let document = Document::write("LifecycleConfiguration", |writer| {
         configuration.serialize_content(writer)
     })?;
@@ -59,7 +66,18 @@ pub(crate) async fn put(
             "A lifecycle configuration may have at most {DOCUMENT_BYTES_MAX} bytes."
         ));
     }
-    set(door, &req.input.bucket, Some(document.0)).await?;
+    if configuration
+        .rules
+        .iter()
+        .flat_map(rule)
+        .any(|rule| rule.expires_versions())
+    {
+        door.engine
+            .require_governance()
+            .await
+            .map_err(from_engine)?;
+    }
+    put_document(door, &req.input.bucket, DOCUMENT, Some(document)).await?;
     Ok(S3Response::new(Default::default()))
 }
 
@@ -67,70 +85,88 @@ pub(crate) async fn delete(
     door: &Operations,
     req: S3Request<DeleteBucketLifecycleInput>,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
-    set(door, &req.input.bucket, None).await?;
+    put_document(door, &req.input.bucket, DOCUMENT, None).await?;
     Ok(S3Response::with_status(
         DeleteBucketLifecycleOutput {},
-        StatusCode::NO_CONTENT,
+        http::StatusCode::NO_CONTENT,
     ))
 }
 
-async fn set(door: &Operations, bucket: &str, body: Option<Bytes>) -> S3Result<()> {
-    let bucket = handle(door, bucket).await?;
-    let name = DOCUMENT.to_owned();
-    let change = SettingsChange::Document { name, body };
-    let changed = door.engine.set_bucket_settings(&bucket, 0, change).await;
-    changed.map_err(from_engine)
-}
-
 fn stored(settings: &BucketSettings) -> S3Result<Option<Vec<LifecycleRule>>> {
-    let parse =
-        |xml: &Bytes| BucketLifecycleConfiguration::deserialize(&mut Deserializer::new(xml));
-    let parsed = settings.documents.get(DOCUMENT).map(parse).transpose();
-    Ok(parsed
-        .map_err(S3Error::internal_error)?
-        .map(|all| all.rules))
+    let parse = |xml: &Bytes| {
+        Ok(Document(xml.clone())
+            .parse::<BucketLifecycleConfiguration>()?
+            .rules)
+    };
+    settings.documents.get(DOCUMENT).map(parse).transpose()
 }
 
-/// The enabled rules of a bucket. A configuration that can't be read expires nothing.
-pub(crate) fn upload_expiries(settings: &BucketSettings) -> Vec<UploadExpiry> {
-    let rules = stored(settings).ok().flatten().unwrap_or_default();
-    let enabled = rules
+/// The lifecycle rules of a bucket. A configuration that can't be read has none.
+pub fn rules(settings: &BucketSettings) -> Vec<Rule> {
+    stored(settings)
+        .ok()
+        .flatten()
+        .unwrap_or_default()
         .iter()
-        .filter(|rule| rule.status.as_str() == ExpirationStatus::ENABLED);
-    enabled.filter_map(|rule| expiry(rule).ok()).collect()
+        .flat_map(rule)
+        .collect()
 }
 
-/// Refuses other actions and filters by their names, because `s3s` skips elements that it doesn't know.
+/// The parsed rules of buckets, each with the document that they came from.
+pub(crate) struct RuleCache(Cache<BucketId, (Bytes, Arc<[Rule]>)>);
+
+impl Default for RuleCache {
+    fn default() -> Self {
+        Self(Cache::new(256))
+    }
+}
+
+impl RuleCache {
+    /// The header `x-amz-expiration` of a current version.
+    pub(crate) fn expiration(
+        &self,
+        bucket: &BucketHandle,
+        key: &str,
+        (size, modified): (u64, TimestampMs),
+        tags: &[(String, String)],
+    ) -> Option<String> {
+        let document = bucket.settings.documents.get(DOCUMENT)?;
+        let known = self
+            .0
+            .get(&bucket.id)
+            .filter(|(parsed, _)| parsed == document);
+        let (_, rules) = known.unwrap_or_else(|| {
+            let entry = (document.clone(), Arc::from(rules(&bucket.settings)));
+            self.0.insert(bucket.id, entry.clone());
+            entry
+        });
+        let applies = |rule: &&Rule| {
+            rule.is_enabled && rule.filter.selects(key, size) && rule.filter.selects_tags(tags)
+        };
+        let (at, id) = rules
+            .iter()
+            .filter(applies)
+            .filter_map(|rule| Some((rule.expiry?.at(modified, DAY), &rule.id)))
+            .min()?;
+        Some(format!(
+            "expiry-date=\"{}\", rule-id=\"{}\"",
+            format_date(&timestamp(at))?,
+            encode(id).replace("%2F", "/")
+        ))
+    }
+}
+
 fn check_elements(document: &Document) -> S3Result<()> {
-    const SUPPORTED: [&[u8]; 9] = [
-        b"LifecycleConfiguration",
-        b"Rule",
-        b"ID",
-        b"Status",
-        b"Filter",
-        b"And",
-        b"Prefix",
-        b"AbortIncompleteMultipartUpload",
-        b"DaysAfterInitiation",
-    ];
-    use quick_xml::events::Event;
-    let mut reader = quick_xml::Reader::from_reader(&document.0[..]);
-    loop {
-        match reader.read_event().map_err(|_| s3_error!(MalformedXML))? {
-            Event::Start(element) | Event::Empty(element)
-                if !SUPPORTED.contains(&element.name().as_ref()) =>
-            {
-                let name = String::from_utf8_lossy(element.name().into_inner());
-                let name: String = name.chars().take(64).collect();
-                return Err(s3_error!(
-                    NotImplemented,
-                    "{name} is not supported in lifecycle rules, and the configuration was not changed. Rules may \
-                     have the action AbortIncompleteMultipartUpload and a prefix filter."
-                ));
-            }
-            Event::Eof => return Ok(()),
-            _ => {}
-        }
+    match document.element_outside(ELEMENTS)? {
+        None => Ok(()),
+        Some(name) if name.ends_with("Transition") => Err(s3_error!(
+            NotImplemented,
+            "{name} is not supported: there are no storage tiers. The configuration was not changed; remove its transitions."
+        )),
+        Some(name) => Err(s3_error!(
+            NotImplemented,
+            "{name} is not supported in lifecycle rules, and the configuration was not changed."
+        )),
     }
 }
 
@@ -143,18 +179,9 @@ fn validated(mut rules: Vec<LifecycleRule>) -> S3Result<Vec<LifecycleRule>> {
         ));
     }
     let mut ids = HashSet::new();
-    for rule in &rules {
-        expiry(rule)?;
-        if ![ExpirationStatus::ENABLED, ExpirationStatus::DISABLED].contains(&rule.status.as_str())
-        {
-            return Err(s3_error!(
-                MalformedXML,
-                "Status must be Enabled or Disabled."
-            ));
-        }
-        if let Some(id) = rule.id.as_ref().filter(|id| !id.is_empty())
-            && (id.chars().count() > ID_CHARS_MAX || !ids.insert(id.clone()))
-        {
+    for written in &rules {
+        let id = rule(written)?.id;
+        if !id.is_empty() && (id.chars().count() > ID_CHARS_MAX || !ids.insert(id)) {
             return Err(s3_error!(
                 InvalidArgument,
                 "Rule IDs must be unique and have at most {ID_CHARS_MAX} characters."
@@ -174,38 +201,143 @@ fn validated(mut rules: Vec<LifecycleRule>) -> S3Result<Vec<LifecycleRule>> {
     Ok(rules)
 }
 
-fn expiry(rule: &LifecycleRule) -> S3Result<UploadExpiry> {
-    let Some(action) = &rule.abort_incomplete_multipart_upload else {
+fn positive(name: &str, value: i32) -> S3Result<u32> {
+    let value = u32::try_from(value).ok().filter(|value| *value > 0);
+    value.ok_or_else(|| s3_error!(InvalidArgument, "{name} must be a positive integer."))
+}
+
+fn rule(written: &LifecycleRule) -> S3Result<Rule> {
+    let mut rule = Rule {
+        id: written.id.clone().unwrap_or_default(),
+        is_enabled: match written.status.as_str() {
+            ExpirationStatus::ENABLED => true,
+            ExpirationStatus::DISABLED => false,
+            _ => {
+                return Err(s3_error!(
+                    MalformedXML,
+                    "Status must be Enabled or Disabled."
+                ));
+            }
+        },
+        filter: filter(written)?,
+        ..Rule::default()
+    };
+    if let Some(expiration) = &written.expiration {
+        rule.removes_markers = expiration.expired_object_delete_marker == Some(true);
+        rule.expiry = match (
+            expiration.days,
+            expiration.date.as_ref().map(from_timestamp),
+        ) {
+            (Some(days), None) => Some(Expiry::Days(positive("Days", days)?)),
+            (None, Some(at)) if at.0.is_multiple_of(DAY.as_secs() * 1_000) => {
+                Some(Expiry::Date(at))
+            }
+            (None, Some(_)) => {
+                return Err(s3_error!(InvalidArgument, "Date must be at midnight UTC."));
+            }
+            (None, None) if expiration.expired_object_delete_marker.is_some() => None,
+            _ => {
+                return Err(s3_error!(
+                    MalformedXML,
+                    "Expiration needs one of Days, Date and ExpiredObjectDeleteMarker."
+                ));
+            }
+        };
+    }
+    if let Some(noncurrent) = &written.noncurrent_version_expiration {
+        let (days, kept) = noncurrent_limits(noncurrent)?;
+        (rule.noncurrent_days, rule.kept_noncurrent) = (Some(days), kept);
+    }
+    if let Some(abort) = &written.abort_incomplete_multipart_upload {
+        rule.upload_days = Some(positive(
+            "DaysAfterInitiation",
+            abort.days_after_initiation.unwrap_or(0),
+        )?);
+    }
+    let is_by_prefix = rule.filter
+        == Filter {
+            prefix: rule.filter.prefix.clone(),
+            ..Filter::default()
+        };
+    if !is_by_prefix && (rule.upload_days.is_some() || rule.removes_markers) {
         return Err(s3_error!(
             InvalidRequest,
+            "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker can't be combined with a tag or size filter."
+        ));
+    }
+    match written.expiration.is_some()
+        || rule.noncurrent_days.is_some()
+        || rule.upload_days.is_some()
+    {
+        true => Ok(rule),
+        false => Err(s3_error!(
+            InvalidRequest,
             "At least one action needs to be specified in a rule."
-        ));
-    };
-    let days = action
-        .days_after_initiation
-        .and_then(|days| u64::try_from(days).ok());
-    let Some(days @ 1..) = days else {
-        return Err(s3_error!(
+        )),
+    }
+}
+
+/// Days, and versions to keep. As in MinIO, a number of versions alone limits them whatever their age.
+fn noncurrent_limits(written: &NoncurrentVersionExpiration) -> S3Result<(u32, u32)> {
+    let kept = written
+        .newer_noncurrent_versions
+        .map(|n| positive("NewerNoncurrentVersions", n));
+    match (written.noncurrent_days, kept.transpose()?) {
+        (_, Some(kept)) if kept > KEPT_VERSIONS_MAX => Err(s3_error!(
             InvalidArgument,
-            "DaysAfterInitiation must be a positive integer."
-        ));
-    };
-    let filter = rule.filter.as_ref();
-    let prefixes = [
-        rule.prefix.as_ref(),
-        filter.and_then(|filter| filter.prefix.as_ref()),
-        filter.and_then(|filter| filter.and.as_ref()?.prefix.as_ref()),
-    ];
-    let mut prefixes = prefixes
+            "NewerNoncurrentVersions can be at most {KEPT_VERSIONS_MAX}."
+        )),
+        (None, Some(kept)) => Ok((0, kept)),
+        (days, kept) => Ok((
+            positive("NoncurrentDays", days.unwrap_or(0))?,
+            kept.unwrap_or(0),
+        )),
+    }
+}
+
+/// Everything that a rule filters by must match, whether or not it is inside `And`.
+fn filter(rule: &LifecycleRule) -> S3Result<Filter> {
+    let outer = rule.filter.clone().unwrap_or_default();
+    let and = outer.and.unwrap_or_default();
+    let mut prefixes = [rule.prefix.clone(), outer.prefix, and.prefix]
         .into_iter()
         .flatten()
         .filter(|prefix| !prefix.is_empty());
-    let prefix = prefixes.next().cloned().unwrap_or_default();
+    let prefix = prefixes.next().unwrap_or_default();
     if prefixes.next().is_some() {
         return Err(s3_error!(MalformedXML, "A rule may have only one prefix."));
     }
-    let age = Duration::from_hours(24 * days);
-    Ok(UploadExpiry { prefix, age })
+    let size = |size: Option<i64>| {
+        size.map(u64::try_from)
+            .transpose()
+            .map_err(|_| s3_error!(InvalidArgument, "An object size can't be negative."))
+    };
+    let larger_than =
+        size(outer.object_size_greater_than)?.max(size(and.object_size_greater_than)?);
+    let smaller_than = [
+        size(outer.object_size_less_than)?,
+        size(and.object_size_less_than)?,
+    ]
+    .into_iter()
+    .flatten()
+    .min();
+    if smaller_than.is_some_and(|most| most <= larger_than.unwrap_or(0)) {
+        return Err(s3_error!(
+            InvalidRequest,
+            "ObjectSizeLessThan must be greater than ObjectSizeGreaterThan."
+        ));
+    }
+    let tags = outer
+        .tag
+        .into_iter()
+        .chain(and.tags.into_iter().flatten())
+        .collect();
+    Ok(Filter {
+        prefix,
+        tags: meta::tags_of(tags, meta::TAGS_MAX)?,
+        larger_than,
+        smaller_than,
+    })
 }
 
 #[cfg(test)]
@@ -213,30 +345,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_enabled_rules_expire_uploads() {
-        let rule = |status: &str, prefix: &str| {
-            format!(
-                "<Rule><Status>{status}</Status>{prefix}<AbortIncompleteMultipartUpload>\
-                 <DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>"
-            )
-        };
-        let rules = [
-            rule("Enabled", "<Filter><Prefix>a/</Prefix></Filter>"),
-            rule("Disabled", "<Filter/>"),
-            rule("Enabled", "<Prefix> b&amp;</Prefix>"),
-            rule("Enabled", "<Filter><And><Prefix>c</Prefix></And></Filter>"),
+    fn every_way_to_write_a_prefix_is_read() {
+        let filters = [
+            "<Filter><Prefix>a/</Prefix></Filter>",
+            "<Filter/>",
+            "<Prefix> b&amp;</Prefix>",
+            "<Filter><And><Prefix>c</Prefix></And></Filter>",
         ];
+        let written = filters.map(|filter| format!("<Rule><Status>Enabled</Status>{filter}<Expiration><Days>2</Days></Expiration></Rule>"));
         let xml = format!(
             "<LifecycleConfiguration>{}</LifecycleConfiguration>",
-            rules.concat()
+            written.concat()
         );
         let mut settings = BucketSettings::default();
-        assert_eq!(upload_expiries(&settings), []);
+        assert_eq!(rules(&settings), []);
         settings.documents.insert(DOCUMENT.to_owned(), xml.into());
-        let expected = ["a/", " b&", "c"].map(|prefix| UploadExpiry {
-            prefix: prefix.to_owned(),
-            age: Duration::from_hours(48),
-        });
-        assert_eq!(upload_expiries(&settings), expected);
+        let read: Vec<_> = rules(&settings)
+            .into_iter()
+            .map(|rule| (rule.filter.prefix, rule.expiry))
+            .collect();
+        assert_eq!(
+            read,
+            ["a/", "", " b&", "c"].map(|prefix| (prefix.to_owned(), Some(Expiry::Days(2))))
+        );
     }
 }

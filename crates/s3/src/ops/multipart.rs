@@ -3,18 +3,19 @@
 use crate::access::Asker;
 use crate::convert::checksums::{fill_checksums, named, s3_name};
 use crate::convert::{
-    body, conditions, etag, from_timestamp, meta, names, owner, signed, timestamp,
+    body, conditions, etag, from_timestamp, meta, names, owner, signed, sse, timestamp,
 };
 use crate::door::Operations;
 use crate::error::from_engine;
 use crate::ops::buckets::handle;
 use crate::ops::get_object::storage_class;
 use crate::ops::list_objects::{Encoding, page_size, prefixes};
+use crate::ops::object_lock;
 use crate::ops::put_object::check_acl;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_object::{
-    BucketHandle, CreateUpload, Error, GetRequest, ListParts, ListUploads, PartEntry, Precondition,
-    PutPart, UploadEntry, UploadId,
+    BucketHandle, CreateUpload, Engine, Error, GetRequest, ListParts, ListUploads, PartEntry,
+    Precondition, PutPart, UploadEntry, UploadId,
 };
 use lakeport_types::ObjectKey;
 use s3s::dto::*;
@@ -31,7 +32,8 @@ pub(crate) async fn create(
     );
     let meta = meta::build(&req, tagging, class, asker.principal.name())?;
     let input = req.input;
-    check_acl(input.acl.as_ref())?;
+    check_acl(door, &input.bucket, input.acl.as_ref()).await?;
+    object_lock::authorize_new(door, &asker, (&input.bucket, &input.key), meta.lock).await?;
     let checksum = checksum_of(
         input.checksum_algorithm.as_ref(),
         input.checksum_type.as_ref(),
@@ -50,14 +52,32 @@ pub(crate) async fn create(
         .create_upload(request)
         .await
         .map_err(from_engine)?;
-    Ok(S3Response::new(CreateMultipartUploadOutput {
+    // It exists whether or not this finds it.
+    let created = find_upload(&door.engine, &bucket, &names::key(&input.key)?, upload)
+        .await
+        .ok();
+    let headers = sse::response(
+        created.and_then(|upload| upload.encryption).as_ref(),
+        &req.headers,
+    );
+    let output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: checksum.map(|(a, _)| ChecksumAlgorithm::from_static(s3_name(a))),
         checksum_type: checksum.map(|(_, full)| checksum_type(full)),
         key: Some(input.key),
         upload_id: Some(hex::encode(upload.0)),
         ..CreateMultipartUploadOutput::default()
-    }))
+    };
+    Ok(S3Response::with_headers(output, headers))
+}
+
+/// The response headers for the encryption of the upload that [`crate::access`] has looked up.
+pub(super) fn encryption_headers<T>(req: &S3Request<T>) -> http::HeaderMap {
+    let upload = req.extensions.get::<UploadEntry>();
+    sse::response(
+        upload.and_then(|upload| upload.encryption.as_ref()),
+        &req.headers,
+    )
 }
 
 /// MinIO's clients send `If-Match` and `If-None-Match` when they start an upload. They are evaluated
@@ -90,8 +110,8 @@ async fn check_conditions_early(
 }
 
 /// An upload that is in progress.
-pub(super) async fn find_upload(
-    door: &Operations,
+pub(crate) async fn find_upload(
+    engine: &Engine,
     bucket: &BucketHandle,
     key: &ObjectKey,
     upload: UploadId,
@@ -103,7 +123,7 @@ pub(super) async fn find_upload(
         after: 0,
         max_parts: 0,
     };
-    Ok(door.engine.list_parts(&request).await?.upload)
+    Ok(engine.list_parts(&request).await?.upload)
 }
 
 /// Algorithm, and whether it is over the whole object; the defaults and refusals of S3.
@@ -172,6 +192,7 @@ pub(crate) async fn upload_part(
         number: names::part_number(req.input.part_number)?,
         size: body::length(&req.headers, req.input.content_length)?,
         checks,
+        customer_key: sse::customer_key(&req.headers)?,
     };
     let sent = body::stream(req.input.body.take());
     let place = (req.input.bucket.as_str(), req.input.key.as_str());
@@ -187,7 +208,7 @@ pub(crate) async fn upload_part(
         ..UploadPartOutput::default()
     };
     fill_checksums!(output, &done.checksums);
-    Ok(S3Response::new(output))
+    Ok(S3Response::with_headers(output, encryption_headers(&req)))
 }
 
 pub(crate) async fn abort(
@@ -199,7 +220,7 @@ pub(crate) async fn abort(
     let upload = UploadId(names::upload(&input.upload_id)?);
     let key = names::key(&input.key)?;
     if let Some(expected) = &input.if_match_initiated_time {
-        let found = find_upload(door, &bucket, &key, upload).await;
+        let found = find_upload(&door.engine, &bucket, &key, upload).await;
         if found.map_err(from_engine)?.created.secs() != from_timestamp(expected).secs() {
             return Err(s3_error!(PreconditionFailed));
         }

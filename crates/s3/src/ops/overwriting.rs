@@ -17,8 +17,8 @@ use futures::TryStreamExt;
 use lakeport_checksum::s3::{Algorithm, Hasher, Md5, Md5Digest, multipart_etag};
 use lakeport_object::{
     BodyStream, BucketHandle, Committed, CompleteUpload, Copied, CopyMetadata, CopyRequest,
-    CopySource, Error, EtagSet, GetRequest, NamedPart, ObjectInfo, ObjectMeta, Precondition,
-    ReadConditions,
+    CopySource, CustomerKey, Error, EtagSet, GetRequest, NamedPart, ObjectInfo, ObjectMeta,
+    Precondition, ReadConditions, Sse,
 };
 use lakeport_types::ObjectKey;
 use s3s::{S3Error, S3Result};
@@ -101,7 +101,13 @@ impl<'a> Overwriting<'a> {
                 bucket: self.bucket,
                 key: self.key.clone(),
                 version_id: None,
-                conditions: just(precondition.if_match.clone()),
+                conditions: just(
+                    precondition.if_match.clone(),
+                    match &meta.encryption {
+                        Some(Sse::Customer(key)) => Some(key.clone()),
+                        _ => None,
+                    },
+                ),
             },
             bucket: self.bucket,
             key: self.key.clone(),
@@ -112,6 +118,8 @@ impl<'a> Overwriting<'a> {
             replace_tags: Some(meta.tags),
             owner: meta.owner,
             storage_class: meta.storage_class,
+            encryption: meta.encryption,
+            lock: meta.lock,
             checksum: None,
             precondition,
             retry: None,
@@ -143,7 +151,10 @@ impl<'a> Overwriting<'a> {
         };
         let is_same = |there: &ObjectInfo| there.etag == source.etag && there.size == source.size;
         request.precondition = self.over_same(error, is_same).await?;
-        request.source.conditions = just(vec![source.etag.clone()]);
+        request.source.conditions = just(
+            vec![source.etag.clone()],
+            request.source.conditions.customer_key.take(),
+        );
         let copied = self.door.engine.copy(&request).await;
         copied.map_err(from_second)
     }
@@ -279,8 +290,9 @@ fn etag_of(parts: &[NamedPart]) -> String {
     multipart_etag(&parts.iter().map(digest).collect::<Vec<_>>())
 }
 
-fn just(etags: Vec<String>) -> ReadConditions {
+fn just(etags: Vec<String>, customer_key: Option<CustomerKey>) -> ReadConditions {
     ReadConditions {
+        customer_key,
         if_match: Some(EtagSet::Of(etags)),
         ..ReadConditions::default()
     }

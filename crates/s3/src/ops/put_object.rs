@@ -2,23 +2,24 @@
 
 use crate::access::Asker;
 use crate::convert::checksums::{fill_checksums, kind};
-use crate::convert::{body, conditions, etag, meta, names, signed};
+use crate::convert::{body, conditions, etag, meta, names, signed, sse};
 use crate::door::Operations;
+use crate::ops::bucket_policy::blocks_public_acls;
 use crate::ops::buckets::handle;
+use crate::ops::object_lock;
 use crate::ops::overwriting::Overwriting;
-use crate::wire::NO_FORMS;
 use lakeport_object::{PutRequest, RetryToken};
 use s3s::dto::{
     ObjectCannedACL, PostObjectInput, PostObjectOutput, PutObjectInput, PutObjectOutput,
 };
-use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 pub(crate) async fn run(
     door: &Operations,
     mut req: S3Request<PutObjectInput>,
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let asker = Asker::of(&req)?;
-    check_acl(req.input.acl.as_ref())?;
+    check_acl(door, &req.input.bucket, req.input.acl.as_ref()).await?;
     let bucket = handle(door, &req.input.bucket).await?;
     let checks = body::checks(
         &req,
@@ -31,6 +32,8 @@ pub(crate) async fn run(
         req.input.storage_class.as_ref(),
     );
     let meta = meta::build(&req, tagging, class, owner.clone())?;
+    object_lock::authorize_new(door, &asker, (&req.input.bucket, &req.input.key), meta.lock)
+        .await?;
     let extracts = meta::header(&meta.user_metadata, "snowball-auto-extract");
     if extracts.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(s3_error!(
@@ -59,11 +62,17 @@ pub(crate) async fn run(
     let done = match door.engine.put(request, stream).await {
         Ok(done) => done,
         // Rare, and it would make every request larger.
-        Err(error) => Box::pin(over.put_again(error, content, meta)).await?,
+        Err(error) => Box::pin(over.put_again(error, content, meta.clone())).await?,
     };
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&done.etag)),
         checksum_type: kind(&done.checksums),
+        expiration: door.lifecycle_rules.expiration(
+            &bucket,
+            &req.input.key,
+            (done.size, done.modified),
+            &meta.tags,
+        ),
         size: None,
         version_id: names::made_version(done.version_id),
         ..PutObjectOutput::default()
@@ -75,15 +84,21 @@ pub(crate) async fn run(
         replayed = done.replayed,
         "object written"
     );
-    Ok(S3Response::new(output))
+    Ok(S3Response::with_headers(
+        output,
+        sse::response(done.encryption.as_ref(), &req.headers),
+    ))
 }
 
-/// Uploads by HTML form, which [`crate::wire`] refuses before their bodies are read.
+/// Uploads by HTML form, which [`crate::form`] turns into PutObject before they get here.
 pub(crate) async fn by_form(
     _: &Operations,
     _: S3Request<PostObjectInput>,
 ) -> S3Result<S3Response<PostObjectOutput>> {
-    Err(S3Error::with_message(S3ErrorCode::NotImplemented, NO_FORMS))
+    Err(s3_error!(
+        MalformedPOSTRequest,
+        "Send the form as multipart/form-data."
+    ))
 }
 
 /// Names the attempt a request belongs to, if the client does.
@@ -97,7 +112,11 @@ pub(crate) fn retry_token<T>(req: &S3Request<T>, principal: &str) -> Option<Retr
 }
 
 /// ACLs that mean what is the case anyway are taken; others are not offered.
-pub(crate) fn check_acl(acl: Option<&ObjectCannedACL>) -> S3Result<()> {
+pub(crate) async fn check_acl(
+    door: &Operations,
+    bucket: &str,
+    acl: Option<&ObjectCannedACL>,
+) -> S3Result<()> {
     match acl.map(ObjectCannedACL::as_str) {
         None
         | Some(
@@ -105,6 +124,14 @@ pub(crate) fn check_acl(acl: Option<&ObjectCannedACL>) -> S3Result<()> {
             | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL
             | ObjectCannedACL::BUCKET_OWNER_READ,
         ) => Ok(()),
+        Some(
+            ObjectCannedACL::PUBLIC_READ
+            | ObjectCannedACL::PUBLIC_READ_WRITE
+            | ObjectCannedACL::AUTHENTICATED_READ,
+        ) if Box::pin(blocks_public_acls(door, bucket)).await? => Err(s3_error!(
+            AccessDenied,
+            "The ACL is public, and the bucket's public access block has BlockPublicAcls."
+        )),
         Some(_) => Err(s3_error!(
             NotImplemented,
             "the only supported ACL is 'private'; grant access with policies"

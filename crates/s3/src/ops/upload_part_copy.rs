@@ -2,11 +2,12 @@
 
 use crate::access::Asker;
 use crate::convert::checksums::fill_checksums;
-use crate::convert::{conditions, etag, names, timestamp};
+use crate::convert::{conditions, etag, names, sse, timestamp};
 use crate::door::Operations;
 use crate::error::from_engine;
 use crate::ops::buckets::handle;
 use crate::ops::copy_object::source;
+use crate::ops::multipart::encryption_headers;
 use lakeport_object::{CopyPart, CopySource, RangeSpec, UploadId};
 use s3s::dto::{CopyPartResult, UploadPartCopyInput, UploadPartCopyOutput};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -16,6 +17,7 @@ pub(crate) async fn run(
     req: S3Request<UploadPartCopyInput>,
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
     let asker = Asker::of(&req)?;
+    let headers = encryption_headers(&req);
     let input = req.input;
     let expected_owner = input.expected_source_bucket_owner.as_ref();
     let from = source(door, &asker, &input.copy_source, expected_owner).await?;
@@ -30,6 +32,7 @@ pub(crate) async fn run(
                 input.copy_source_if_none_match.as_ref(),
                 input.copy_source_if_modified_since.as_ref(),
                 input.copy_source_if_unmodified_since.as_ref(),
+                sse::source_key(&req.headers)?,
             ),
         },
         range: input
@@ -41,6 +44,7 @@ pub(crate) async fn run(
         key: names::key(&input.key)?,
         upload: UploadId(names::upload(&input.upload_id)?),
         number: names::part_number(input.part_number)?,
+        customer_key: sse::customer_key(&req.headers)?,
     };
     let done = door.engine.copy_part(&request).await.map_err(from_engine)?;
     let mut result = CopyPartResult {
@@ -49,11 +53,12 @@ pub(crate) async fn run(
         ..CopyPartResult::default()
     };
     fill_checksums!(result, &done.checksums);
-    Ok(S3Response::new(UploadPartCopyOutput {
+    let output = UploadPartCopyOutput {
         copy_part_result: Some(result),
         copy_source_version_id: from.version_id,
         ..UploadPartCopyOutput::default()
-    }))
+    };
+    Ok(S3Response::with_headers(output, headers))
 }
 
 /// `bytes=first-last`, both ends given (S3 takes no open ranges here).

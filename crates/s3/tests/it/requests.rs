@@ -3,13 +3,15 @@
 use crate::world::{ROOT, World};
 
 #[tokio::test]
-async fn a_form_is_refused_before_it_has_come() {
+async fn an_unsigned_form_is_refused_before_its_file_has_come() {
     let world = World::new().await;
     let form = "POST /lake HTTP/1.1\r\ncontent-type: multipart/form-data; boundary=x\r\n\
                 content-length: 5000000000\r\n";
-    let (status, answer) = world.say(form, "--x\r\n").await;
-    assert_eq!(status, 501, "{answer}");
-    assert!(answer.contains("<Code>NotImplemented</Code>"), "{answer}");
+    let field =
+        |name: &str| format!("--x\r\ncontent-disposition: form-data; name=\"{name}\"\r\n\r\nk\r\n");
+    let (status, answer) = world.say(form, &(field("key") + &field("file"))).await;
+    assert_eq!(status, 403, "{answer}");
+    assert!(answer.contains("<Code>AccessDenied</Code>"), "{answer}");
 }
 
 /// Whoever was given a presigned PUT once had with it whatever its signer may read.

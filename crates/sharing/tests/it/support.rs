@@ -168,6 +168,7 @@ impl World {
             owner: "alice".into(),
             versioning: Versioning::Unversioned,
             tags: Vec::new(),
+            object_lock: false,
         };
         self.engine.create_bucket(bucket).await.unwrap()
     }

@@ -5,7 +5,7 @@
 //! A deletion belongs for a while to the one who began it, and the revision it got is the number of
 //! the attempt: an attempt that was taken over can't be called off any more by the one who lost it.
 
-use super::change::{Applied, Area, Change, Stop, refuse};
+use super::change::{Applied, Area, Change, Stop, check_basis, refuse};
 use super::check;
 use super::warehouses::{bucket_is_gone, check_no_warehouse};
 use crate::control::keys as key;
@@ -13,8 +13,9 @@ use crate::control::limits::{BUCKET_DELETE_TAKEOVER_MS, BUCKET_SETTINGS_BYTES_MA
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
-    BeginCreateBucket, BeginDeleteBucket, BucketRow, BucketState, CancelDeleteBucket,
-    FinishCreateBucket, FinishDeleteBucket, IndexGroupRow, IndexGroupState, Reason,
+    BeginCreateBucket, BeginDeleteBucket, BucketAccessRow, BucketRow, BucketState,
+    CancelDeleteBucket, FinishCreateBucket, FinishDeleteBucket, IndexGroupRow, IndexGroupState,
+    PutBucketAccess, Reason,
 };
 use lakeport_types::{BucketName, NameError};
 
@@ -129,8 +130,33 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
         change.put(&group_key, &group);
     }
     change.delete(&key::name(key::PENDING_BUCKET, &row.name));
+    change.delete(&key::name(key::BUCKET_ACCESS, &row.name));
     change.delete(&key::name(key::BUCKET, &row.name));
     Ok(super::change::done(revision))
+}
+
+/// Replaces the policy and the public access block of a bucket.
+pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> Applied {
+    get(change, &command.name, command.bucket_id)?;
+    let mut row = command.access.unwrap_or_default();
+    check::at_most(
+        "the policy",
+        row.policy.len(),
+        lakeport_iam::POLICY_BYTES_MAX,
+    )?;
+    let row_key = key::name(key::BUCKET_ACCESS, &command.name);
+    let there: Option<BucketAccessRow> = change.lookup("bucket access", &row_key)?;
+    check_basis(
+        command.based_on.as_ref(),
+        there.map(|row| row.revision),
+        "the bucket's access",
+    )?;
+    row.revision = change.revise(Area::Buckets);
+    match row.policy.is_empty() && row.public_access_block.is_none() {
+        true => change.delete(&row_key),
+        false => change.put(&row_key, &row),
+    }
+    Ok(super::change::done(row.revision))
 }
 
 /// The open group with the fewest buckets; of those the one with the lowest id.

@@ -198,6 +198,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::BeginDeleteBucket(c) => buckets::begin_delete(change, &c),
         Kind::CancelDeleteBucket(c) => buckets::cancel_delete(change, &c),
         Kind::FinishDeleteBucket(c) => buckets::finish_delete(change, &c),
+        Kind::PutBucketAccess(c) => buckets::put_access(change, c),
         Kind::CreateShare(c) => shares::create_share(change, c),
         Kind::UpdateShare(c) => shares::update_share(change, c),
         Kind::RemoveShare(c) => shares::remove_share(change, &c),

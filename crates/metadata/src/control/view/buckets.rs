@@ -3,7 +3,7 @@ use crate::control::keys as key;
 use crate::control::model::Bucket;
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, rest_as_text, scan};
-use lakeport_proto::control::BucketRow;
+use lakeport_proto::control::{BucketAccessRow, BucketRow};
 
 impl ControlView {
     /// Where a bucket name leads, in any state: see [`Bucket::is_visible`].
@@ -12,6 +12,14 @@ impl ControlView {
     /// The rows can't be read.
     pub fn bucket(&self, name: &str) -> Result<Option<Bucket>, ReadError> {
         self.get::<BucketRow, _>("bucket", &key::name(key::BUCKET, name))
+    }
+
+    /// The policy and public access block of a bucket; `None` if it has neither.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn bucket_access(&self, name: &str) -> Result<Option<BucketAccessRow>, ReadError> {
+        self.get::<BucketAccessRow, _>("bucket access", &key::name(key::BUCKET_ACCESS, name))
     }
 
     /// Bucket names in order that begin with `prefix`, in any state, from behind `after`.

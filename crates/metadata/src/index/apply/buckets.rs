@@ -3,13 +3,15 @@
 use super::{Step, Stop, Tx};
 use crate::ApplyError;
 use crate::index::keys::{self, table};
-use crate::index::limits::{INITIAL_RANGE_EPOCH, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS};
-use crate::index::rows::{any_with_prefix, bucket_head, read_message, whole_bucket};
+use crate::index::limits::{
+    INITIAL_RANGE_EPOCH, MAX_BUCKET_KEYS, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS,
+};
+use crate::index::rows::{any_with_prefix, bucket_head, whole_bucket};
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::set_bucket_settings::Change;
 use lakeport_proto::index::{
-    BucketRow, BucketSettings, CloseBucket, CreateBucket, Document, Done, DropBucket, Reason,
-    SealBucket, SetBucketSettings, Versioning,
+    BucketKey, BucketRow, BucketSettings, CloseBucket, CreateBucket, Document, Done, DropBucket,
+    EncryptionMode, LockConfiguration, Reason, SealBucket, SetBucketSettings, Versioning,
 };
 
 /// What a command on a key needs to know of its bucket.
@@ -17,6 +19,9 @@ use lakeport_proto::index::{
 pub(super) struct Bucket {
     pub(super) id: u64,
     pub(super) versioning: Versioning,
+    pub(super) object_lock: Option<LockConfiguration>,
+    /// 0: none.
+    pub(super) quota_bytes: u64,
 }
 
 /// The bucket, when it takes writes under this range epoch.
@@ -31,11 +36,14 @@ pub(super) fn open(tx: &Tx<'_, '_>, bucket_id: u64, range_epoch: u64) -> Step<Bu
     if head.sealed {
         return Err(no_such_bucket(bucket_id));
     }
-    let versioning = Versioning::try_from(head.settings.unwrap_or_default().versioning)
+    let settings = head.settings.unwrap_or_default();
+    let versioning = Versioning::try_from(settings.versioning)
         .map_err(|_| ApplyError::corrupt_message("versioning of a bucket"))?;
     Ok(Bucket {
         id: bucket_id,
         versioning,
+        object_lock: settings.object_lock,
+        quota_bytes: settings.quota_bytes,
     })
 }
 
@@ -79,6 +87,7 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateBucket) -> Step<Outcome> {
         settings: None,
         sealed: false,
         owner: c.owner,
+        usage: None,
     };
     Ok(Outcome::Bucket(store(tx, head, settings)))
 }
@@ -86,25 +95,33 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateBucket) -> Step<Outcome> {
 /// Writes head and details; returns the whole row.
 fn store(tx: &mut Tx<'_, '_>, mut head: BucketRow, settings: BucketSettings) -> BucketRow {
     let details_key = keys::of_bucket(table::BUCKET_DETAILS, head.bucket_id);
-    if settings.tags.is_empty() && settings.documents.is_empty() {
-        tx.delete(details_key);
-    } else {
-        let details = BucketSettings {
-            versioning: 0,
-            ..settings.clone()
-        };
-        tx.put(details_key, &details);
+    let details = BucketSettings {
+        versioning: 0,
+        object_lock: None,
+        quota_bytes: 0,
+        ..settings.clone()
+    };
+    match details == BucketSettings::default() {
+        true => tx.delete(details_key),
+        false => tx.put(details_key, &details),
     }
     head.settings = Some(BucketSettings {
         versioning: settings.versioning,
+        object_lock: settings.object_lock,
+        quota_bytes: settings.quota_bytes,
         ..BucketSettings::default()
     });
+    head.usage = None;
     tx.put(keys::of_bucket(table::BUCKET, head.bucket_id), &head);
     head.settings = Some(settings);
     head
 }
 
 fn check_details(settings: &BucketSettings) -> Step<()> {
+    // In any other state a write would replace the null version, locked or not.
+    if settings.object_lock.is_some() && settings.versioning() != Versioning::Enabled {
+        return Err(Stop::refused(Reason::LockNeedsVersioning, ""));
+    }
     if settings.documents.len() > MAX_DOCUMENTS {
         return Err(Stop::invalid(format!(
             "a bucket has at most {MAX_DOCUMENTS} documents"
@@ -173,6 +190,7 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
             "abort its uploads first",
         ));
     }
+    forget_usage(tx, c.bucket_id)?;
     tx.delete(keys::of_bucket(table::BUCKET, c.bucket_id));
     tx.delete(keys::of_bucket(table::BUCKET_DETAILS, c.bucket_id));
     // Kept for ever, so that no late CreateBucket brings the id back.
@@ -181,7 +199,7 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
 }
 
 pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Outcome> {
-    let mut head = existing(tx, c.bucket_id)?;
+    let head = existing(tx, c.bucket_id)?;
     if head.sealed {
         return Err(no_such_bucket(c.bucket_id));
     }
@@ -191,21 +209,53 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
             format!("revision is {}", head.revision),
         ));
     }
-    let details_key = keys::of_bucket(table::BUCKET_DETAILS, c.bucket_id);
-    let details = read_message::<BucketSettings>(tx.rows(), &details_key, "bucket details")?;
-    let mut settings = BucketSettings {
-        versioning: head.settings.take().unwrap_or_default().versioning,
-        ..details.unwrap_or_default()
-    };
+    let mut head = whole_bucket(tx.rows(), head)?;
+    let mut settings = head.settings.take().unwrap_or_default();
     match c.change {
         Some(Change::Versioning(wanted)) => set_versioning(&mut settings, wanted)?,
         Some(Change::Tags(tags)) => settings.tags = tags.tags,
         Some(Change::Document(document)) => set_document(&mut settings, document)?,
+        Some(Change::ObjectLock(configuration)) => settings.object_lock = Some(configuration),
+        Some(Change::QuotaBytes(bytes)) => settings.quota_bytes = bytes,
+        Some(Change::DefaultEncryption(default)) => {
+            settings.default_encryption =
+                (default.mode() != EncryptionMode::Unspecified).then_some(default);
+        }
+        Some(Change::Key(key)) => put_key(&mut settings.keys, key)?,
         None => return Err(Stop::invalid("no change named")),
     }
     check_details(&settings)?;
+    if settings.quota_bytes == 0 {
+        forget_usage(tx, c.bucket_id)?;
+    }
     head.revision += 1;
     Ok(Outcome::Bucket(store(tx, head, settings)))
+}
+
+fn forget_usage(tx: &mut Tx<'_, '_>, bucket_id: u64) -> Step<()> {
+    let row_key = keys::of_bucket(table::BUCKET_USAGE, bucket_id);
+    if tx.exists(&row_key)? {
+        tx.delete(row_key);
+    }
+    Ok(())
+}
+
+/// No command removes a key: objects would become unreadable.
+fn put_key(keys: &mut Vec<BucketKey>, key: BucketKey) -> Step<()> {
+    if key.id.is_empty() || key.wrapped.is_empty() {
+        return Err(Stop::invalid("a bucket key is incomplete"));
+    }
+    let is_full = keys.len() >= MAX_BUCKET_KEYS;
+    match keys
+        .iter_mut()
+        .find(|known| known.master_key == key.master_key)
+    {
+        Some(known) if known.id == key.id => *known = key,
+        Some(_) => {}
+        None if is_full => return Err(Stop::refused(Reason::TooManyKeys, "")),
+        None => keys.push(key),
+    }
+    Ok(())
 }
 
 fn set_versioning(settings: &mut BucketSettings, wanted: i32) -> Step<()> {

@@ -1,4 +1,7 @@
-use super::{Step, Stop, Tx, buckets, precondition, references, remembered, validate, versions};
+use super::{
+    Step, Stop, Tx, buckets, object_lock, precondition, quota, references, remembered, validate,
+    versions,
+};
 use crate::index::limits::RETRY_TTL_MS;
 use crate::index::rows;
 use crate::index::version_row::VersionRow;
@@ -35,6 +38,8 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CommitVersion) -> Step<Outcome> {
     }
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
+    object_lock::check_enabled(&bucket, object.lock.as_ref())?;
+    quota::check(tx, &bucket, object.size, live.as_ref())?;
 
     if let Some(striped) = striped(&object) {
         references::create(tx, striped)?;

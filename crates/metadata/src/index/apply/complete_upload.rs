@@ -1,6 +1,6 @@
 use super::{
-    Step, Stop, Tx, buckets, checksums, part_sets, precondition, releasing, remembered, uploads,
-    validate, versions,
+    Step, Stop, Tx, buckets, checksums, part_sets, precondition, quota, releasing, remembered,
+    uploads, validate, versions,
 };
 use crate::ApplyError;
 use crate::index::keys::{self, UploadId};
@@ -38,6 +38,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CompleteUpload) -> Step<Outcome> {
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
+    quota::check(tx, &bucket, object.size, live.as_ref())?;
 
     adopt(tx, &id, &parts)?;
     if has_others {

@@ -1,4 +1,6 @@
-use super::{Step, Stop, Tx, buckets, precondition, remembered, validate, versions};
+use super::{
+    Step, Stop, Tx, buckets, object_lock, precondition, quota, remembered, validate, versions,
+};
 use crate::index::limits::RETRY_TTL_MS;
 use crate::index::rows;
 use lakeport_proto::index::outcome::Kind as Outcome;
@@ -25,11 +27,19 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CopyVersion) -> Step<Outcome> {
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
+    object_lock::check_enabled(&bucket, object.lock.as_ref())?;
+    quota::check(tx, &bucket, source.size, live.as_ref())?;
+    if source.encryption.is_some() && c.source_bucket_id != bucket.id {
+        return Err(Stop::invalid(
+            "encrypted bytes are shared only within their bucket",
+        ));
+    }
 
     let kind = versions::kind(source.body)?;
     versions::hold(tx, &kind)?;
     object.body = Some(Body { kind: Some(kind) });
     object.size = source.size;
+    object.encryption = source.encryption;
     object.crc64nvme = source.crc64nvme;
     object.has_crc64nvme = source.has_crc64nvme;
     if object.etag.is_empty() {

@@ -1,10 +1,11 @@
 use super::buckets::Bucket;
-use super::{Step, Tx, buckets, precondition, remembered, validate, versions};
+use super::{Step, Stop, Tx, buckets, object_lock, precondition, remembered, validate, versions};
 use crate::index::limits::RETRY_TTL_MS;
-use crate::index::rows;
+use crate::index::rows::{self, Place};
 use crate::index::version_id::VersionId;
+use crate::index::version_row::VersionRow;
 use lakeport_proto::index::outcome::Kind as Outcome;
-use lakeport_proto::index::{DeleteObject, Deleted, ObjectVersion, Versioning};
+use lakeport_proto::index::{DeleteObject, Deleted, ObjectVersion, Reason, Versioning};
 
 /// Deletes an object: the current one (by a delete marker where the bucket is or was versioned), or
 /// one version for good. Deleting what is not there succeeds.
@@ -47,10 +48,11 @@ fn delete_current(
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
+    check_identity(c, current.as_ref().map(|row| (Place::Current, row)))?;
     let existed = live.is_some();
     if bucket.versioning == Versioning::Unversioned {
         if let Some(row) = &current {
-            versions::remove_only(tx, bucket.id, &c.key, row)?;
+            versions::remove_only(tx, bucket, &c.key, row)?;
         }
         return Ok(Deleted {
             existed,
@@ -79,6 +81,10 @@ fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Ste
         None => None,
     };
     precondition::check(c.precondition.as_ref(), live.as_ref())?;
+    check_identity(c, found.as_ref().map(|(place, row)| (*place, row)))?;
+    if let Some(version) = &live {
+        object_lock::check_delete(tx, version, c.bypass_governance)?;
+    }
     let mut deleted = Deleted {
         version_id: c.version_id.clone(),
         ..Deleted::default()
@@ -86,7 +92,26 @@ fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Ste
     if let Some((place, row)) = found {
         deleted.delete_marker = row.is_delete_marker();
         deleted.existed = true;
-        versions::remove(tx, bucket.id, &c.key, place, &row)?;
+        versions::remove(tx, bucket, &c.key, place, &row)?;
     }
     Ok(deleted)
+}
+
+/// Checks the preconditions by which lifecycle rules delete exactly the version that they evaluated.
+fn check_identity(c: &DeleteObject, found: Option<(Place, &VersionRow)>) -> Step<()> {
+    let Some(wanted) = c.precondition.as_ref().filter(|p| p.if_commit_order != 0) else {
+        return Ok(());
+    };
+    match found {
+        Some((place, row))
+            if row.summary()?.commit_order == wanted.if_commit_order
+                && !(wanted.if_noncurrent && place == Place::Current) =>
+        {
+            Ok(())
+        }
+        _ => Err(Stop::refused(
+            Reason::PreconditionFailed,
+            "the version has changed",
+        )),
+    }
 }

@@ -13,10 +13,12 @@ mod delete_object;
 mod incarnations;
 mod maintenance;
 mod move_body;
+mod object_lock;
 mod part_sets;
 mod parts;
 mod placement_fence;
 mod precondition;
+mod quota;
 mod references;
 mod releasing;
 mod remembered;
@@ -49,6 +51,8 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::CommitVersion(c) => commit_version::apply(tx, c),
         Command::DeleteObject(c) => delete_object::apply(tx, c),
         Command::SetTags(c) => set_tags::apply(tx, c),
+        Command::SetObjectLock(c) => object_lock::set(tx, &c),
+        Command::CountUsage(c) => quota::count(tx, &c),
         Command::CopyVersion(c) => copy_version::apply(tx, c),
         Command::CreateUpload(c) => uploads::create(tx, c),
         Command::CommitPart(c) => parts::commit(tx, c),

@@ -4,7 +4,7 @@
 use super::{Step, Stop, Tx, buckets, copy_version, references, uploads, validate, versions};
 use crate::index::keys::{self, UploadId};
 use lakeport_proto::index::outcome::Kind as Outcome;
-use lakeport_proto::index::{CommitPart, Committed, CopyPart, Part, body, part};
+use lakeport_proto::index::{CommitPart, Committed, CopyPart, Part, Upload, body, part};
 
 const WHAT: &str = "part row";
 
@@ -15,7 +15,11 @@ pub(super) fn commit(tx: &mut Tx<'_, '_>, c: CommitPart) -> Step<Outcome> {
     let part = c.part.unwrap_or_default();
     let number = validate::part_number(part.number)?;
     let write = validate::new_part(tx, &part)?;
-    uploads::find(tx, bucket.id, &c.key, &id)?;
+    if is_encrypted(&uploads::find(tx, bucket.id, &c.key, &id)?) == part.salt.is_empty() {
+        return Err(Stop::invalid(
+            "a part is encrypted exactly if its upload is",
+        ));
+    }
     let before: Option<Part> = tx.get(&keys::part(&id, number), WHAT)?;
     if let (Some(write), Some(part::Body::Striped(striped))) = (write, &part.body) {
         if references::is_known(tx, &write)? {
@@ -40,9 +44,12 @@ pub(super) fn copy(tx: &mut Tx<'_, '_>, c: CopyPart) -> Step<Outcome> {
         return Err(Stop::invalid("a copy has the body of its source"));
     }
     validate::part_record(&part)?;
-    uploads::find(tx, bucket.id, &c.key, &id)?;
+    let upload = uploads::find(tx, bucket.id, &c.key, &id)?;
     let source =
         copy_version::source(tx, c.source_bucket_id, &c.source_key, c.source_commit_order)?;
+    if is_encrypted(&upload) || source.encryption.is_some() {
+        return Err(Stop::invalid("an encrypted part is copied by its bytes"));
+    }
     let kind = versions::kind(source.body)?;
     part.body = match &kind {
         body::Kind::Inline(bytes) => Some(part::Body::Inline(bytes.clone())),
@@ -64,6 +71,13 @@ pub(super) fn copy(tx: &mut Tx<'_, '_>, c: CopyPart) -> Step<Outcome> {
     let before: Option<Part> = tx.get(&keys::part(&id, number), WHAT)?;
     versions::hold(tx, &kind)?;
     store(tx, &id, number, part, before)
+}
+
+fn is_encrypted(upload: &Upload) -> bool {
+    upload
+        .object
+        .as_ref()
+        .is_some_and(|object| object.encryption.is_some())
 }
 
 /// Writes a part whose bytes are held already, and lets go of the one it replaces.

@@ -1,6 +1,6 @@
 //! Multipart uploads: begin, find, abort.
 
-use super::{Step, Stop, Tx, buckets, part_sets, releasing, remembered, validate};
+use super::{Step, Stop, Tx, buckets, object_lock, part_sets, releasing, remembered, validate};
 use crate::index::keys::{self, UploadId};
 use crate::index::rows::any_with_prefix;
 use lakeport_proto::index::outcome::Kind as Outcome;
@@ -17,6 +17,7 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateUpload) -> Step<Outcome> {
         return Err(Stop::invalid("an upload has no body yet"));
     }
     validate::record(&object)?;
+    object_lock::check_enabled(&bucket, object.lock.as_ref())?;
     check_algorithm(c.checksum_algorithm, c.checksum_full_object)?;
     let key = keys::upload(bucket.id, &c.key, &id);
     if tx.exists(&key)? {

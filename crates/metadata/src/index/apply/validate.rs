@@ -2,7 +2,7 @@
 
 use super::{Step, Stop, Tx};
 use crate::index::keys::{UPLOAD_ID_LEN, UploadId};
-use crate::index::limits::{MAX_INLINE_BYTES, MAX_PARTS, MAX_RECORD_BYTES};
+use crate::index::limits::{MAX_INLINE_BYTES, MAX_PARTS, MAX_RECORD_BYTES, stored_size};
 use lakeport_proto::index::{ObjectVersion, Part, Striped, body, part};
 use lakeport_types::{Geometry, MAX_KEY_BYTES, WriteId};
 use prost::Message;
@@ -83,9 +83,10 @@ pub(super) fn full_mask(write: &Striped) -> u32 {
 /// A new object's record, with the body it names.
 pub(super) fn new_object(tx: &Tx<'_, '_>, object: &ObjectVersion) -> Step<Option<WriteId>> {
     record(object)?;
+    let size = stored_size(object.size, object.encryption.is_some());
     match object.body.as_ref().and_then(|b| b.kind.as_ref()) {
-        Some(body::Kind::Inline(bytes)) => inline(bytes, object.size).map(|()| None),
-        Some(body::Kind::Striped(write)) => sized(tx, write, object.size).map(Some),
+        Some(body::Kind::Inline(bytes)) => inline(bytes, object.size, size).map(|()| None),
+        Some(body::Kind::Striped(write)) => sized(tx, write, size).map(Some),
         Some(body::Kind::Multipart(_)) => Err(Stop::invalid("parts are adopted by Complete")),
         None => Err(Stop::invalid("an object has a body")),
     }
@@ -114,9 +115,10 @@ pub(super) fn record(object: &ObjectVersion) -> Step<()> {
 /// A new part, with the body it names.
 pub(super) fn new_part(tx: &Tx<'_, '_>, part: &Part) -> Step<Option<WriteId>> {
     part_record(part)?;
+    let size = stored_size(part.size, !part.salt.is_empty());
     match &part.body {
-        Some(part::Body::Inline(bytes)) => inline(bytes, part.size).map(|()| None),
-        Some(part::Body::Striped(write)) => sized(tx, write, part.size).map(Some),
+        Some(part::Body::Inline(bytes)) => inline(bytes, part.size, size).map(|()| None),
+        Some(part::Body::Striped(write)) => sized(tx, write, size).map(Some),
         None => Err(Stop::invalid("a part has a body")),
     }
 }
@@ -130,8 +132,8 @@ pub(super) fn part_record(part: &Part) -> Step<()> {
     Ok(())
 }
 
-fn inline(bytes: &[u8], size: u64) -> Step<()> {
-    if bytes.len() > MAX_INLINE_BYTES || u64::try_from(bytes.len()) != Ok(size) {
+fn inline(bytes: &[u8], plain_size: u64, size: u64) -> Step<()> {
+    if plain_size > MAX_INLINE_BYTES as u64 || u64::try_from(bytes.len()) != Ok(size) {
         return Err(Stop::invalid("an inline body that does not fit its size"));
     }
     Ok(())

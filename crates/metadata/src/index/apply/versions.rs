@@ -5,20 +5,46 @@
 //! older rows, a pointer row names its commit order.
 
 use super::buckets::Bucket;
-use super::{Step, Stop, Tx, contradiction, part_sets, references};
+use super::{Step, Stop, Tx, contradiction, object_lock, part_sets, quota, references};
 use crate::ApplyError;
 use crate::index::keys::{self, UPLOAD_ID_LEN};
 use crate::index::rows::{self, Place, scan_prefix};
 use crate::index::version_id::VersionId;
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
-use lakeport_proto::index::{Body, Committed, Multipart, ObjectVersion, Versioning, body};
+use lakeport_proto::index::{Body, Committed, Multipart, ObjectVersion, Reason, Versioning, body};
 
 /// The live object of a current row, without its body; a delete marker is none.
 pub(super) fn live(current: Option<&VersionRow>) -> Step<Option<ObjectVersion>> {
     match current {
         Some(row) if !row.is_delete_marker() => Ok(Some(row.summary()?)),
         _ => Ok(None),
+    }
+}
+
+/// The version with this id, or the current one if it is empty. A delete marker is refused.
+pub(super) fn find_object(
+    tx: &Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    version_id: &str,
+) -> Step<(Place, ObjectVersion)> {
+    let (found, missing) = if version_id.is_empty() {
+        let row = rows::current(tx.rows(), bucket.id, key)?;
+        let live = row.filter(|row| !row.is_delete_marker());
+        (live.map(|row| (Place::Current, row)), Reason::NoSuchKey)
+    } else {
+        let row =
+            VersionId::parse(version_id).map(|id| rows::version(tx.rows(), bucket.id, key, id));
+        (row.transpose()?.flatten(), Reason::NoSuchVersion)
+    };
+    match found {
+        None => Err(Stop::refused(missing, version_id)),
+        Some((_, row)) if row.is_delete_marker() => Err(Stop::refused(
+            Reason::MethodNotAllowed,
+            "it is a delete marker",
+        )),
+        Some((place, row)) => Ok((place, row.full()?)),
     }
 }
 
@@ -43,6 +69,7 @@ pub(super) fn put(
     let order = tx.next_order();
     object.commit_order = order;
     object.modified_ms = tx.stamp_ms;
+    object_lock::apply_default(bucket, &mut object);
     object.is_null_version = bucket.versioning != Versioning::Enabled;
     if object.is_null_version {
         object.sequence = 0;
@@ -56,6 +83,7 @@ pub(super) fn put(
     }
     if !object.delete_marker {
         tx.group.n_objects += 1;
+        quota::adjust(tx, bucket, key, object.size, 0)?;
     }
     let committed = committed(bucket, &object);
     tx.put_raw(keys::current(bucket.id, key), VersionRow::encode(object));
@@ -72,6 +100,7 @@ pub(super) fn committed(bucket: &Bucket, object: &ObjectVersion) -> Committed {
         replayed: false,
         checksums: object.checksums.clone(),
         commit_order: object.commit_order,
+        encryption: object.encryption.clone(),
     }
 }
 
@@ -93,7 +122,7 @@ fn replace_null(
 ) -> Step<()> {
     let Some(row) = current else { return Ok(()) };
     if row.is_null_version() {
-        return release(tx, row);
+        return release(tx, bucket, key, row);
     }
     demote(tx, bucket.id, key, row)?;
     if let Some(order) = rows::null_among_older(tx.rows(), bucket.id, key)? {
@@ -101,7 +130,7 @@ fn replace_null(
             let row_key = keys::null_among_older(bucket.id, key);
             return Err(contradiction("pointer to no null version", &row_key));
         };
-        remove_older(tx, bucket.id, key, order, &null)?;
+        remove_older(tx, bucket, key, order, &null)?;
     }
     Ok(())
 }
@@ -120,16 +149,16 @@ fn demote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str, row: &VersionRow) -> S
 /// Removes one version for good. When it was the newest, the next one takes its place.
 pub(super) fn remove(
     tx: &mut Tx<'_, '_>,
-    bucket_id: u64,
+    bucket: &Bucket,
     key: &str,
     place: Place,
     row: &VersionRow,
 ) -> Step<()> {
     match place {
-        Place::Older(order) => remove_older(tx, bucket_id, key, order, row),
+        Place::Older(order) => remove_older(tx, bucket, key, order, row),
         Place::Current => {
-            promote(tx, bucket_id, key)?;
-            release(tx, row)
+            promote(tx, bucket.id, key)?;
+            release(tx, bucket, key, row)
         }
     }
 }
@@ -137,26 +166,26 @@ pub(super) fn remove(
 /// Removes the only version that a key of a never versioned bucket has.
 pub(super) fn remove_only(
     tx: &mut Tx<'_, '_>,
-    bucket_id: u64,
+    bucket: &Bucket,
     key: &str,
     row: &VersionRow,
 ) -> Step<()> {
-    tx.delete(keys::current(bucket_id, key));
-    release(tx, row)
+    tx.delete(keys::current(bucket.id, key));
+    release(tx, bucket, key, row)
 }
 
 fn remove_older(
     tx: &mut Tx<'_, '_>,
-    bucket_id: u64,
+    bucket: &Bucket,
     key: &str,
     order: u64,
     row: &VersionRow,
 ) -> Step<()> {
-    tx.delete(keys::older(bucket_id, key, order));
+    tx.delete(keys::older(bucket.id, key, order));
     if row.is_null_version() {
-        tx.delete(keys::null_among_older(bucket_id, key));
+        tx.delete(keys::null_among_older(bucket.id, key));
     }
-    release(tx, row)
+    release(tx, bucket, key, row)
 }
 
 /// Replaces the current row by the newest of the older ones.
@@ -193,11 +222,14 @@ pub(super) fn rewrite(
 }
 
 /// Lets go of what a removed version held.
-fn release(tx: &mut Tx<'_, '_>, row: &VersionRow) -> Step<()> {
+fn release(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) -> Step<()> {
     if row.is_delete_marker() {
         return Ok(());
     }
     tx.group.n_objects = tx.group.n_objects.saturating_sub(1);
+    if bucket.quota_bytes > 0 {
+        quota::adjust(tx, bucket, key, 0, row.summary()?.size)?;
+    }
     match kind(row.rest()?.body)? {
         body::Kind::Inline(_) => Ok(()),
         body::Kind::Striped(write) => references::release(tx, &write),

@@ -91,6 +91,7 @@ impl Search<'_> {
                     part_number: part.number,
                     crc64nvme: part.crc64nvme,
                     has_crc64nvme: part.has_crc64nvme,
+                    plaintext_size: if part.salt.is_empty() { 0 } else { part.size },
                     ..found.clone()
                 };
                 self.take(of_part, write)?;
@@ -125,6 +126,7 @@ fn of_version(row: &[u8], object: &ObjectVersion) -> Result<StoredBody, ApplyErr
         storage_class: object.storage_class.clone(),
         crc64nvme: object.crc64nvme,
         has_crc64nvme: object.has_crc64nvme,
+        plaintext_size: object.encryption.as_ref().map_or(0, |_| object.size),
         ..StoredBody::default()
     })
 }

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod fence;
+mod governance;
 mod harness;
 mod listing;
 mod locating;

@@ -1,0 +1,133 @@
+//! Quotas and lifecycle rules of buckets.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// Show a bucket's quota and usage
+    GET_QUOTA: Get "/buckets/{name}/quota", GetBucketQuota, () => Quota;
+    /// Set or remove a bucket's quota
+    PUT_QUOTA: Put "/buckets/{name}/quota", SetBucketQuota, QuotaSpec => Quota;
+    /// Show what a bucket's lifecycle rules have done
+    GET_LIFECYCLE_STATUS: Get "/buckets/{name}/lifecycle", GetLifecycleConfiguration, () => LifecycleStatus;
+    /// List a page of what a bucket's lifecycle rules would delete, and change nothing
+    PREVIEW_LIFECYCLE: Post "/buckets/{name}/lifecycle/dry-run", GetLifecycleConfiguration, LifecycleDryRun => LifecyclePage;
+}
+
+/// A quota to set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct QuotaSpec {
+    /// Most bytes of all object versions; 0 removes the quota.
+    pub bytes: u64,
+}
+
+/// The quota of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Quota {
+    /// Bucket name.
+    pub bucket: String,
+    /// 0 if it has none.
+    pub bytes: u64,
+    /// Bytes of all object versions; absent without a quota, and while they are being counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<u64>,
+}
+
+/// Versions that stayed for one reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spared {
+    /// The table that may need them, or Object Lock.
+    pub reason: String,
+    /// How many.
+    pub versions: u64,
+}
+
+/// One run of a bucket's lifecycle rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LifecycleRun {
+    /// RFC 3339, UTC.
+    pub started_at: String,
+    /// RFC 3339, UTC; absent while it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<String>,
+    /// Versions that were evaluated.
+    pub scanned: u64,
+    /// Versions and delete markers that were expired or deleted.
+    pub expired: u64,
+    /// Their size.
+    pub expired_bytes: u64,
+    /// What was due and stayed.
+    pub spared: Vec<Spared>,
+}
+
+/// The lifecycle job of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LifecycleStatus {
+    /// Bucket name.
+    pub bucket: String,
+    /// Enabled rules that expire versions.
+    pub rules: u64,
+    /// The last run that ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub last: Option<LifecycleRun>,
+    /// The run in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub running: Option<LifecycleRun>,
+    /// Why that can't continue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// What a dry run evaluates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct LifecycleDryRun {
+    /// Evaluate the rules as of this long from now, such as `30d` (default: now).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Also evaluate disabled rules.
+    #[serde(default)]
+    pub include_disabled: bool,
+    /// `next` of the page before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+}
+
+/// A version that is due.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LifecycleFinding {
+    /// Object key.
+    pub key: String,
+    /// Version ID.
+    pub version_id: String,
+    /// Bytes.
+    pub size: u64,
+    /// ID of the rule.
+    pub rule: String,
+    /// `expire`, `delete-noncurrent` or `remove-marker`.
+    pub action: String,
+    /// Why it would stay all the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spared_for: Option<String>,
+}
+
+/// A page of a dry run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LifecyclePage {
+    /// Versions that were evaluated.
+    pub scanned: u64,
+    /// Those that are due.
+    pub findings: Vec<LifecycleFinding>,
+    /// Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}

@@ -1,0 +1,55 @@
+//! Master keys of encryption at rest.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// List master keys
+    LIST_MASTER_KEYS: Get "/kms/keys", KmsKeyStatus, () => MasterKeyList;
+    /// Create a master key
+    CREATE_MASTER_KEY: Put "/kms/keys/{name}", KmsCreateKey, () => ();
+    /// Add a version to a master key, and rewrap the bucket keys under it
+    ROTATE_MASTER_KEY: Post "/kms/keys/{name}/rotate", KeyRotate, MasterKeyRotation => MasterKeyRotated;
+}
+
+/// A master key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MasterKey {
+    /// Its name, which is the key ID of SSE-KMS.
+    pub name: String,
+    /// Its newest version.
+    pub version: u64,
+}
+
+/// The master keys, and where they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MasterKeyList {
+    /// `key-file` or `vault`.
+    pub provider: String,
+    /// The key file of the node that responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<String>,
+    /// Sorted by name.
+    pub keys: Vec<MasterKey>,
+}
+
+/// How to rotate a master key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MasterKeyRotation {
+    /// Add no version: only rewrap with the newest one.
+    #[serde(default)]
+    pub rewrap_only: bool,
+}
+
+/// A complete rotation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MasterKeyRotated {
+    /// The master key.
+    pub name: String,
+    /// Buckets whose key was rewrapped.
+    pub buckets: u64,
+}

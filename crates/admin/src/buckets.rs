@@ -1,0 +1,198 @@
+//! Quotas of buckets, and the status and dry run of their lifecycle rules.
+
+use crate::error::{AdminError, of_storage};
+use crate::json::{Body, print_time};
+use crate::router::Admin;
+use crate::routes::Routes;
+use axum::Json;
+use axum::extract::{Path, State};
+use lakeport_admin_api as api;
+use lakeport_gateway::{Caller, Resource, audit};
+use lakeport_iam::Action;
+use lakeport_lifecycle::{Report, Status};
+use lakeport_object::{BucketHandle, Error, SettingsChange};
+use lakeport_types::{BucketName, TimestampMs, parse_duration};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&api::GET_QUOTA, get_quota)
+        .on(&api::PUT_QUOTA, put_quota)
+        .on(&api::GET_LIFECYCLE_STATUS, lifecycle_status)
+        .on(&api::PREVIEW_LIFECYCLE, dry_run)
+}
+
+/// How long a request counts a bucket's usage. The lifecycle job counts the rest.
+const COUNTING_MAX: Duration = Duration::from_secs(5);
+
+/// Authorises the route's action on a bucket, and finds that.
+async fn open(admin: &Admin, caller: &Caller, name: &str) -> Result<BucketHandle, AdminError> {
+    caller.authorize(&Resource::Bucket(name.to_owned())).await?;
+    let missing = || AdminError::no_such("NoSuchBucket", "bucket", name);
+    match admin
+        .engine
+        .bucket(&BucketName::new(name).map_err(|_| missing())?)
+        .await
+    {
+        Err(Error::NoSuchBucket { .. }) => Err(missing()),
+        found => found.map_err(of_storage),
+    }
+}
+
+async fn quota_of(admin: &Admin, bucket: &BucketHandle) -> Result<Json<api::Quota>, AdminError> {
+    let settings = admin
+        .engine
+        .bucket_settings(bucket)
+        .await
+        .map_err(of_storage)?;
+    Ok(Json(api::Quota {
+        bucket: bucket.name.to_string(),
+        bytes: settings.quota_bytes,
+        used_bytes: settings
+            .usage
+            .filter(|usage| usage.is_complete)
+            .map(|usage| usage.bytes),
+    }))
+}
+
+pub(crate) async fn get_quota(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<api::Quota>, AdminError> {
+    quota_of(&admin, &open(&admin, &caller, &name).await?).await
+}
+
+async fn put_quota(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<api::QuotaSpec>,
+) -> Result<Json<api::Quota>, AdminError> {
+    set_quota(&admin, &caller, &name, body.parse().map(|spec| spec.bytes)).await
+}
+
+/// A caller who is denied is not told whether `bytes` is valid.
+pub(crate) async fn set_quota(
+    admin: &Admin,
+    caller: &Caller,
+    name: &str,
+    bytes: Result<u64, AdminError>,
+) -> Result<Json<api::Quota>, AdminError> {
+    let (bucket, bytes) = (open(admin, caller, name).await?, bytes?);
+    audit::detail(&format_args!("bucket={name} quota={bytes}"));
+    admin
+        .engine
+        .configure_bucket(&bucket, SettingsChange::Quota(bytes))
+        .await
+        .map_err(of_storage)?;
+    let until = Instant::now() + COUNTING_MAX;
+    while Instant::now() < until && admin.engine.count_usage(&bucket).await == Ok(false) {}
+    quota_of(admin, &bucket).await
+}
+
+fn shown(report: Report) -> api::LifecycleRun {
+    api::LifecycleRun {
+        started_at: print_time(TimestampMs(report.started_ms)),
+        finished_at: (report.finished_ms > 0).then(|| print_time(TimestampMs(report.finished_ms))),
+        scanned: report.scanned,
+        expired: report.expired,
+        expired_bytes: report.expired_bytes,
+        spared: report
+            .spared
+            .into_iter()
+            .map(|(reason, versions)| api::Spared { reason, versions })
+            .collect(),
+    }
+}
+
+/// Both name the tables of the bucket, and the dry run its keys too.
+async fn open_for_lifecycle(
+    admin: &Admin,
+    caller: &Caller,
+    name: &str,
+) -> Result<BucketHandle, AdminError> {
+    caller
+        .authorize_also(
+            Action::ListBucketVersions,
+            &Resource::Bucket(name.to_owned()),
+        )
+        .await?;
+    open(admin, caller, name).await
+}
+
+async fn lifecycle_status(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<api::LifecycleStatus>, AdminError> {
+    let bucket = open_for_lifecycle(&admin, &caller, &name).await?;
+    let settings = admin
+        .engine
+        .bucket_settings(&bucket)
+        .await
+        .map_err(of_storage)?;
+    let (status, rules) = (Status::of(&settings), (admin.lifecycle.rules_of)(&settings));
+    let rules = rules
+        .iter()
+        .filter(|rule| rule.is_enabled && rule.expires_versions())
+        .count() as u64;
+    Ok(Json(api::LifecycleStatus {
+        bucket: name,
+        rules,
+        last: status.last.map(shown),
+        running: status.running.filter(|_| rules > 0).map(shown),
+        error: status.error.filter(|_| rules > 0),
+    }))
+}
+
+async fn dry_run(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<api::LifecycleDryRun>,
+) -> Result<Json<api::LifecyclePage>, AdminError> {
+    let bucket = open_for_lifecycle(&admin, &caller, &name).await?;
+    let spec = body.parse_or_default()?;
+    let after = spec
+        .after
+        .as_deref()
+        .map(parse_duration)
+        .transpose()
+        .map_err(|e| AdminError::invalid(e.to_string()))?;
+    let cursor = spec.cursor.as_deref().map(serde_json::from_str).transpose();
+    let cursor =
+        cursor.map_err(|_| AdminError::invalid("the cursor is not `next` of an earlier page"))?;
+    let mut rules = (admin.lifecycle.rules_of)(
+        &admin
+            .engine
+            .bucket_settings(&bucket)
+            .await
+            .map_err(of_storage)?,
+    );
+    rules.retain(|rule| rule.is_enabled || spec.include_disabled);
+    let at = admin.gateway.clock().wall().plus(after.unwrap_or_default());
+    let mut scan = admin.lifecycle.scan(&bucket, rules);
+    let page = Box::pin(scan.page(cursor.unwrap_or_default(), at))
+        .await
+        .map_err(of_storage)?;
+    let findings = page
+        .findings
+        .into_iter()
+        .map(|finding| api::LifecycleFinding {
+            key: finding.version.key,
+            version_id: finding.version.version_id,
+            size: finding.version.size,
+            rule: finding.rule,
+            action: finding.action.as_str().to_owned(),
+            spared_for: finding.spared_for,
+        });
+    Ok(Json(api::LifecyclePage {
+        scanned: page.n_scanned,
+        findings: findings.collect(),
+        next: page
+            .next
+            .and_then(|cursor| serde_json::to_string(&cursor).ok()),
+    }))
+}

@@ -1,0 +1,98 @@
+//! `lakeport admin quota`: limits on the size of buckets.
+
+use super::{human_bytes, open_bucket};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use lakeport_admin_api as api;
+
+/// Bucket quotas
+#[derive(Args)]
+#[command(
+    before_help = "Examples:\n  lakeport admin quota set here/sales 10TiB\n  lakeport admin quota get here/sales"
+)]
+pub(crate) struct QuotaArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    #[command(before_help = "Examples:\n  lakeport admin quota get here/sales")]
+    /// Show a bucket's quota and usage
+    #[command(visible_aliases = ["info", "describe"])]
+    Get {
+        /// ALIAS/BUCKET
+        bucket: String,
+    },
+    #[command(before_help = "Examples:\n  lakeport admin quota set here/sales 10TiB")]
+    /// Limit the bytes of all object versions in a bucket
+    Set {
+        /// ALIAS/BUCKET
+        bucket: String,
+        /// Such as 500GB or 10TiB, before erasure coding
+        #[arg(value_parser = parse_size)]
+        size: u64,
+    },
+    #[command(before_help = "Examples:\n  lakeport admin quota clear here/sales")]
+    /// Remove a bucket's quota
+    Clear {
+        /// ALIAS/BUCKET
+        bucket: String,
+    },
+}
+
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let large = [
+        ("TB", 10_u64.pow(12)),
+        ("TiB", 1 << 40),
+        ("PB", 10_u64.pow(15)),
+        ("PiB", 1 << 50),
+    ];
+    large
+        .iter()
+        .find_map(|(unit, bytes)| {
+            text.strip_suffix(unit)?
+                .trim()
+                .parse::<u64>()
+                .ok()?
+                .checked_mul(*bytes)
+        })
+        .or_else(|| lakeport_settings::parse::bytes(text))
+        .filter(|size| *size > 0)
+        .ok_or("expected a size above 0, such as 500GB or 10TiB")
+}
+
+pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), ClientError> {
+    let (bucket, bytes) = match args.verb {
+        Verb::Get { bucket } => (bucket, None),
+        Verb::Set { bucket, size } => (bucket, Some(size)),
+        Verb::Clear { bucket } => (bucket, Some(0)),
+    };
+    let (client, bucket) = open_bucket(&bucket, context)?;
+    match bytes {
+        Some(bytes) => {
+            let quota = client
+                .call(&api::PUT_QUOTA, [&bucket], &api::QuotaSpec { bytes })
+                .await?;
+            context.out.done("Quota", &quota, &text(&quota))
+        }
+        None => {
+            let quota = client.get(&api::GET_QUOTA, [&bucket]).await?;
+            context.out.result("Quota", &quota, || text(&quota))
+        }
+    }
+}
+
+fn text(quota: &api::Quota) -> String {
+    let (bucket, limit) = (&quota.bucket, human_bytes(quota.bytes));
+    match quota.used_bytes {
+        _ if quota.bytes == 0 => format!("Bucket '{bucket}' has no quota."),
+        Some(used) => format!(
+            "Bucket '{bucket}' uses {} of its quota of {limit}.",
+            human_bytes(used)
+        ),
+        None => {
+            format!("Bucket '{bucket}' has a quota of {limit}. Its usage is still being counted.")
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! `lakeport admin group`: groups of users, and the policies attached to them.
+
+use super::{list_text, yes_no};
+use crate::api::{Api, Basis};
+use crate::output::printable;
+use crate::target::{check_word, parse_alias};
+use crate::{ClientError, Context};
+use clap::{Args, Subcommand};
+use lakeport_admin_api as api;
+use serde_json::json;
+
+/// Groups of users
+#[derive(Args)]
+#[command(
+    before_help = "Examples:\n  lakeport admin group create here analysts --policy readonly --add alice --add bob\n  lakeport admin group update here analysts --remove bob\n  lakeport admin group list here"
+)]
+pub(crate) struct GroupArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    #[command(before_help = "Examples:\n  lakeport admin group list here")]
+    /// List groups
+    #[command(visible_alias = "ls")]
+    List {
+        /// Alias of the store
+        alias: String,
+    },
+    #[command(before_help = "Examples:\n  lakeport admin group get here analysts")]
+    /// Show a group
+    #[command(visible_aliases = ["info", "describe"])]
+    Get(NameArgs),
+    #[command(
+        before_help = "Examples:\n  lakeport admin group create here analysts --policy readonly --add alice"
+    )]
+    /// Create a group
+    Create(ChangeArgs),
+    #[command(
+        before_help = "Examples:\n  lakeport admin group update here analysts --add carol --remove bob"
+    )]
+    /// Change the given fields and members, and keep the others
+    Update(ChangeArgs),
+    #[command(before_help = "Examples:\n  lakeport admin group delete here analysts")]
+    /// Delete a group without members
+    #[command(visible_aliases = ["rm", "remove"])]
+    Delete(NameArgs),
+}
+
+#[derive(Args)]
+struct NameArgs {
+    /// Alias of the store
+    alias: String,
+    /// Group name
+    name: String,
+}
+
+#[derive(Args)]
+struct ChangeArgs {
+    #[command(flatten)]
+    group: NameArgs,
+    /// Policy to attach (repeatable); replaces the current policies
+    #[arg(long, value_name = "POLICY")]
+    policy: Vec<String>,
+    /// Detach all policies
+    #[arg(long, conflicts_with = "policy")]
+    no_policy: bool,
+    /// User to add (repeatable)
+    #[arg(long, value_name = "USER")]
+    add: Vec<String>,
+    /// User to remove (repeatable)
+    #[arg(long, value_name = "USER")]
+    remove: Vec<String>,
+    /// Free-text description
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Apply the group's policies to its members
+    #[arg(long)]
+    enable: bool,
+    /// Stop applying the group's policies, including their denials
+    #[arg(long, conflicts_with = "enable")]
+    disable: bool,
+}
+
+impl NameArgs {
+    fn open(&self, context: &Context) -> Result<Api, ClientError> {
+        check_word("group", &self.name)?;
+        context.api(&parse_alias(&self.alias)?)
+    }
+}
+
+pub(super) async fn run(args: GroupArgs, context: &Context) -> Result<(), ClientError> {
+    match args.verb {
+        Verb::List { alias } => {
+            let list = context
+                .api(&parse_alias(&alias)?)?
+                .get(&api::LIST_USER_GROUPS, [])
+                .await?;
+            let headings = ["GROUP", "ENABLED", "POLICIES", "MEMBERS", "DESCRIPTION"];
+            context.out.list("Group", &list.groups, &headings, |group| {
+                vec![
+                    group.name.clone(),
+                    yes_no(group.enabled),
+                    list_text(&group.policies),
+                    group.members.len().to_string(),
+                    group.description.clone(),
+                ]
+            })
+        }
+        Verb::Get(args) => {
+            let group = args
+                .open(context)?
+                .get(&api::GET_USER_GROUP, [&args.name])
+                .await?;
+            context.out.result("Group", &group, || {
+                let lines = [
+                    format!("Group: {}", group.name),
+                    format!("Enabled: {}", yes_no(group.enabled)),
+                    format!("Policies: {}", list_text(&group.policies)),
+                    format!("Members: {}", list_text(&group.members)),
+                    format!("Description: {}", group.description),
+                    format!("Updated: {}", group.updated_at),
+                ];
+                printable(&lines.join("\n"))
+            })
+        }
+        Verb::Create(args) => put(args, Basis::Absent, "created", context).await,
+        Verb::Update(args) => {
+            let now = args
+                .group
+                .open(context)?
+                .get(&api::GET_USER_GROUP, [&args.group.name])
+                .await?;
+            put(args, Basis::of(now.revision), "updated", context).await
+        }
+        Verb::Delete(args) => {
+            args.open(context)?
+                .call(&api::DELETE_USER_GROUP, [&args.name], &())
+                .await?;
+            context.out.done(
+                "GroupDeleted",
+                &json!({ "name": args.name }),
+                &format!("Group '{}' deleted.", args.name),
+            )
+        }
+    }
+}
+
+async fn put(
+    args: ChangeArgs,
+    basis: Basis,
+    done: &str,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let change = api::UserGroupChange {
+        policies: (args.no_policy || !args.policy.is_empty()).then_some(args.policy),
+        description: args.description,
+        enabled: (args.enable || args.disable).then_some(args.enable),
+        add_members: args.add,
+        remove_members: args.remove,
+    };
+    let group = args
+        .group
+        .open(context)?
+        .call_if(&api::PUT_USER_GROUP, [&args.group.name], &change, basis)
+        .await?;
+    context
+        .out
+        .done("Group", &group, &format!("Group '{}' {done}.", group.name))
+}

@@ -1,0 +1,249 @@
+//! The part of an authorisation that depends on the bucket: its policy, its public access block, and the tags of an object.
+//!
+//! The statements of a bucket's policy join the policies of the requester. So an Allow in either allows, a Deny in either
+//! wins, and the protection of table files and the limits of a session apply as they do otherwise.
+
+use crate::authn::openid::WebIdentity;
+use crate::authn::principal::{Principal, Session};
+use crate::authz::authorize::Denied;
+use crate::authz::resource::{Context, Resource};
+use crate::authz::table_rights::StagedTable;
+use crate::gateway::Gateway;
+use lakeport_iam::{Action, BucketPolicy, Decision, Policy};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_proto::index::{Lookup, answer, query};
+use lakeport_settings::BLOCK_PUBLIC_ACCESS;
+use quick_cache::sync::Cache;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+const CACHED_BUCKETS: usize = 4_096;
+
+/// The policy of a bucket, parsed.
+pub(crate) struct BucketAccess {
+    pub(crate) policy: BucketPolicy,
+    /// Whether the policy is public, and a public access block keeps it from allowing anonymous requests.
+    pub(crate) is_blocked: bool,
+}
+
+/// Revisions of the buckets and of the settings.
+type Revisions = (u64, u64);
+
+/// By bucket name; `None` for a bucket without a policy.
+pub(crate) struct BucketPolicies(Cache<String, (Revisions, Option<Arc<BucketAccess>>)>);
+
+impl Default for BucketPolicies {
+    fn default() -> Self {
+        Self(Cache::new(CACHED_BUCKETS))
+    }
+}
+
+impl BucketPolicies {
+    pub(crate) fn get(
+        &self,
+        view: &ControlView,
+        bucket: &str,
+    ) -> Result<Option<Arc<BucketAccess>>, ReadError> {
+        let revisions = (view.buckets_revision(), view.settings_revision());
+        if let Some((_, known)) = self.0.get(bucket).filter(|(at, _)| *at == revisions) {
+            return Ok(known);
+        }
+        let access = match view
+            .bucket_access(bucket)?
+            .filter(|row| !row.policy.is_empty())
+        {
+            Some(row) => {
+                // A policy that can't be parsed is never skipped: it may have a Deny.
+                let corrupt = |_| ReadError::Corrupt {
+                    what: "bucket policy",
+                    key: bucket.into(),
+                };
+                let policy = BucketPolicy::parse(&row.policy, bucket).map_err(corrupt)?;
+                let restricts = row
+                    .public_access_block
+                    .is_some_and(|block| block.restrict_public_buckets);
+                let is_blocked =
+                    policy.is_public() && (restricts || BLOCK_PUBLIC_ACCESS.try_get(view)?);
+                Some(Arc::new(BucketAccess { policy, is_blocked }))
+            }
+            None => None,
+        };
+        self.0
+            .insert(bucket.to_owned(), (revisions, access.clone()));
+        Ok(access)
+    }
+}
+
+impl BucketAccess {
+    fn admits_anonymous(&self) -> bool {
+        self.policy.allows_everybody() && !self.is_blocked
+    }
+
+    /// The principal with the statements that are about them. Anonymous requests are evaluated like those of a user who
+    /// has only these; the root has no policies.
+    fn applied_to(&self, principal: &Principal) -> Principal {
+        let joined = |own: &[Arc<Policy>], user: Option<&str>| {
+            own.iter().chain(self.policy.about(user)).cloned().collect()
+        };
+        match principal {
+            Principal::User {
+                user,
+                access_key,
+                policies,
+            } => Principal::User {
+                policies: joined(policies, Some(user)),
+                user: user.clone(),
+                access_key: access_key.clone(),
+            },
+            Principal::Anonymous if self.admits_anonymous() => Principal::User {
+                policies: joined(&[], None),
+                user: principal.name(),
+                access_key: String::new(),
+            },
+            Principal::WebIdentity(identity) => {
+                let mut identity: WebIdentity = identity.clone();
+                identity.policies = joined(&identity.policies, None);
+                Principal::WebIdentity(identity)
+            }
+            Principal::Session(session) => Principal::Session(Session {
+                holder: Arc::new(self.applied_to(&session.holder)),
+                ..session.clone()
+            }),
+            other => other.clone(),
+        }
+    }
+}
+
+/// The root can always read, replace and delete a bucket's policy, so nobody is locked out for good.
+fn binds_root(action: Action, context: &Context) -> bool {
+    context.over_s3
+        && !matches!(
+            action,
+            Action::GetBucketPolicy | Action::PutBucketPolicy | Action::DeleteBucketPolicy
+        )
+}
+
+fn unreadable(error: &dyn std::error::Error) -> Denied {
+    tracing::debug!(%error, "can't read a bucket's policy or an object's tags");
+    Denied::unavailable("the bucket's policy is temporarily unavailable")
+}
+
+impl Gateway {
+    /// Whether a bucket's policy may allow an anonymous request. If not, the body of one need not be read.
+    pub async fn admits_anonymous(&self, bucket: &str) -> bool {
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let access = self.bucket_access(bucket, freshness).await;
+            if access.is_ok_and(|access| access.is_some_and(|access| access.admits_anonymous())) {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(crate) async fn bucket_access(
+        &self,
+        bucket: &str,
+        freshness: Freshness,
+    ) -> Result<Option<Arc<BucketAccess>>, Denied> {
+        let view = self
+            .metadata
+            .control(freshness)
+            .await
+            .map_err(|error| unreadable(&error))?;
+        self.bucket_policies
+            .get(&view, bucket)
+            .map_err(|error| unreadable(&error))
+    }
+
+    /// Decides on a bucket or its objects: an approval from confirmed state, a denial from current state.
+    pub(crate) async fn rule_in_bucket(
+        &self,
+        bucket: &str,
+        (principal, action, resource, context): (&Principal, Action, &Resource, &Context),
+        staged: Option<&StagedTable>,
+    ) -> Result<(), Denied> {
+        let mut denied = None;
+        for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
+            let access = match principal.is_root() && !binds_root(action, context) {
+                true => None,
+                false => self.bucket_access(bucket, freshness).await?,
+            };
+            if access.is_none()
+                && let Some(denied) = denied
+                    .take()
+                    .filter(|(_, had_policy): &(Denied, bool)| !had_policy)
+            {
+                return Err(denied.0);
+            }
+            let requester = access.as_ref().map_or(Cow::Borrowed(principal), |access| {
+                Cow::Owned(access.applied_to(principal))
+            });
+            let of_root = access
+                .iter()
+                .filter(|_| principal.is_root())
+                .flat_map(|access| access.policy.about(None));
+            let of_root: Vec<&Policy> = of_root.map(AsRef::as_ref).collect();
+            let needs_tags = requester
+                .policies()
+                .iter()
+                .chain(&of_root)
+                .any(|policy| policy.needs_object_tags());
+            let context = match needs_tags {
+                true => Cow::Owned(Box::pin(self.with_object_tags(resource, context)).await?),
+                false => Cow::Borrowed(context),
+            };
+            let denies_root = !of_root.is_empty()
+                && matches!(
+                    resource.evaluate(of_root, action, &context.of(principal)),
+                    Decision::ExplicitDeny { .. }
+                );
+            let decided = match denies_root {
+                true => Err(Denied::because("the bucket's policy denies it")),
+                false => {
+                    self.rule_by_policies(&requester, action, resource, &context, staged)
+                        .await
+                }
+            };
+            match decided {
+                Err(why) if !why.is_unavailable => denied = Some((why, access.is_some())),
+                decided => return decided,
+            }
+        }
+        Err(denied.map_or_else(|| Denied::because("no policy allows it"), |(why, _)| why))
+    }
+
+    /// The context with the tags of the object, if the resource is one that exists.
+    pub(crate) async fn with_object_tags(
+        &self,
+        resource: &Resource,
+        context: &Context,
+    ) -> Result<Context, Denied> {
+        let mut context = context.clone();
+        let Resource::Object { bucket, key } = resource else {
+            return Ok(context);
+        };
+        let view = self
+            .metadata
+            .control(Freshness::Linearizable)
+            .await
+            .map_err(|error| unreadable(&error))?;
+        let Some(bucket) = view.bucket(bucket).map_err(|error| unreadable(&error))? else {
+            return Ok(context);
+        };
+        let lookup = query::Kind::Lookup(Lookup {
+            bucket_id: bucket.id.0,
+            key: key.clone(),
+            version_id: context.version_id.clone().unwrap_or_default(),
+        });
+        let found = self.metadata.query_index(bucket.index_group, lookup).await;
+        if let answer::Kind::Object(object) = found.map_err(|error| unreadable(&error))? {
+            context.object_tags = object
+                .tags
+                .into_iter()
+                .map(|tag| (tag.key, tag.value))
+                .collect();
+        }
+        Ok(context)
+    }
+}

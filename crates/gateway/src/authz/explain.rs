@@ -1,0 +1,136 @@
+//! Says why a request would be allowed or denied. The decision is that of the one authorisation.
+
+use crate::authn::error::AuthError;
+use crate::authn::principal::Principal;
+use crate::authz::resource::{Context, Resource};
+use crate::gateway::Gateway;
+use futures::future::BoxFuture;
+use lakeport_iam::{Action, Decision, Effect, Policy};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, User};
+use std::sync::Arc;
+
+/// Who would make a request.
+#[derive(Clone, Debug)]
+pub enum Requester {
+    /// The holder of the root credentials.
+    Root,
+    /// A user, with the policies of their groups.
+    User(User),
+    /// A request without credentials.
+    Anonymous,
+}
+
+/// The statement by which one policy decides a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MatchedStatement {
+    /// `None` for the policy of the bucket.
+    pub policy: Option<String>,
+    /// Its `Sid`, or `#` and its position.
+    pub statement: String,
+    /// Whether it allows or denies.
+    pub effect: Effect,
+}
+
+/// A decision with its reasons.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Explanation {
+    /// `None` if it is allowed.
+    pub denial: Option<String>,
+    /// Of each policy that has one.
+    pub statements: Vec<MatchedStatement>,
+}
+
+impl Gateway {
+    /// Evaluates a request without making it.
+    ///
+    /// # Errors
+    /// What it depends on can't be read.
+    pub fn explain<'a>(
+        &'a self,
+        requester: &'a Requester,
+        action: Action,
+        resource: &'a Resource,
+        context: &'a Context,
+    ) -> BoxFuture<'a, Result<Explanation, AuthError>> {
+        Box::pin(async move {
+            let view = self.metadata.control(Freshness::Linearizable).await?;
+            let (principal, mut policies) = self.with_named_policies(&view, requester)?;
+            let access = resource
+                .bucket()
+                .map(|bucket| self.bucket_policies.get(&view, bucket))
+                .transpose()?
+                .flatten();
+            let user = match requester {
+                Requester::User(user) => Some(user.name.as_str()),
+                Requester::Root | Requester::Anonymous => None,
+            };
+            policies.extend(
+                access
+                    .iter()
+                    .flat_map(|access| access.policy.about(user))
+                    .map(|policy| (None, Arc::clone(policy))),
+            );
+            let decided = self.rule(&principal, action, resource, context).await;
+            let tagged = self.with_object_tags(resource, context).await;
+            let (Ok(tagged), false) = (
+                tagged,
+                decided.as_ref().is_err_and(|denied| denied.is_unavailable),
+            ) else {
+                return Err(crate::authz::watched::unconfirmed());
+            };
+            let eval = tagged.of(&principal);
+            let statements = policies.into_iter().filter_map(|(name, policy)| {
+                let (by, effect) = match resource.evaluate([policy.as_ref()], action, &eval) {
+                    Decision::Allow { by } => (by, Effect::Allow),
+                    Decision::ExplicitDeny { by } => (by, Effect::Deny),
+                    Decision::ImplicitDeny => return None,
+                };
+                let statement = by.sid.unwrap_or_else(|| format!("#{}", by.statement + 1));
+                Some(MatchedStatement {
+                    policy: name,
+                    statement,
+                    effect,
+                })
+            });
+            let denial = decided.err().map(|denied| match requester {
+                Requester::Anonymous if access.is_some_and(|access| access.is_blocked) => {
+                    "a public access block overrides the bucket's policy".to_owned()
+                }
+                _ => denied.reason,
+            });
+            let is_disabled = matches!(requester, Requester::User(user) if !user.enabled);
+            Ok(Explanation {
+                denial: is_disabled
+                    .then(|| "the user is disabled".to_owned())
+                    .or(denial),
+                statements: statements.collect(),
+            })
+        })
+    }
+
+    fn with_named_policies(
+        &self,
+        view: &ControlView,
+        requester: &Requester,
+    ) -> Result<(Principal, Vec<NamedPolicy>), AuthError> {
+        let user = match requester {
+            Requester::Root => return Ok((Principal::Root, Vec::new())),
+            Requester::Anonymous => return Ok((Principal::Anonymous, Vec::new())),
+            Requester::User(user) => user,
+        };
+        let documents = view.policies_of(user)?;
+        let named: Vec<NamedPolicy> = documents
+            .iter()
+            .map(|document| (Some(document.name.clone()), self.parsed(document)))
+            .collect();
+        let principal = Principal::User {
+            user: user.name.clone(),
+            access_key: String::new(),
+            policies: named.iter().map(|(_, policy)| Arc::clone(policy)).collect(),
+        };
+        Ok((principal, named))
+    }
+}
+
+type NamedPolicy = (Option<String>, Arc<Policy>);

@@ -1,0 +1,241 @@
+//! Master keys for encryption at rest: in a key file, or in the transit engine of Vault or OpenBao.
+//!
+//! A master key only wraps bucket keys (`docs/formats/encryption.md`), so rotating it rewrites no object.
+//!
+//! **Invariant:** a version of a master key wraps nothing before it is durable, and none is ever removed here.
+
+mod error;
+mod key_file;
+mod vault;
+
+pub use error::Error;
+pub use key_file::{KeyFile, Peers};
+pub use vault::{Token, Vault, VaultSettings};
+
+use lakeport_types::Secret;
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// The master key of SSE-S3. It is created when it is first needed.
+pub const DEFAULT_KEY: &str = "lakeport";
+
+/// Unwrapped keys that are cached.
+const CACHED_KEYS: usize = 10_000;
+
+/// How long a failure is cached, so that requests don't queue behind a KMS that times out.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
+
+/// A key of 256 bits.
+pub type Key = Secret<[u8; 32]>;
+
+/// A result, and until when it may be reused.
+type Cached = Arc<Mutex<Option<(Result<Key, Error>, Instant)>>>;
+
+/// A master key, without its material.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyInfo {
+    /// Its name.
+    pub name: String,
+    /// The version that wraps new keys.
+    pub version: u64,
+}
+
+/// The master keys of a node.
+pub struct Kms {
+    file: KeyFile,
+    /// If it is set, the key file only unwraps what it wrapped earlier.
+    vault: Option<Vault>,
+    cache: Cache<String, Cached>,
+    cache_ttl: Duration,
+}
+
+impl std::fmt::Debug for Kms {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.provider())
+    }
+}
+
+impl Kms {
+    /// An unwrapped key is reused for `cache_ttl`.
+    pub fn new(file: KeyFile, vault: Option<Vault>, cache_ttl: Duration) -> Self {
+        Self {
+            file,
+            vault,
+            cache: Cache::new(CACHED_KEYS),
+            cache_ttl,
+        }
+    }
+
+    /// `vault` or `key-file`.
+    pub fn provider(&self) -> &'static str {
+        self.vault.as_ref().map_or("key-file", |_| "vault")
+    }
+
+    /// The key file of this node.
+    pub fn key_file(&self) -> &KeyFile {
+        &self.file
+    }
+
+    /// Whether anything may have been encrypted with a master key.
+    pub fn is_in_use(&self) -> bool {
+        self.vault.is_some() || !self.file.is_empty()
+    }
+
+    /// Encrypts a key with the newest version of a master key.
+    ///
+    /// # Errors
+    /// There is no such master key, or the KMS is unavailable.
+    pub async fn wrap(&self, name: &str, key: &Key) -> Result<String, Error> {
+        check_name(name)?;
+        let wrap = async || match &self.vault {
+            Some(vault) => vault.wrap(name, key).await,
+            None => self.file.wrap(name, key).await,
+        };
+        let wrapped = match wrap().await {
+            Err(Error::NoSuchKey(_)) if name == DEFAULT_KEY => match self.create(name).await {
+                Ok(()) | Err(Error::Exists(_)) => wrap().await,
+                Err(error) => Err(error),
+            },
+            wrapped => wrapped,
+        };
+        counted("wrap", wrapped)
+    }
+
+    /// Decrypts what [`Self::wrap`] returned.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], also if the master key is gone: it may be restored.
+    pub async fn unwrap(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
+        let new = || Ok::<_, Error>(Cached::default());
+        let entry = self.cache.get_or_insert_with(wrapped, new)?;
+        let mut entry = entry.lock().await;
+        if let Some((result, until)) = &*entry
+            && Instant::now() < *until
+        {
+            return result.clone();
+        }
+        let result = counted("unwrap", Box::pin(self.unwrap_now(name, wrapped)).await);
+        let ttl = result.as_ref().map_or(FAILURE_TTL, |_| self.cache_ttl);
+        *entry = Some((result.clone(), Instant::now() + ttl));
+        result
+    }
+
+    async fn unwrap_now(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
+        check_name(name)?;
+        match &self.vault {
+            _ if wrapped.starts_with(key_file::PREFIX) => self.file.unwrap(name, wrapped).await,
+            Some(vault) => vault.unwrap(name, wrapped).await,
+            None => Err(Error::Unavailable(format!(
+                "master key '{name}' is in Vault: start this node with --kms-vault-url"
+            ))),
+        }
+    }
+
+    /// Creates a master key.
+    ///
+    /// # Errors
+    /// It exists, its name is invalid, or the KMS is unavailable.
+    pub async fn create(&self, name: &str) -> Result<(), Error> {
+        check_name(name)?;
+        match &self.vault {
+            Some(vault) => vault.create(name).await,
+            None => self.file.add_version(name, true).await,
+        }
+    }
+
+    /// Adds a version to a master key. Earlier versions still unwrap.
+    ///
+    /// # Errors
+    /// There is no such key, or the KMS is unavailable.
+    pub async fn rotate(&self, name: &str) -> Result<(), Error> {
+        check_name(name)?;
+        match &self.vault {
+            Some(vault) => vault.rotate(name).await,
+            None => self.file.add_version(name, false).await,
+        }
+    }
+
+    /// The master keys, by name.
+    ///
+    /// # Errors
+    /// The KMS is unavailable.
+    pub async fn list(&self) -> Result<Vec<KeyInfo>, Error> {
+        match &self.vault {
+            Some(vault) => vault.list().await,
+            None => self.file.list().await,
+        }
+    }
+}
+
+fn counted<T>(operation: &'static str, result: Result<T, Error>) -> Result<T, Error> {
+    let outcome = match &result {
+        Err(Error::Unavailable(_)) => "unavailable",
+        Err(_) => "refused",
+        Ok(_) => "ok",
+    };
+    metrics::counter!("lakeport_kms_requests_total", "operation" => operation, "outcome" => outcome).increment(1);
+    result
+}
+
+/// The name of the master key that a client's key ID means: the name itself, an alias, or an ARN of MinIO or AWS.
+///
+/// # Errors
+/// [`Error::InvalidName`].
+pub fn key_name(id: &str) -> Result<&str, Error> {
+    let name = match id.strip_prefix("arn:aws:kms:") {
+        Some(rest)
+            if rest.matches(':').count() <= 2
+                && id.len() <= 256
+                && id.bytes().all(|b| b.is_ascii_graphic()) =>
+        {
+            rest.rsplit(':').next().unwrap_or(rest)
+        }
+        _ => id,
+    };
+    let name = ["key/", "alias/"]
+        .iter()
+        .find_map(|kind| name.strip_prefix(kind))
+        .unwrap_or(name);
+    check_name(name).map(|()| name)
+}
+
+/// A name is a segment of Vault's URLs and a field of the key file.
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_valid = name.len() <= 128
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+    is_valid.then_some(()).ok_or(Error::InvalidName)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_ids_of_all_clients_name_the_same_key() {
+        for id in [
+            "pii",
+            "alias/pii",
+            "arn:aws:kms:pii",
+            "arn:aws:kms:us-east-1:123456789012:key/pii",
+        ] {
+            assert_eq!(key_name(id), Ok("pii"));
+        }
+        for id in [
+            "",
+            "..",
+            "a/../b",
+            "a b",
+            "arn:aws:kms:",
+            "arn:aws:kms:\n:1:key/pii",
+            "a?b",
+        ] {
+            assert_eq!(key_name(id), Err(Error::InvalidName), "{id:?}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Lifecycle rules, and the job that applies them.
+//!
+//! A [`Lifecycle`] lists the versions of a bucket page by page, evaluates its rules on them, and deletes what has expired.
+//! A dry run is the same without the deletions. The S3 API stores and parses the rules.
+//!
+//! **Invariant:** the current version of a file that a table may need is never expired, and a deletion applies only to the
+//! exact version that was evaluated.
+
+mod job;
+mod rules;
+mod scan;
+mod tables;
+
+pub use job::{Report, Status};
+pub use rules::{DAY, Expiry, Filter, Rule};
+pub use scan::{Action, Cursor, Finding, Page, Scan};
+pub use tables::{ImportedFiles, KeySet};
+
+use lakeport_env::Clock;
+use lakeport_metadata::MetadataClient;
+use lakeport_object::{BucketSettings, Engine};
+use lakeport_types::{ErrorClass, HasClass};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The name of the lifecycle configuration among a bucket's documents.
+pub const DOCUMENT: &str = "lifecycle";
+
+/// Why rules were not applied.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The bucket or the metadata can't be read or changed.
+    #[error(transparent)]
+    Engine(#[from] lakeport_object::Error),
+    /// It is not known which files the catalog's tables need, so none expires.
+    #[error("can't determine which files the tables of the warehouse need: {0}")]
+    Tables(String),
+}
+
+impl From<lakeport_metadata::MetadataError> for Error {
+    fn from(error: lakeport_metadata::MetadataError) -> Self {
+        Self::Engine(error.into())
+    }
+}
+
+impl From<lakeport_metadata::control::ReadError> for Error {
+    fn from(error: lakeport_metadata::control::ReadError) -> Self {
+        lakeport_metadata::MetadataError::from(error).into()
+    }
+}
+
+impl HasClass for Error {
+    fn class(&self) -> ErrorClass {
+        match self {
+            Self::Engine(error) => error.class(),
+            Self::Tables(_) => ErrorClass::Unavailable,
+        }
+    }
+}
+
+/// Evaluates and applies the lifecycle rules of buckets.
+pub struct Lifecycle {
+    /// Lists and deletes.
+    pub engine: Engine,
+    /// Has the settings, the shares and the catalog.
+    pub metadata: Arc<dyn MetadataClient>,
+    /// The time.
+    pub clock: Arc<dyn Clock>,
+    /// Parses a bucket's configuration. One that can't be parsed has no rules.
+    pub rules_of: fn(&BucketSettings) -> Vec<Rule>,
+    /// Knows the files that catalog tables use outside their locations.
+    pub imported: Arc<dyn ImportedFiles>,
+    /// The length of a day in rules: [`DAY`], except in tests.
+    pub day: Duration,
+}

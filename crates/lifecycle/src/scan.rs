@@ -1,0 +1,275 @@
+//! Evaluates rules on the versions of a bucket, a page at a time. It changes nothing.
+
+use crate::rules::{Expiry, Rule};
+use crate::tables::Tables;
+use crate::{Error, Lifecycle};
+use lakeport_metadata::Freshness;
+use lakeport_object::{BucketHandle, ListVersions, ObjectInfo};
+use lakeport_types::{ObjectKey, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Versions of one page.
+const PAGE: u32 = 1_000;
+
+/// What a rule does to a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Deletes the current version, which a versioned bucket keeps behind a delete marker.
+    Expire,
+    /// Deletes a noncurrent version for good.
+    DeleteNoncurrent,
+    /// Removes a delete marker without any version behind it.
+    RemoveMarker,
+}
+
+impl Action {
+    /// Its name in reports and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Expire => "expire",
+            Self::DeleteNoncurrent => "delete-noncurrent",
+            Self::RemoveMarker => "remove-marker",
+        }
+    }
+}
+
+/// A version that is due.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// As it was listed.
+    pub version: ObjectInfo,
+    /// The ID of the rule.
+    pub rule: String,
+    /// What is due.
+    pub action: Action,
+    /// Why it stays all the same.
+    pub spared_for: Option<String>,
+}
+
+/// A position in a bucket's versions, with what is known of the newer versions of its key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cursor {
+    key: String,
+    version: String,
+    /// When the last version was written, which made the next one noncurrent.
+    successor_ms: u64,
+    n_noncurrent: u32,
+}
+
+/// The result of one page.
+#[derive(Clone, Debug, Default)]
+pub struct Page {
+    /// Versions that were evaluated.
+    pub n_scanned: u64,
+    /// Those that are due.
+    pub findings: Vec<Finding>,
+    /// `None` at the end.
+    pub next: Option<Cursor>,
+}
+
+/// A pass over one bucket.
+pub struct Scan<'a> {
+    lifecycle: &'a Lifecycle,
+    bucket: &'a BucketHandle,
+    rules: Vec<Rule>,
+    tables: Tables,
+}
+
+impl Lifecycle {
+    /// Starts a pass with these rules, whether or not they are enabled.
+    pub fn scan<'a>(&'a self, bucket: &'a BucketHandle, mut rules: Vec<Rule>) -> Scan<'a> {
+        rules.retain(Rule::expires_versions);
+        Scan {
+            lifecycle: self,
+            bucket,
+            rules,
+            tables: Tables::new(Arc::clone(&self.imported)),
+        }
+    }
+}
+
+impl Scan<'_> {
+    /// Evaluates the next page as of `now`.
+    ///
+    /// # Errors
+    /// The versions can't be listed, or it is unknown what tables need.
+    pub async fn page(&mut self, mut cursor: Cursor, now: TimestampMs) -> Result<Page, Error> {
+        let mut page = Page::default();
+        if self.rules.is_empty() {
+            return Ok(page);
+        }
+        let listed = self
+            .list(self.common_prefix(), &cursor.key, &cursor.version, PAGE)
+            .await?;
+        for (at, version) in listed.versions.iter().enumerate() {
+            page.n_scanned += 1;
+            let action = match (version.is_latest, version.delete_marker) {
+                (true, false) => Some(Action::Expire),
+                (true, true) => match listed.versions.get(at + 1) {
+                    Some(next) => next.key != version.key,
+                    None => self.is_last_of_key(version).await?,
+                }
+                .then_some(Action::RemoveMarker),
+                (false, _) => Some(Action::DeleteNoncurrent),
+            };
+            if let Some(action) = action
+                && let Some(rule) = self.due(version, action, &cursor, now).await?
+            {
+                page.findings.push(Finding {
+                    version: version.clone(),
+                    rule,
+                    action,
+                    spared_for: None,
+                });
+            }
+            cursor.successor_ms = version.modified.0;
+            cursor.n_noncurrent = match version.is_latest {
+                true => 0,
+                false => cursor
+                    .n_noncurrent
+                    .saturating_add(u32::from(!version.delete_marker)),
+            };
+        }
+        self.spare(&mut page.findings, now).await?;
+        page.next = listed.next.map(|(key, version)| Cursor {
+            key,
+            version,
+            ..cursor
+        });
+        Ok(page)
+    }
+
+    /// Marks what must stay, by the current state of the shares and the catalog.
+    pub(crate) async fn spare(
+        &mut self,
+        findings: &mut [Finding],
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        if findings.is_empty() {
+            return Ok(());
+        }
+        let view = self
+            .lifecycle
+            .metadata
+            .control(Freshness::Linearizable)
+            .await?;
+        for finding in findings {
+            let version = &finding.version;
+            finding.spared_for = match finding.action {
+                Action::Expire => {
+                    self.tables
+                        .needing(&view, self.bucket, &version.key)
+                        .await?
+                }
+                _ => version
+                    .lock
+                    .filter(|lock| lock.is_active(now.0))
+                    .map(|_| "Object Lock".to_owned()),
+            };
+        }
+        Ok(())
+    }
+
+    /// The first rule by which the action is due.
+    async fn due(
+        &self,
+        version: &ObjectInfo,
+        action: Action,
+        cursor: &Cursor,
+        now: TimestampMs,
+    ) -> Result<Option<String>, Error> {
+        let has_passed = |expiry: Expiry, since| expiry.at(since, self.lifecycle.day) <= now;
+        let is_due = |rule: &Rule| {
+            let has_expired = || {
+                rule.expiry
+                    .is_some_and(|expiry| has_passed(expiry, version.modified))
+            };
+            match action {
+                Action::Expire => has_expired(),
+                Action::RemoveMarker => rule.removes_markers || has_expired(),
+                Action::DeleteNoncurrent => {
+                    let since = TimestampMs(cursor.successor_ms);
+                    cursor.n_noncurrent >= rule.kept_noncurrent
+                        && rule
+                            .noncurrent_days
+                            .is_some_and(|days| has_passed(Expiry::Days(days), since))
+                }
+            }
+        };
+        let mut tags = version.delete_marker.then(Vec::new);
+        for rule in &self.rules {
+            if !(rule.filter.selects(&version.key, version.size) && is_due(rule)) {
+                continue;
+            }
+            if tags.is_none() && !rule.filter.tags.is_empty() {
+                tags = Some(self.tags(version).await?);
+            }
+            if rule
+                .filter
+                .selects_tags(tags.as_deref().unwrap_or_default())
+            {
+                return Ok(Some(rule.id.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// None if it is gone.
+    async fn tags(&self, version: &ObjectInfo) -> Result<Vec<(String, String)>, Error> {
+        use lakeport_object::Error::{IsDeleteMarker, NoSuchKey, NoSuchVersion};
+        let Ok(key) = ObjectKey::new(&version.key) else {
+            return Ok(Vec::new());
+        };
+        match self
+            .lifecycle
+            .engine
+            .tags(self.bucket, &key, Some(&version.version_id))
+            .await
+        {
+            Ok(found) => Ok(found.tags),
+            Err(NoSuchKey { .. } | NoSuchVersion | IsDeleteMarker { .. }) => Ok(Vec::new()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether the newest version of a key is its only one.
+    async fn is_last_of_key(&self, version: &ObjectInfo) -> Result<bool, Error> {
+        let listed = self.list(version.key.clone(), "", "", 2).await?;
+        Ok(match &listed.versions[..] {
+            [_, next] => next.key != version.key,
+            _ => listed.next.is_none(),
+        })
+    }
+
+    async fn list(
+        &self,
+        prefix: String,
+        key: &str,
+        version: &str,
+        max_keys: u32,
+    ) -> Result<lakeport_object::VersionsPage, Error> {
+        let request = ListVersions {
+            bucket: self.bucket,
+            prefix,
+            delimiter: String::new(),
+            key_marker: key.to_owned(),
+            version_marker: version.to_owned(),
+            max_keys,
+        };
+        Ok(self.lifecycle.engine.list_versions(&request).await?)
+    }
+
+    fn common_prefix(&self) -> String {
+        let prefixes = self.rules.iter().map(|rule| rule.filter.prefix.clone());
+        let common = |a: String, b: String| {
+            a.chars()
+                .zip(b.chars())
+                .take_while(|(a, b)| a == b)
+                .map(|(a, _)| a)
+                .collect()
+        };
+        prefixes.reduce(common).unwrap_or_default()
+    }
+}

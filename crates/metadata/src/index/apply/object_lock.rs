@@ -1,0 +1,81 @@
+//! Object Lock: retention and legal holds, by the time of the log.
+
+use super::buckets::{self, Bucket};
+use super::{Step, Stop, Tx, validate, versions};
+use lakeport_proto::index::outcome::Kind as Outcome;
+use lakeport_proto::index::{
+    LegalHold, ObjectLock, ObjectVersion, Reason, RetentionMode, SetObjectLock,
+};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Refuses a lock in a bucket without Object Lock.
+pub(super) fn check_enabled(bucket: &Bucket, lock: Option<&ObjectLock>) -> Step<()> {
+    match lock.is_some() && bucket.object_lock.is_none() {
+        true => Err(Stop::refused(Reason::LockNotEnabled, "")),
+        false => Ok(()),
+    }
+}
+
+/// Gives a new version the bucket's default retention, unless it has its own.
+pub(super) fn apply_default(bucket: &Bucket, object: &mut ObjectVersion) {
+    let default = bucket.object_lock.unwrap_or_default();
+    if object.delete_marker || default.mode() == RetentionMode::NoRetention {
+        return;
+    }
+    let lock = object.lock.get_or_insert_default();
+    if lock.mode() == RetentionMode::NoRetention {
+        // With as many leap days as these years can have, so that it is never too short.
+        let years = u64::from(default.years);
+        let days = u64::from(default.days) + 365 * years + years.div_ceil(4);
+        lock.mode = default.mode;
+        lock.retain_until_ms = object
+            .modified_ms
+            .saturating_add(days.saturating_mul(DAY_MS));
+    }
+}
+
+/// Refuses to delete a locked version.
+pub(super) fn check_delete(
+    tx: &Tx<'_, '_>,
+    version: &ObjectVersion,
+    bypass_governance: bool,
+) -> Step<()> {
+    let lock = version.lock.unwrap_or_default();
+    if lock.legal_hold() == LegalHold::On {
+        return Err(Stop::refused(Reason::ObjectLocked, "it has a legal hold"));
+    }
+    check_retention(tx, &lock, bypass_governance)
+}
+
+/// Refuses to end or weaken a retention that is in force.
+fn check_retention(tx: &Tx<'_, '_>, lock: &ObjectLock, bypass_governance: bool) -> Step<()> {
+    let detail = match lock.mode() {
+        _ if !lock.is_retained(tx.stamp_ms) => return Ok(()),
+        RetentionMode::Governance if bypass_governance => return Ok(()),
+        RetentionMode::Governance => "its governance retention has not ended",
+        _ => "its compliance retention has not ended",
+    };
+    Err(Stop::refused(Reason::ObjectLocked, detail))
+}
+
+/// Changes the retention or the legal hold of one version.
+pub(super) fn set(tx: &mut Tx<'_, '_>, c: &SetObjectLock) -> Step<Outcome> {
+    let bucket = buckets::open(tx, c.bucket_id, c.range_epoch)?;
+    validate::key(&c.key)?;
+    let wanted = c.lock.unwrap_or_default();
+    check_enabled(&bucket, Some(&wanted))?;
+    let (place, mut object) = versions::find_object(tx, &bucket, &c.key, &c.version_id)?;
+    let lock = object.lock.get_or_insert_default();
+    if wanted.legal_hold() == LegalHold::Unset {
+        if wanted.mode != lock.mode || wanted.retain_until_ms < lock.retain_until_ms {
+            check_retention(tx, lock, c.bypass_governance)?;
+        }
+        (lock.mode, lock.retain_until_ms) = (wanted.mode, wanted.retain_until_ms);
+    } else {
+        lock.legal_hold = wanted.legal_hold;
+    }
+    let committed = versions::committed(&bucket, &object);
+    versions::rewrite(tx, bucket.id, &c.key, place, object);
+    Ok(Outcome::Committed(committed))
+}

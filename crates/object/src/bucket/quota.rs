@@ -1,0 +1,56 @@
+//! Bucket quotas. The index enforces them when a version is committed.
+
+use super::handle::{BucketHandle, Versioning};
+use crate::engine::Engine;
+use crate::error::Error;
+use lakeport_proto::index::{CountUsage, command, outcome};
+use lakeport_types::ObjectKey;
+
+impl Engine {
+    /// Counts the next keys of a bucket that has got a quota. Returns whether its usage is complete.
+    ///
+    /// # Errors
+    /// The bucket's group can't be reached.
+    pub async fn count_usage(&self, bucket: &BucketHandle) -> Result<bool, Error> {
+        let count = command::Kind::CountUsage(CountUsage {
+            bucket_id: bucket.id.0,
+        });
+        match self.commit(bucket, None, |_| count.clone()).await? {
+            outcome::Kind::Bucket(row) => Ok(row.usage.is_none_or(|usage| usage.is_complete)),
+            other => Err(Error::unexpected("Bucket", &other)),
+        }
+    }
+
+    /// Refuses a body or part before it is read, if it can't fit.
+    pub(crate) async fn check_quota(
+        &self,
+        bucket: &BucketHandle,
+        key: &ObjectKey,
+        size: Option<u64>,
+    ) -> Result<(), Error> {
+        let fits = |bucket: &BucketHandle, replaced: u64| {
+            let (settings, growth) = (&bucket.settings, size.unwrap_or(0).saturating_sub(replaced));
+            let usage = settings.usage.as_ref();
+            growth == 0
+                || usage
+                    .is_none_or(|usage| usage.bytes.saturating_add(growth) <= settings.quota_bytes)
+        };
+        if fits(bucket, 0) {
+            return Ok(());
+        }
+        Box::pin(async move {
+            let bucket = self.refresh_bucket(bucket).await?;
+            let replaced = match self.lookup(&bucket, key, None).await {
+                Ok(there) if there.is_null_version && bucket.versioning != Versioning::Enabled => {
+                    there.size
+                }
+                Ok(_) | Err(Error::NoSuchKey { .. }) => 0,
+                Err(error) => return Err(error),
+            };
+            fits(&bucket, replaced)
+                .then_some(())
+                .ok_or(Error::QuotaExceeded)
+        })
+        .await
+    }
+}

@@ -1,0 +1,13 @@
+//! Encryption at rest (`docs/formats/encryption.md`).
+//!
+//! Bytes are encrypted before they are striped or spooled, and decrypted after they are verified. Shards, heal, scrub and
+//! the block cache see only ciphertext, and need no key.
+
+mod blocks;
+mod keys;
+mod rewrap;
+
+pub(crate) use blocks::{Decryptor, Encryptor, Span};
+pub(crate) use keys::DefaultCache;
+pub use keys::{CustomerKey, Sse, check_customer_key};
+pub use rewrap::Rewrapped;

@@ -1,0 +1,82 @@
+//! Wraps bucket keys with the newest version of their master key.
+
+use crate::bucket::SettingsChange;
+use crate::engine::Engine;
+use crate::error::Error;
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use lakeport_proto::index::BucketKey;
+use lakeport_types::BucketName;
+
+const BUCKETS_AT_ONCE: usize = 16;
+
+/// The result of [`Engine::rewrap_keys`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rewrapped {
+    /// Buckets whose key was rewrapped.
+    pub n_buckets: u64,
+    /// Buckets that may still need an earlier version.
+    pub n_failed: u64,
+    /// One of those, with the cause.
+    pub failure: Option<String>,
+}
+
+impl Engine {
+    /// Rewraps the keys of all buckets under this master key. No object is read or written.
+    ///
+    /// # Errors
+    /// The buckets can't be listed.
+    pub fn rewrap_keys<'a>(
+        &'a self,
+        master_key: &'a str,
+    ) -> BoxFuture<'a, Result<Rewrapped, Error>> {
+        Box::pin(async move {
+            let buckets = self
+                .list_buckets("", None, usize::MAX, |_| true)
+                .await?
+                .buckets;
+            let mut results =
+                stream::iter(buckets)
+                    .map(|bucket| async move {
+                        (self.rewrap(&bucket.name, master_key).await, bucket.name)
+                    })
+                    .buffer_unordered(BUCKETS_AT_ONCE);
+            let mut done = Rewrapped::default();
+            while let Some((result, name)) = results.next().await {
+                match result {
+                    Ok(had_key) => done.n_buckets += u64::from(had_key),
+                    Err(Error::NoSuchBucket { .. }) => {}
+                    Err(error) => {
+                        done.n_failed += 1;
+                        done.failure = Some(format!("{name}: {error}"));
+                    }
+                }
+            }
+            Ok(done)
+        })
+    }
+
+    async fn rewrap(&self, bucket: &str, master_key: &str) -> Result<bool, Error> {
+        let Ok(name) = BucketName::stored(bucket) else {
+            return Ok(false);
+        };
+        let bucket = self.bucket(&name).await?;
+        let keys = self.bucket_settings(&bucket).await?.keys;
+        let Some(old) = keys.into_iter().find(|key| key.master_key == master_key) else {
+            return Ok(false);
+        };
+        let kms = self.kms()?;
+        let key = kms.unwrap(master_key, &old.wrapped).await?;
+        let wrapped = kms.wrap(master_key, &key).await?;
+        // The old one is about to be replaced, so the new one must be known to work.
+        if kms.unwrap(master_key, &wrapped).await? != key {
+            return Err(Error::Internal {
+                what: "the KMS unwraps another key than it wrapped".to_owned(),
+            });
+        }
+        let change = SettingsChange::Key(BucketKey { wrapped, ..old });
+        self.set_bucket_settings(&bucket, 0, change)
+            .await
+            .map(|()| true)
+    }
+}

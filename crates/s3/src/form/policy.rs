@@ -1,0 +1,150 @@
+//! The policy of an HTML form: what its signer lets the browser upload.
+
+use super::Fields;
+use crate::convert::from_timestamp;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use lakeport_types::TimestampMs;
+use s3s::{S3Error, S3Result, s3_error};
+use serde_json::Value;
+use std::ops::RangeInclusive;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// Fields that need no condition: the signature itself, and checksums, which can only make an upload fail.
+const UNCHECKED: [&str; 5] = [
+    "policy",
+    "signature",
+    "x-amz-signature",
+    "awsaccesskeyid",
+    "x-amz-security-token",
+];
+const UNCHECKED_PREFIXES: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
+
+struct Condition {
+    /// In lower case.
+    field: String,
+    value: String,
+    is_prefix: bool,
+}
+
+/// A policy that has not expired.
+pub(crate) struct Policy {
+    conditions: Vec<Condition>,
+    /// The sizes that the file may have.
+    pub(super) sizes: RangeInclusive<u64>,
+}
+
+fn invalid(why: &str) -> S3Error {
+    s3_error!(InvalidPolicyDocument, "Invalid Policy: {why}.")
+}
+
+fn denied(why: &str) -> S3Error {
+    s3_error!(AccessDenied, "Invalid according to Policy: {why}.")
+}
+
+impl Policy {
+    pub(crate) fn parse(encoded: &str, now: TimestampMs) -> S3Result<Self> {
+        let json = STANDARD
+            .decode(encoded.split_whitespace().collect::<String>())
+            .map_err(|_| invalid("it is not base64"))?;
+        // S3 knows the escape `\$`, and JSON does not.
+        let unescaped =
+            || serde_json::from_str(&String::from_utf8_lossy(&json).replace("\\$", "$"));
+        let document: Value = serde_json::from_slice(&json)
+            .or_else(|_| unescaped())
+            .map_err(|_| invalid("it is not JSON"))?;
+        let expiration = document["expiration"]
+            .as_str()
+            .filter(|text| text.contains('T'));
+        let expiration = expiration.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+        let expiration =
+            expiration.ok_or_else(|| invalid("'expiration' must be a time in ISO 8601"))?;
+        let listed = document["conditions"]
+            .as_array()
+            .ok_or_else(|| invalid("'conditions' must be a list"))?;
+        let mut policy = Self {
+            conditions: Vec::new(),
+            sizes: 0..=u64::MAX,
+        };
+        for condition in listed {
+            policy.add(condition).ok_or_else(|| {
+                invalid("a condition must be {FIELD: VALUE}, [\"eq\" or \"starts-with\", $FIELD, VALUE] or [\"content-length-range\", MIN, MAX]")
+            })?;
+        }
+        match now < from_timestamp(&expiration.into()) {
+            true => Ok(policy),
+            false => Err(denied("Policy expired")),
+        }
+    }
+
+    fn add(&mut self, condition: &Value) -> Option<()> {
+        let mut add = |field: &str, value: &Value, is_prefix| {
+            let value = value.as_str()?.to_owned();
+            self.conditions.push(Condition {
+                field: field.to_ascii_lowercase(),
+                value,
+                is_prefix,
+            });
+            Some(())
+        };
+        if let Some(fields) = condition.as_object().filter(|fields| !fields.is_empty()) {
+            return fields
+                .iter()
+                .try_for_each(|(field, value)| add(field, value, false));
+        }
+        let [operator, first, second] = &condition.as_array()?[..] else {
+            return None;
+        };
+        match operator.as_str()?.to_ascii_lowercase().as_str() {
+            "eq" => add(first.as_str()?.strip_prefix('$')?, second, false),
+            "starts-with" => add(first.as_str()?.strip_prefix('$')?, second, true),
+            "content-length-range" => {
+                let size = |value: &Value| value.as_u64().or_else(|| value.as_str()?.parse().ok());
+                self.sizes =
+                    size(first)?.max(*self.sizes.start())..=size(second)?.min(*self.sizes.end());
+                Some(())
+            }
+            _ => None,
+        }
+    }
+
+    /// Checks that every condition holds, and that every field has one.
+    pub(super) fn check(&self, fields: &Fields) -> S3Result<()> {
+        for Condition {
+            field,
+            value,
+            is_prefix,
+        } in &self.conditions
+        {
+            let sent = fields.get(field).map_or("", String::as_str);
+            let holds = match is_prefix {
+                // A browser uses the last type of a list.
+                true if field == "content-type" => {
+                    sent.split(',').all(|kind| kind.trim().starts_with(value))
+                }
+                true => sent.starts_with(value),
+                false => sent == value,
+            };
+            if !holds {
+                return Err(denied(&format!(
+                    "Policy Condition failed for the field {field:?}"
+                )));
+            }
+        }
+        let is_covered = |name: &&String| {
+            UNCHECKED.contains(&name.as_str())
+                || UNCHECKED_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+                || self
+                    .conditions
+                    .iter()
+                    .any(|condition| condition.field == **name)
+        };
+        match fields.keys().find(|name| !is_covered(name)) {
+            Some(name) => Err(denied(&format!("it has no condition on {name:?}"))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Bucket policies and public access blocks. They are control state, which the gateway reads to authorise.
+
+use super::buckets::handle;
+use crate::answers::Json;
+use crate::door::Operations;
+use crate::error::{custom, from_engine, slow_down};
+use crate::xml::Document;
+use lakeport_iam::BucketPolicy;
+use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
+use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_proto::control::{
+    BucketAccessRow, PublicAccessBlock, PutBucketAccess, Reason, command, outcome,
+};
+use lakeport_settings::BLOCK_PUBLIC_ACCESS;
+use s3s::dto::*;
+use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
+
+/// Tries of a change that others keep overtaking.
+const ATTEMPTS: usize = 8;
+
+fn failed(error: impl Into<MetadataError>) -> S3Error {
+    from_engine(error.into().into())
+}
+
+async fn view(door: &Operations) -> S3Result<ControlView> {
+    door.gateway
+        .metadata()
+        .control(Freshness::Linearizable)
+        .await
+        .map_err(failed)
+}
+
+async fn read(door: &Operations, bucket: &str) -> S3Result<BucketAccessRow> {
+    handle(door, bucket).await?;
+    Ok(view(door)
+        .await?
+        .bucket_access(bucket)
+        .map_err(failed)?
+        .unwrap_or_default())
+}
+
+async fn change(
+    door: &Operations,
+    name: &str,
+    edit: impl Fn(&mut BucketAccessRow) -> S3Result<()>,
+) -> S3Result<()> {
+    let bucket = handle(door, name).await?;
+    for _ in 0..ATTEMPTS {
+        let there = view(door).await?.bucket_access(name).map_err(failed)?;
+        let mut access = there.clone().unwrap_or_default();
+        edit(&mut access)?;
+        if access == there.clone().unwrap_or_default() {
+            return Ok(());
+        }
+        door.engine
+            .require_governance()
+            .await
+            .map_err(from_engine)?;
+        let put = command::Kind::PutBucketAccess(PutBucketAccess {
+            name: name.to_owned(),
+            bucket_id: bucket.id.0,
+            access: Some(access),
+            based_on: there.map_or_else(basis_absent, |row| basis_revision(row.revision)),
+        });
+        let outcome::Kind::Refused(refused) = door
+            .gateway
+            .metadata()
+            .propose_control(put)
+            .await
+            .map_err(failed)?
+        else {
+            // So that this node's next request sees the change. If the read fails, older views expire by themselves.
+            let _ = view(door).await;
+            return Ok(());
+        };
+        match refused.reason() {
+            Reason::StaleRevision | Reason::AlreadyExists => {}
+            Reason::NoSuchBucket => return Err(s3_error!(NoSuchBucket)),
+            _ => return Err(s3_error!(InvalidRequest, "{}", refused.detail)),
+        }
+    }
+    Err(slow_down(
+        "the bucket's policy was modified concurrently, try again",
+    ))
+}
+
+/// Whether a bucket's public access block refuses requests with a public ACL.
+pub(crate) async fn blocks_public_acls(door: &Operations, bucket: &str) -> S3Result<bool> {
+    Ok(read(door, bucket)
+        .await?
+        .public_access_block
+        .is_some_and(|block| block.block_public_acls))
+}
+
+pub(crate) async fn get(
+    door: &Operations,
+    req: S3Request<GetBucketPolicyInput>,
+) -> S3Result<S3Response<GetBucketPolicyOutput>> {
+    let policy = read(door, &req.input.bucket).await?.policy;
+    if policy.is_empty() {
+        return Err(s3_error!(
+            NoSuchBucketPolicy,
+            "The bucket policy does not exist"
+        ));
+    }
+    let mut response = S3Response::new(GetBucketPolicyOutput {
+        policy: Some(policy),
+    });
+    response.extensions.insert(Json);
+    Ok(response)
+}
+
+pub(crate) async fn put(
+    door: &Operations,
+    req: S3Request<PutBucketPolicyInput>,
+) -> S3Result<S3Response<PutBucketPolicyOutput>> {
+    let PutBucketPolicyInput { bucket, policy, .. } = req.input;
+    handle(door, &bucket).await?;
+    let parsed = BucketPolicy::parse_new(&policy, &bucket)
+        .map_err(|error| s3_error!(MalformedPolicy, "{error}"))?;
+    if parsed.is_public()
+        && BLOCK_PUBLIC_ACCESS
+            .try_get(&view(door).await?)
+            .map_err(failed)?
+    {
+        return Err(s3_error!(
+            AccessDenied,
+            "The policy is public, and the setting s3.block_public_access is on."
+        ));
+    }
+    let edit = |access: &mut BucketAccessRow| {
+        if parsed.is_public()
+            && access
+                .public_access_block
+                .is_some_and(|block| block.block_public_policy)
+        {
+            return Err(s3_error!(
+                AccessDenied,
+                "The policy is public, and the bucket's public access block has BlockPublicPolicy."
+            ));
+        }
+        access.policy.clone_from(&policy);
+        Ok(())
+    };
+    change(door, &bucket, edit).await?;
+    Ok(S3Response::new(PutBucketPolicyOutput {}))
+}
+
+pub(crate) async fn delete(
+    door: &Operations,
+    req: S3Request<DeleteBucketPolicyInput>,
+) -> S3Result<S3Response<DeleteBucketPolicyOutput>> {
+    let edit = |access: &mut BucketAccessRow| {
+        access.policy.clear();
+        Ok(())
+    };
+    change(door, &req.input.bucket, edit).await?;
+    Ok(S3Response::new(DeleteBucketPolicyOutput {}))
+}
+
+pub(crate) async fn status(
+    door: &Operations,
+    req: S3Request<GetBucketPolicyStatusInput>,
+) -> S3Result<S3Response<GetBucketPolicyStatusOutput>> {
+    let policy = read(door, &req.input.bucket).await?.policy;
+    let is_public =
+        BucketPolicy::parse(&policy, &req.input.bucket).is_ok_and(|policy| policy.is_public());
+    Ok(S3Response::new(GetBucketPolicyStatusOutput {
+        policy_status: Some(PolicyStatus {
+            is_public: Some(is_public),
+        }),
+    }))
+}
+
+pub(crate) async fn get_block(
+    door: &Operations,
+    req: S3Request<GetPublicAccessBlockInput>,
+) -> S3Result<S3Response<GetPublicAccessBlockOutput>> {
+    let block = read(door, &req.input.bucket)
+        .await?
+        .public_access_block
+        .ok_or_else(|| {
+            custom(
+                "NoSuchPublicAccessBlockConfiguration",
+                404,
+                "The public access block configuration was not found".to_owned(),
+            )
+        })?;
+    Ok(S3Response::new(GetPublicAccessBlockOutput {
+        public_access_block_configuration: Some(PublicAccessBlockConfiguration {
+            block_public_acls: Some(block.block_public_acls),
+            block_public_policy: Some(block.block_public_policy),
+            ignore_public_acls: Some(block.ignore_public_acls),
+            restrict_public_buckets: Some(block.restrict_public_buckets),
+        }),
+    }))
+}
+
+pub(crate) async fn put_block(
+    door: &Operations,
+    req: S3Request<PutPublicAccessBlockInput>,
+) -> S3Result<S3Response<PutPublicAccessBlockOutput>> {
+    const ELEMENTS: &str = "PublicAccessBlockConfiguration BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets";
+    Document::check_elements(req.extensions.get(), ELEMENTS)?;
+    let wanted = &req.input.public_access_block_configuration;
+    let edit = |access: &mut BucketAccessRow| {
+        access.public_access_block = Some(PublicAccessBlock {
+            block_public_acls: wanted.block_public_acls == Some(true),
+            ignore_public_acls: wanted.ignore_public_acls == Some(true),
+            block_public_policy: wanted.block_public_policy == Some(true),
+            restrict_public_buckets: wanted.restrict_public_buckets == Some(true),
+        });
+        Ok(())
+    };
+    change(door, &req.input.bucket, edit).await?;
+    Ok(S3Response::new(PutPublicAccessBlockOutput {}))
+}
+
+pub(crate) async fn delete_block(
+    door: &Operations,
+    req: S3Request<DeletePublicAccessBlockInput>,
+) -> S3Result<S3Response<DeletePublicAccessBlockOutput>> {
+    let edit = |access: &mut BucketAccessRow| {
+        access.public_access_block = None;
+        Ok(())
+    };
+    change(door, &req.input.bucket, edit).await?;
+    Ok(S3Response::new(DeletePublicAccessBlockOutput {}))
+}

@@ -1,0 +1,115 @@
+//! What policy conditions see of a request. It is read as the operation will read it, and what is malformed is left out,
+//! because the operation refuses it.
+
+use crate::convert::{lock, meta, sse};
+use crate::headers::joined;
+use crate::ops::{requested_hold, requested_retention};
+use crate::xml::Document;
+use http::HeaderMap;
+use lakeport_gateway::RequestKeys;
+use lakeport_object::{ObjectLock, UploadEntry};
+use s3s::dto::Tagging;
+
+const DAY_MS: u64 = 86_400_000;
+
+const ALGORITHM: &str = "s3:x-amz-server-side-encryption";
+const KMS_KEY: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
+const CUSTOMER: &str = "s3:x-amz-server-side-encryption-customer-algorithm";
+
+/// Keys with the header that gives each its value.
+const OF_HEADERS: [(&str, &str); 6] = [
+    ("aws:Referer", "referer"),
+    ("aws:UserAgent", "user-agent"),
+    ("s3:x-amz-acl", "x-amz-acl"),
+    ("s3:x-amz-copy-source", "x-amz-copy-source"),
+    ("s3:x-amz-metadata-directive", "x-amz-metadata-directive"),
+    ("s3:x-amz-storage-class", "x-amz-storage-class"),
+];
+const OF_NEW_OBJECTS: [(&str, &str); 3] = [
+    (ALGORITHM, sse::ALGORITHM),
+    (KMS_KEY, sse::KMS_KEY),
+    (CUSTOMER, sse::CUSTOMER[0]),
+];
+
+/// The parts of an upload have the encryption and the tags that it was created with.
+pub(crate) fn of(
+    operation: &str,
+    headers: &HeaderMap,
+    document: Option<&Document>,
+    upload: Option<&UploadEntry>,
+    now_ms: u64,
+) -> RequestKeys {
+    let mut keys = RequestKeys::default();
+    let read = |(key, header): &(&'static str, &str)| Some((*key, joined(headers, header)?));
+    keys.values.extend(OF_HEADERS.iter().filter_map(read));
+    let mut wanted = None;
+    match (operation, upload) {
+        ("PutObject" | "CopyObject" | "CreateMultipartUpload", _) => {
+            keys.values.extend(OF_NEW_OBJECTS.iter().filter_map(read));
+            let sets_tags = operation != "CopyObject"
+                || headers
+                    .get("x-amz-tagging-directive")
+                    .is_some_and(|d| d == "REPLACE");
+            let tagging = joined(headers, "x-amz-tagging").filter(|_| sets_tags);
+            keys.tags = tagging
+                .and_then(|text| meta::parse_tagging(&text).ok())
+                .unwrap_or_default();
+            wanted = lock::of_write(headers).ok().flatten();
+        }
+        ("PutObjectTagging", _) => {
+            let tagging = document.and_then(|document| document.parse::<Tagging>().ok());
+            keys.tags = tagging
+                .and_then(|tagging| meta::tags_of(tagging.tag_set, meta::TAGS_MAX).ok())
+                .unwrap_or_default();
+        }
+        ("PutObjectRetention", _) => wanted = requested_retention(document).ok(),
+        ("PutObjectLegalHold", _) => wanted = requested_hold(document).ok(),
+        (_, Some(upload)) => {
+            keys.tags.clone_from(&upload.tags);
+            wanted = upload.lock;
+            match upload.encryption.as_ref().map(sse::names) {
+                None => {}
+                Some(None) => keys.values.push((CUSTOMER, "AES256".to_owned())),
+                Some(Some((algorithm, key_id))) => {
+                    keys.values.push((ALGORITHM, algorithm.to_owned()));
+                    keys.values
+                        .extend(key_id.map(|id| (KMS_KEY, id.to_owned())));
+                }
+            }
+        }
+        _ => {}
+    }
+    keys.values
+        .extend(wanted.into_iter().flat_map(|lock| of_lock(&lock, now_ms)));
+    keys
+}
+
+fn of_lock(
+    wanted: &ObjectLock,
+    now_ms: u64,
+) -> impl Iterator<Item = (&'static str, String)> + use<> {
+    let mode = lock::mode_name(wanted.mode());
+    let days = mode.map(|_| {
+        wanted
+            .retain_until_ms
+            .saturating_sub(now_ms)
+            .div_ceil(DAY_MS)
+            .to_string()
+    });
+    let values = [
+        ("s3:object-lock-mode", mode.map(str::to_owned)),
+        // Date conditions compare seconds since the epoch.
+        (
+            "s3:object-lock-retain-until-date",
+            mode.map(|_| (wanted.retain_until_ms / 1_000).to_string()),
+        ),
+        ("s3:object-lock-remaining-retention-days", days),
+        (
+            "s3:object-lock-legal-hold",
+            lock::hold_name(wanted.legal_hold()).map(str::to_owned),
+        ),
+    ];
+    values
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, value?)))
+}
