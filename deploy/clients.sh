@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the MinIO client, an OpenID Connect provider and Prometheus under $1. Where that is not possible it says so, and their tests are skipped.
+# Installs the MinIO client and server, Vault, an OpenID Connect provider and Prometheus under $1. Where that is not possible it says so, and their tests are skipped.
 set -euo pipefail
 to=$1
 cd "$(dirname "$0")/.."
@@ -18,6 +18,18 @@ if [ ! -x "$to/bin/mc" ]; then
     echo "the tests of mc will be skipped: install micromamba or conda, or put the MinIO client at $to/bin/mc" >&2
   fi
 fi
+
+# A KMS for the tests of encryption, and a store to migrate from. Debian has neither.
+for program in vault:vault=1.21.4 minio:minio-server=2025.01.20.14.49.07; do
+  name=${program%%:*}
+  [ -x "$to/bin/$name" ] && continue
+  if [ -x "$to/$name/bin/$name" ] || { conda=$(command -v micromamba || command -v mamba || command -v conda) &&
+    "$conda" create --quiet --yes --prefix "$to/$name" --override-channels --channel conda-forge "${program#*:}" >/dev/null; }; then
+    ln -sf "../$name/bin/$name" "$to/bin/$name"
+  else
+    echo "the tests with $name will be skipped: install micromamba or conda, or put the program at $to/bin/$name" >&2
+  fi
+done
 
 # An OpenID Connect provider, for the tests of recipients that bring their own.
 OIDC_PROVIDER_VERSION=9.13.3

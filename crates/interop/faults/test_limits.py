@@ -280,7 +280,7 @@ def abort_rule(**more):
     return {"Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}} | more
 
 
-def test_a_lifecycle_configuration_may_only_abort_uploads(make_store):
+def test_an_invalid_lifecycle_configuration_changes_nothing(make_store):
     s3 = with_bucket(make_store())
 
     def put(*rules):
@@ -289,8 +289,8 @@ def test_a_lifecycle_configuration_may_only_abort_uploads(make_store):
     rules = [abort_rule(ID="stale"), abort_rule(ID="all <&>", Status="Disabled", Filter={"Prefix": ""})]
     put(*rules)
     for code, refused in [
-        ("NotImplemented", [abort_rule(Expiration={"Days": 1})]),
-        ("NotImplemented", [abort_rule(Filter={"Tag": {"Key": "k", "Value": "v"}})]),
+        ("NotImplemented", [abort_rule(Transitions=[{"Days": 1, "StorageClass": "GLACIER"}])]),
+        ("InvalidRequest", [abort_rule(Filter={"Tag": {"Key": "k", "Value": "v"}})]),
         ("InvalidArgument", [abort_rule(AbortIncompleteMultipartUpload={"DaysAfterInitiation": 0})]),
         ("InvalidArgument", [abort_rule(ID="twice"), abort_rule(ID="twice")]),
         ("InvalidRequest", [{"Status": "Enabled", "Filter": {}}]),

@@ -490,31 +490,18 @@ def test_acls(s3, bucket):
 
 NOT_OFFERED = {
     "website": lambda s3, b: s3.put_bucket_website(Bucket=b, WebsiteConfiguration={"IndexDocument": {"Suffix": "i"}}),
-    "policy": lambda s3, b: s3.put_bucket_policy(Bucket=b, Policy="{}"),
-    "cors": lambda s3, b: s3.put_bucket_cors(Bucket=b, CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}),
     "lifecycle": lambda s3, b: s3.put_bucket_lifecycle_configuration(
-        Bucket=b, LifecycleConfiguration={"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}),
-    "encryption": lambda s3, b: s3.get_bucket_encryption(Bucket=b),
+        Bucket=b, LifecycleConfiguration={"Rules": [{"Status": "Enabled", "Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}]}),
     "replication": lambda s3, b: s3.get_bucket_replication(Bucket=b),
     "notification": lambda s3, b: s3.get_bucket_notification_configuration(Bucket=b),
     "logging": lambda s3, b: s3.get_bucket_logging(Bucket=b),
     "accelerate": lambda s3, b: s3.get_bucket_accelerate_configuration(Bucket=b),
     "payment": lambda s3, b: s3.get_bucket_request_payment(Bucket=b),
-    "public access": lambda s3, b: s3.get_public_access_block(Bucket=b),
     "ownership": lambda s3, b: s3.get_bucket_ownership_controls(Bucket=b),
-    "lock": lambda s3, b: s3.get_object_lock_configuration(Bucket=b),
-    "lock at creation": lambda s3, b: s3.create_bucket(Bucket="never-made-locked", ObjectLockEnabledForBucket=True),
-    "retention": lambda s3, b: s3.get_object_retention(Bucket=b, Key="k"),
-    "hold": lambda s3, b: s3.put_object_legal_hold(Bucket=b, Key="k", LegalHold={"Status": "ON"}),
-    "lock of an object": lambda s3, b: s3.put_object(Bucket=b, Key="x", Body=b"", ObjectLockLegalHoldStatus="ON"),
     "restore": lambda s3, b: s3.restore_object(Bucket=b, Key="k", RestoreRequest={"Days": 1}),
     "torrent": lambda s3, b: s3.get_object_torrent(Bucket=b, Key="k"),
     "select": lambda s3, b: s3.select_object_content(
         Bucket=b, Key="k", ExpressionType="SQL", Expression="select 1", InputSerialization={"CSV": {}}, OutputSerialization={"CSV": {}}),
-    "encryption of an object": lambda s3, b: s3.put_object(Bucket=b, Key="x", Body=b"", ServerSideEncryption="AES256"),
-    "encryption of an upload": lambda s3, b: s3.create_multipart_upload(Bucket=b, Key="x", ServerSideEncryption="aws:kms"),
-    "encryption of a copy": lambda s3, b: s3.copy_object(
-        Bucket=b, Key="x", CopySource={"Bucket": b, "Key": "k"}, ServerSideEncryption="AES256"),
     "storage class": lambda s3, b: s3.put_bucket_analytics_configuration(
         Bucket=b, Id="x", AnalyticsConfiguration={"Id": "x", "StorageClassAnalysis": {}}),
 }

@@ -110,7 +110,7 @@ def test_a_refused_upload_is_not_asked_for(bucket):
 
 
 def test_a_browsers_form_is_refused_before_its_body(bucket):
-    """Uploads by HTML forms are not offered, and nobody has to send a file to learn that."""
+    """Nobody has to send a file to learn that the form has no credentials."""
     begin = b'--x\r\nContent-Disposition: form-data; name="key"\r\n\r\nk\r\n--x\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\nhello'
     head = (f"POST /{bucket} HTTP/1.1\r\nHost: {HOST}:{PORT}\r\nContent-Type: multipart/form-data; boundary=x\r\n"
             f"Content-Length: {1 << 30}\r\n\r\n")
@@ -120,9 +120,9 @@ def test_a_browsers_form_is_refused_before_its_body(bucket):
         # The rest of the gigabyte never comes.
         while b"</Error>" not in answer and (piece := s.recv(65536)):
             answer += piece
-    assert answer.startswith(b"HTTP/1.1 501") and b"<Code>NotImplemented</Code>" in answer, answer
+    assert answer.startswith(b"HTTP/1.1 403") and b"<Code>AccessDenied</Code>" in answer, answer
     whole = requests.post(f"{ENDPOINT}/{bucket}", data={"key": "k"}, files={"file": ("f", b"hello")})
-    assert whole.status_code == 501 and "<Code>NotImplemented</Code>" in whole.text
+    assert whole.status_code == 403 and "<Code>AccessDenied</Code>" in whole.text
     assert signed("HEAD", f"/{bucket}/k").status_code == 404
     alive()
 

@@ -22,10 +22,10 @@ LARGE = random.Random(1).randbytes(17 << 20)
 class Mc:
     """mc with its own configuration. The alias `x` signs with version 4, and `old` with version 2."""
 
-    def __init__(self, home):
+    def __init__(self, home, endpoint=ENDPOINT):
         self.env = {"HOME": str(home), "PATH": os.environ["PATH"], "MC_CONFIG_DIR": str(home), "MC_UPDATE": "off", "MINIO_UPDATE": "off"}
-        self("alias", "set", "x", ENDPOINT, ACCESS_KEY, SECRET_KEY)
-        self("alias", "set", "old", ENDPOINT, ACCESS_KEY, SECRET_KEY, "--api", "S3v2")
+        self("alias", "set", "x", endpoint, ACCESS_KEY, SECRET_KEY)
+        self("alias", "set", "old", endpoint, ACCESS_KEY, SECRET_KEY, "--api", "S3v2")
 
     def run(self, *args, stdin=b""):
         return subprocess.run([MC, *map(str, args)], env=self.env, input=stdin, capture_output=True, timeout=120)

@@ -110,7 +110,8 @@ def test_one_prefix_of_one_bucket(s3, bucket, team):
         "removing the bucket": lambda: mine.delete_bucket(**where),
         "versioning": lambda: mine.put_bucket_versioning(**where, VersioningConfiguration={"Status": "Enabled"}),
         "tags": lambda: mine.put_object_tagging(**where, Key="team/a", Tagging={"TagSet": []}),
-        "what nobody is offered": lambda: mine.put_bucket_policy(**where, Policy="{}"),
+        "a bucket policy": lambda: mine.put_bucket_policy(**where, Policy="{}"),
+        "what nobody is offered": lambda: mine.get_bucket_website(**where),
     }.items():
         assert status(call) == 403, what
     keys = [o["Key"] for o in s3.list_objects_v2(Bucket=bucket)["Contents"]]

@@ -19,10 +19,14 @@ IMPLEMENTED = """
     PutObjectAcl GetObjectTagging PutObjectTagging DeleteObjectTagging CreateMultipartUpload UploadPart UploadPartCopy
     CompleteMultipartUpload AbortMultipartUpload ListParts""".split()
 # Input fields of these operations, by what the server does with them.
-REFUSED = ("Grant", "SSE", "CopySourceSSE", "ServerSideEncryption", "BucketKeyEnabled", "ObjectLock", "WriteOffsetBytes",
-           "ChecksumSHA512", "ChecksumMD5", "ChecksumXXHASH", "BucketNamespace")
-# There is no billing, MFA, retention, archive, annotation or ACL that they could act on.
-NO_EFFECT = {"RequestPayer", "MFA", "BypassGovernanceRetention", "OptionalObjectAttributes", "AnnotationDirective", "ObjectOwnership"}
+REFUSED = ("Grant", "SSEKMSEncryptionContext", "WriteOffsetBytes", "ChecksumSHA512", "ChecksumMD5", "ChecksumXXHASH", "BucketNamespace")
+# These fields, and the operations below, have tests of their own.
+GOVERNANCE = ("SSECustomer", "SSEKMSKeyId", "CopySourceSSECustomer", "ServerSideEncryption", "BucketKeyEnabled", "ObjectLockMode",
+              "ObjectLockRetainUntilDate", "ObjectLockLegalHoldStatus", "ObjectLockEnabledForBucket", "BypassGovernanceRetention")
+CONFIGURATIONS = ("BucketLifecycle", "BucketPolicy", "PublicAccessBlock", "BucketCors", "BucketEncryption", "ObjectLockConfiguration",
+                  "ObjectRetention", "ObjectLegalHold")
+# There is no billing, MFA, archive, annotation or ACL that they could act on.
+NO_EFFECT = {"RequestPayer", "MFA", "OptionalObjectAttributes", "AnnotationDirective", "ObjectOwnership"}
 HONOURED = set("""
     ACL AccessControlPolicy Body Bucket BucketRegion CacheControl ChecksumAlgorithm ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME
     ChecksumMode ChecksumSHA1 ChecksumSHA256 ChecksumType ContentDisposition ContentEncoding ContentLanguage ContentLength ContentMD5
@@ -104,8 +108,7 @@ def test_implemented_operation(scene, name):
 
 def test_all_other_operations_are_refused(scene):
     before = scene.state()
-    # Lifecycle configurations are implemented in part, and have tests of their own.
-    others = sorted(name for name in set(MODEL.operation_names) - set(IMPLEMENTED) if "BucketLifecycle" not in name)
+    others = sorted(name for name in set(MODEL.operation_names) - set(IMPLEMENTED) if not any(part in name for part in CONFIGURATIONS))
     assert {"PutObjectAnnotation", "RenameObject", "UpdateObjectEncryption", "DeleteBucketMetadataConfiguration"} < set(others)
     for name in others:
         members = MODEL.operation_model(name).input_shape.members
@@ -120,8 +123,8 @@ def test_every_input_field_is_accounted_for(scene):
         operation = MODEL.operation_model(name)
         for member, shape in operation.input_shape.members.items():
             if not member.startswith(REFUSED):
-                assert member in HONOURED | NO_EFFECT, f"{name}.{member}"
-            elif operation.http["method"] in ("PUT", "POST") or member == "SSECustomerAlgorithm":
+                assert member in HONOURED | NO_EFFECT or member.startswith(GOVERNANCE), f"{name}.{member}"
+            elif operation.http["method"] in ("PUT", "POST"):
                 assert scene.call(name, **{member: sample(shape)})[0] == 501, f"{name}.{member}"
     assert scene.state() == before
 

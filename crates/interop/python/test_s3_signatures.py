@@ -171,7 +171,7 @@ def test_headers_in_a_signed_query(s3, bucket):
     crc = base64.b64encode(zlib.crc32(b"other").to_bytes(4, "big")).decode()
     for query, status in (
         ({"x-amz-checksum-crc32": crc}, 400), ({"X-Amz-Content-Sha256": hashlib.sha256(b"other").hexdigest()}, 400),
-        ({"x-amz-acl": "public-read"}, 501), ({"x-amz-server-side-encryption": "AES256"}, 501), ({"x-amz-expected-bucket-owner": "x"}, 403),
+        ({"x-amz-acl": "public-read"}, 501), ({"x-amz-server-side-encryption": "DES"}, 400), ({"x-amz-expected-bucket-owner": "x"}, 403),
     ):
         assert requests.put(presign(path, query), b"new").status_code == status, query
     assert requests.put(presign(path, {"x-amz-meta-a": "1"}), b"new", headers={"x-amz-meta-a": "2"}).status_code == 400

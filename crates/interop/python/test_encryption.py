@@ -1,0 +1,216 @@
+"""Encryption at rest: SSE-S3, SSE-KMS and SSE-C, with a key file and with Vault."""
+
+import json
+import os
+import random
+import signal
+import subprocess
+
+import pyarrow as pa
+import pytest
+import requests
+from deltalake import write_deltalake
+from governance import PROGRAMS, catalog_of, keys, needs, reader, refusal
+from store import free_port, wait_for, wipe
+
+MARKER = b"plaintext-marker-7f3a91"
+BLOCK = 65_520
+CUSTOMER = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
+MODES = {"s3": {"ServerSideEncryption": "AES256"}, "kms": {"ServerSideEncryption": "aws:kms"}, "c": CUSTOMER}
+SSE_S3 = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+
+
+def marked(size, marker=MARKER):
+    """Incompressible, with the marker in every KiB."""
+    chance = random.Random(size)
+    return b"".join(marker + chance.randbytes(1_000) for _ in range(size // 1_000 + 1))[:size]
+
+
+def files_with(store, text):
+    found = subprocess.run(["grep", "-rlaF", "--", text, *store.drives], capture_output=True, env={"LC_ALL": "C"})
+    assert found.returncode in (0, 1), found.stderr
+    return found.stdout.splitlines()
+
+
+def in_parts(s3, at, parts, mode):
+    upload = {"UploadId": s3.create_multipart_upload(**at, **mode)["UploadId"]} | at
+    key = CUSTOMER if mode is CUSTOMER else {}
+    listed = [
+        {"PartNumber": n, "ETag": s3.upload_part(**upload, **key, PartNumber=n, Body=part)["ETag"]} for n, part in enumerate(parts, 1)
+    ]
+    return s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": listed})
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_every_size_and_range_reads_back(s3, bucket, mode):
+    key = CUSTOMER if mode == "c" else {}
+    objects = {str(size): marked(size) for size in (0, 1, 16_384, 16_385, BLOCK, BLOCK + 1, 2 * BLOCK, 1 << 20, (5 << 20) + 3)}
+    for name, body in objects.items():
+        s3.put_object(Bucket=bucket, Key=name, Body=body, **MODES[mode])
+    parts = [marked((5 << 20) + 1), marked(5 << 20), b"tail"]
+    in_parts(s3, {"Bucket": bucket, "Key": "parts"}, parts, MODES[mode])
+    objects["parts"] = b"".join(parts)
+    assert {item["Key"]: item["Size"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]} == {k: len(v) for k, v in objects.items()}
+    for name, body in objects.items():
+        whole = s3.get_object(Bucket=bucket, Key=name, **key)
+        assert whole["Body"].read() == body
+        assert whole.get("ServerSideEncryption") == MODES[mode].get("ServerSideEncryption")
+        for first in {0, BLOCK - 1, BLOCK, (5 << 20) - 2, len(body) - 1}:
+            for length in (1, 2, 3 * BLOCK) if 0 <= first < len(body) else ():
+                part = s3.get_object(Bucket=bucket, Key=name, Range=f"bytes={first}-{first + length - 1}", **key)
+                assert part["Body"].read() == body[first : first + length], (name, first, length)
+    assert s3.get_object(Bucket=bucket, Key="parts", PartNumber=2, **key)["Body"].read() == parts[1]
+
+
+def test_a_wrong_request_reads_and_changes_nothing(s3, bucket):
+    at = {"Bucket": bucket, "Key": "k"}
+    s3.put_object(**at, Body=b"x", **CUSTOMER)
+    for key in {}, CUSTOMER | {"SSECustomerKey": b"w" * 32}:
+        assert refusal(s3.get_object, **at, **key) == (400, "InvalidRequest")
+        assert refusal(s3.head_object, **at, **key)[0] == 400
+    assert refusal(s3.copy_object, Bucket=bucket, Key="copy", CopySource=at) == (400, "InvalidRequest")
+    assert refusal(s3.put_object, **at, ServerSideEncryption="aws:kms", SSEKMSKeyId="absent") == (400, "KMS.NotFoundException")
+    assert refusal(s3.put_object, **at, ServerSideEncryption="aws:kms", SSEKMSKeyId="../sys") == (400, "InvalidArgument")
+    absent = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "absent"}}]}
+    assert refusal(s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=absent)[0] == 400
+    assert refusal(s3.get_bucket_encryption, Bucket=bucket) == (404, "ServerSideEncryptionConfigurationNotFoundError")
+    assert s3.get_object(**at, **CUSTOMER)["Body"].read() == b"x" and keys(s3, bucket) == ["k"]
+
+
+def test_no_drive_has_plaintext_and_recipients_notice_nothing(own_store):
+    store = own_store()
+    s3 = store.s3()
+    for name in "plain", "secret":
+        s3.create_bucket(Bucket=name)
+    s3.put_bucket_encryption(Bucket="secret", ServerSideEncryptionConfiguration=SSE_S3)
+    for size in 100, 30_000, 3 << 20:
+        s3.put_object(Bucket="plain", Key=f"control-{size}", Body=marked(size, f"control-marker-{size}-".encode()))
+        s3.put_object(Bucket="secret", Key=str(size), Body=marked(size))
+        s3.put_object(Bucket="plain", Key=f"customer-{size}", Body=marked(size), **CUSTOMER)
+        s3.copy_object(Bucket="plain", Key=f"copy-{size}", CopySource=f"secret/{size}", ServerSideEncryption="aws:kms")
+        s3.copy_object(Bucket="secret", Key=f"copy-{size}", CopySource=f"secret/{size}")
+        assert s3.get_object(Bucket="plain", Key=f"copy-{size}")["Body"].read() == marked(size)
+    in_parts(s3, {"Bucket": "secret", "Key": "parts"}, [marked(5 << 20), marked(100)], {})
+    # The smallest and largest value of a column are in the logs, manifests and footers as plain text.
+    rows = pa.table({"id": [1, 2, 3], MARKER.decode(): [MARKER.decode()] * 3})
+    write_deltalake("s3://secret/t", rows, storage_options=store.storage_options())
+    store.cli("table", "share", "create", "it/whole", "s", "t:delta:secret:t")
+    store.cli("table", "share", "create", "it/filtered", "s", "t:delta:secret:t", "--row-filter", "id <> 2")
+    assert reader(store, "whole")().to_dict("list") == rows.to_pydict()
+    assert list(reader(store, "filtered")()["id"]) == [1, 3]
+
+    store.cli("admin", "config", "set", "it", "encryption.default", "sse-s3")
+    store.cli("table", "warehouse", "create", "it/lake")
+    catalog = catalog_of(store, "lake")
+    catalog.create_namespace("n")
+    catalog.create_table("n.t", rows.schema).append(rows)
+    store.cli("table", "share", "create", "it/iceberg", "s", "t:uniform:lake:n:t")
+    assert list(reader(store, "iceberg")()["id"]) == [1, 2, 3]
+    assert {s3.head_object(Bucket="lake", Key=key)["ServerSideEncryption"] for key in keys(s3, "lake")} == {"AES256"}
+
+    store.terminate()
+    assert all(files_with(store, f"control-marker-{size}-") for size in (100, 30_000, 3 << 20))
+    assert files_with(store, MARKER) == []
+    (key_file,) = (store.home / "state/lakeport/keys").iterdir()
+    secret = key_file.read_text().split()[-1]
+    assert key_file.stat().st_mode & 0o077 == 0 and files_with(store, secret) == [] and secret not in store.log()
+
+
+def test_rotation_and_heal_need_no_old_key(own_store, tmp_path):
+    key_file, body = tmp_path / "master.keys", marked(300_000)
+    store = own_store(args=["--kms-key-file", str(key_file)])
+    s3, at = store.s3(), {"Bucket": "lake", "Key": "k"}
+    s3.create_bucket(Bucket="lake")
+    store.cli("admin", "kms", "create", "it", "finance")
+    s3.put_object(**at, Body=body, ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
+    before = s3.list_object_versions(Bucket="lake")["Versions"]
+    assert store.cli_json("admin", "kms", "rotate", "it", "finance")[0]["buckets"] == 1
+    assert [(key["name"], key["version"]) for key in store.cli_json("admin", "kms", "list", "it")] == [("finance", 2)]
+    newest = key_file.read_text().splitlines()[-1]
+
+    store.terminate()
+    key_file.unlink()
+    store.start()
+    assert refusal(s3.get_object, **at) == (503, "ServiceUnavailable")
+    assert f"version 2 of master key 'finance' is not in {key_file}" in store.log()
+    store.terminate()
+    wipe(store.drives[0], "content")
+    store.start()
+    store.replace(store.drives[0])
+    store.heal()
+    key_file.write_text(newest)
+    wait_for(lambda: requests.get(s3.generate_presigned_url("get_object", at)).content == body, "the restored key works")
+    assert s3.list_object_versions(Bucket="lake")["Versions"] == before
+
+
+def test_a_key_file_on_a_drive_is_refused(own_store):
+    store = own_store()
+    store.terminate()
+    store.args = ["--kms-key-file", str(store.drives[1] / "keys")]
+    store.spawn()
+    assert store.exit_code() != 0 and "is on a data drive" in store.log()
+
+
+@pytest.fixture
+def vault(tmp_path):
+    """A Vault server, its URL, and a token with the policy of the guide."""
+    url = f"http://127.0.0.1:{free_port()}"
+    command = [PROGRAMS / "vault", "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root", f"-dev-listen-address={url[7:]}"]
+    process = subprocess.Popen(
+        command, env={"HOME": str(tmp_path), "PATH": os.environ["PATH"]}, stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT
+    )
+
+    def post(path, body):
+        return requests.post(f"{url}/v1/{path}", json=body, headers={"X-Vault-Token": "root"}, timeout=20)
+
+    def is_mounted():
+        try:
+            return post("sys/mounts/transit", {"type": "transit"}).ok
+        except requests.ConnectionError:
+            return False
+
+    try:
+        wait_for(is_mounted, "Vault is up")
+        guide = open(os.path.join(os.path.dirname(__file__), "../../../docs/guides/encryption.md")).read()
+        post("sys/policies/acl/lakeport", {"policy": guide.split("```hcl")[1].split("```")[0]}).raise_for_status()
+        yield process, url, post("auth/token/create", {"policies": ["lakeport"]}).json()["auth"]["client_token"]
+    finally:
+        process.kill()
+        process.wait()
+
+
+@needs("vault")
+def test_keys_move_to_vault_whose_outage_loses_nothing(own_store, vault, tmp_path):
+    process, url, token = vault
+    store = own_store(args=["--kms-key-file", str(tmp_path / "keys")])
+    s3, old, new = store.s3(), {"Bucket": "lake", "Key": "old"}, {"Bucket": "lake", "Key": "new"}
+    s3.create_bucket(Bucket="lake")
+    s3.put_object(**old, Body=b"old", ServerSideEncryption="AES256")
+    (tmp_path / "token").write_text(token)
+    store.env["LAKEPORT_KMS_VAULT_TOKEN_FILE"] = str(tmp_path / "token")
+    store.args += ["--kms-vault-url", url, "--kms-cache-ttl", "1s"]
+    store.restart()
+    assert store.cli_json("admin", "kms", "rotate", "it", "--rewrap-only")[0]["buckets"] == 1
+    store.terminate()
+    (tmp_path / "keys").unlink()
+    store.start()
+
+    kms = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "finance"}
+    assert refusal(s3.put_object, **new, **kms) == (400, "KMS.NotFoundException")
+    store.cli("admin", "kms", "create", "it", "finance")
+    s3.put_object(**new, Body=marked(100_000), **kms)
+    store.cli("admin", "kms", "rotate", "it", "finance")
+    assert {key["name"]: key["version"] for key in store.cli_json("admin", "kms", "list", "it")} == {"finance": 2, "lakeport": 1}
+    retired = requests.post(
+        f"{url}/v1/transit/keys/finance/config", json.dumps({"min_decryption_version": 2}), headers={"X-Vault-Token": "root"}
+    )
+    retired.raise_for_status()
+
+    link = s3.generate_presigned_url("get_object", new)
+    process.send_signal(signal.SIGSTOP)
+    wait_for(lambda: requests.get(link).status_code == 503, "reads fail")
+    assert refusal(s3.put_object, **new, Body=b"lost", **kms) == (503, "ServiceUnavailable")
+    assert keys(s3, "lake") == ["new", "old"]
+    process.send_signal(signal.SIGCONT)
+    wait_for(lambda: requests.get(link).content == marked(100_000), "reads work again")
+    assert s3.get_object(**old)["Body"].read() == b"old" and token not in store.log()
