@@ -1,10 +1,10 @@
 """Runs ceph/s3-tests against the release binary and compares with `expected.txt`.
 
-The tests are not part of this repository: `--tests` names a checkout of them. A server is started on
-a free port over a temporary folder, with the users the tests want; the rungs chosen run one after the
-other; every result is compared with `expected.txt`, whose lines are `NAME pass` or `NAME fail REASON`.
+The tests are not part of this repository: `--tests` names a checkout of them. They are dealt out to
+several workers, each with a server of its own; every result is compared with `expected.txt`, whose
+lines are `NAME pass` or `NAME fail REASON`.
 Exit code 1: a test that should pass failed, one is missing from the list, or fewer than --at-least
-of the default rungs pass. A test that should fail and passes is told, and does not fail the run.
+pass. A test that should fail and passes is told, and does not fail the run.
 
 `--write` writes `expected.txt` anew: reasons that stand there are kept, new failures get none, and
 a failure without a reason fails the next run.
@@ -22,6 +22,7 @@ import tempfile
 import time
 import urllib.request
 import xml.etree.ElementTree as ET
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 EXPECTED = Path(__file__).parent / "expected.txt"
@@ -30,20 +31,13 @@ REVISION = "8f0ae7b404a3a2fcf7038bf1e6bf29544fe9b6a3"
 TEST_TIMEOUT_S = 120
 READY_WITHIN_S = 60
 
-# What belongs to other products of the same company, or is known to differ from AWS.
-BASE = ("not fails_on_aws and not fails_on_rgw and not bucket_logging and not cloud_transition and not cloud_restore"
-        " and not iam_account and not iam_tenant and not appendobject")
-PLAIN = (f"{BASE} and not lifecycle and not encryption and not sse_s3 and not bucket_encryption"
-         " and not object_ownership and not bucket_policy")
-# Name of a rung: marks and names of its tests.
-RUNGS = {
-    "core": (PLAIN, "not (acl or post_object or object_lock or version or public or website or policy or sse or kms"
-                    " or encryption)"),
-    "versioning": (PLAIN, "version and not (acl or post_object or object_lock or policy or public)"),
-    "conditional": ("conditional_write", None),
-    "put-if": (None, "put_object_if"),
-}
-DEFAULT_RUNGS = "core,versioning"
+# Left out, so that none counts by passing on an absent feature: the files of IAM, SNS and Select, and these marks.
+FILES = [f"s3tests/functional/test_{name}.py" for name in ("s3", "headers", "sts")]
+MARKS = "not (bucket_logging or cloud_transition or cloud_restore or lifecycle_transition or iam_account or iam_tenant or appendobject)"
+LIFECYCLE_DAY_S = 6
+KMS_KEYS = ["testkey-1", "testkey-2"]
+# The second user gets access to a bucket only through its policy.
+ALT_POLICY = '{"Statement": {"Effect": "Allow", "Action": ["s3:ListAllMyBuckets", "s3:CreateBucket"], "Resource": "*"}}'
 USERS = {name: (f"{name}-access-key", f"{name}-secret-key") for name in ("main", "alt")}
 
 
@@ -61,7 +55,8 @@ class Server:
     def __enter__(self):
         with open(self.home / "server.log", "wb") as log:
             self.process = subprocess.Popen(
-                [self.binary, "server", f"{self.home}/d{{1...4}}", "--address", f"127.0.0.1:{self.port}"],
+                [self.binary, "server", f"{self.home}/d{{1...4}}", "--address", f"127.0.0.1:{self.port}",
+                 "--lifecycle-day", f"{LIFECYCLE_DAY_S}s"],
                 env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
             self.wait_ready()
@@ -93,8 +88,12 @@ class Server:
 
     def make_users(self):
         self.cli("alias", "set", "it", f"http://127.0.0.1:{self.port}", "minioadmin", "minioadmin")
+        self.cli("admin", "config", "set", "it", "lifecycle.interval", "1s")
+        self.cli("admin", "policy", "create", "it", "alt", "-", text=ALT_POLICY)
+        for key in KMS_KEYS:
+            self.cli("admin", "kms", "create", "it", key)
         for name, (access, secret) in USERS.items():
-            self.cli("admin", "user", "create", "it", name, "--policy", "readwrite")
+            self.cli("admin", "user", "create", "it", name, "--policy", "readwrite" if name == "main" else "alt")
             self.cli("admin", "key", "create", "it", name, "--access-key", access, "--secret-file", "-", text=secret)
 
     def cli(self, *args, text=""):
@@ -112,29 +111,37 @@ def write_config(path, port):
         access, secret = USERS[user]
         config[section] = {"user_id": user, "display_name": user, "email": f"{user}@example.com",
                            "access_key": access, "secret_key": secret}
-    config["s3 main"]["api_name"] = "us-east-1"
+    config["s3 main"].update({"api_name": "us-east-1", "lc_debug_interval": str(LIFECYCLE_DAY_S),
+                              "kms_keyid": KMS_KEYS[0], "kms_keyid2": KMS_KEYS[1]})
     config["s3 tenant"]["tenant"] = "none"
     with open(path, "w") as f:
         config.write(f)
 
 
-def run_rung(tests, home, rung, only):
-    """Name of each test of a rung, and whether it passed."""
-    marks, names = RUNGS[rung]
-    if only:
-        names = f"({names}) and ({only})" if names else only
-    report = Path(home) / f"{rung}.xml"
-    command = [sys.executable, "-m", "pytest", "s3tests/functional/test_s3.py", "-q", f"--timeout={TEST_TIMEOUT_S}",
-               "-p", "no:cacheprovider", f"--junit-xml={report}", "--tb=short", "--no-header", "-rN"]
-    command += ["-m", marks] if marks else []
-    command += ["-k", names] if names else []
+def pytest(tests, *args, **options):
     env = {k: v for k, v in os.environ.items() if not k.startswith("AWS_")} | {
-        "S3TEST_CONF": f"{home}/s3tests.conf", "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull,
-        "PYTHONDONTWRITEBYTECODE": "1"}
-    with open(Path(home) / f"{rung}.log", "wb") as log:
-        status = subprocess.run(command, cwd=tests, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log).returncode
+        "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull, "PYTHONDONTWRITEBYTECODE": "1"} | options.pop("env")
+    return subprocess.run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--no-header", *args],
+                          cwd=tests, env=env, stdin=subprocess.DEVNULL, **options)
+
+
+def collect(tests, home, only):
+    write_config(f"{home}/s3tests.conf", 1)
+    listed = pytest(tests, *FILES, "--collect-only", "-m", MARKS, "-k", only or "", capture_output=True, text=True,
+                    env={"S3TEST_CONF": f"{home}/s3tests.conf"})
+    return [line for line in listed.stdout.splitlines() if line.startswith("s3tests/") and "::" in line]
+
+
+def run_worker(args, home, names):
+    """Name of each of these tests, and whether it passed."""
+    home.mkdir()
+    report = home / "report.xml"
+    with Server(args.binary, home) as server, open(home / "pytest.log", "wb") as log:
+        write_config(home / "s3tests.conf", server.port)
+        status = pytest(args.tests, *names, f"--timeout={TEST_TIMEOUT_S}", f"--junit-xml={report}", "--tb=short", "-rN",
+                        env={"S3TEST_CONF": f"{home}/s3tests.conf"}, stdout=log, stderr=log).returncode
     if status not in (0, 1):  # 0: all passed, 1: some failed
-        sys.exit(f"pytest ended with {status}:\n{(Path(home) / f'{rung}.log').read_text()[-3000:]}")
+        sys.exit(f"pytest ended with {status}:\n{(home / 'pytest.log').read_text()[-3000:]}")
     results = {}
     for case in ET.parse(report).getroot().iter("testcase"):
         kinds = {child.tag for child in case}
@@ -142,7 +149,8 @@ def run_rung(tests, home, rung, only):
             continue
         # An error of the teardown comes as a second case of the same name.
         passed = not kinds & {"failure", "error"}
-        results[case.get("name")] = results.get(case.get("name"), True) and passed
+        name = case.get("name").replace(" ", "_")
+        results[name] = results.get(name, True) and passed
     return results
 
 
@@ -189,9 +197,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", required=True)
     parser.add_argument("--tests", required=True, help=f"checkout of ceph/s3-tests ({REVISION})")
-    parser.add_argument("--rungs", default=DEFAULT_RUNGS, help=f"of {', '.join(RUNGS)}")
+    parser.add_argument("--workers", type=int, default=6, help="the tests of lifecycle rules mostly wait")
     parser.add_argument("--only", help="tests whose name matches (pytest -k)")
-    parser.add_argument("--at-least", type=int, default=240, help="passes that are needed of the default rungs")
+    parser.add_argument("--at-least", type=int, default=540, help="passes that are needed")
     parser.add_argument("--write", action="store_true", help="write the list of expected results")
     parser.add_argument("--keep", action="store_true", help="keep logs and the store")
     args = parser.parse_args()
@@ -200,11 +208,10 @@ def main():
     home = tempfile.mkdtemp(prefix="lakeport-s3-tests-")
     results, is_done = {}, False
     try:
-        with Server(args.binary, home) as server:
-            write_config(f"{home}/s3tests.conf", server.port)
-            for rung in args.rungs.split(","):
-                began, found = time.monotonic(), run_rung(args.tests, home, rung, args.only)
-                print(f"{rung}: {sum(found.values())} of {len(found)} pass, {time.monotonic() - began:.0f} s", flush=True)
+        names = collect(args.tests, home, args.only)
+        workers = range(min(args.workers, len(names)))
+        with ThreadPoolExecutor(args.workers) as pool:
+            for found in pool.map(lambda n: run_worker(args, Path(home) / str(n), names[n::len(workers)]), workers):
                 results |= found
         n_passed = sum(results.values())
         print(f"{n_passed} of {len(results)} pass")
@@ -215,7 +222,7 @@ def main():
         else:
             n_faults = compare(expected, results)
         is_done = n_faults == 0
-        if not args.only and args.rungs == DEFAULT_RUNGS and n_passed < args.at_least:
+        if not args.only and n_passed < args.at_least:
             sys.exit(f"at least {args.at_least} must pass")
         if not is_done:
             sys.exit(f"{n_faults} results are not as expected; logs: {home}")
