@@ -28,7 +28,7 @@ venv: ## Make the Python environment with the foreign clients
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
 
-clients: ## Install mc, an OpenID Connect provider, Prometheus and Chromium for the interop tests
+clients: ## Install mc, MinIO, Vault, an OpenID Connect provider, Prometheus and Chromium for the interop tests
 	@deploy/setup.sh chromium
 	@deploy/clients.sh "$(CLIENTS)"
 
@@ -206,7 +206,7 @@ SEED ?= 1
 SCENARIO ?= mixed
 chaos: build venv ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables libfaketime
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
@@ -249,7 +249,7 @@ faults: build venv balancers ## Drives that vanish, rot and return, killed nodes
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
 BENCH_MINIO := $(HOME)/.cache/lakeport-bench/minio
-BENCH_PARTS := erasure s3 minio tpch one-drive metadata million sharing selective paging fairness audit cluster transport catalog full-node
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective paging fairness audit cluster transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 

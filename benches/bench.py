@@ -3,7 +3,7 @@
 
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
-Parts: erasure, s3, minio, tpch, one-drive, metadata, million, sharing, selective, paging, fairness, audit, cluster,
+Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, paging, fairness, audit, cluster,
 transport, catalog, full-node; all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
@@ -18,7 +18,7 @@ from pathlib import Path
 from harness import results
 from harness.context import Context
 
-PARTS = ["erasure", "s3", "minio", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
+PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
          "fairness", "audit", "cluster", "transport", "catalog", "full-node"]
 
 
@@ -35,7 +35,7 @@ def main():
     parser.add_argument("--segments", type=int, help="segments per drive of the part `full-node` (default: 74,500, as in 20 TB)")
     parser.add_argument("--rounds", type=int, help="repetitions, where a part has them")
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
-                        "of the part `minio`: one, four, one-tls, four-tls")
+                        "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the part `selective` to compare with")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")

@@ -20,6 +20,7 @@ from history import History
 from load.archive import SHELVES, Archive
 from load.catalog import Catalog
 from load.clients import Clients, Load
+from load.expiry import Expiry
 from load.objects import BUCKETS
 from load.operator import Operator
 from load.registers import Registers
@@ -58,6 +59,7 @@ class Run:
         self.tokens, self.catalog = (kind(self.clients, self.history, args.seed, self.tables) for kind in (Tokens, Catalog))
         # Drives can be taken out only where they are disks.
         self.operator = None if args.loopback else Operator(self.cluster, self.clients, self.history, args.seed, scenario.drains_s)
+        self.expiry = Expiry(self.cluster, self.clients, args.seed) if getattr(args, "encrypt", False) else None
         # Rounds that are over, and the one that is under way.
         self.n_rounds, self.number = 0, 0
         self.slowest, self.faults, self.findings = 0, Counter(), []
@@ -83,6 +85,8 @@ class Run:
         # What is overwritten, or was never committed, is collected while the run lasts.
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m")
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "orphans.every", "1m")
+        if self.expiry:
+            self.expiry.prepare()
         for bucket in BUCKETS:
             self.clients.s3["n1"].create_bucket(Bucket=bucket)
         self.tables.prepare()
@@ -93,6 +97,8 @@ class Run:
         for part in (self.tables, self.tokens, self.operator):
             if part:
                 part.start(self.load)
+        if self.expiry:
+            self.load.start("expiry", self.expiry.step, pause=0.5)
         self.load.start("init", self.supervise, pause=1)
 
     def begin(self):
@@ -132,6 +138,8 @@ class Run:
         # What is on its way looks like something to be healed.
         wait_for(lambda: not any(node.sum_of("lakeport_positions_moving") for node in self.cluster.nodes), "nothing moves", STILL_WITHIN_S)
         self.settle()
+        if self.expiry:
+            self.findings += self.expiry.findings()
         self.prove(SHELVES)
         self.heal()
         self.heal(again=True)

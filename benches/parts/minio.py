@@ -50,14 +50,14 @@ def measure(context: Context, stores: tuple[peers.Store, peers.Store], rounds: i
     return reports
 
 
-def summary(reports: Reports) -> list[dict[str, Any]]:
+def summary(reports: Reports, ours: str = "lakeport", peer: str = "minio") -> list[dict[str, Any]]:
     """Medians of each side, and of the ratios within a round."""
     rows = []
     for row, sides in reports.items():
         result: dict[str, Any] = {"row": row}
         for key in "operations_per_second", "server_cpu_seconds_per_gb":
             values = {side: [report[key] for report in runs] for side, runs in sides.items()}
-            ratios = [a / b for a, b in zip(values["lakeport"], values["minio"], strict=True)]
+            ratios = [a / b for a, b in zip(values[ours], values[peer], strict=True)]
             result[key] = values | {"ratio": median(ratios)}
         rows.append(result)
     return rows
@@ -81,9 +81,9 @@ def limits(context: Context, seconds: float) -> dict[str, dict[str, float]]:
     return {name: {key: report[key] for key in kept} for name, report in found.items()}
 
 
-def cells(result: dict[str, Any]) -> list[str]:
+def cells(result: dict[str, Any], ours: str = "lakeport", peer: str = "minio") -> list[str]:
     both = result["operations_per_second"], result["server_cpu_seconds_per_gb"]
-    return [text for of in both for text in (short(median(of["lakeport"])), short(median(of["minio"])), f"{of['ratio']:.2f}")]
+    return [text for of in both for text in (short(median(of[ours])), short(median(of[peer])), f"{of['ratio']:.2f}")]
 
 
 def run(context: Context) -> dict[str, Any] | None:
