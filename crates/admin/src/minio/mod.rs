@@ -43,7 +43,7 @@ const REPLACEMENTS: [(&str, &str); 16] = [
     ("metrics", "lakeport admin prometheus generate"),
     ("service", "lakeport admin cluster"),
     ("update", "lakeport admin cluster"),
-    ("info", "lakeport admin info"),
+    ("usageinfo", "lakeport admin info"),
     ("export", "lakeport admin backup"),
     ("import", "lakeport admin backup"),
     ("top", "lakeport admin cluster info"),
