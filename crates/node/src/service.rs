@@ -308,6 +308,8 @@ impl Service {
             (apis, serving) = port.serve(self.console, apis, hosts);
             background.spawn(serving);
         }
+        // Before readiness is reported: without a handler, a stop signal ends the process at once.
+        let mut signals = Signals::new()?;
         door.hand_over(apis);
         tracing::info!(
             %endpoint,
@@ -329,7 +331,6 @@ impl Service {
         background.spawn(Arc::clone(&self.gateway).record_token_uses());
         background.spawn(Arc::clone(&self.gateway).watch_token_expiry());
         background.spawn(say_when_ready(Arc::clone(&self.health)));
-        let mut signals = Signals::new()?;
         signals.next().await;
         notify(notify::STOPPING);
         tracing::info!("stopping: waiting for open requests");
