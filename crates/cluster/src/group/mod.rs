@@ -7,6 +7,7 @@ mod members;
 mod raft_group;
 mod read_index;
 mod retention;
+mod timers;
 
 pub use capacity::Capacity;
 pub(crate) use capacity::OtherVoters;

@@ -2,6 +2,7 @@ use super::capacity::Admission;
 use super::clocks;
 use super::leadership::{Leadership, Steward};
 use super::retention::Retention;
+use super::timers::{LastHeard, Timers};
 use super::{RaftHandle, ReadIndex, ReadIndexError, metrics_of};
 use crate::blocking::blocking;
 use crate::error::Error;
@@ -19,6 +20,7 @@ use lakeport_kv::Rows;
 use lakeport_metadata::{ApplyError, MetadataError, Plane};
 use lakeport_types::{NodeId, TimestampMs};
 use openraft::errors::{InitializeError, RaftError};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::{Config, RaftMetrics, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +45,8 @@ pub(crate) struct GroupDeps {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) fatal: Arc<FatalHook>,
     pub(crate) settings: Settings,
+    /// From when heartbeat intervals count.
+    pub(crate) started: Instant,
 }
 
 /// A group that runs on this node.
@@ -58,6 +62,7 @@ pub(crate) struct RaftGroup {
     leadership: watch::Receiver<Leadership>,
     fatal: Arc<FatalHook>,
     stopping: Arc<AtomicBool>,
+    last_heard: LastHeard,
     tasks: Vec<JoinHandle<()>>,
     clock: Arc<dyn Clock>,
     propose_seconds: metrics::Histogram,
@@ -115,7 +120,15 @@ impl RaftGroup {
                 kept: deps.settings.kept_log,
                 holds,
             };
-            let tasks: [BoxFuture<'static, ()>; 3] = [
+            let last_heard = LastHeard::default();
+            let timers = Timers {
+                raft: raft.clone(),
+                timing: deps.settings.timing,
+                last_heard: last_heard.clone(),
+                origin: deps.started,
+            };
+            let tasks: [BoxFuture<'static, ()>; 4] = [
+                Box::pin(timers.run()),
                 Box::pin(steward.run()),
                 Box::pin(batcher.run()),
                 Box::pin(retention.run()),
@@ -130,6 +143,7 @@ impl RaftGroup {
                 leadership,
                 fatal: deps.fatal.clone(),
                 stopping,
+                last_heard,
                 tasks: tasks.into_iter().map(tokio::spawn).collect(),
                 clock: deps.clock.clone(),
                 pace: deps.writer.pace(),
@@ -170,6 +184,20 @@ impl RaftGroup {
             elected.map_err(|e| self.failed(&e))?;
         }
         Ok(())
+    }
+
+    /// Handles a leader's entries or heartbeat.
+    pub(crate) async fn append_entries(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let arrived = Instant::now();
+        let response = self.raft.append_entries(request).await?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            let mut last = self.last_heard.lock();
+            *last = (*last).max(Some(arrived));
+        }
+        Ok(response)
     }
 
     /// Whether this node leads the group and holds everything acknowledged before.

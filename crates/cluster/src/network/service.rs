@@ -57,11 +57,13 @@ impl PeerService {
         self.groups.read().get(&plane).cloned()
     }
 
-    fn raft(&self, plane: Plane) -> Result<RaftHandle, Refusal> {
+    fn replica(&self, plane: Plane) -> Result<Arc<RaftGroup>, Refusal> {
         let group = self.group(plane);
-        let group =
-            group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))?;
-        Ok(group.raft().clone())
+        group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))
+    }
+
+    fn raft(&self, plane: Plane) -> Result<RaftHandle, Refusal> {
+        Ok(self.replica(plane)?.raft().clone())
     }
 
     /// The copy of a group that is asked for its vote. An empty one has none: it knows nothing of what was acknowledged, so by its
@@ -140,13 +142,11 @@ impl Service for PeerService {
             "append" => {
                 let (plane, request) =
                     decode_append(&request.head, &request.body).map_err(unread)?;
-                if self
-                    .group(plane)
-                    .is_some_and(|group| !group.accepts(&request))
-                {
+                let group = self.replica(plane)?;
+                if !group.accepts(&request) {
                     return Err(Refusal::NotNow("the metadata drives are full".into()));
                 }
-                let answer = self.raft(plane)?.append_entries(request).await;
+                let answer = group.append_entries(request).await;
                 encode_appended(&answer.map_err(|e| stopped(&e))?)
             }
             "vote" => {
@@ -188,9 +188,7 @@ impl Service for PeerService {
         let first = frames.next().await.map_err(Refusal::NotNow)?;
         let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;
         let (plane, vote, meta) = decode_snapshot_head(&first.head).map_err(unread)?;
-        let group = self.group(plane);
-        let group =
-            group.ok_or_else(|| Refusal::NotNow(format!("this node has no replica of {plane}")))?;
+        let group = self.replica(plane)?;
         if is_part {
             return snapshot_parts::receive(&group, (vote, meta), &first.body, frames).await;
         }

@@ -171,6 +171,7 @@ impl ClusterNode {
                 clock: deps.clock.clone(),
                 fatal: fatal.clone(),
                 settings: settings.clone(),
+                started: tokio::time::Instant::now(),
             };
             let beginning = decode_beginning(&row)?;
             let is_founder = matches!(row.beginning, Beginning::Founding(_));
@@ -231,13 +232,12 @@ impl ClusterNode {
             );
             let write_ids = WriteIds::new(groups.clone(), identity.node, incarnation);
             let duties = duties(&groups, &write_ids, settings.renew_interval);
-            let tasks = duties.into_iter().map(tokio::spawn);
             Ok(Arc::new(Self {
                 identity,
                 groups,
                 service: deps.service,
                 write_ids,
-                tasks: tasks.collect(),
+                tasks: duties.into_iter().map(tokio::spawn).collect(),
             }))
         })
     }

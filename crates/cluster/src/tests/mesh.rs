@@ -192,6 +192,7 @@ async fn member_with(id: u64, net: &Arc<Net>, kv: Arc<dyn Kv>, timing: Timing) -
     let clock = Arc::new(ManualClock::at(TimestampMs(1_700_000_000_000)));
     net.clocks.lock().insert(node, clock.clone());
     let deps = GroupDeps {
+        started: tokio::time::Instant::now(),
         node,
         writer: LogWriter::start(kv.clone(), guard, record, fatal.clone()),
         transport: Arc::new(Mesh {

@@ -1,0 +1,73 @@
+//! Runs a group's timers with as few wake-ups as possible.
+//!
+//! openraft wakes every replica five times per heartbeat to check two timers: a leader's heartbeat, and a follower's
+//! election timeout. That was half of an idle cluster's CPU time. So its ticks run only while an election could be due.
+//! Timers affect liveness only, never safety.
+
+use super::RaftHandle;
+use crate::settings::Timing;
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// When a replica last accepted a request of its leader.
+pub(super) type LastHeard = Arc<Mutex<Option<Instant>>>;
+
+pub(super) struct Timers {
+    pub(super) raft: RaftHandle,
+    pub(super) timing: Timing,
+    pub(super) last_heard: LastHeard,
+    /// The same for all groups of a node, so that their heartbeats share wake-ups and network writes.
+    pub(super) origin: Instant,
+}
+
+impl Timers {
+    /// Runs until the group's core ends.
+    pub(super) async fn run(self) {
+        let mut metrics = self.raft.server_metrics();
+        let heartbeat = Duration::from_millis(self.timing.heartbeat_ms);
+        let shortest_timeout = Duration::from_millis(self.timing.election_min_ms);
+        loop {
+            let leads = metrics.borrow_and_update().state.is_leader();
+            let now = Instant::now();
+            let quiet_until = match leads {
+                true => Some(next_beat(self.origin, heartbeat, now)),
+                false => self.last_heard.lock().map(|at| at + shortest_timeout),
+            };
+            let quiet_until = quiet_until.filter(|until| *until > now);
+            self.raft.runtime_config().tick(quiet_until.is_none());
+            let has_ended = tokio::select! {
+                biased;
+                () = sleep_until(quiet_until.unwrap_or(now + heartbeat)) => {
+                    leads && self.raft.trigger().heartbeat().await.is_err()
+                }
+                changed = metrics.changed() => changed.is_err(),
+            };
+            if has_ended {
+                return;
+            }
+        }
+    }
+}
+
+/// The first time after `now` that is a whole number of intervals after `origin`.
+fn next_beat(origin: Instant, interval: Duration, now: Instant) -> Instant {
+    let past = (now - origin).as_nanos() % interval.as_nanos().max(1);
+    now + interval.saturating_sub(Duration::from_nanos_u128(past))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_of_all_groups_fall_on_the_same_instants() {
+        let (origin, ms) = (Instant::now(), Duration::from_millis);
+        for (now, next) in [(0, 200), (1, 200), (199, 200), (200, 400), (1_234, 1_400)] {
+            let found = next_beat(origin, ms(200), origin + ms(now));
+            assert_eq!(found, origin + ms(next), "at {now} ms");
+        }
+    }
+}
