@@ -292,20 +292,26 @@ impl ShardWriter {
         let permit = permit.expect("the semaphore is never closed");
         let reserved = drive.reserve(record, self.taker).await?;
         self.may_abandon &= reserved.record.trailer_len == 0;
-        self.write_beside(reserved, inline, payload, permit);
+        // The last extent is waited for at once, by a task that runs to its end.
+        let is_last = !inline.is_empty();
+        let writing = self.write(reserved, inline, payload, permit);
+        match is_last {
+            true => writing.await,
+            false => drop(tokio::spawn(writing)),
+        }
         Ok(())
     }
 
-    /// Writes an extent while its caller goes on.
-    fn write_beside(
+    /// Writes an extent. The outcome goes to `in_flight`.
+    fn write(
         &self,
         reserved: Reservation,
         inline: Vec<u8>,
         payload: AlignedBuf,
         permit: OwnedSemaphorePermit,
-    ) {
+    ) -> BoxFuture<'static, ()> {
         let (drive, flight) = (self.drive.clone(), self.in_flight.start());
-        tokio::spawn(async move {
+        Box::pin(async move {
             let result = drive.write_extent(&reserved, &inline, payload).await;
             if result.is_ok() {
                 // In this order: a mark that passes the extent finds it in the map.
@@ -314,7 +320,7 @@ impl ShardWriter {
             }
             drop(permit);
             flight.end(result);
-        });
+        })
     }
 
     /// Gives the shard up. Its space comes back in time.

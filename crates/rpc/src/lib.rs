@@ -18,7 +18,7 @@ mod server;
 mod service;
 mod tls;
 
-pub use client::{Lane, Peers};
+pub use client::{Lane, Peers, Route};
 pub use error::{Error, Refusal};
 pub use frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
 pub use server::{Admit, Server, ServerSettings};

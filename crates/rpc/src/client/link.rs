@@ -3,7 +3,7 @@ use super::pulse::Pulse;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -16,7 +16,7 @@ pub(super) const ATTEMPT_EVERY: Duration = Duration::from_millis(100);
 /// The connections to one peer for one purpose. They are made when they are needed.
 pub(super) struct Link {
     slots: Vec<Arc<Mutex<Slot>>>,
-    next: AtomicUsize,
+    next: AtomicU64,
     /// Where the connections are worked on.
     runtime: Handle,
 }
@@ -59,25 +59,27 @@ impl Link {
     pub(super) fn new(n_connections: usize, runtime: Handle) -> Self {
         Self {
             slots: (0..n_connections).map(|_| Arc::default()).collect(),
-            next: AtomicUsize::new(0),
+            next: AtomicU64::new(0),
             runtime,
         }
     }
 
-    /// An open connection; all in turn. One caller has it opened, the others wait for what comes of it. It
+    /// An open connection: that of the key, or all in turn. One caller has it opened, the others wait for what comes of it. It
     /// goes on when the caller's time is over: a heartbeat has less than a connection takes.
     ///
     /// Nobody waits for a peer that is silent. New connections are tried all the same, one after the other:
     /// those that are open would find the peer again much later, by the pauses that TCP makes.
     pub(super) async fn connection<F>(
         &self,
+        key: Option<u64>,
         pulse: &Pulse,
         open: F,
     ) -> Result<Connection, NoConnection>
     where
         F: Future<Output = io::Result<Connection>> + Send + 'static,
     {
-        let n = self.next.fetch_add(1, Ordering::Relaxed) % self.slots.len();
+        let n = key.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
+        let n = usize::try_from(n % self.slots.len() as u64).unwrap_or_default();
         let slot = Arc::clone(&self.slots[n]);
         let is_silent = pulse.is_silent();
         let mut slot = match is_silent {

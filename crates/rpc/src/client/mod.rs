@@ -6,4 +6,4 @@ mod link;
 mod peers;
 mod pulse;
 
-pub use peers::{Lane, Peers};
+pub use peers::{Lane, Peers, Route};

@@ -32,7 +32,30 @@ pub enum Lane {
     Bulk,
 }
 
+/// Which of a peer's connections a call takes.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    lane: Lane,
+    /// `None` takes them in turn.
+    key: Option<u64>,
+}
+
+impl From<Lane> for Route {
+    fn from(lane: Lane) -> Self {
+        Self { lane, key: None }
+    }
+}
+
 impl Lane {
+    /// Calls with the same key take the same connection. Small ones that begin together then share network writes and
+    /// wake-ups.
+    pub fn keyed(self, key: u64) -> Route {
+        Route {
+            lane: self,
+            key: Some(key),
+        }
+    }
+
     /// One TCP stream carries 3 to 5 GB/s at best and uses one core; several keep a lost packet from
     /// holding up everything.
     fn n_connections(self) -> usize {
@@ -135,7 +158,7 @@ impl Peers {
         Box::pin(async move {
             let pulse = self.pulse(node);
             let soon = Instant::now() + ATTEMPT_EVERY;
-            let connected = self.connect(node, Lane::Calls, soon, &pulse).await;
+            let connected = self.connect(node, Lane::Calls.into(), soon, &pulse).await;
             pulse.is_silent() || connected.is_err_and(|failure| failure.is_refused)
         })
     }
@@ -153,7 +176,7 @@ impl Peers {
             let pulse = self.pulse(node);
             loop {
                 let soon = Instant::now() + CONNECT_TIMEOUT;
-                match self.connect(node, Lane::Calls, soon, &pulse).await {
+                match self.connect(node, Lane::Calls.into(), soon, &pulse).await {
                     Ok(connection) => connection.closed().await,
                     Err(failure) if failure.is_refused => return,
                     Err(_) => tokio::time::sleep(ATTEMPT_EVERY).await,
@@ -178,7 +201,13 @@ impl Peers {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
-        let answer = self.ask(to, lane, (service, method), Sent::Frame(request), allowed);
+        let answer = self.ask(
+            to,
+            lane.into(),
+            (service, method),
+            Sent::Frame(request),
+            allowed,
+        );
         answer.await.map(Frame::from)
     }
 
@@ -190,12 +219,18 @@ impl Peers {
     pub async fn call_aligned(
         &self,
         to: NodeId,
-        lane: Lane,
+        route: impl Into<Route>,
         (service, method): (&str, &str),
         request: Frame,
         allowed: Duration,
     ) -> Result<AlignedFrame, Error> {
-        let answer = self.ask(to, lane, (service, method), Sent::Frame(request), allowed);
+        let answer = self.ask(
+            to,
+            route.into(),
+            (service, method),
+            Sent::Frame(request),
+            allowed,
+        );
         answer.await.map(AlignedFrame::from)
     }
 
@@ -203,7 +238,7 @@ impl Peers {
     fn ask<'a>(
         &'a self,
         to: NodeId,
-        lane: Lane,
+        route: Route,
         (service, method): (&'a str, &'a str),
         sent: Sent,
         allowed: Duration,
@@ -216,7 +251,7 @@ impl Peers {
             let call = Call::new(kind, service, method, allowed);
             let started = Instant::now();
             let pulse = self.pulse(to);
-            let answer = match self.connect(to, lane, call.deadline, &pulse).await {
+            let answer = match self.connect(to, route, call.deadline, &pulse).await {
                 Ok(connection) => {
                     let answer = async {
                         match sent {
@@ -230,7 +265,7 @@ impl Peers {
                 }
                 Err(failure) => Err(unreachable(name_of(to), failure)),
             };
-            record(&call, lane, started, &answer);
+            record(&call, route.lane, started, &answer);
             answer
         })
     }
@@ -243,13 +278,13 @@ impl Peers {
     pub async fn send(
         &self,
         to: NodeId,
-        lane: Lane,
+        route: impl Into<Route>,
         (service, method): (&str, &str),
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {
         let frames = Sent::Stream(Box::pin(frames));
-        let answer = self.ask(to, lane, (service, method), frames, allowed);
+        let answer = self.ask(to, route.into(), (service, method), frames, allowed);
         answer.await.map(Frame::from)
     }
 
@@ -292,7 +327,7 @@ impl Peers {
     async fn connect(
         &self,
         to: NodeId,
-        lane: Lane,
+        Route { lane, key }: Route,
         deadline: Instant,
         pulse: &Arc<Pulse>,
     ) -> Result<Connection, NoConnection> {
@@ -319,7 +354,7 @@ impl Peers {
             Connection::open(&address, name, tls, told, lane.pings()).await
         };
         let connected = tokio::select! {
-            connected = timeout_at(deadline, link.connection(pulse, open)) => {
+            connected = timeout_at(deadline, link.connection(key, pulse, open)) => {
                 connected.unwrap_or_else(|_| Err(NoConnection::because(LATE)))
             }
             () = pulse.silence() => Err(NoConnection::because(SILENT)),

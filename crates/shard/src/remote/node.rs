@@ -14,7 +14,7 @@ use bytes::Bytes;
 use lakeport_drive::{Answer, Blocks, Purpose, ShardPlace, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, ask, reply};
-use lakeport_rpc::{Lane, Peers};
+use lakeport_rpc::{Lane, Peers, Route};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId, ShardId, WriteId};
 use prost::Message;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl RemoteNode<'_> {
         &self,
         drive: Option<DriveId>,
         kind: ask::Kind,
-        (lane, allowed): (Lane, Duration),
+        (route, allowed): (impl Into<Route>, Duration),
     ) -> Result<(reply::Kind, AlignedBuf), String> {
         let ask = wire::Ask {
             drive_id: drive.map(drive_bytes).unwrap_or_default(),
@@ -44,7 +44,7 @@ impl RemoteNode<'_> {
         let request = frame_of(&ask, Bytes::new());
         let answer = self
             .peers
-            .call_aligned(self.node, lane, (SERVICE, ASK), request, allowed);
+            .call_aligned(self.node, route, (SERVICE, ASK), request, allowed);
         let answer = answer.await.map_err(|e| e.to_string())?;
         let reply = wire::Reply::decode(answer.head).map_err(|e| e.to_string())?;
         let kind = reply.kind.ok_or("empty response")?;
@@ -56,7 +56,7 @@ impl RemoteNode<'_> {
         &self,
         drive: DriveId,
         kind: ask::Kind,
-        how: (Lane, Duration),
+        how: (impl Into<Route>, Duration),
     ) -> Result<(reply::Kind, AlignedBuf), Answer> {
         match self.ask(Some(drive), kind, how).await {
             Ok((reply::Kind::No(no), _)) => Err(take_answer(no)),
@@ -90,7 +90,7 @@ impl RemoteNode<'_> {
             purpose: put_purpose(purpose).into(),
         };
         let (peers, limits) = (Arc::clone(self.peers), self.limits.clone());
-        RemoteWrite::begin(peers, self.node, drive, begin, limits)
+        RemoteWrite::begin(peers, (self.node, drive), shard.write, begin, limits)
     }
 
     pub(super) async fn read(
@@ -105,7 +105,12 @@ impl RemoteNode<'_> {
             first_block,
             n_blocks,
         });
-        let how = (Lane::Bulk, self.limits.read_deadline);
+        // The cells of a small object are read together.
+        let route = match (first_block, n_blocks) {
+            (0, 1) => Lane::Bulk.keyed(shard.write.counter),
+            _ => Lane::Bulk.into(),
+        };
+        let how = (route, self.limits.read_deadline);
         match self.about(drive, read, how).await? {
             (reply::Kind::Blocks(blocks), data) => Ok(Blocks {
                 data,

@@ -12,7 +12,7 @@ use lakeport_drive::Trailer;
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, piece, reply};
 use lakeport_rpc::{Frame, Lane, Peers};
-use lakeport_types::{DriveId, NodeId};
+use lakeport_types::{DriveId, NodeId, WriteId};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,7 @@ pub(super) struct RemoteWrite {
     peers: Arc<Peers>,
     node: NodeId,
     drive: DriveId,
+    write: WriteId,
     /// Pieces from before the call began.
     held: Vec<Frame>,
     held_cell: Option<SemaphorePermit<'static>>,
@@ -56,8 +57,8 @@ impl RemoteWrite {
     /// Begins to write. Whether the drive takes it is told by a later call.
     pub(super) fn begin(
         peers: Arc<Peers>,
-        node: NodeId,
-        drive: DriveId,
+        (node, drive): (NodeId, DriveId),
+        write: WriteId,
         begin: wire::Begin,
         limits: Limits,
     ) -> Self {
@@ -65,6 +66,7 @@ impl RemoteWrite {
             peers,
             node,
             drive,
+            write,
             held: vec![piece(piece::Kind::Begin(begin), Bytes::new())],
             held_cell: None,
             pieces: None,
@@ -134,9 +136,8 @@ impl RemoteWrite {
                 None => {
                     let frames = stream::iter(std::mem::take(&mut self.held));
                     let (peers, call) = (&self.peers, (SERVICE, WRITE));
-                    Ok(peers
-                        .send(self.node, Lane::Bulk, call, frames, ALLOWED)
-                        .await)
+                    let route = Lane::Bulk.keyed(self.write.counter);
+                    Ok(peers.send(self.node, route, call, frames, ALLOWED).await)
                 }
             }
         };
