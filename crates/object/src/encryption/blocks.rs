@@ -4,6 +4,7 @@ use crate::error::Error;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use bytes::Bytes;
+use lakeport_env::AlignedBuf;
 use lakeport_kms::Key;
 use lakeport_metadata::index::limits::{PLAIN_BLOCK_BYTES, TAG_BYTES, stored_size};
 use lakeport_types::ByteRange;
@@ -153,7 +154,13 @@ impl Decryptor {
             .cipher
             .get_or_insert_with(|| cipher(&self.key, &span.salt));
         let first = span.range.start / PLAIN * PLAIN;
-        let (mut plain, mut filled) = (vec![0; self.partial.len() + stored.len()], 0);
+        let left = usize::try_from(span.size - first).unwrap_or(usize::MAX);
+        let available = self.partial.len() + stored.len();
+        if available < left.min(PLAIN_BLOCK_BYTES) + TAG_BYTES {
+            keep(&mut self.partial, stored);
+            return Ok(Bytes::new());
+        }
+        let (mut plain, mut filled) = (AlignedBuf::unfilled(available), 0);
         while !stored.is_empty() {
             let at = first + filled as u64;
             let left = span
@@ -166,7 +173,7 @@ impl Decryptor {
             let Some((mut block, rest)) =
                 stored.split_at_checked(len + TAG_BYTES - self.partial.len())
             else {
-                self.partial.extend_from_slice(stored);
+                keep(&mut self.partial, stored);
                 break;
             };
             stored = rest;
@@ -183,12 +190,9 @@ impl Decryptor {
             self.partial.clear();
             filled += len;
         }
-        if filled == 0 {
-            return Ok(Bytes::new());
-        }
         let end = span.range.end.min(first + filled as u64);
         let offset = |at: u64| usize::try_from(at - first).unwrap_or(filled);
-        let wanted = Bytes::from(plain).slice(offset(span.range.start)..offset(end));
+        let wanted = Bytes::from_owner(plain).slice(offset(span.range.start)..offset(end));
         span.range.start = end;
         if span.range.is_empty() {
             self.spans.pop_front();
@@ -196,6 +200,12 @@ impl Decryptor {
         }
         Ok(wanted)
     }
+}
+
+/// Appends to the start of a block, leaving room for all of it.
+fn keep(partial: &mut Vec<u8>, stored: &[u8]) {
+    partial.reserve_exact(PLAIN_BLOCK_BYTES + TAG_BYTES - partial.len());
+    partial.extend_from_slice(stored);
 }
 
 #[cfg(test)]
