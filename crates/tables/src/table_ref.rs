@@ -77,7 +77,9 @@ impl TableRef {
         let in_further = |location: &String| key == location || is_below(location);
         (is_below(&self.prefix) || self.locations.iter().any(in_further))
             && !key.contains('\0')
-            && !key.split('/').any(|part| part == ".." || part == ".")
+            // Few keys have a part that begins with a dot, and searching for one is faster than splitting.
+            && !((key.starts_with('.') || key.contains("/."))
+                && key.split('/').any(|part| part == ".." || part == "."))
     }
 
     /// The path of a key below the table's folder; `None` for a key anywhere else.

@@ -1,18 +1,19 @@
 //! Data-file URLs of one query: all but the path is the same for each file, so it is made once.
 
-use crate::authn::sigv4::canonical::{canonical_query, canonical_request, encode_path};
+use crate::authn::sigv4::canonical::{canonical_query, canonical_request, push_path};
 use crate::authn::sigv4::verify::amz_date;
 use crate::authn::sigv4::{ALGORITHM, UNSIGNED_PAYLOAD};
 use crate::files::file_url::{FileUrl, GRANT, HOLDER, MAX_URL_LIFE_S, UrlSigner};
-use aws_lc_rs::digest::{Context, SHA256};
+use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac;
 
 /// Makes URLs that are equal, byte for byte, to those of [`UrlSigner::sign`].
 #[derive(Clone)]
 pub struct PreparedUrls {
     endpoint: String,
+    /// From `?` up to the signature.
     query: String,
-    /// The canonical request behind the query.
+    /// The canonical request behind the path.
     request_tail: String,
     /// The text that is signed, up to the hash.
     text_head: String,
@@ -42,11 +43,12 @@ impl UrlSigner {
         ];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value));
         let headers = [("host".to_owned(), host.to_owned())];
-        let whole = canonical_request("GET", "", "", &headers, UNSIGNED_PAYLOAD);
+        let query = canonical_query(&pairs);
+        let whole = canonical_request("GET", "", &query, &headers, UNSIGNED_PAYLOAD);
         PreparedUrls {
             endpoint: url.endpoint.to_owned(),
-            query: canonical_query(&pairs),
-            request_tail: whole.strip_prefix("GET\n\n").unwrap_or_default().to_owned(),
+            query: format!("?{query}&X-Amz-Signature="),
+            request_tail: whole.strip_prefix("GET\n").unwrap_or_default().to_owned(),
             text_head: format!("{ALGORITHM}\n{date}\n{}\n", self.scope.text()),
             key: self.key.clone(),
         }
@@ -54,44 +56,46 @@ impl UrlSigner {
 }
 
 impl PreparedUrls {
-    /// The URL of a decoded path, `/BUCKET/KEY`.
-    pub fn url(&self, path: &str) -> String {
-        let path = encode_path(path);
-        let mut request = Context::new(&SHA256);
-        for part in ["GET\n", &path, "\n", &self.query, &self.request_tail] {
-            request.update(part.as_bytes());
+    /// The URL of a decoded path, `/BUCKET/KEY`, which is given in parts.
+    pub fn url(&self, path: &[&str]) -> String {
+        let path_len: usize = path.iter().map(|part| part.len()).sum();
+        // One buffer holds in turn the canonical request, the text to sign and the URL.
+        let mut text = String::with_capacity(
+            self.endpoint.len()
+                + 2 * path_len
+                + self.request_tail.len()
+                + self.text_head.len()
+                + 96,
+        );
+        text.push_str(&self.endpoint);
+        for part in path {
+            push_path(&mut text, part);
         }
-        let mut text = hmac::Context::with_key(&self.key);
-        text.update(self.text_head.as_bytes());
-        text.update(&to_hex(request.finish().as_ref()));
-        let signature = to_hex(text.sign().as_ref());
-        let signature = std::str::from_utf8(&signature).expect("hex is ASCII");
-
-        let len = self.endpoint.len() + path.len() + self.query.len() + 96;
-        let mut url = String::with_capacity(len);
-        for part in [
-            &*self.endpoint,
-            &path,
-            "?",
-            &self.query,
-            "&X-Amz-Signature=",
-            signature,
-        ] {
-            url.push_str(part);
-        }
-        url
+        let (path_start, path_end) = (self.endpoint.len(), text.len());
+        text.push_str("GET\n");
+        text.extend_from_within(path_start..path_end);
+        text.push_str(&self.request_tail);
+        let hash = digest(&SHA256, &text.as_bytes()[path_end..]);
+        text.truncate(path_end);
+        text.push_str(&self.text_head);
+        push_hex(&mut text, hash.as_ref());
+        let signature = hmac::sign(&self.key, &text.as_bytes()[path_end..]);
+        text.truncate(path_end);
+        text.push_str(&self.query);
+        push_hex(&mut text, signature.as_ref());
+        text
     }
 }
 
-/// A SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
-fn to_hex(digest: &[u8]) -> [u8; 64] {
+/// Appends a SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
+fn push_hex(out: &mut String, digest: &[u8]) {
     let digest: &[u8; 32] = digest.try_into().expect("SHA-256 has 32 bytes");
     let digit = |n: u8| n + if n < 10 { b'0' } else { b'a' - 10 };
     let mut text = [0; 64];
     for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(digest) {
         *pair = [digit(byte >> 4), digit(byte & 15)];
     }
-    text
+    out.push_str(str::from_utf8(&text).expect("hex is ASCII"));
 }
 
 #[cfg(test)]
@@ -127,7 +131,7 @@ mod tests {
             };
             let endpoint = "https://lake.example:9000";
             let url = FileUrl { endpoint, path: &path, grant, expires_s, holder: NodeId(3) };
-            prop_assert_eq!(signer.prepare(&url).url(&path), signer.sign(&url));
+            prop_assert_eq!(signer.prepare(&url).url(&[&path]), signer.sign(&url));
         }
     }
 }

@@ -1,7 +1,5 @@
 //! JSON by hand.
 
-use std::io::Write as _;
-
 /// A string with its quotes.
 pub(super) fn string(out: &mut Vec<u8>, text: &str) {
     // Most of a response is URLs, and statistics with many quotes.
@@ -14,16 +12,9 @@ pub(super) fn string(out: &mut Vec<u8>, text: &str) {
         return serde_json::to_writer(&mut *out, text).expect("memory takes everything");
     } else {
         out.push(b'"');
-        // Over a run of backslashes, an escape is a byte that is stepped over.
-        let mut at = out.len();
-        out.resize(at + 2 * text.len(), b'\\');
-        let room = &mut out[..];
-        for byte in text.bytes() {
-            at += usize::from((byte == b'"') | (byte == b'\\'));
-            room[at] = byte;
-            at += 1;
+        for run in text.as_bytes().chunks(RUN) {
+            escape(out, run);
         }
-        out.truncate(at);
     }
     out.push(b'"');
 }
@@ -33,9 +24,27 @@ fn has(text: &str, is_wanted: impl Fn(u8) -> bool) -> bool {
     text.bytes().fold(false, |any, byte| any | is_wanted(byte))
 }
 
+/// Bytes that are escaped at once: their positions fit in a byte, so the loop has no bounds checks.
+const RUN: usize = 127;
+
+fn escape(out: &mut Vec<u8>, run: &[u8]) {
+    const WIDTHS: [u8; 256] = {
+        let mut widths = [1; 256];
+        (widths[b'"' as usize], widths[b'\\' as usize]) = (2, 2);
+        widths
+    };
+    // Over a run of backslashes, an escape is a byte that is stepped over. Position 0 is not used.
+    let (mut room, mut last) = ([b'\\'; 256], 0u8);
+    for byte in run {
+        last = last.wrapping_add(WIDTHS[usize::from(*byte)]);
+        room[usize::from(last)] = *byte;
+    }
+    out.extend_from_slice(&room[1..=usize::from(last)]);
+}
+
 /// A number.
-pub(super) fn number(out: &mut Vec<u8>, number: impl std::fmt::Display) {
-    write!(out, "{number}").expect("memory takes everything");
+pub(super) fn number(out: &mut Vec<u8>, number: impl serde::Serialize) {
+    serde_json::to_writer(out, &number).expect("memory takes everything");
 }
 
 /// `{"a":"b","c":null}`
@@ -70,9 +79,12 @@ mod tests {
             r#"{"a":"b\n"}"#,
             "a\n\"\0\u{7f}",
         ] {
-            let mut out = b"[".to_vec();
-            super::string(&mut out, text);
-            assert_eq!(out[1..], serde_json::to_vec(text).unwrap(), "{text}");
+            let padded = (0..40).map(|n| "x".repeat(n * 7) + text + &"y".repeat(n % 18));
+            for text in padded.chain([text.repeat(300)]) {
+                let mut out = b"[".to_vec();
+                super::string(&mut out, &text);
+                assert_eq!(out[1..], serde_json::to_vec(&text).unwrap(), "{text}");
+            }
         }
     }
 }

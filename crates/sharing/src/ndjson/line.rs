@@ -227,13 +227,20 @@ impl<U: UrlOf> FileLines<U> {
 
 /// A stable id: of the path as the log has it, or of a deletion vector's place.
 pub(super) fn stable_id(out: &mut Vec<u8>, parts: &[&[u8]]) {
-    let mut hasher = blake3::Hasher::new();
+    // The input is gathered where the id will be: hashing it in one call is faster.
+    let start = out.len();
     for part in parts {
-        hasher.update(&(part.len() as u64).to_le_bytes());
-        hasher.update(part);
+        out.extend_from_slice(&(part.len() as u64).to_le_bytes());
+        out.extend_from_slice(part);
     }
-    let id = hasher.finalize();
+    let id = blake3::hash(&out[start..]);
+    out.truncate(start);
     out.push(b'"');
-    out.extend_from_slice(&id.to_hex().as_bytes()[..32]);
+    let digit = |n: u8| b"0123456789abcdef"[usize::from(n & 15)];
+    let pairs: [[u8; 2]; 16] = std::array::from_fn(|n| {
+        let byte = id.as_bytes()[n];
+        [digit(byte >> 4), digit(byte)]
+    });
+    out.extend_from_slice(pairs.as_flattened());
     out.push(b'"');
 }

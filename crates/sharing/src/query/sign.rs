@@ -96,22 +96,22 @@ impl UrlOf for FileSigner {
     fn url(&self, key: &str) -> String {
         let holder = self.holders.get(key);
         let urls = holder.and_then(|holder| self.others.get(holder));
-        let path = ["/", &self.signing.bucket, "/", key].concat();
+        let path = ["/", &self.signing.bucket, "/", key];
         urls.unwrap_or(&self.own).url(&path)
     }
 
     fn url_in(&self, bucket: &str, key: &str) -> String {
         let urls = self.buckets.get(bucket).unwrap_or(&self.own);
-        urls.url(&format!("/{bucket}/{key}"))
+        urls.url(&["/", bucket, "/", key])
     }
 
     fn rewritten_url(&self, path: &str) -> String {
-        self.own.url(&format!("{REWRITTEN_FILES}{path}"))
+        self.own.url(&[REWRITTEN_FILES, path])
     }
 
     /// Names this node: it has just looked at the deletes, and any other can do so too.
     fn vector_url(&self, path: &str) -> String {
-        self.own.url(&format!("{VIRTUAL_VECTORS}{path}"))
+        self.own.url(&[VIRTUAL_VECTORS, path])
     }
 
     fn expiry_ms(&self) -> u64 {

@@ -1,7 +1,9 @@
 //! The canonical request: what both sides hash.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode_byte, utf8_percent_encode,
+};
 use std::borrow::Cow;
 
 /// Everything but the unreserved characters of RFC 3986.
@@ -10,8 +12,16 @@ const STRICT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// The same, with the path separator kept.
-const PATH: &AsciiSet = &STRICT.remove(b'/');
+/// The bytes that stay as they are in a path: the unreserved ones, and the separator.
+const IN_PATH: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0u8);
+    while byte.is_ascii() {
+        table[byte as usize] =
+            byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b'/');
+        byte += 1;
+    }
+    table
+};
 
 /// Encodes a query name or value.
 pub fn encode(text: &str) -> String {
@@ -21,8 +31,20 @@ pub fn encode(text: &str) -> String {
 /// Encodes a path, keeping `/`.
 pub fn encode_path(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len() + 16);
-    encoded.extend(utf8_percent_encode(path, PATH));
+    push_path(&mut encoded, path);
     encoded
+}
+
+/// Appends an encoded path. A listing does this for each of a million files.
+pub(crate) fn push_path(out: &mut String, mut path: &str) {
+    while let Some(at) = path.bytes().position(|byte| !IN_PATH[usize::from(byte)]) {
+        let (plain, rest) = path.split_at(at);
+        let (reserved, rest) = rest.split_at(rest.ceil_char_boundary(1));
+        out.push_str(plain);
+        out.extend(reserved.bytes().map(percent_encode_byte));
+        path = rest;
+    }
+    out.push_str(path);
 }
 
 /// The canonical form of a raw (still encoded) path: decoded once and encoded strictly, so that
@@ -102,6 +124,12 @@ pub fn string_to_sign(amz_date: &str, scope: &str, canonical_request: &str) -> S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn paths_are_encoded_like_values_but_for_slashes() {
+        let all: String = ('\0'..='\u{2ff}').chain(['😀', 'a']).collect();
+        assert_eq!(encode_path(&all), encode(&all).replace("%2F", "/"));
+    }
 
     #[test]
     fn one_form_for_every_spelling() {
