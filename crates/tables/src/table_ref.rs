@@ -194,15 +194,10 @@ fn decode(text: &str) -> Option<Cow<'_, str>> {
 
 /// `scheme:rest`, when it begins like a URI. A relative path with a colon in it has a slash before.
 fn split_scheme(path: &str) -> Option<(&str, &str)> {
-    let (scheme, rest) = path.split_once(':')?;
-    let is_scheme = scheme
-        .bytes()
-        .next()
-        .is_some_and(|b| b.is_ascii_alphabetic())
-        && scheme
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
-    is_scheme.then_some((scheme, rest))
+    let is_in_scheme = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
+    let (scheme, rest) = path.split_at(path.bytes().position(|byte| !is_in_scheme(byte))?);
+    let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic());
+    is_scheme.then_some((scheme, rest.strip_prefix(':')?))
 }
 
 impl fmt::Display for TableRef {

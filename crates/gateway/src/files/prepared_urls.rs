@@ -15,9 +15,8 @@ pub struct PreparedUrls {
     query: String,
     /// The canonical request behind the path.
     request_tail: String,
-    /// The text that is signed, up to the hash.
-    text_head: String,
-    key: hmac::Key,
+    /// Has taken the text that is signed, up to the hash.
+    signer: hmac::Context,
 }
 
 impl UrlSigner {
@@ -45,12 +44,13 @@ impl UrlSigner {
         let headers = [("host".to_owned(), host.to_owned())];
         let query = canonical_query(&pairs);
         let whole = canonical_request("GET", "", &query, &headers, UNSIGNED_PAYLOAD);
+        let mut signer = hmac::Context::with_key(&self.key);
+        signer.update(format!("{ALGORITHM}\n{date}\n{}\n", self.scope.text()).as_bytes());
         PreparedUrls {
             endpoint: url.endpoint.to_owned(),
             query: format!("?{query}&X-Amz-Signature="),
             request_tail: whole.strip_prefix("GET\n").unwrap_or_default().to_owned(),
-            text_head: format!("{ALGORITHM}\n{date}\n{}\n", self.scope.text()),
-            key: self.key.clone(),
+            signer,
         }
     }
 }
@@ -59,13 +59,9 @@ impl PreparedUrls {
     /// The URL of a decoded path, `/BUCKET/KEY`, which is given in parts.
     pub fn url(&self, path: &[&str]) -> String {
         let path_len: usize = path.iter().map(|part| part.len()).sum();
-        // One buffer holds in turn the canonical request, the text to sign and the URL.
+        // The canonical request is put together behind the path, where the query will be.
         let mut text = String::with_capacity(
-            self.endpoint.len()
-                + 2 * path_len
-                + self.request_tail.len()
-                + self.text_head.len()
-                + 96,
+            self.endpoint.len() + 2 * path_len + self.request_tail.len() + 96,
         );
         text.push_str(&self.endpoint);
         for part in path {
@@ -76,26 +72,25 @@ impl PreparedUrls {
         text.extend_from_within(path_start..path_end);
         text.push_str(&self.request_tail);
         let hash = digest(&SHA256, &text.as_bytes()[path_end..]);
-        text.truncate(path_end);
-        text.push_str(&self.text_head);
-        push_hex(&mut text, hash.as_ref());
-        let signature = hmac::sign(&self.key, &text.as_bytes()[path_end..]);
+        let mut signer = self.signer.clone();
+        signer.update(&to_hex(hash.as_ref()));
+        let signature = to_hex(signer.sign().as_ref());
         text.truncate(path_end);
         text.push_str(&self.query);
-        push_hex(&mut text, signature.as_ref());
+        text.push_str(str::from_utf8(&signature).expect("hex is ASCII"));
         text
     }
 }
 
-/// Appends a SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
-fn push_hex(out: &mut String, digest: &[u8]) {
+/// A SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
+fn to_hex(digest: &[u8]) -> [u8; 64] {
     let digest: &[u8; 32] = digest.try_into().expect("SHA-256 has 32 bytes");
     let digit = |n: u8| n + if n < 10 { b'0' } else { b'a' - 10 };
     let mut text = [0; 64];
     for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(digest) {
         *pair = [digit(byte >> 4), digit(byte & 15)];
     }
-    out.push_str(str::from_utf8(&text).expect("hex is ASCII"));
+    text
 }
 
 #[cfg(test)]
