@@ -27,6 +27,15 @@ const ENTRY_OVERHEAD: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Key(ShardId, u64, u32);
 
+/// How long a reader keeps the blocks. A slice of a cached cell keeps all of the cell alive after its eviction, and a read
+/// has no memory budget for that.
+#[derive(Clone, Copy)]
+pub(crate) enum Held {
+    /// It uses them up without waiting for anything.
+    Briefly,
+    UntilSent,
+}
+
 /// With the size of the buffer.
 type Entry = (Bytes, usize);
 
@@ -66,14 +75,22 @@ impl BlockCache {
     }
 
     /// The blocks of a range, if it or its whole cell of `cell_len` bytes is cached.
-    pub(super) fn get(&self, shard: ShardId, range: CellRange, cell_len: u32) -> Option<Bytes> {
+    pub(super) fn get(
+        &self,
+        shard: ShardId,
+        range: CellRange,
+        cell_len: u32,
+        held: Held,
+    ) -> Option<Bytes> {
         let in_cell = || {
             let start = range.offset_in_cell as usize;
             let first_block = range.first_block - (start / BLOCK) as u64;
             let (cell, _) = self.entries.get(&Key(shard, first_block, cell_len))?;
-            // A slice would keep the whole cell alive after its eviction, and a read has no memory budget for that.
             let blocks = cell.get(start..start + range.len as usize)?;
-            Some(Bytes::copy_from_slice(blocks))
+            Some(match held {
+                Held::Briefly => cell.slice_ref(blocks),
+                Held::UntilSent => Bytes::copy_from_slice(blocks),
+            })
         };
         let exact = self.entries.get(&Key(shard, range.first_block, range.len));
         let found = exact.map(|(blocks, _)| blocks).or_else(in_cell);

@@ -1,3 +1,4 @@
+use super::block_cache::Held;
 use super::plan::{Piece, PieceBytes};
 use crate::encryption::Decryptor;
 use crate::engine::Engine;
@@ -174,7 +175,12 @@ impl ObjectBody {
             self.n_stripes += usize::from(!next.slices.is_empty());
             let mut part = piece.clone();
             part.range.end = rest.start;
-            let fetch = fetch(self.engine.clone(), part, next).boxed();
+            // The first one is decrypted into another buffer as soon as it is there.
+            let held = match is_first && self.decryptor.is_some() {
+                true => Held::Briefly,
+                false => Held::UntilSent,
+            };
+            let fetch = fetch(self.engine.clone(), part, next, held).boxed();
             self.fetching.get_mut().push_back(fetch);
             if rest.is_empty() {
                 self.pieces.pop_front();
@@ -298,7 +304,7 @@ fn own_bytes(pieces: &VecDeque<Piece>, slice_max: usize) -> usize {
 }
 
 /// Reads what is next of a piece.
-async fn fetch(engine: Engine, piece: Piece, next: Next) -> Result<Fetched, Error> {
+async fn fetch(engine: Engine, piece: Piece, next: Next, held: Held) -> Result<Fetched, Error> {
     let is_stripe = !next.slices.is_empty();
     let cells = match &piece.bytes {
         PieceBytes::Inline(bytes) => {
@@ -311,7 +317,7 @@ async fn fetch(engine: Engine, piece: Piece, next: Next) -> Result<Fetched, Erro
             let slice = slice.ok_or_else(|| Error::Internal {
                 what: "a piece has no slice".to_owned(),
             })?;
-            vec![engine.read_slice(target, slice).await?]
+            vec![engine.read_slice(target, slice, held).await?]
         }
     };
     Ok(Fetched {

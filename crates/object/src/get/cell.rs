@@ -1,5 +1,6 @@
 //! A slice of a cell, from its drive, or rebuilt when that is faster or the only way.
 
+use super::block_cache::Held;
 use super::rebuild::CellRange;
 use super::row::Miss;
 use super::target::Target;
@@ -19,6 +20,7 @@ impl Engine {
         &self,
         target: &Target,
         slice: CellSlice,
+        held: Held,
     ) -> Result<Bytes, Error> {
         let layout = &target.stripes.layout;
         let span = layout.blocks(slice.shard, slice.shard_offset, slice.len);
@@ -31,7 +33,7 @@ impl Engine {
             len: narrow(span.len)?,
             first_block: span.first_block,
         };
-        let data = self.read_cached(target, range).await?;
+        let data = self.read_cached(target, range, held).await?;
         let skip = span.skip as usize;
         let end = skip + slice.len as usize;
         if end > data.len() {
@@ -40,13 +42,18 @@ impl Engine {
         Ok(data.slice(skip..end))
     }
 
-    async fn read_cached(&self, target: &Target, range: CellRange) -> Result<Bytes, Error> {
+    async fn read_cached(
+        &self,
+        target: &Target,
+        range: CellRange,
+        held: Held,
+    ) -> Result<Bytes, Error> {
         let (cache, shard) = (self.block_cache(), target.stripes.shard(range.shard));
         let cell_len = target
             .stripes
             .layout
             .shard_cell_len(range.stripe, range.shard);
-        if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len)) {
+        if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len, held)) {
             return Ok(blocks);
         }
         let buffer = self.read_cell(target, range).await?;

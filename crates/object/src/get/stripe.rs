@@ -3,6 +3,7 @@
 //! A lost cell is made from k others. Whoever reads on wants most of these anyway: cell by cell, an object of 8+4 on four
 //! nodes took nearly three times its bytes while one of them was down.
 
+use super::block_cache::Held;
 use super::cell::degraded;
 use super::rebuild::{CellRange, Reading, bytes_to_rebuild};
 use super::target::Target;
@@ -61,7 +62,7 @@ impl Engine {
         }
         let mut read = Vec::with_capacity(slices.len());
         for slice in slices {
-            read.push(self.read_slice(target, slice).await?);
+            read.push(self.read_slice(target, slice, Held::UntilSent).await?);
         }
         Ok(read)
     }
