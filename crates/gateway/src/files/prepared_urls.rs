@@ -6,6 +6,7 @@ use crate::authn::sigv4::{ALGORITHM, UNSIGNED_PAYLOAD};
 use crate::files::file_url::{FileUrl, GRANT, HOLDER, MAX_URL_LIFE_S, UrlSigner};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac;
+use percent_encoding::percent_encode_byte;
 
 /// Makes URLs that are equal, byte for byte, to those of [`UrlSigner::sign`].
 #[derive(Clone)]
@@ -47,7 +48,7 @@ impl UrlSigner {
         let mut signer = hmac::Context::with_key(&self.key);
         signer.update(format!("{ALGORITHM}\n{date}\n{}\n", self.scope.text()).as_bytes());
         PreparedUrls {
-            endpoint: url.endpoint.to_owned(),
+            endpoint: without_escapes(url.endpoint),
             query: format!("?{query}&X-Amz-Signature="),
             request_tail: whole.strip_prefix("GET\n").unwrap_or_default().to_owned(),
             signer,
@@ -56,30 +57,37 @@ impl UrlSigner {
 }
 
 impl PreparedUrls {
-    /// The URL of a decoded path, `/BUCKET/KEY`, which is given in parts.
-    pub fn url(&self, path: &[&str]) -> String {
-        let path_len: usize = path.iter().map(|part| part.len()).sum();
-        // The canonical request is put together behind the path, where the query will be.
-        let mut text = String::with_capacity(
-            self.endpoint.len() + 2 * path_len + self.request_tail.len() + 96,
-        );
-        text.push_str(&self.endpoint);
+    /// Appends the URL of a decoded path, `/BUCKET/KEY`, which is given in parts. It has no character that a JSON string
+    /// escapes.
+    pub fn write(&self, out: &mut Vec<u8>, path: &[&str]) {
+        out.extend_from_slice(self.endpoint.as_bytes());
+        let path_start = out.len();
         for part in path {
-            push_path(&mut text, part);
+            push_path(out, part);
         }
-        let (path_start, path_end) = (self.endpoint.len(), text.len());
-        text.push_str("GET\n");
-        text.extend_from_within(path_start..path_end);
-        text.push_str(&self.request_tail);
-        let hash = digest(&SHA256, &text.as_bytes()[path_end..]);
+        // The canonical request is put together where the query will be.
+        let path_end = out.len();
+        out.extend_from_slice(b"GET\n");
+        out.extend_from_within(path_start..path_end);
+        out.extend_from_slice(self.request_tail.as_bytes());
         let mut signer = self.signer.clone();
-        signer.update(&to_hex(hash.as_ref()));
-        let signature = to_hex(signer.sign().as_ref());
-        text.truncate(path_end);
-        text.push_str(&self.query);
-        text.push_str(str::from_utf8(&signature).expect("hex is ASCII"));
-        text
+        signer.update(&to_hex(digest(&SHA256, &out[path_end..]).as_ref()));
+        out.truncate(path_end);
+        out.extend_from_slice(self.query.as_bytes());
+        out.extend_from_slice(&to_hex(signer.sign().as_ref()));
     }
+}
+
+/// Percent-encodes the characters that no URL has and JSON would escape.
+fn without_escapes(endpoint: &str) -> String {
+    let mut safe = String::new();
+    for c in endpoint.chars() {
+        match u8::try_from(c) {
+            Ok(byte @ (..b' ' | b'"' | b'\\')) => safe.push_str(percent_encode_byte(byte)),
+            _ => safe.push(c),
+        }
+    }
+    safe
 }
 
 /// A SHA-256 digest in hexadecimal. Unlike the `hex` crate's loop, this one is vectorised.
@@ -126,7 +134,14 @@ mod tests {
             };
             let endpoint = "https://lake.example:9000";
             let url = FileUrl { endpoint, path: &path, grant, expires_s, holder: NodeId(3) };
-            prop_assert_eq!(signer.prepare(&url).url(&[&path]), signer.sign(&url));
+            let mut out = b"before ".to_vec();
+            signer.prepare(&url).write(&mut out, &[&path[..2], &path[2..]]);
+            prop_assert_eq!(String::from_utf8(out).unwrap(), format!("before {}", signer.sign(&url)));
+
+            let mut out = Vec::new();
+            signer.prepare(&FileUrl { endpoint: &path, ..url }).write(&mut out, &[&path]);
+            let text = String::from_utf8(out).unwrap();
+            prop_assert_eq!(serde_json::to_string(&text).unwrap(), format!("\"{text}\""));
         }
     }
 }

@@ -47,19 +47,8 @@ pub(super) fn file<U: UrlOf>(
     action: Option<FileAction>,
     row: &FileRow<'_>,
 ) -> Result<(), Error> {
-    let mut url = lines.url_of(table, row)?;
     let action = action.unwrap_or(FileAction::Add);
     let vector = row.deletion_vector();
-    if lines.misreads_pairs && action == FileAction::Add {
-        let n_deleted = vector.map_or(0, |vector| vector.cardinality.unsigned_abs());
-        if row
-            .n_rows()
-            .is_none_or(|n| n.saturating_add(n_deleted) > KERNEL_BATCH_ROWS)
-        {
-            // Under another name it is not paired: all its old rows are deleted and all its new ones inserted.
-            url.push_str("#added");
-        }
-    }
     out.extend_from_slice(b"{\"file\":{\"id\":");
     stable_id(out, &[row.path().as_bytes()]);
     if let Some(vector) = &vector {
@@ -76,9 +65,19 @@ pub(super) fn file<U: UrlOf>(
     lines.common(out);
     out.extend_from_slice(b",\"deltaSingleAction\":{");
     json::string(out, action.as_str());
-    out.extend_from_slice(b":{\"path\":");
-    json::string(out, &url);
-    out.extend_from_slice(b",\"partitionValues\":");
+    out.extend_from_slice(b":{\"path\":\"");
+    lines.url(out, table, row)?;
+    if lines.misreads_pairs && action == FileAction::Add {
+        let n_deleted = vector.map_or(0, |vector| vector.cardinality.unsigned_abs());
+        if row
+            .n_rows()
+            .is_none_or(|n| n.saturating_add(n_deleted) > KERNEL_BATCH_ROWS)
+        {
+            // Under another name it is not paired: all its old rows are deleted and all its new ones inserted.
+            out.extend_from_slice(b"#added");
+        }
+    }
+    out.extend_from_slice(b"\",\"partitionValues\":");
     json::string_map(out, row.partition_values());
     out.extend_from_slice(b",\"size\":");
     json::number(out, row.size());
@@ -137,17 +136,23 @@ fn write_vector<U: UrlOf>(
     vector: &DeletionVector<'_>,
 ) -> Result<(), Error> {
     out.extend_from_slice(b",\"deletionVector\":{\"storageType\":");
-    let url = match table.vector_in_other_bucket(vector) {
-        Some((bucket, key)) => Some(lines.urls.url_in(bucket, &key)),
-        None => match table.resolve_vector(vector)? {
-            VectorPlace::Inline => None,
-            VectorPlace::Object(key) => Some(lines.urls.url(&key)),
-            VectorPlace::Virtual(path) => Some(lines.urls.vector_url(&path)),
-        },
+    let by_url = |out: &mut Vec<u8>, url: &dyn Fn(&mut Vec<u8>)| {
+        out.extend_from_slice(b"\"p\",\"pathOrInlineDv\":\"");
+        url(out);
+        out.push(b'"');
     };
-    json::string(out, if url.is_some() { "p" } else { "i" });
-    out.extend_from_slice(b",\"pathOrInlineDv\":");
-    json::string(out, url.as_deref().unwrap_or(vector.path_or_inline));
+    let urls = &lines.urls;
+    match table.vector_in_other_bucket(vector) {
+        Some((bucket, key)) => by_url(out, &|out| urls.url_in(out, bucket, &key)),
+        None => match table.resolve_vector(vector)? {
+            VectorPlace::Object(key) => by_url(out, &|out| urls.url(out, &key)),
+            VectorPlace::Virtual(path) => by_url(out, &|out| urls.vector_url(out, &path)),
+            VectorPlace::Inline => {
+                out.extend_from_slice(b"\"i\",\"pathOrInlineDv\":");
+                json::string(out, vector.path_or_inline);
+            }
+        },
+    }
     if let Some(offset) = vector.offset {
         out.extend_from_slice(b",\"offset\":");
         json::number(out, offset);

@@ -2,26 +2,20 @@
 
 /// A string with its quotes.
 pub(super) fn string(out: &mut Vec<u8>, text: &str) {
-    // Most of a response is URLs, and statistics with many quotes.
-    if !has(text, |byte| {
-        (byte < b' ') | (byte == b'"') | (byte == b'\\')
-    }) {
-        out.push(b'"');
-        out.extend_from_slice(text.as_bytes());
-    } else if has(text, |byte| byte < b' ') {
+    if has_control(text) {
         return serde_json::to_writer(&mut *out, text).expect("memory takes everything");
-    } else {
-        out.push(b'"');
-        for run in text.as_bytes().chunks(RUN) {
-            escape(out, run);
-        }
+    }
+    // Most strings are statistics, with many quotes.
+    out.push(b'"');
+    for run in text.as_bytes().chunks(RUN) {
+        escape(out, run);
     }
     out.push(b'"');
 }
 
 /// Without an early exit this is vectorised.
-fn has(text: &str, is_wanted: impl Fn(u8) -> bool) -> bool {
-    text.bytes().fold(false, |any, byte| any | is_wanted(byte))
+fn has_control(text: &str) -> bool {
+    text.bytes().fold(false, |any, byte| any | (byte < b' '))
 }
 
 /// Bytes that are escaped at once: their positions fit in a byte, so the loop has no bounds checks.

@@ -199,15 +199,21 @@ impl<U: UrlOf> FileLines<U> {
         }
     }
 
-    /// The URL of a file.
-    pub(super) fn url_of(&self, table: &TableRef, row: &FileRow<'_>) -> Result<String, Error> {
+    /// Appends the URL of a file, without quotes.
+    pub(super) fn url(
+        &self,
+        out: &mut Vec<u8>,
+        table: &TableRef,
+        row: &FileRow<'_>,
+    ) -> Result<(), Error> {
         if let Some(path) = row.rewritten_path() {
-            return Ok(self.urls.rewritten_url(path));
+            self.urls.rewritten_url(out, path);
+        } else if let Some((bucket, key)) = table.in_other_bucket(row.path()) {
+            self.urls.url_in(out, bucket, &key);
+        } else {
+            self.urls.url(out, &table.resolve(row.path())?);
         }
-        Ok(match table.in_other_bucket(row.path()) {
-            Some((bucket, key)) => self.urls.url_in(bucket, &key),
-            None => self.urls.url(&table.resolve(row.path())?),
-        })
+        Ok(())
     }
 
     /// `,"version":…,"timestamp":…,"expirationTimestamp":…`

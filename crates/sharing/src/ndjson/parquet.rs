@@ -61,15 +61,15 @@ pub(super) fn file<U: UrlOf>(
     if row.deletion_vector().is_some() {
         return Err(needs_delta_format(&[Feature::DeletionVectors]));
     }
-    let url = lines.url_of(table, row)?;
     out.extend_from_slice(match action {
         None => b"{\"file\":{\"url\":".as_slice(),
         Some(FileAction::Add) => b"{\"add\":{\"url\":",
         Some(FileAction::Remove) => b"{\"remove\":{\"url\":",
         Some(FileAction::Cdc) => b"{\"cdf\":{\"url\":",
     });
-    json::string(out, &url);
-    out.extend_from_slice(b",\"id\":");
+    out.push(b'"');
+    lines.url(out, table, row)?;
+    out.extend_from_slice(b"\",\"id\":");
     stable_id(out, &[row.path().as_bytes()]);
     out.extend_from_slice(b",\"partitionValues\":");
     json::string_map(out, row.partition_values());

@@ -93,25 +93,25 @@ impl FileSigner {
 }
 
 impl UrlOf for FileSigner {
-    fn url(&self, key: &str) -> String {
+    fn url(&self, out: &mut Vec<u8>, key: &str) {
         let holder = self.holders.get(key);
         let urls = holder.and_then(|holder| self.others.get(holder));
         let path = ["/", &self.signing.bucket, "/", key];
-        urls.unwrap_or(&self.own).url(&path)
+        urls.unwrap_or(&self.own).write(out, &path);
     }
 
-    fn url_in(&self, bucket: &str, key: &str) -> String {
+    fn url_in(&self, out: &mut Vec<u8>, bucket: &str, key: &str) {
         let urls = self.buckets.get(bucket).unwrap_or(&self.own);
-        urls.url(&["/", bucket, "/", key])
+        urls.write(out, &["/", bucket, "/", key]);
     }
 
-    fn rewritten_url(&self, path: &str) -> String {
-        self.own.url(&[REWRITTEN_FILES, path])
+    fn rewritten_url(&self, out: &mut Vec<u8>, path: &str) {
+        self.own.write(out, &[REWRITTEN_FILES, path]);
     }
 
     /// Names this node: it has just looked at the deletes, and any other can do so too.
-    fn vector_url(&self, path: &str) -> String {
-        self.own.url(&[VIRTUAL_VECTORS, path])
+    fn vector_url(&self, out: &mut Vec<u8>, path: &str) {
+        self.own.write(out, &[VIRTUAL_VECTORS, path]);
     }
 
     fn expiry_ms(&self) -> u64 {

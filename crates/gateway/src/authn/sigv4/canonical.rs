@@ -30,21 +30,20 @@ pub fn encode(text: &str) -> String {
 
 /// Encodes a path, keeping `/`.
 pub fn encode_path(path: &str) -> String {
-    let mut encoded = String::with_capacity(path.len() + 16);
+    let mut encoded = Vec::with_capacity(path.len() + 16);
     push_path(&mut encoded, path);
-    encoded
+    String::from_utf8(encoded).expect("an encoded path is ASCII")
 }
 
 /// Appends an encoded path. A listing does this for each of a million files.
-pub(crate) fn push_path(out: &mut String, mut path: &str) {
-    while let Some(at) = path.bytes().position(|byte| !IN_PATH[usize::from(byte)]) {
-        let (plain, rest) = path.split_at(at);
-        let (reserved, rest) = rest.split_at(rest.ceil_char_boundary(1));
-        out.push_str(plain);
-        out.extend(reserved.bytes().map(percent_encode_byte));
-        path = rest;
+pub(crate) fn push_path(out: &mut Vec<u8>, path: &str) {
+    let mut path = path.as_bytes();
+    while let Some(at) = path.iter().position(|byte| !IN_PATH[usize::from(*byte)]) {
+        out.extend_from_slice(&path[..at]);
+        out.extend_from_slice(percent_encode_byte(path[at]).as_bytes());
+        path = &path[at + 1..];
     }
-    out.push_str(path);
+    out.extend_from_slice(path);
 }
 
 /// The canonical form of a raw (still encoded) path: decoded once and encoded strictly, so that
