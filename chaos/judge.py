@@ -4,10 +4,10 @@ import json
 import sys
 
 import history
-from checks import available, calm, catalog, census, delta, endings, heal, kept, lists, names, refusals, register, revocation, sharing, torn
+from checks import available, calm, catalog, census, delta, endings, guard, heal, kept, lists, names, refusals, register, revocation, sharing, torn
 
 # What says most about a mistake comes first.
-CHECKS = [torn, refusals, register, lists, catalog, names, delta, sharing, revocation, kept, census, heal, endings, calm, available]
+CHECKS = [torn, refusals, register, lists, catalog, names, delta, sharing, revocation, kept, census, heal, guard, endings, calm, available]
 
 
 def findings(operations):

@@ -32,7 +32,12 @@ MUTANTS = {
     "TornTransactions": "kill",
     "StaleCatalog": "kill",
     "KeptGrants": "kill",
-    "SkippedGuard": "nodes",
+    "SkippedGuard": "snapshots",
+    "UnmarkedChanges": "ranges",
+    "UnownedWrites": "ranges",
+    "FirstRangeOnly": "ranges",
+    "UnheldBytes": "ranges",
+    "UnrecordedLoss": "segments",
 }
 # A run ends with its first finding, mostly after half a minute. But a leader moves nothing in its first minute.
 SECONDS = 150
@@ -51,7 +56,7 @@ def hunt(name, seconds, attempts):
     began = time.monotonic()
     for seed in range(1, attempts + 1):
         command = [sys.executable, RUN, "--scenario", MUTANTS[name], "--seed", str(seed), "--seconds", str(seconds), "--sweep",
-                   "--topology", "4x2"]
+                   "--topology", "4x2", "--index-groups", "4"]
         done = subprocess.run(command, env=os.environ | {"LAKEPORT_MUTANT": name}, capture_output=True, text=True)
         if found := finding_in(done.stdout):
             return found, time.monotonic() - began

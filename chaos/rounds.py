@@ -53,6 +53,8 @@ class Run:
         self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape)
         self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
                                metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES)
+        for node in self.cluster.nodes if getattr(args, "index_groups", None) else ():
+            node.env["LAKEPORT_INDEX_GROUPS"] = str(args.index_groups)
         self.history = History(home / "history.jsonl")
         self.clients, self.load = Clients(self.cluster, random.Random(args.seed)), Load()
         self.registers, self.archive, self.tables = (kind(self.clients, self.history, args.seed) for kind in (Registers, Archive, Tables))
@@ -85,6 +87,8 @@ class Run:
         # What is overwritten, or was never committed, is collected while the run lasts.
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m")
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "orphans.every", "1m")
+        for name, value in self.schedule.scenario.settings.items():
+            self.cluster.nodes[0].cli("admin", "config", "set", "it", name, value)
         if self.expiry:
             self.expiry.prepare()
         for bucket in BUCKETS:
@@ -119,7 +123,7 @@ class Run:
         names = " ".join(fault.fault + (f" for {fault.lasts:.0f} s" if fault.is_outage else "") for fault in planned)
         took, left = self.settle()
         with self.load.held():
-            if not left and schedule.DAMAGE.intersection(fault.fault for fault in planned):
+            if not left and (schedule.DAMAGE - schedule.SELF_REPAIRED).intersection(fault.fault for fault in planned):
                 self.heal()
             if not left:
                 self.prove(1)

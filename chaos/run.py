@@ -80,6 +80,7 @@ def main():
     parser.add_argument("--seed", type=int, default=1, help="chooses everything that is left to chance")
     parser.add_argument("--topology", choices=TOPOLOGIES, help="nodes x drives (default: chosen by the seed)")
     parser.add_argument("--pause", type=float, default=0, help="seconds that a client rests between two operations, for long runs beside other work")
+    parser.add_argument("--index-groups", type=int, help="fewer than a store's default leave more of a small machine to the clients")
     parser.add_argument("--loopback", action="store_true", help="no namespaces: faults of the network and of drives are left out")
     parser.add_argument("--encrypt", action="store_true", help="encrypt every object, rotate the master key, and apply lifecycle rules")
     parser.add_argument("--record", type=Path, help="a file to which the run is added, a row of a table")

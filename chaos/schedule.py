@@ -3,7 +3,7 @@
 import random
 import time
 import tomllib
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import outages
@@ -27,6 +27,10 @@ FAULTS = {fault.__name__: fault for fault in (
 )}
 # They destroy what a drive held, and the store bears that of one drive at a time, or of one node.
 DAMAGE = {"abandoned", "snapshot", "lost", "returned", "flips", "segments_lost", "wiped", "rewound", "set_lost"}
+# The store must notice and repair these by itself, so no heal is started for them.
+SELF_REPAIRED = {"abandoned", "snapshot", "segments_lost"}
+# Each gets a round of its own: it waits for a node's start, which another fault would interrupt.
+ALONE = {"start_failed", "start_stuck", "snapshot"}
 # Only drives with a cache of their own can do so.
 OF_CACHES = {"start_stuck", "worn", "stuck", "set_stuck"}
 NEED_PEERS = {"snapshot"} | {name for name, fault in FAULTS.items() if fault.__module__ in (network.__name__, nodes.__name__, racks.__name__)}
@@ -58,6 +62,8 @@ class Scenario:
     # The share of rounds with a single long fault that the store says it tolerates, and its length.
     outages: float = 0
     outage_s: tuple = (25, 180)
+    # Runtime settings of the store.
+    settings: dict = field(default_factory=dict)
 
 
 def read(name):
@@ -101,6 +107,7 @@ class Schedule:
                 weights = {name: weight for name, weight in weights.items() if name not in DAMAGE}
             if not weights:
                 break
+        names = [name for name in names if name in ALONE][:1] or names
         return [Planned(QUIET_S + chance.uniform(0, BEGINS_WITHIN_S), chance.uniform(*self.scenario.lasts_s), name, f"{self.seed}/{number}/{n}")
                 for n, name in enumerate(names)]
 
@@ -115,7 +122,11 @@ def inflict_one(planned, cluster, history):
     fault = FAULTS[planned.fault](cluster, random.Random(planned.seed))
     metadata = outages.metadata_drives(cluster) if planned.is_outage else None
     start = history.now()
-    hit = next(fault)
+    try:
+        hit = next(fault)
+    except nodes.StaleNodeRuns as stale:
+        history.add(op="stale", fault=planned.fault, node=stale.node, result="ok", start=start, end=history.now())
+        raise
     began = history.now()
     time.sleep(planned.lasts)
     if planned.is_outage:

@@ -1,6 +1,7 @@
 """What a run is made of, without a cluster."""
 
 import random
+import re
 import threading
 from pathlib import Path
 
@@ -26,12 +27,13 @@ def test_a_seed_chooses_the_faults(name):
     assert one.scenario.volatile or not schedule.OF_CACHES & one.weights.keys()
     for planned in rounds:
         assert planned and sum(fault.fault in schedule.DAMAGE for fault in planned) <= 1
+        assert len(planned) == 1 or not {fault.fault for fault in planned} & schedule.ALONE
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_a_seed_chooses_the_topology_and_faults_that_fit_it(name):
     scenario = schedule.read(name)
-    topologies = [choose(seed, scenario.topologies) for seed in range(1, 6)]
+    topologies = [choose(seed, scenario.topologies) for seed in range(1, len(TOPOLOGIES) + 1)]
     assert {topology.name for topology in topologies} == set(scenario.topologies)
     for topology in topologies:
         plan = schedule.Schedule(scenario, 1, topology=topology)
@@ -63,6 +65,12 @@ def test_a_load_that_is_held_does_nothing():
 def test_only_a_named_check_catches_a_mutant():
     assert mutants.finding_in("round 1: kill\ntorn: a read ended early\n") == ("torn", "a read ended early")
     assert not mutants.finding_in("error: the binary is missing\nidle: no put was done\nin all: kill; 1\n")
+
+
+def test_every_mutant_has_a_scenario():
+    source = (Path(__file__).parents[1] / "crates/env/src/mutant.rs").read_text()
+    assert re.findall(r"^    (\w+),$", source, re.MULTILINE) == list(mutants.MUTANTS)
+    assert set(mutants.MUTANTS.values()) <= set(SCENARIOS)
 
 
 def test_together():

@@ -34,13 +34,24 @@ def rewound(cluster, chance):
         time.sleep(SINCE_S)
         node.kill()
         disk.swap()
-        with node.turn:
-            node.spawn()
-            try:
-                node.exit_code()
-            except subprocess.TimeoutExpired:
-                raise AssertionError(f"{node.name} takes part with metadata of some time ago") from None
+        start_stale(node)
         yield from replaced(node, cluster)
+
+
+class StaleNodeRuns(Exception):
+    def __init__(self, node):
+        super().__init__(f"{node} runs on old metadata")
+        self.node = node
+
+
+def start_stale(node):
+    """Starts a node whose metadata has gone back, and waits for it to refuse."""
+    with node.turn:
+        node.spawn()
+        try:
+            node.exit_code()
+        except subprocess.TimeoutExpired:
+            raise StaleNodeRuns(node.name) from None
 
 
 def replaced(node, cluster):

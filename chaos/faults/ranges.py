@@ -1,6 +1,8 @@
 """Key ranges move between index groups while clients use them."""
 
 import random
+import threading
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from http.client import HTTPException
@@ -8,29 +10,40 @@ from typing import Any
 
 from load.objects import BUCKETS
 
-# The share of moves that are cancelled if they have not finished when the fault ends.
-CANCELLED = 0.3
+PAUSE_S = 0.3
+# The share of moves that are cancelled, at a random moment of about the time that one takes.
+CANCELLED, CANCELLED_WITHIN_S = 0.2, 1.5
 
 
 def range_moves(cluster: Any, chance: random.Random) -> Iterator[str]:
-    """Several buckets each split a range at one of their keys, or move it whole."""
-    started = []
-    for bucket in chance.sample(BUCKETS, 4):
-        node, route = chance.choice(cluster.nodes), f"buckets/{bucket}/ranges/move"
-        # Other faults may be in the way, and the bucket may still be moving.
-        with suppress(OSError, HTTPException):
-            key = some_key(node, bucket, chance)
-            node.admin("POST", route, {chance.choice(["from", "from", "rangeOf"]): key})
-            started.append((bucket, route))
-    yield " ".join(bucket for bucket, _ in started) or "none"
-    for _, route in started:
-        if chance.random() < CANCELLED:
+    """Moves begin for as long as the fault lasts, so that other faults hit every step of the protocol."""
+    is_over = threading.Event()
+
+    def keep_moving() -> None:
+        while not is_over.is_set():
+            # Other faults may be in the way, and the bucket may still be moving.
             with suppress(OSError, HTTPException):
-                chance.choice(cluster.nodes).admin("DELETE", route)
+                move(chance.choice(cluster.nodes), chance.choice(BUCKETS), chance)
+            is_over.wait(PAUSE_S)
+
+    mover = threading.Thread(target=keep_moving, daemon=True)
+    mover.start()
+    yield "buckets"
+    is_over.set()
+    mover.join()
+
+
+def move(node: Any, bucket: str, chance: random.Random) -> None:
+    """Splits a range at one of its keys, or moves it whole."""
+    route = f"buckets/{bucket}/ranges/move"
+    node.admin("POST", route, {chance.choice(["from", "rangeOf"]): some_key(node, bucket, chance)})
+    if chance.random() < CANCELLED:
+        time.sleep(chance.uniform(0, CANCELLED_WITHIN_S))
+        node.admin("DELETE", route)
 
 
 def some_key(node: Any, bucket: str, chance: random.Random) -> str:
     """A key of the registers, the archive or a table; for a Delta log, its folder."""
-    listing = node.ask("GET", f"/{bucket}?list-type=2&prefix={chance.choice('art')}")
+    listing = node.ask("GET", f"/{bucket}?list-type=2&prefix={chance.choice('arrt')}")
     keys = [part.partition("</Key>")[0] for part in listing.split("<Key>")[1:]]
     return chance.choice(keys or ["r"]).partition("_delta_log/")[0]

@@ -14,7 +14,11 @@ def segments_lost(cluster: Cluster, chance: random.Random) -> Iterator[str]:
     node.kill()
     segments = []
     # Another fault may be at the disk too.
-    with suppress(OSError):
+    with node.turn, suppress(OSError):
+        # The end of another fault may have started it again.
+        node.process.kill()
+        node.process.wait()
+        node.wanted = False
         segments = sorted((disk.path / "lakeport/data").glob("segment.*"))
         for segment in segments:
             segment.unlink()

@@ -2,7 +2,6 @@
 
 import random
 import signal
-import subprocess
 import time
 from collections.abc import Iterator
 
@@ -52,12 +51,7 @@ def snapshot(cluster: Cluster, chance: random.Random) -> Iterator[str]:
         node.kill()
         for disk in disks:
             disk.swap()
-        with node.turn:
-            node.spawn()
-            try:
-                node.exit_code()
-            except subprocess.TimeoutExpired:
-                raise AssertionError(f"{node.name} takes part after a reset to a snapshot") from None
+        nodes.start_stale(node)
         assert "E-META-002" in node.log(), node.log()[-2000:]
         yield node.name
         start(node, "under a new number")

@@ -49,6 +49,16 @@ pub enum Mutant {
     KeptGrants,
     /// Who has lost entries that it acknowledged votes as if it had them.
     SkippedGuard,
+    /// A range move omits the rows that changed during its copy.
+    UnmarkedChanges,
+    /// An index group accepts writes to keys that are frozen or have moved away.
+    UnownedWrites,
+    /// A listing ends with its first key range.
+    FirstRangeOnly,
+    /// A moved row does not keep its bytes from garbage collection.
+    UnheldBytes,
+    /// A drive that has lost segments is not checked for missing shards.
+    UnrecordedLoss,
 }
 
 #[cfg(feature = "mutants")]

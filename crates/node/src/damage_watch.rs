@@ -2,6 +2,7 @@
 
 use crate::health::NodeHealth;
 use lakeport_drive::{Drive, DriveState};
+use lakeport_env::Mutant;
 use lakeport_heal::Healer;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_shard::{LocalShards, ShardStore};
@@ -72,6 +73,9 @@ impl DamageWatch {
         let Some(marking) = drive.unchecked() else {
             return true;
         };
+        if Mutant::UnrecordedLoss.is_on() {
+            return drive.mark_checked(marking).await.is_ok();
+        }
         let id = drive.identity().drive;
         let n_missing = match self.healer.check_drive(id).await {
             Ok(n_missing) => n_missing,

@@ -4,6 +4,7 @@ use super::call::{self, RangeError, unexpected};
 use crate::index::{held_by_body, held_by_part};
 use crate::{Freshness, MetadataClient, MetadataError};
 use bytes::Bytes;
+use lakeport_env::Mutant;
 use lakeport_proto::index::range_command::Kind;
 use lakeport_proto::index::{
     AcquireHolds, CommitShared, Held, HoldRelease, ListReleases, Reason, Refused, ReleaseHolds,
@@ -52,6 +53,9 @@ pub(super) async fn acquire(
             Ok(_) => return Err(unexpected(holder)),
             Err(refusal) => return Ok(Err(refusal)),
         };
+    if Mutant::UnheldBytes.is_on() && new_write.is_none() {
+        return Ok(Ok(acquired));
+    }
     for (home, ids) in by_home {
         let command = Kind::Acquire(AcquireHolds {
             holder: holder.0,

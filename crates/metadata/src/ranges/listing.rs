@@ -8,6 +8,7 @@ use crate::index::limits::{MAX_INTERNAL_PAGE, MAX_PAGE};
 use crate::index::{IndexMachine, prefix_end};
 use crate::{MetadataClient, MetadataError};
 use bytes::Bytes;
+use lakeport_env::Mutant;
 use lakeport_proto::index::answer::Kind as Answer;
 use lakeport_proto::index::list_range::Kind as Listing;
 use lakeport_proto::index::{ListRange, query, range_query};
@@ -62,7 +63,8 @@ pub async fn list(
             }
             _ => end.into_bytes(),
         };
-        if max == 0 || is_truncated(&so_far) || from.is_empty() || !from.starts_with(&prefix) {
+        let is_last = from.is_empty() || !from.starts_with(&prefix);
+        if max == 0 || is_truncated(&so_far) || is_last || Mutant::FirstRangeOnly.is_on() {
             return Ok(so_far);
         }
         page = Some(so_far);

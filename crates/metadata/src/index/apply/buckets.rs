@@ -8,6 +8,7 @@ use crate::index::limits::{
     INITIAL_RANGE_EPOCH, MAX_BUCKET_KEYS, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS,
 };
 use crate::index::rows::{any_with_prefix, bucket_head, whole_bucket};
+use lakeport_env::Mutant;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::set_bucket_settings::Change;
 use lakeport_proto::index::{
@@ -29,7 +30,7 @@ pub(super) struct Bucket {
 pub(super) fn open(tx: &Tx<'_, '_>, bucket_id: u64, range_epoch: u64, key: &str) -> Step<Bucket> {
     let head = existing(tx, bucket_id)?;
     if let Some(hosted) = hosted::read(tx.rows(), bucket_id)? {
-        if !head.sealed {
+        if !head.sealed && !Mutant::UnownedWrites.is_on() {
             super::ranges::check_writable(&hosted, key)?;
         }
         if head.range_epoch < range_epoch {

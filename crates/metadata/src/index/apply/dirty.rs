@@ -3,6 +3,7 @@
 use super::{Step, Tx, range_move};
 use crate::index::keys::{self, table};
 use crate::index::{hosted, moved_rows};
+use lakeport_env::Mutant;
 use lakeport_proto::index::{MarkRows, TransferPhase};
 
 /// Marks the rows that this command changed in a range that is being exported.
@@ -14,7 +15,9 @@ pub(super) fn record(tx: &mut Tx<'_, '_>) -> Step<()> {
         };
         let (bucket_id, key) = moved_rows::owner(&row, value.as_ref())?;
         let hosted = hosted::read(tx.rows(), bucket_id)?;
-        if hosted.is_some_and(|hosted| hosted::is_moving(&hosted, TransferPhase::Exporting, &key)) {
+        if hosted.is_some_and(|hosted| hosted::is_moving(&hosted, TransferPhase::Exporting, &key))
+            && !Mutant::UnmarkedChanges.is_on()
+        {
             mark(tx, bucket_id, &row);
         }
     }
