@@ -129,7 +129,7 @@ pub(crate) fn plan(
         }],
         signing_key: Some(sealer.sealed(&signing_key_purpose(1), &signing_secret)),
         root_key,
-        settings: vec![automatic_rebuilds()],
+        settings: initial_settings(nodes.len()),
     };
     Ok(NewStore {
         cluster,
@@ -153,13 +153,23 @@ pub(crate) fn pool_of(is_witness: bool) -> u32 {
     if is_witness { WITNESS_POOL.0 } else { POOL }
 }
 
-/// A new store rebuilds what stays down for longer than a reboot takes.
-fn automatic_rebuilds() -> SettingRow {
+/// What is automatic in a new store, but not after an upgrade.
+fn initial_settings(n_nodes: usize) -> Vec<SettingRow> {
+    // Longer than a reboot takes.
+    let mut rows = vec![setting(lakeport_settings::REBUILD_AFTER.name(), "30m")];
+    // The groups of a single node share its drives and CPUs, so a split gains nothing there.
+    if n_nodes > 1 {
+        rows.push(setting(lakeport_settings::RANGES_AUTO.name(), "on-demand"));
+    }
+    rows
+}
+
+fn setting(name: &str, value: &str) -> SettingRow {
     SettingRow {
-        key: lakeport_settings::REBUILD_AFTER.name().to_owned(),
+        key: name.to_owned(),
         current: Some(SettingValue {
             is_set: true,
-            value: "30m".to_owned(),
+            value: value.to_owned(),
             source: "bootstrap".to_owned(),
             changed_by: "bootstrap".to_owned(),
             ..SettingValue::default()

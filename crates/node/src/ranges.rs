@@ -1,4 +1,5 @@
-//! The background jobs for buckets in several index groups. The control leader runs them; their progress is in the metadata.
+//! The background jobs for buckets in several index groups. The control leader runs all but the throttle; their
+//! progress is in the metadata.
 
 use lakeport_jobs::{Failure, Job, JobSet};
 use lakeport_lifecycle::Lifecycle;
@@ -37,6 +38,10 @@ pub(crate) fn start(
         is_leader,
     };
     jobs.spawn("range-moves", &state, RangeJobs::drive_moves);
+    jobs.every("range-throttle", MOVES_EVERY, &state, |state| async move {
+        state.engine.update_range_throttles().await?;
+        Ok(())
+    });
     jobs.spawn("range-sync", &state, RangeJobs::sync);
     jobs.spawn("range-balancer", &state, RangeJobs::balance);
 }
@@ -75,12 +80,6 @@ impl RangeJobs {
             let Some(moving) = &map.moving else {
                 continue;
             };
-            // A group that is new to the bucket must count its usage before it gets bytes, or the quota would miss them.
-            if matches!(moving.phase, MovePhase::Copying)
-                && let Err(error) = Box::pin(ranges::usage(&*self.metadata, &map)).await
-            {
-                tracing::debug!(bucket = map.bucket, %error, "quota usage is left to a later count");
-            }
             let error = match self.engine.advance_move(&map.bucket).await {
                 Ok(is_working) => {
                     *has_more |= is_working;

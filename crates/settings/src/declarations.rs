@@ -7,7 +7,7 @@
 
 use crate::audit::{self, AuditTable};
 use crate::maintenance::{Job, JobConfig};
-use crate::parse::{self, DefaultEncryption, UrlMode};
+use crate::parse::{self, DefaultEncryption, RangeMode, UrlMode};
 use crate::setting::settings;
 use lakeport_types::Geometry;
 use std::time::Duration;
@@ -251,11 +251,11 @@ settings! {
         parse: parse::count,
     }
 
-    RANGES_AUTO: bool {
+    RANGES_AUTO: RangeMode {
         name: "ranges.auto",
         default: "off",
-        help: "Whether buckets are spread over index groups automatically, by new tables, size and load: on or off",
-        parse: parse::switch,
+        help: "Spreads buckets over index groups: on-demand (by size and load; set in a new cluster), on (also for every new table) or off",
+        parse: parse::range_mode,
     }
 
     RANGES_SPLIT_OBJECTS: u64 {

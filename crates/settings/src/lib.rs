@@ -13,5 +13,5 @@ pub mod parse;
 mod setting;
 
 pub use declarations::*;
-pub use parse::{DefaultEncryption, UrlMode};
+pub use parse::{DefaultEncryption, RangeMode, UrlMode};
 pub use setting::{AnySetting, Setting, Source, find};

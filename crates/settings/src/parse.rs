@@ -29,6 +29,27 @@ pub fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
+/// When buckets are spread over index groups without an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RangeMode {
+    /// Never.
+    Off,
+    /// By size and load. New tables get a range only in a bucket that was split before.
+    OnDemand,
+    /// By size and load, and for every new table.
+    On,
+}
+
+/// `off`, `on-demand` or `on`.
+pub fn range_mode(text: &str) -> Result<RangeMode, String> {
+    match text {
+        "off" => Ok(RangeMode::Off),
+        "on-demand" => Ok(RangeMode::OnDemand),
+        "on" => Ok(RangeMode::On),
+        _ => Err("expected on, on-demand or off".to_owned()),
+    }
+}
+
 /// `off`, or origins as browsers send them, separated by commas. Each may have one `*`.
 pub fn origins(text: &str) -> Result<Vec<String>, String> {
     if text == "off" {

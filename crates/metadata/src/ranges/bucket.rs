@@ -88,6 +88,27 @@ async fn sync_one(
     call::run(client, group, Kind::SyncBucket(row.clone())).await
 }
 
+/// Gives the target of a move the bucket's settings. A group that is new to the bucket also counts its usage now, or the
+/// quota would miss the bytes that it gets.
+pub(super) async fn prepare_target(
+    client: &dyn MetadataClient,
+    map: &RangeMap,
+    target: IndexGroupId,
+) -> Result<(), RangeError> {
+    sync_to(client, map, &[target]).await?;
+    let usage = row_in(client, map, target).await?.and_then(|row| row.usage);
+    if usage.is_some_and(|usage| !usage.is_complete) {
+        client.propose_index(target, count_usage(map)).await?;
+    }
+    Ok(())
+}
+
+fn count_usage(map: &RangeMap) -> command::Kind {
+    command::Kind::CountUsage(CountUsage {
+        bucket_id: map.bucket_id.0,
+    })
+}
+
 /// The quota and each host's usage, in the order of the hosts; `None` without a quota.
 async fn usages(
     client: &dyn MetadataClient,
@@ -132,9 +153,7 @@ pub async fn usage(
     for (group, mut usage) in map.hosts().iter().zip(usages) {
         if !usage.is_complete {
             sync_to(client, map, &[*group]).await?;
-            let count = command::Kind::CountUsage(CountUsage {
-                bucket_id: map.bucket_id.0,
-            });
+            let count = count_usage(map);
             if let outcome::Kind::Bucket(row) = client.propose_index(*group, count).await? {
                 usage = row.usage.unwrap_or_default();
             }

@@ -119,6 +119,30 @@ pub async fn advance(client: &dyn MetadataClient, bucket: &str) -> Result<Progre
     Ok(Progress::Working)
 }
 
+/// Whether a bucket's move has copied all rows once, and now copies those that have changed since.
+///
+/// # Errors
+/// The target did not answer.
+pub async fn is_catching_up(
+    client: &dyn MetadataClient,
+    map: &RangeMap,
+) -> Result<bool, RangeError> {
+    let Some(moving) = map
+        .moving
+        .as_ref()
+        .filter(|m| m.phase == MovePhase::Copying)
+    else {
+        return Ok(false);
+    };
+    let driver = Driver {
+        client,
+        map,
+        moving,
+    };
+    let transfer = driver.side(moving.target).await?.transfer;
+    Ok(transfer.is_some_and(|transfer| transfer.is_scanned))
+}
+
 async fn map_of(client: &dyn MetadataClient, bucket: &str) -> Result<Option<RangeMap>, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
     Ok(view
@@ -227,7 +251,7 @@ impl Driver<'_> {
         let side = self.side(target).await?;
         if !side.has_begun {
             self.take(source, MoveStepKind::BeginExport).await?;
-            bucket::sync_to(self.client, self.map, &[target]).await?;
+            bucket::prepare_target(self.client, self.map, target).await?;
             self.take(target, MoveStepKind::BeginImport).await?;
             return Ok(false);
         }
@@ -257,7 +281,7 @@ impl Driver<'_> {
             self.decide(Change::Switch(id)).await?;
         }
         if is_last && !is_frozen {
-            bucket::sync_to(self.client, self.map, &[target]).await?;
+            bucket::prepare_target(self.client, self.map, target).await?;
             self.take(source, MoveStepKind::Freeze).await?;
         }
         Ok(is_frozen || is_last)

@@ -3,7 +3,10 @@
 use super::call::{self, RangeError, unexpected};
 use super::map::{Range, RangeMap};
 use crate::MetadataClient;
-use lakeport_proto::index::{KeySpan, MeasureRange, SplitPoint, answer, range_query};
+use crate::index::IndexMachine;
+use lakeport_proto::index::{
+    KeySpan, ListRange, ListVersions, MeasureRange, SplitPoint, answer, list_range, range_query,
+};
 
 /// What [`measure`] has read of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,4 +75,28 @@ pub async fn measure(
     };
     measured.split_key = points.into_iter().min_by_key(rank).map(|point| point.key);
     Ok(measured)
+}
+
+/// Whether a range is known to have no version and no delete marker. Reads at most one.
+///
+/// # Errors
+/// The group did not answer.
+pub async fn is_empty(
+    client: &dyn MetadataClient,
+    map: &RangeMap,
+    range: &Range,
+) -> Result<bool, RangeError> {
+    let ask = range_query::Kind::List(ListRange {
+        from: range.start.clone().into_bytes().into(),
+        kind: Some(list_range::Kind::Versions(ListVersions {
+            bucket_id: map.bucket_id.0,
+            max_keys: 1,
+            ..ListVersions::default()
+        })),
+    });
+    let answer::Kind::RangePage(found) = call::ask(client, range.group, ask).await? else {
+        return Ok(false);
+    };
+    let page = IndexMachine::decode_answer(found.answer).map_err(|_| unexpected(range.group))?;
+    Ok(matches!(page, answer::Kind::Versions(page) if page.versions.is_empty() && !page.truncated))
 }

@@ -22,9 +22,9 @@ pub use bucket::{
     sync_settings, usage,
 };
 pub use call::RangeError;
-pub use driver::{Progress, abort_move, advance, begin_move};
+pub use driver::{Progress, abort_move, advance, begin_move, is_catching_up};
 pub use holds::{Origin, commit_shared, deliver_releases};
 pub use lakeport_proto::control::MovePhase;
 pub use listing::list;
 pub use map::{RANGES_MAX, Range, RangeMap, RangeMove, prefix_range};
-pub use measure::{Measured, measure};
+pub use measure::{Measured, is_empty, measure};

@@ -1,4 +1,4 @@
-//! Decides where ranges go: a new table's prefix, and parts of the group with the most objects or writes.
+//! Decides where ranges go: a new table's prefix, parts of the group with the most objects or writes, and empty ranges.
 
 use super::RangeSelector;
 use super::load::{Sample, middle_folder};
@@ -8,7 +8,7 @@ use lakeport_metadata::control::{ControlView, PROTECTION};
 use lakeport_metadata::ranges::{self, RANGES_MAX, Range, RangeMap};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::NodeState;
-use lakeport_settings::{RANGES_AUTO, RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES};
+use lakeport_settings::{RANGES_AUTO, RANGES_SPLIT_OBJECTS, RANGES_SPLIT_WRITES, RangeMode};
 use lakeport_types::{BucketName, IndexGroupId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,15 @@ use std::time::Duration;
 /// In the choice of a group, each range that the bucket has there counts as so many objects: new ones are still empty.
 const OBJECTS_PER_RANGE: u64 = 10_000;
 
-/// Steps of its move that a new table waits for. The background job does the rest.
+/// Steps of its move that a new table waits for, and for how long. The background job does the rest.
 const STEPS_FOR_NEW_TABLE: usize = 16;
+const WAIT_FOR_NEW_TABLE: Duration = Duration::from_secs(2);
+
+/// Above so many ranges, empty ones are merged. Otherwise dropped tables would use up the map, and slow down listings.
+const RANGES_KEPT: usize = 32;
+
+/// Pause after a search that found no range worth splitting. Such a search reads all keys of a large group.
+const MEASURE_AGAIN_AFTER: Duration = Duration::from_hours(1);
 
 /// Pages of keys that are read to find a split point, which bounds the size of one move.
 const MEASURED_PAGES: usize = 20;
@@ -30,7 +37,7 @@ struct Plan {
 }
 
 fn is_automatic(view: &ControlView) -> Result<bool, MetadataError> {
-    Ok(RANGES_AUTO.get(view)
+    Ok(RANGES_AUTO.get(view) != RangeMode::Off
         && !view.is_restore_pending()
         && view
             .map()?
@@ -98,13 +105,18 @@ impl Engine {
     /// In automatic mode, lets the empty folder of a new table start in the least loaded group. If that fails, the table
     /// starts where its keys are routed now.
     pub async fn place_new_folder(&self, bucket: &str, folder: &str) {
-        if let Err(error) = Box::pin(self.try_place(bucket, &format!("{folder}/"))).await {
+        let prefix = format!("{folder}/");
+        let placing = Box::pin(self.try_place(bucket, &prefix));
+        if let Ok(Err(error)) = tokio::time::timeout(WAIT_FOR_NEW_TABLE, placing).await {
             tracing::info!(bucket, %error, "a new table did not get a key range of its own");
         }
     }
 
     async fn try_place(&self, bucket: &str, prefix: &str) -> Result<(), Error> {
-        if !is_automatic(&self.metadata().control(Freshness::Confirmed).await?)? {
+        let view = self.metadata().control(Freshness::Confirmed).await?;
+        let is_wanted = RANGES_AUTO.get(&view) == RangeMode::On
+            || map_of(&view, bucket)?.is_some_and(|map| !map.is_single());
+        if !is_wanted || !is_automatic(&view)? {
             return Ok(());
         }
         let map = map_of(
@@ -166,10 +178,39 @@ impl Engine {
             return Ok(None);
         }
         let sizes = self.group_sizes().await?;
-        match plan_by_load(view, &sizes, sample, elapsed)? {
-            Some(plan) => Ok(Some(plan)),
-            None => self.plan_by_size(view, &sizes).await,
+        if let Some(plan) = plan_by_load(view, &sizes, sample, elapsed)? {
+            return Ok(Some(plan));
         }
+        match self.plan_by_size(view, &sizes).await? {
+            Some(plan) => Ok(Some(plan)),
+            None => self.plan_merge(&maps, &sizes).await,
+        }
+    }
+
+    /// Gives an empty range to the group of the range before it.
+    async fn plan_merge(
+        &self,
+        maps: &[RangeMap],
+        sizes: &BTreeMap<IndexGroupId, u64>,
+    ) -> Result<Option<Plan>, Error> {
+        for map in maps {
+            let all: Vec<Range> = map.ranges().collect();
+            if all.len() <= RANGES_KEPT {
+                continue;
+            }
+            for (before, range) in all.iter().zip(&all[1..]) {
+                if sizes.contains_key(&before.group)
+                    && ranges::is_empty(self.metadata(), map, range).await?
+                {
+                    return Ok(Some(Plan {
+                        bucket: map.bucket.clone(),
+                        span: (range.start.clone(), range.end.clone()),
+                        target: before.group,
+                    }));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Moves the front of the largest range in the largest group.
@@ -182,6 +223,10 @@ impl Engine {
         let Some((source, smallest)) = imbalance(sizes, limit) else {
             return Ok(None);
         };
+        let now = self.clock().monotonic();
+        if now < *self.ranges().measure_after.lock() {
+            return Ok(None);
+        }
         // Splitting a smaller range would not relieve the group.
         let (mut most_keys, mut plan) = (limit / 100, None);
         for row in view
@@ -217,6 +262,9 @@ impl Engine {
                     return Ok(plan);
                 }
             }
+        }
+        if plan.is_none() {
+            *self.ranges().measure_after.lock() = now + MEASURE_AGAIN_AFTER;
         }
         Ok(plan)
     }

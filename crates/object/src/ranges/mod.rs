@@ -8,6 +8,7 @@ mod load;
 mod moves;
 mod order;
 mod route;
+mod throttle;
 
 pub use moves::RangeSelector;
 pub(crate) use route::Via;
@@ -18,12 +19,16 @@ use lakeport_metadata::ranges::{RangeError, RangeMap};
 use lakeport_types::BucketId;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What a node keeps in memory about ranges.
 pub(crate) struct RangeState {
     /// A bucket without an entry is assumed to be in its home group alone.
     maps: Cache<BucketId, Arc<RangeMap>>,
     load: load::WriteSamples,
+    throttles: throttle::Throttles,
+    /// Until then, on the monotonic clock, the balancer does not look for a range to split by size.
+    measure_after: parking_lot::Mutex<Duration>,
     /// Shared by the steps of the background jobs; exclusive while a backup takes its snapshots.
     pause: tokio::sync::RwLock<()>,
 }
@@ -33,6 +38,8 @@ impl Default for RangeState {
         Self {
             maps: Cache::new(BUCKET_CACHE),
             load: load::WriteSamples::default(),
+            throttles: throttle::Throttles::default(),
+            measure_after: parking_lot::Mutex::default(),
             pause: tokio::sync::RwLock::default(),
         }
     }

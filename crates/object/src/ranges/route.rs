@@ -268,6 +268,12 @@ impl Engine {
             }
             self.ranges().load.record(&bucket.name, key);
             if route.map.is_some() {
+                let now = self.clock().monotonic();
+                if route.waited.is_zero()
+                    && let Some(delay) = self.ranges().throttles.delay(bucket.id, key, now)
+                {
+                    Box::pin(tokio::time::sleep(delay)).await;
+                }
                 let quota =
                     growth_of(&command, bucket.settings.quota_bytes).map(|size| (group, size));
                 Box::pin(route.prepare(needs_settings, quota)).await?;

@@ -442,3 +442,54 @@ async fn a_new_table_starts_in_the_least_loaded_group() {
         (bucket.group, true)
     );
 }
+
+#[tokio::test]
+async fn on_demand_only_a_split_bucket_gives_new_tables_a_range() {
+    let world = world().await;
+    let (engine, bucket) = (&world.engine, &world.bucket);
+    set(&world, "ranges.auto", "on-demand").await;
+    engine.place_new_folder("first", "small").await;
+    assert!(engine.range_map(bucket).await.unwrap().is_single());
+    split(&world, RangeSelector::Prefix("large/")).await;
+    engine.place_new_folder("first", "table").await;
+    let map = engine.range_map(bucket).await.unwrap();
+    assert_ne!(map.group_of("table/data/x"), bucket.group);
+}
+
+#[tokio::test]
+async fn the_quota_counts_a_new_table_at_once() {
+    let world = world().await;
+    let engine = &world.engine;
+    set(&world, "ranges.auto", "on").await;
+    let quota = SettingsChange::Quota(1_000);
+    engine
+        .set_bucket_settings(&world.bucket, 0, quota)
+        .await
+        .unwrap();
+    engine.place_new_folder("first", "table").await;
+    let bucket = engine.bucket(&world.bucket.name).await.unwrap();
+    assert_ne!(engine.group_of(&bucket, "table/a"), bucket.group);
+    let bytes = pattern(1, 600);
+    world.put_in(&bucket, "table/a", &bytes).await.unwrap();
+    for key in ["table/b", "other"] {
+        let refused = world.put_in(&bucket, key, &bytes).await;
+        assert_eq!(refused, Err(Error::QuotaExceeded), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn empty_ranges_are_merged_once_there_are_many() {
+    let world = world().await;
+    for n in 0..20 {
+        split(&world, RangeSelector::Prefix(&format!("t{n:02}/"))).await;
+    }
+    for key in ["t00/data", "t00x"] {
+        world.put(key, &Bytes::new()).await.unwrap();
+    }
+    assert!(!balance(&world).await, "off by default");
+    set(&world, "ranges.auto", "on-demand").await;
+    while balance(&world).await {}
+    let map = world.engine.range_map(&world.bucket).await.unwrap();
+    assert_eq!(map.ranges().count(), 31);
+    assert_ne!(map.group_of("t00/data"), map.group_of("t00x"));
+}
