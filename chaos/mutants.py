@@ -39,14 +39,17 @@ MUTANTS = {
     "UnheldBytes": "ranges",
     "UnrecordedLoss": "segments",
 }
+# An overloaded machine fails these checks too, so they count only for a mutant that makes data unavailable.
+OF_AVAILABILITY, UNAVAILABLE = {"calm", "available"}, {"UnheldBytes"}
 # A run ends with its first finding, mostly after half a minute. But a leader moves nothing in its first minute.
 SECONDS = 150
 RUN = Path(__file__).with_name("run.py")
 
 
-def finding_in(output):
+def finding_in(output, mutant=None):
     """The first finding of a named check in the output of a run. A run that breaks off has caught nothing."""
-    names = "|".join(check.__name__.removeprefix("checks.") for check in judge.CHECKS)
+    names = {check.__name__.removeprefix("checks.") for check in judge.CHECKS}
+    names = "|".join(names if mutant in UNAVAILABLE else names - OF_AVAILABILITY)
     found = re.search(rf"^({names}): (.*)", output, re.MULTILINE)
     return found and found.groups()
 
@@ -56,12 +59,12 @@ def hunt(name, seconds, attempts):
     began = time.monotonic()
     for seed in range(1, attempts + 1):
         command = [sys.executable, RUN, "--scenario", MUTANTS[name], "--seed", str(seed), "--seconds", str(seconds), "--sweep",
-                   "--topology", "4x2", "--index-groups", "4"]
+                   "--topology", "4x2", "--index-groups", "3", "--pause", "0.05"]
         done = subprocess.run(command, env=os.environ | {"LAKEPORT_MUTANT": name}, capture_output=True, text=True)
-        if found := finding_in(done.stdout):
+        if found := finding_in(done.stdout, name):
             return found, time.monotonic() - began
         if done.returncode:
-            print(f"{name}, seed {seed}: the run failed, but no check did: {done.stderr.strip().splitlines()[-1]}", file=sys.stderr)
+            print(f"{name}, seed {seed}: the run failed, but no check that counts did:\n{done.stdout[-1500:]}{done.stderr[-1500:]}", file=sys.stderr)
     return None, time.monotonic() - began
 
 

@@ -222,6 +222,9 @@ class Run:
             said = node.cli_json("admin", "census", "it", "--wait", check=False)
             job = next(line for line in reversed(said) if line.get("census"))
             least = job["census"].get("leastMargin")
+            # A census records the damage that it finds, so the next one would see it as known.
+            if job["census"]["damaged"] or job["census"]["missing"] > job["census"]["owed"]:
+                break
             if not job["census"]["unknown"] and (least is None or max(promised) <= least):
                 break
         shown = {finding: node.metric(f'lakeport_census_shards{{finding="{finding}"}}') for finding in ("missing", "damaged", "unknown")}

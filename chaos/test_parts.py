@@ -64,6 +64,8 @@ def test_a_load_that_is_held_does_nothing():
 
 def test_only_a_named_check_catches_a_mutant():
     assert mutants.finding_in("round 1: kill\ntorn: a read ended early\n") == ("torn", "a read ended early")
+    slow = "calm: get was not answered\n"
+    assert mutants.finding_in(slow, "UnheldBytes") and not mutants.finding_in(slow, "StaleTable")
     assert not mutants.finding_in("error: the binary is missing\nidle: no put was done\nin all: kill; 1\n")
 
 
