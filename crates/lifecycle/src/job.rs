@@ -28,6 +28,9 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// With many buckets the pause is this many times as long as it takes to look at all of them.
 const PAUSE_PER_ROUND: u32 = 50;
 
+/// From this cost of a round on, its estimate at most doubles from one round to the next.
+const COST_FLOOR: Duration = Duration::from_millis(20);
+
 /// After this long a bucket's progress is saved, and the next bucket has its turn.
 const TIME_SLICE: Duration = Duration::from_secs(10);
 
@@ -108,6 +111,12 @@ fn configuration_hash(settings: &BucketSettings) -> u64 {
     hasher.finish()
 }
 
+/// The new estimate of the time to look at all buckets. A round that waited for an election says nothing about their
+/// number, and must not suspend the job for minutes.
+fn round_cost(estimate: Duration, measured: Duration) -> Duration {
+    measured.min(estimate.max(COST_FLOOR) * 2)
+}
+
 impl Lifecycle {
     /// Starts the job that applies rules and completes usage counts in the index groups that `is_mine` at the time.
     pub fn start(self: &Arc<Self>, jobs: &mut JobSet, is_mine: IsMine) {
@@ -128,7 +137,7 @@ impl Lifecycle {
             let (started, mut busy) = (Instant::now(), Duration::ZERO);
             job.round(self.round(&*is_mine, &mut busy, &mut has_work))
                 .await;
-            idle = started.elapsed().saturating_sub(busy);
+            idle = round_cost(idle, started.elapsed().saturating_sub(busy));
         }
     }
 
@@ -403,4 +412,17 @@ fn item(finding: &Finding, revision: Option<u64>) -> Option<DeleteItem> {
         },
         bypass_governance: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeatedly_slow_rounds_lengthen_the_pause() {
+        let (quick, slow) = (Duration::from_millis(5), Duration::from_secs(10));
+        assert!(round_cost(quick, slow) * PAUSE_PER_ROUND < PAUSE);
+        assert_eq!([slow; 10].into_iter().fold(quick, round_cost), slow);
+        assert_eq!(round_cost(slow, quick), quick);
+    }
 }
