@@ -97,10 +97,10 @@ class Run:
         self.begin()
         for part in (self.registers, self.archive):
             part.start(self.load, self.pause + self.schedule.scenario.objects_rest_s)
-        self.catalog.start(self.load, self.pause)
-        for part in (self.tables, self.tokens, self.operator):
-            if part:
-                part.start(self.load)
+        for part in (self.catalog, self.tables, self.tokens):
+            part.start(self.load, self.pause)
+        if self.operator:
+            self.operator.start(self.load)
         if self.expiry:
             self.load.start("expiry", self.expiry.step, pause=0.5)
         self.load.start("init", self.supervise, pause=1)

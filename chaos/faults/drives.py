@@ -8,9 +8,12 @@ import mmap
 import os
 import signal
 from contextlib import suppress
+from http.client import HTTPException
 
 from cluster import READY_WITHIN_S, wait_for
 from disks import Disk
+from load.clients import numbers
+from load.objects import BUCKETS
 from together import together
 
 PAGE = 4096
@@ -21,6 +24,7 @@ LOOKS = 200
 LEFT_BYTES = 1 << 20
 # The other faults of the round may be in the way of a replacement until they are mended.
 REPLACED_WITHIN_S = 90
+LAST_WRITE_BYTES, LAST_WRITE_WITHIN_S = 200_000, 5
 
 
 def any_disk(cluster, chance):
@@ -73,6 +77,9 @@ def blackout(cluster, chance):
 
 def without_power(cluster, nodes):
     disks = [disk for node in nodes for disk in node.disks + node.metadata]
+    # Any later flush on a drive hides one that was left out, so a write is acknowledged at the last moment. The census checks it.
+    with suppress(OSError, HTTPException):
+        nodes[0].ask("PUT", f"/{BUCKETS[0]}/power/{next(numbers)}", "x" * LAST_WRITE_BYTES, within=LAST_WRITE_WITHIN_S)
     # At one moment: nobody sees its drives fail first.
     for node in nodes:
         node.pause()

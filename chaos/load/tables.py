@@ -42,11 +42,11 @@ class Tables:
                 self.begin_table()
         assert self.names, "no table can be made and shared"
 
-    def start(self, load):
+    def start(self, load, pause):
         for n in range(2):
-            load.start(f"writer{n}", lambda: self.append(self.names[-1]), pause=1)
-        load.start("reader", self.look, pause=1)
-        load.start("recipient", lambda: self.query(self.chance.choice(self.names[-2:])), pause=1)
+            load.start(f"writer{n}", lambda: self.append(self.names[-1]), pause + 1)
+        load.start("reader", self.look, pause + 1)
+        load.start("recipient", lambda: self.query(self.chance.choice(self.names[-2:])), pause + 1)
 
     # ---- writing
 

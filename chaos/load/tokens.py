@@ -35,12 +35,12 @@ class Tokens:
         for owner in self.owners:
             owner.token = None
 
-    def start(self, load):
+    def start(self, load, pause):
         for n, owner in enumerate(self.owners):
-            load.start(f"owner{n}", owner.step, PAUSE_S)
+            load.start(f"owner{n}", owner.step, pause + PAUSE_S)
         for node in self.clients.nodes:
             chance = random.Random(f"{self.seed}/{node.name}")
-            load.start(f"user-{node.name}", lambda node=node, chance=chance: self.use(node, chance), PAUSE_S)
+            load.start(f"user-{node.name}", lambda node=node, chance=chance: self.use(node, chance), pause + PAUSE_S)
 
     def use(self, node, chance):
         tokens = [token for owner in self.owners if (token := owner.token)]
