@@ -78,6 +78,7 @@ type Candidates = BTreeMap<String, Result<TableSource, String>>;
 /// A schema with a source.
 struct Watched {
     due: Instant,
+    rest: Duration,
     is_delta: bool,
     /// The revisions of the catalog and the shares at its last round that succeeded.
     revisions: Option<(u64, u64)>,
@@ -163,7 +164,8 @@ impl ShareDiscovery {
                     None
                 }
             };
-            let rest = (began.elapsed() * REST_FACTOR).min(REST_MAX);
+            let rest = next_rest(source.rest, began.elapsed());
+            source.rest = rest;
             source.due = began
                 + if source.is_delta {
                     rest.max(prefix_interval)
@@ -704,10 +706,12 @@ fn sources(
             };
             let key = (share.id, schema.name);
             let due = known.get(&key).map_or_else(Instant::now, |known| known.due);
+            let rest = known.get(&key).map_or(Duration::ZERO, |known| known.rest);
             found.insert(
                 key,
                 Watched {
                     due,
+                    rest,
                     is_delta: is_delta(&source),
                     revisions: None,
                 },
@@ -728,4 +732,23 @@ fn too_large(source: &SchemaSource) -> AdminError {
 fn unlisted(error: &lakeport_object::Error) -> AdminError {
     let message = format!("the prefix can't be listed now: {error}");
     AdminError::new(ErrorClass::Unavailable, "Unavailable", message)
+}
+
+/// At most twice the last rest: one round that waited for an election must not suspend discovery for minutes.
+fn next_rest(last: Duration, took: Duration) -> Duration {
+    (took * REST_FACTOR).min(last.max(TICK) * 2).min(REST_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeatedly_slow_rounds_lengthen_the_rest() {
+        let slow = Duration::from_secs(10);
+        assert_eq!(next_rest(Duration::ZERO, slow), TICK * 2);
+        let settled = [slow; 10].into_iter().fold(Duration::ZERO, next_rest);
+        assert_eq!(settled, slow * REST_FACTOR);
+        assert_eq!(next_rest(REST_MAX, REST_MAX), REST_MAX);
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! The successor is a new row with a new id, so no URL, token or credential of its predecessor opens it.
 
-use super::{READING_MAX, REMOVALS_MAX, REST_FACTOR, REST_MAX, ShareDiscovery};
+use super::{READING_MAX, REMOVALS_MAX, ShareDiscovery, next_rest};
 use crate::error::AdminError;
 use crate::shares::lineage;
 use crate::shares::terms::Terms;
@@ -39,6 +39,7 @@ struct Watched {
     /// That of the catalog at the last round that left nothing to do.
     catalog_revision: Option<u64>,
     due: Instant,
+    rest: Duration,
 }
 
 /// Discovery itself replaces the Iceberg tables of a source.
@@ -78,6 +79,7 @@ impl Followed {
                         has_iceberg: !tables.iter().all(is_delta),
                         catalog_revision: None,
                         due: Instant::now(),
+                        rest: Duration::ZERO,
                     }
                 }
             };
@@ -103,7 +105,8 @@ impl ShareDiscovery {
                 continue;
             }
             let outcome = self.follow(*share).await;
-            let mut rest = (began.elapsed() * REST_FACTOR).min(REST_MAX);
+            watched.rest = next_rest(watched.rest, began.elapsed());
+            let mut rest = watched.rest;
             if let Err(error) = &outcome {
                 tracing::warn!(%error, %share, "failed to replace the tables that are shared by name");
                 rest = rest.max(RETRY_AFTER);
