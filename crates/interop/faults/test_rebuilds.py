@@ -1,5 +1,7 @@
 """Drives and nodes that stay down are rebuilt without an operator, and readmitted when they return."""
 
+import signal
+
 import pytest
 from cluster import Node
 from content import Content
@@ -82,3 +84,20 @@ def test_a_dead_node_is_rebuilt_loses_its_votes_and_may_return(make_cluster, tmp
     content.store = dead.start()
     wait_for(lambda: drive()["state"] == "ok", "it is readmitted", WITHIN_S)
     content.check()
+
+
+@pytest.mark.long(15)
+def test_nothing_is_given_up_while_a_zone_is_unreachable(make_cluster):
+    cluster = make_cluster(n_nodes=6, n_drives=1)
+    for node, zone in zip(cluster.nodes, "aabbcc", strict=True):
+        node.args += ["--zone", zone, "--index-groups", "2"]
+    asked, rack = cluster.start().nodes[-1], cluster.nodes[:2]
+    asked.cli("admin", "config", "set", "it", "rebuild.max_nodes", "2")
+    asked.cli("admin", "config", "set", "it", "rebuild.after", "10s")
+    for node in rack:
+        node.process.send_signal(signal.SIGSTOP)
+    wait_notice(asked, "partition")
+    for node in rack:
+        node.process.send_signal(signal.SIGCONT)
+    wait_for(lambda: {row["state"] for row in asked.drive_rows().values()} == {"ok"}, "all drives are back", WITHIN_S)
+    assert actions(asked) == []

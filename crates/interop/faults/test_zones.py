@@ -6,6 +6,8 @@ import os
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from cluster import Node
+from content import BUCKET, VERSIONED, Content
+from gauges import metric
 from store import wait_for
 
 BODY = os.urandom(1_000_000)
@@ -58,3 +60,49 @@ def test_two_racks_survive_the_loss_of_one_once_they_have_a_witness(make_cluster
         assert s3.get_object(Bucket="lake", Key=key)["Body"].read() == BODY
     refused = third.cli("admin", "cluster", "health", "it", "--maintenance", "--zone", "b", check=False)
     assert refused.returncode == 6 and "zone b can't be stopped" in refused.stderr, refused
+
+
+def survives_without(rack, content):
+    for node in rack:
+        node.kill()
+    s3 = content.store.s3()
+    wait_for(lambda: succeeds(lambda: content.put("after", 300_000) is None), "writes continue", WITHIN_S)
+    wait_for(lambda: succeeds(lambda: [s3.list_objects_v2(Bucket=name) for name in (BUCKET, VERSIONED)]), "all groups respond", WITHIN_S)
+    content.check()
+
+
+@pytest.mark.long(20)
+def test_a_witness_takes_part_in_the_bootstrap(make_cluster):
+    cluster = make_cluster(n_nodes=5, n_drives=1)
+    for node, zone in zip(cluster.nodes, "aabbc", strict=True):
+        node.args += ["--zone", zone, "--index-groups", "2", *(["--witness"] if zone == "c" else [])]
+    asked = cluster.start().nodes[2]
+    content = Content(asked, n_small=10).fill()
+    wait_for(lambda: zones(asked).get("can_lose_for_writes"), "a zone may be lost", WITHIN_S)
+    survives_without(cluster.nodes[:2], content)
+
+
+@pytest.mark.long(150)
+def test_an_unlabelled_store_with_split_buckets_converges(make_cluster):
+    """Objects whose records have left their index group are restriped, and their shards then move between zones."""
+    cluster = make_cluster(n_nodes=6, n_drives=2)
+    for node in cluster.nodes:
+        node.args += ["--index-groups", "3"]
+    asked = cluster.start().nodes[-1]
+    content = Content(asked, n_small=10).fill()
+    asked.cli("admin", "range", "split", f"it/{BUCKET}", "--at", "m", "--wait")
+    asked.cli("admin", "range", "split", f"it/{VERSIONED}", "--at", "v/2", "--wait")
+    # Narrower than the cluster, so that placement groups have two shards in one of the later zones.
+    asked.cli("admin", "config", "set", "it", "storage.standard", "1+2")
+    asked.cli("admin", "cluster", "expand", "it", "--apply", "--force")
+    for node, zone in zip(cluster.nodes, "aabbcc", strict=True):
+        asked.cli("admin", "node", "zone", "it", str(node.number()), zone)
+    assert not zones(asked).get("can_lose_for_writes")
+    wait_for(lambda: zones(asked).get("can_lose_for_writes") and may_stop(asked, "a"), "a zone may be lost", 500)
+    wait_for(lambda: any(metric(node, "lakeport_positions_moved_total") for node in cluster.nodes), "shards have moved", WITHIN_S)
+
+    def restriped_bytes():
+        return sum(job["bytes"] for job in asked.cli_json("admin", "job", "list", "it") if job["work"] == "restripe")
+
+    wait_for(lambda: restriped_bytes() > sum(map(len, content.objects.values())), "the moved objects are restriped", WITHIN_S)
+    survives_without(cluster.nodes[:2], content)
