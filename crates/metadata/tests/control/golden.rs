@@ -457,6 +457,43 @@ fn released_commands_still_give_the_released_rows() {
     assert_eq!(today, released, "commands are encoded otherwise");
 }
 
+#[test]
+fn zones_and_key_ranges_give_the_recorded_rows() {
+    use lakeport_proto::control::change_ranges::Change;
+    use lakeport_proto::control::{ChangeRanges, RangeMoveRow, SetNodeZone};
+    let with_bucket = || {
+        let (mut world, mut first) = (World::empty(), initialize());
+        (first.feature_level, first.nodes[0].feature_level) = (11, 11);
+        world.done(Kind::Initialize(first));
+        for command in bucket_commands().into_iter().take(2) {
+            world.bucket(command);
+        }
+        world
+    };
+    let change = |change| {
+        Kind::ChangeRanges(ChangeRanges {
+            name: text("lake"),
+            change: Some(change),
+        })
+    };
+    let begin = change(Change::Begin(RangeMoveRow {
+        start: text("m"),
+        end: text("t"),
+        target: 1,
+        ..RangeMoveRow::default()
+    }));
+    let mut world = with_bucket();
+    let switch = change(Change::Switch(world.done(begin.clone())));
+    let zone = Kind::SetNodeZone(SetNodeZone {
+        node_id: 1,
+        zone: text("rack-a"),
+    });
+    world.done(switch.clone());
+    world.done(zone.clone());
+    let path = "tests/data/v1/control-ranges.txt";
+    assert_history(with_bucket(), vec![begin, switch, zone], 0x10..0x44, path);
+}
+
 /// So that no command is left out of the file: a new one must be added to the history above.
 #[test]
 fn the_file_has_every_command() {

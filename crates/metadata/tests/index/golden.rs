@@ -354,13 +354,28 @@ fn commands_of_level_10_leave_the_released_rows() {
             ..SetObjectLock::default()
         }),
     ];
+    assert_history("index-level-10.txt", commands.into());
+}
+
+#[test]
+fn level_11_commands_leave_the_recorded_rows() {
+    let tables = assert_history("index-level-11.txt", script::level_11());
+    for table in [0x14, 0x15, 0x34, 0x38, 0x39, 0x3a] {
+        assert!(tables.contains(&table), "no row of table {table:x}");
+    }
+}
+
+/// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
+fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     let commands: Vec<_> = (1_000_u64..)
-        .zip(commands.map(IndexMachine::encode_command))
+        .zip(commands.into_iter().map(IndexMachine::encode_command))
         .collect();
     let mut lines: Vec<_> = commands
         .iter()
         .map(|(ms, command)| (ms.to_string(), hex::encode(command)))
         .collect();
-    lines.extend(hex_lines(&play(&commands)));
-    assert_eq!(lines, golden("index-level-10.txt", &lines));
+    let rows = play(&commands);
+    lines.extend(hex_lines(&rows));
+    assert_eq!(lines, golden(file, &lines));
+    rows.iter().map(|(key, _)| key[0]).collect()
 }

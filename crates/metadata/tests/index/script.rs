@@ -29,6 +29,62 @@ pub(super) fn commands() -> Vec<(u64, Kind)> {
     script
 }
 
+/// A range in the middle of its export, holds in both directions, and a damaged write.
+pub(super) fn level_11() -> Vec<Kind> {
+    use range_command::Kind as Range;
+    let range = |kind| Kind::Range(RangeCommand { kind: Some(kind) });
+    let (own, mut foreign) = (striped(1), striped(2));
+    let id = WriteId {
+        group: IndexGroupId(3),
+        ..WriteId::from_bytes(&foreign.write_id).unwrap()
+    };
+    foreign.write_id = id.to_bytes().to_vec().into();
+    let reserve = range(Range::Reserve(ReserveHolds {
+        held: vec![Held {
+            id: foreign.write_id.clone(),
+            home: 3,
+        }],
+    }));
+    let mut script = incarnations_and_buckets();
+    script.extend([
+        range(Range::Step(MoveStep {
+            bucket_id: PLAIN,
+            move_id: 7,
+            kind: MoveStepKind::BeginExport.into(),
+            span: Some(KeySpan {
+                start: "m".into(),
+                end: "t".into(),
+            }),
+            ..MoveStep::default()
+        })),
+        Kind::CommitVersion(put(PLAIN, "moving", body::Kind::Striped(own.clone()))),
+        range(Range::Acquire(AcquireHolds {
+            holder: 3,
+            hold_id: 9,
+            ids: vec![own.write_id.clone()],
+            new_write: None,
+        })),
+        reserve.clone(),
+        range(Range::Commit(CommitShared {
+            hold_id: 1,
+            kind: Some(commit_shared::Kind::Version(put(
+                PLAIN,
+                "copy",
+                body::Kind::Striped(foreign),
+            ))),
+        })),
+        reserve,
+        range(Range::RaiseOrder(1_000)),
+        Kind::MarkDamaged(MarkDamaged {
+            writes: vec![DamagedWrite {
+                write_id: own.write_id,
+                shards: 0b10,
+            }],
+        }),
+    ]);
+    script
+}
+
 fn incarnations_and_buckets() -> Vec<Kind> {
     let open = |node, incarnation| Kind::OpenIncarnation(OpenIncarnation { node, incarnation });
     let create = |bucket_id, name: &str| {
