@@ -49,6 +49,11 @@ impl Client {
         self.id.0
     }
 
+    /// Whether a write was rightly fenced: the groups end the incarnation of a removed node while its process still runs.
+    pub(super) fn is_fenced(&self, reason: lakeport_proto::index::Reason) -> bool {
+        reason == lakeport_proto::index::Reason::BelowFence && self.world.leaves(self.node())
+    }
+
     pub(super) fn chance(&self, range: std::ops::Range<u64>) -> u64 {
         self.world.workload.lock().random().random_range(range)
     }

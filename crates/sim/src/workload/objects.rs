@@ -111,6 +111,7 @@ async fn propose(client: &Client, register: &Register, command: Command) -> Outc
         {
             Outcome::Refused
         }
+        Ok(Committed::Refused(refused)) if client.is_fenced(refused.reason()) => Outcome::Never,
         Ok(other) => {
             client.world.violated(format!("{register:?}: {other:?}"));
             Outcome::Unknown

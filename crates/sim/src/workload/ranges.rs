@@ -176,6 +176,7 @@ async fn propose(
                 return Outcome::Refused;
             }
             Reason::PreconditionFailed | Reason::NoSuchKey | Reason::SourceGone => break,
+            _ if client.is_fenced(reason) => break,
             _ => {
                 client.world.violated(format!("{register:?}: {reason:?}"));
                 return Outcome::Unknown;
