@@ -115,7 +115,7 @@ pub struct Access {
     /// A user's groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// The JSON of a policy or a bucket policy.
+    /// The JSON of a policy, a bucket policy or an access key's policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
     /// Digest of a policy's JSON, or of an access key's encrypted secret.

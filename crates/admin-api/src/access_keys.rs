@@ -1,11 +1,21 @@
-//! Access keys of users.
+//! Access keys of users and of the root.
 
+use crate::PolicyDocument;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 routes! {
-    /// Create an access key; only this response has its secret
+    /// Create an access key of a user or of `root`; only this response has its secret
     CREATE_ACCESS_KEY: Post "/users/{name}/keys", CreateAccessKey, AccessKeySpec => AccessKeyIssued;
+    /// List the access keys of a user or of `root`
+    LIST_ACCESS_KEYS: Get "/users/{name}/keys", ListAccessKeys, () => AccessKeyList;
+    /// Show an access key with its policy
+    GET_ACCESS_KEY: Get "/keys/{id}", ListAccessKeys, () => AccessKey;
+    /// Set the policy of an access key; also needs the permissions to create that key
+    PUT_ACCESS_KEY_POLICY: Put "/keys/{id}/policy", UpdateAccessKey, PolicyDocument => ();
+    /// Remove the policy of an access key; also needs the permissions to create that key
+    DELETE_ACCESS_KEY_POLICY: Delete "/keys/{id}/policy", UpdateAccessKey, () => ();
     /// Enable or disable an access key
     SET_ACCESS_KEY_STATUS: Put "/keys/{id}/status", UpdateAccessKey, AccessKeyStatus => ();
     /// Remove an access key
@@ -28,6 +38,10 @@ pub struct AccessKeySpec {
     /// Lifetime, such as `90d` (default: never expires).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// The key may do only what both its owner and this policy allow. Without it, all that its owner may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<PolicyDocument>, nullable = false)]
+    pub policy: Option<Value>,
 }
 
 /// A new access key. Its secret can't be retrieved later.
@@ -51,4 +65,35 @@ pub struct AccessKeyIssued {
 pub struct AccessKeyStatus {
     /// Whether requests signed with it are accepted.
     pub enabled: bool,
+}
+
+/// An access key, without its secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessKey {
+    /// Access key ID.
+    pub access_key: String,
+    /// The user who owns it, or `root`.
+    pub user: String,
+    /// Whether requests signed with it are accepted.
+    pub enabled: bool,
+    /// Free text.
+    pub description: String,
+    /// RFC 3339, UTC.
+    pub created_at: String,
+    /// RFC 3339, UTC; absent if it never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+    /// The key may do only what both its owner and this policy allow. Without it, all that its owner may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<PolicyDocument>, nullable = false)]
+    pub policy: Option<Value>,
+}
+
+/// The access keys of one owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessKeyList {
+    /// In order of their IDs.
+    pub keys: Vec<AccessKey>,
 }

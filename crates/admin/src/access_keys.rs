@@ -1,4 +1,4 @@
-//! Access keys of users: the secret is made here, shown once, and stored sealed.
+//! Access keys of users and of the root: the secret is made here, shown once, and stored sealed.
 
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
@@ -11,22 +11,37 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{
     Caller, FILE_KEY_PREFIX, Resource, TEMPORARY_KEY_PREFIX, access_key_purpose,
 };
-use lakeport_iam::Action;
-use lakeport_metadata::control::{basis_absent, check_access_key_id};
+use lakeport_iam::{Action, Policy};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{
+    AccessKey, ControlView, basis_absent, basis_revision, check_access_key_id,
+};
 use lakeport_proto::control::{
     AccessKeyRow, Basis, DeleteAccessKey, PutAccessKey, SetKeyStatus, command,
 };
-use lakeport_types::{TimestampMs, parse_duration};
+use lakeport_types::{ErrorClass, TimestampMs, parse_duration};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::CREATE_ACCESS_KEY, create)
+        .on(&api::LIST_ACCESS_KEYS, list)
+        .on(&api::GET_ACCESS_KEY, get)
+        .on(&api::PUT_ACCESS_KEY_POLICY, put_policy)
+        .on(&api::DELETE_ACCESS_KEY_POLICY, delete_policy)
         .on(&api::SET_ACCESS_KEY_STATUS, set_status)
         .on(&api::DELETE_ACCESS_KEY, remove)
 }
 
 /// Shortest secret a caller may choose, in characters (S3 clients ask for 8).
 const SECRET_MIN: usize = 8;
+
+/// The policy of a request as it was written. Parsed into a map, a repeated field would silently lose a value.
+#[derive(Deserialize)]
+struct WrittenPolicy {
+    policy: Box<RawValue>,
+}
 
 async fn create(
     State(admin): State<Admin>,
@@ -43,7 +58,13 @@ async fn create(
             Some(admin.gateway.clock().wall().plus(ttl))
         }
     };
-    let (row, issued) = new_key(&admin, user, spec, expires)?;
+    let has_policy = spec.policy.is_some();
+    let (mut row, issued) = new_key(&admin, user, spec, expires)?;
+    if has_policy {
+        let written: WrittenPolicy =
+            serde_json::from_slice(body.bytes()).map_err(invalid_policy)?;
+        row.policy = checked_policy(written.policy.get())?;
+    }
     store_key(&admin, row, basis_absent()).await?;
     Ok((StatusCode::CREATED, Json(issued)))
 }
@@ -55,6 +76,11 @@ pub(crate) async fn authorize_issuing(
     user: &str,
 ) -> Result<(), AdminError> {
     caller.authorize_also(action, &Resource::Server).await?;
+    if user == AccessKey::ROOT && !caller.principal.acts_for_root() {
+        let message = "only the root can create or change an access key of the root";
+        let error = AdminError::new(ErrorClass::Forbidden, "AccessDenied", message);
+        return Err(error.with_remedy("use the root credentials, or a key of a user"));
+    }
     if caller.principal.name() != user {
         caller
             .authorize_also(Action::AttachPolicy, &Resource::Server)
@@ -63,7 +89,7 @@ pub(crate) async fn authorize_issuing(
     Ok(())
 }
 
-/// Validates or generates an ID and a secret. Nothing is stored yet.
+/// Validates or generates an ID and a secret. The row has no policy, and is not stored yet.
 pub(crate) fn new_key(
     admin: &Admin,
     user: String,
@@ -134,6 +160,98 @@ fn random_text(admin: &Admin, n: usize, alphabet: &[u8]) -> String {
         .iter()
         .map(|b| char::from(alphabet[usize::from(*b) % alphabet.len()]))
         .collect()
+}
+
+fn invalid_policy(error: impl std::fmt::Display) -> AdminError {
+    AdminError::invalid(format!("the access key's policy is invalid: {error}"))
+}
+
+pub(crate) fn checked_policy(document: &str) -> Result<String, AdminError> {
+    Policy::parse_new(document).map_err(invalid_policy)?;
+    Ok(document.to_owned())
+}
+
+/// A key and its owner. The root credentials are not found.
+pub(crate) fn find(view: &ControlView, id: &str) -> Result<(AccessKey, String), AdminError> {
+    let found = view.access_key(id)?;
+    let found = found.and_then(|key| key.user.clone().map(|user| (key, user)));
+    found.ok_or_else(|| AdminError::no_such("NoSuchAccessKey", "access key", id))
+}
+
+pub(crate) fn owned_by(view: &ControlView, user: &str) -> Result<Vec<AccessKey>, AdminError> {
+    if user != AccessKey::ROOT {
+        crate::users::find(view, user)?;
+    }
+    Ok(view.access_keys_of(user)?)
+}
+
+fn rendered(key: AccessKey) -> api::AccessKey {
+    api::AccessKey {
+        access_key: key.id,
+        user: key.user.unwrap_or_default(),
+        enabled: key.enabled,
+        description: key.description,
+        created_at: print_time(key.created),
+        expires_at: key.expires.map(print_time),
+        policy: key
+            .policy
+            .map(|text| serde_json::from_str(&text).unwrap_or_else(|_| text.into())),
+    }
+}
+
+async fn list(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(user): Path<String>,
+) -> Result<Json<api::AccessKeyList>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let keys = owned_by(&admin.control(Freshness::Linearizable).await?, &user)?;
+    let keys = keys.into_iter().map(rendered).collect();
+    Ok(Json(api::AccessKeyList { keys }))
+}
+
+async fn get(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<api::AccessKey>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &id)?;
+    Ok(Json(rendered(key)))
+}
+
+async fn put_policy(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(id): Path<String>,
+    body: Body<api::PolicyDocument>,
+) -> Result<StatusCode, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let policy = checked_policy(std::str::from_utf8(body.bytes()).map_err(invalid_policy)?)?;
+    set_policy(&admin, &caller, &id, Some(policy)).await
+}
+
+async fn delete_policy(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<StatusCode, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    set_policy(&admin, &caller, &id, None).await
+}
+
+/// Another policy can give the key's holder as much as a new key would, so it needs the same permissions.
+async fn set_policy(
+    admin: &Admin,
+    caller: &Caller,
+    id: &str,
+    policy: Option<String>,
+) -> Result<StatusCode, AdminError> {
+    let (key, user) = find(&admin.control(Freshness::Linearizable).await?, id)?;
+    authorize_issuing(caller, Action::CreateAccessKey, &user).await?;
+    let based_on = basis_revision(key.revision);
+    store_key(admin, AccessKey { policy, ..key }.into(), based_on).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn set_status(

@@ -297,6 +297,7 @@ impl Description {
     fn add_key(&mut self, key: AccessKey) {
         let access = Access {
             user: key.user,
+            policy: key.policy,
             enabled: Some(key.enabled),
             expires_at: key.expires.map(print_time),
             document: digest_of(&key.sealed_secret),

@@ -1,8 +1,10 @@
-//! `mc admin accesskey` and `mc admin user svcacct`. A key has the permissions of its user, and one description.
+//! `mc admin accesskey` and `mc admin user svcacct`. A key's name and description are stored as one text.
 
 use super::encrypted::{self, Password};
-use super::{Error, Query, is_enabled, unsupported};
-use crate::access_keys::{self, authorize_issuing, new_key, store_key};
+use super::{Error, Query, is_enabled};
+use crate::access_keys::{
+    self, authorize_issuing, checked_policy, find, new_key, owned_by, store_key,
+};
 use crate::error::AdminError;
 use crate::json::print_time;
 use crate::router::Admin;
@@ -15,9 +17,10 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{AccessKey, ControlView, basis_absent, basis_revision};
-use lakeport_proto::control::{AccessKeyRow, PutAccessKey, Sealed, SetKeyStatus, command};
+use lakeport_proto::control::{AccessKeyRow, PutAccessKey, SetKeyStatus, command};
 use lakeport_types::TimestampMs;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -27,7 +30,7 @@ use time::format_description::well_known::Rfc3339;
 #[serde(default, rename_all = "camelCase")]
 struct Wanted {
     #[serde(alias = "newPolicy")]
-    policy: Value,
+    policy: Option<Box<RawValue>>,
     target_user: String,
     access_key: Option<String>,
     #[serde(alias = "newSecretKey")]
@@ -42,15 +45,16 @@ struct Wanted {
 }
 
 impl Wanted {
-    async fn read(password: &Password, body: Bytes) -> Result<Self, Error> {
-        let wanted: Self = password.read(body).await?;
-        match wanted.policy.is_null() {
-            true => Ok(wanted),
-            false => Err(unsupported(
-                "an access key can't have a policy of its own",
-                "create a user with that policy: `lakeport admin user create ALIAS NAME --policy POLICY`",
-            )),
-        }
+    /// The policy to store, if one was sent. As in MinIO, `{}` stands for none.
+    fn policy(&self) -> Result<Option<String>, AdminError> {
+        let stored = |text: &str| match serde_json::from_str::<Value>(text) {
+            Ok(Value::Object(fields)) if fields.is_empty() => Ok(String::new()),
+            _ => checked_policy(text),
+        };
+        self.policy
+            .as_ref()
+            .map(|raw| stored(raw.get()))
+            .transpose()
     }
 
     fn description(&self) -> String {
@@ -82,25 +86,22 @@ pub(super) async fn add(
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
     let password = Password::of(&admin, &caller, &headers).await?;
-    let wanted = Wanted::read(&password, body).await?;
+    let wanted: Wanted = password.read(body).await?;
     let user = user_or_caller(&admin, &caller, wanted.target_user.clone());
-    if user == "root" {
-        return Err(unsupported(
-            "the root has no further access keys",
-            "name a user: `mc admin accesskey create ALIAS USER`",
-        ));
-    }
     authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
     let expires = wanted.expires_ms()?.filter(|at| *at > 0).map(TimestampMs);
+    let policy = wanted.policy()?.unwrap_or_default();
     let spec = AccessKeySpec {
         description: wanted.description(),
         access_key: wanted.access_key,
         secret_key: wanted.secret_key,
-        expires: None,
+        ..AccessKeySpec::default()
     };
     let (row, issued) = new_key(&admin, user.clone(), spec, expires)?;
-    users::find(&admin.control(Freshness::Linearizable).await?, &user)?;
-    store_key(&admin, row, basis_absent()).await?;
+    if user != AccessKey::ROOT {
+        users::find(&admin.control(Freshness::Linearizable).await?, &user)?;
+    }
+    store_key(&admin, AccessKeyRow { policy, ..row }, basis_absent()).await?;
     let credentials = json!({ "accessKey": issued.access_key, "secretKey": issued.secret_key, "expiration": expiration(expires) });
     let response = json!({ "credentials": credentials });
     Ok(password.write(&admin, &response).await?)
@@ -117,15 +118,6 @@ fn user_or_caller(admin: &Admin, caller: &Caller, name: String) -> String {
     }
 }
 
-fn find(view: &ControlView, id: &str) -> Result<(AccessKey, String), AdminError> {
-    let found = view
-        .access_key(id)?
-        .and_then(|key| Some((key.user.clone()?, key)));
-    found
-        .map(|(user, key)| (key, user))
-        .ok_or_else(|| AdminError::no_such("NoSuchAccessKey", "access key", id))
-}
-
 pub(super) async fn update(
     State(admin): State<Admin>,
     caller: Caller,
@@ -134,7 +126,8 @@ pub(super) async fn update(
     body: Bytes,
 ) -> Result<StatusCode, Error> {
     caller.authorize(&Resource::Server).await?;
-    let wanted = Wanted::read(&Password::of(&admin, &caller, &headers).await?, body).await?;
+    let password = Password::of(&admin, &caller, &headers).await?;
+    let wanted: Wanted = password.read(body).await?;
     let (key, user) = find(
         &admin.control(Freshness::Linearizable).await?,
         &query.subject("accessKey").0,
@@ -150,19 +143,18 @@ pub(super) async fn update(
         wanted.expires_ms()?,
         basis_revision(key.revision),
     );
-    let command = if wanted.secret_key.is_none() && expires_ms.is_none() && description.is_empty() {
+    let policy = wanted.policy()?;
+    // A new secret, a longer life or another policy is as good as a new key.
+    let is_reissued = wanted.secret_key.is_some() || expires_ms.is_some() || policy.is_some();
+    let command = if !is_reissued && description.is_empty() {
         command::Kind::SetKeyStatus(SetKeyStatus {
             access_key_id: key.id.clone(),
             enabled,
             based_on,
         })
     } else {
-        let mut secret = Some(Sealed {
-            key_id: key.sealed_by,
-            ciphertext: key.sealed_secret,
-        });
-        // A new secret or a longer life is as good as a new key.
-        if wanted.secret_key.is_some() || expires_ms.is_some() {
+        let mut row = AccessKeyRow::from(key.clone());
+        if is_reissued {
             authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
         }
         if wanted.secret_key.is_some() {
@@ -171,21 +163,14 @@ pub(super) async fn update(
                 secret_key: wanted.secret_key,
                 ..AccessKeySpec::default()
             };
-            secret = new_key(&admin, user.clone(), spec, None)?.0.secret;
+            row.secret = new_key(&admin, user, spec, None)?.0.secret;
         }
-        let row = AccessKeyRow {
-            access_key_id: key.id.clone(),
-            user,
-            secret,
-            enabled,
-            description: if description.is_empty() {
-                key.description
-            } else {
-                description
-            },
-            expires_ms: expires_ms.or(key.expires.map(|at| at.0)).unwrap_or(0),
-            ..AccessKeyRow::default()
-        };
+        if !description.is_empty() {
+            row.description = description;
+        }
+        row.enabled = enabled;
+        row.expires_ms = expires_ms.unwrap_or(row.expires_ms);
+        row.policy = policy.unwrap_or(row.policy);
         command::Kind::PutAccessKey(PutAccessKey {
             key: Some(row),
             based_on,
@@ -212,7 +197,7 @@ fn rendered(key: &AccessKey) -> Value {
         "accessKey": key.id,
         "parentUser": key.user,
         "accountStatus": if key.enabled { "on" } else { "off" },
-        "impliedPolicy": true,
+        "impliedPolicy": key.policy.is_none(),
         "description": key.description,
         "expiration": expiration(key.expires),
         "userType": "Service Account",
@@ -222,13 +207,9 @@ fn rendered(key: &AccessKey) -> Value {
 
 /// Without the key that is the user's own name and password.
 fn keys_of(view: &ControlView, user: &str) -> Result<Value, AdminError> {
-    if user != "root" {
-        users::find(view, user)?;
-    }
-    Ok(view
-        .access_keys_of(user)?
+    Ok(owned_by(view, user)?
         .iter()
-        .filter(|key| key.id != user)
+        .filter(|key| key.id != user || user == AccessKey::ROOT)
         .map(rendered)
         .collect())
 }
@@ -244,7 +225,9 @@ pub(super) async fn get(
         &admin.control(Freshness::Linearizable).await?,
         &query.one("accessKey"),
     )?;
-    encrypted::response(&admin, &caller, &headers, &rendered(&key)).await
+    let mut info = rendered(&key);
+    info["policy"] = key.policy.into();
+    encrypted::response(&admin, &caller, &headers, &info).await
 }
 
 pub(super) async fn list(
@@ -275,6 +258,9 @@ pub(super) async fn list_bulk(
             .into_iter()
             .map(|user| user.name)
             .collect();
+        if !view.access_keys_of(AccessKey::ROOT)?.is_empty() {
+            users.push(AccessKey::ROOT.to_owned());
+        }
     } else if users.is_empty() {
         users.push(String::new());
     }

@@ -56,10 +56,11 @@ pub(super) async fn add(
         secret_key: Some(wanted.secret_key),
         ..AccessKeySpec::default()
     };
-    let (key, _) = new_key(&admin, name.clone(), spec, None)?;
+    let (mut key, _) = new_key(&admin, name.clone(), spec, None)?;
     let view = admin.control(Freshness::Linearizable).await?;
-    if view
-        .access_key(&name)?
+    let old = view.access_key(&name)?;
+    if old
+        .as_ref()
         .is_some_and(|key| key.user.as_ref() != Some(&name))
     {
         return Err(
@@ -80,6 +81,8 @@ pub(super) async fn add(
             admin.propose(put, &name).await?;
         }
     }
+    // A new password must not lift the restriction of the key.
+    key.policy = old.and_then(|old| old.policy).unwrap_or_default();
     store_key(&admin, key, None).await?;
     Ok(StatusCode::OK)
 }

@@ -1,13 +1,16 @@
 //! `lakeport admin key`: access keys of users. A secret is shown once, when it is made.
 
-use super::read_secret;
+use super::{read_input, read_secret};
+use crate::api::{Basis, json_body};
 use crate::local_time::local_or_never;
+use crate::output::printable;
 use crate::target::{check_expires, check_word};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
 use serde::Serialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 /// Access keys of users
 #[derive(Args)]
@@ -31,27 +34,34 @@ enum Verb {
     List {
         /// Alias of the store
         alias: String,
-        /// User name
+        /// User name, or root
         user: Option<String>,
     },
     #[command(
-        before_help = "Examples:\n  lakeport admin key create here alice --expires 90d\n  lakeport admin key create here alice --access-key alice-ci --secret-file secret.txt"
+        before_help = "Examples:\n  lakeport admin key create here alice --expires 90d --policy-file reports.json\n  lakeport admin key create here alice --access-key alice-ci --secret-file secret.txt"
     )]
     /// Create an access key and print its secret, which is shown only once
     Create(CreateArgs),
-    #[command(before_help = "Examples:\n  lakeport admin key update here AKEXAMPLE --disable")]
-    /// Enable or disable an access key
+    #[command(before_help = "Examples:\n  lakeport admin key describe here AKEXAMPLE")]
+    /// Show an access key and its policy
+    #[command(visible_aliases = ["info", "get"])]
+    Describe {
+        /// Alias of the store
+        alias: String,
+        /// Access key ID
+        key: String,
+    },
+    #[command(
+        before_help = "Examples:\n  lakeport admin key update here AKEXAMPLE --disable\n  lakeport admin key update here AKEXAMPLE --policy-file reports.json"
+    )]
+    /// Enable or disable an access key, or change its policy
     Update {
         /// Alias of the store
         alias: String,
         /// Access key ID
         key: String,
-        /// Enable the key
-        #[arg(long, required_unless_present = "disable")]
-        enable: bool,
-        /// Disable the key
-        #[arg(long, conflicts_with = "enable")]
-        disable: bool,
+        #[command(flatten)]
+        change: Change,
     },
     #[command(before_help = "Examples:\n  lakeport admin key delete here AKEXAMPLE")]
     /// Delete an access key
@@ -68,7 +78,7 @@ enum Verb {
 struct CreateArgs {
     /// Alias of the store
     alias: String,
-    /// User who owns the key
+    /// User who owns the key, or root
     user: String,
     /// Access key ID (default: generated)
     #[arg(long, value_name = "ID")]
@@ -82,27 +92,38 @@ struct CreateArgs {
     /// Lifetime, such as 90d (default: never expires)
     #[arg(long, value_name = "DURATION")]
     expires: Option<String>,
+    /// File with a policy document that limits the key (default: all permissions of its owner)
+    #[arg(long, value_name = "FILE")]
+    policy_file: Option<String>,
+}
+
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+struct Change {
+    /// Enable the key
+    #[arg(long)]
+    enable: bool,
+    /// Disable the key
+    #[arg(long)]
+    disable: bool,
+    /// File with a policy document that limits the key, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    policy_file: Option<String>,
+    /// Remove the key's policy, which gives it all permissions of its owner
+    #[arg(long)]
+    clear_policy: bool,
 }
 
 pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::List { alias, user } => list(&alias, user.as_deref(), context).await,
         Verb::Create(args) => create(args, context).await,
-        Verb::Update {
-            alias,
-            key,
-            enable,
-            disable: _,
-        } => {
+        Verb::Describe { alias, key } => {
             let api = context.api_for(&alias, "access key", &key)?;
-            let body = api::AccessKeyStatus { enabled: enable };
-            api.call(&api::SET_ACCESS_KEY_STATUS, [&key], &body).await?;
-            let word = if enable { "enabled" } else { "disabled" };
-            let object = json!({ "accessKey": key, "enabled": enable });
-            context
-                .out
-                .done("AccessKey", &object, &format!("Access key '{key}' {word}."))
+            let key = api.get(&api::GET_ACCESS_KEY, [&key]).await?;
+            context.out.result("AccessKey", &key, || key_text(&key))
         }
+        Verb::Update { alias, key, change } => update(&alias, &key, change, context).await,
         Verb::Delete { alias, key } => {
             let api = context.api_for(&alias, "access key", &key)?;
             api.call(&api::DELETE_ACCESS_KEY, [&key], &()).await?;
@@ -116,6 +137,73 @@ pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientEr
     }
 }
 
+async fn update(
+    alias: &str,
+    key: &str,
+    change: Change,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let api = context.api_for(alias, "access key", key)?;
+    let (field, value, done) = if let Some(file) = &change.policy_file {
+        let document = read_input(file)?.into_bytes();
+        api.call_raw(&api::PUT_ACCESS_KEY_POLICY, [key], document, Basis::Any)
+            .await?;
+        ("hasPolicy", true, "is limited by the new policy")
+    } else if change.clear_policy {
+        api.call(&api::DELETE_ACCESS_KEY_POLICY, [key], &()).await?;
+        ("hasPolicy", false, "has all permissions of its owner")
+    } else {
+        let enabled = change.enable;
+        api.call(
+            &api::SET_ACCESS_KEY_STATUS,
+            [key],
+            &api::AccessKeyStatus { enabled },
+        )
+        .await?;
+        ("enabled", enabled, status(enabled))
+    };
+    let object = json!({ "accessKey": key, field: value });
+    context
+        .out
+        .done("AccessKey", &object, &format!("Access key '{key}' {done}."))
+}
+
+fn status(enabled: bool) -> &'static str {
+    if enabled { "enabled" } else { "disabled" }
+}
+
+fn key_text(key: &api::AccessKey) -> String {
+    let lines = [
+        format!("Access key: {}", key.access_key),
+        format!("User: {}", key.user),
+        format!("Status: {}", status(key.enabled)),
+        format!("Description: {}", key.description),
+        format!("Expires: {}", local_or_never(key.expires_at.as_deref())),
+        match &key.policy {
+            Some(policy) => format!("Policy: {policy:#}"),
+            None => "Policy: none, so it has all permissions of its owner".to_owned(),
+        },
+    ];
+    printable(&lines.join("\n"))
+}
+
+/// A request with its policy as the user wrote it, for the server to validate.
+#[derive(Serialize)]
+struct NewKey {
+    #[serde(flatten)]
+    spec: api::AccessKeySpec,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<Box<RawValue>>,
+}
+
+fn read_policy(file: &str) -> Result<Box<RawValue>, ClientError> {
+    match RawValue::from_string(read_input(file)?) {
+        Ok(policy) if policy.get().starts_with('{') => Ok(policy),
+        Ok(_) => Err(ClientError::malformed(file, "a policy is a JSON object")),
+        Err(error) => Err(ClientError::malformed(file, error)),
+    }
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct KeyLine<'a> {
@@ -126,13 +214,31 @@ struct KeyLine<'a> {
 async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), ClientError> {
     let api = context.api(alias)?;
     let users = match user {
+        Some("root") => Vec::new(),
         Some(user) => {
             check_word("user", user)?;
             vec![api.get(&api::GET_USER, [user]).await?]
         }
         None => api.get(&api::LIST_USERS, []).await?.users,
     };
-    let mut keys = Vec::new();
+    let mut of_root = Vec::new();
+    if matches!(user, None | Some("root")) {
+        match api.get(&api::LIST_ACCESS_KEYS, ["root"]).await {
+            // An older server has neither the route nor such keys.
+            Err(error) if matches!(error.exit_code(), 5 | 7) => {}
+            Err(error) if user.is_none() && error.exit_code() == 4 => {
+                context
+                    .out
+                    .note(&format!("Keys of the root are not listed: {error}"));
+            }
+            listed => of_root = listed?.keys,
+        }
+    }
+    let of_root = of_root.iter().map(|key| KeyLine {
+        access_key: &key.access_key,
+        user: &key.user,
+    });
+    let mut keys: Vec<_> = of_root.collect();
     for user in &users {
         keys.extend(user.access_keys.iter().map(|id| KeyLine {
             access_key: id,
@@ -149,15 +255,18 @@ async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     check_word("user", &args.user)?;
     check_expires("key", args.expires.as_deref())?;
-    let request = api::AccessKeySpec {
+    let policy = args.policy_file.as_deref().map(read_policy).transpose()?;
+    let spec = api::AccessKeySpec {
+        policy: None,
         access_key: args.access_key,
         secret_key: read_secret(args.secret_file.as_deref())?,
         description: args.description.unwrap_or_default(),
         expires: args.expires,
     };
     let api = context.api(&args.alias)?;
+    let request = json_body(&NewKey { spec, policy })?;
     let key = api
-        .call(&api::CREATE_ACCESS_KEY, [&args.user], &request)
+        .call_raw(&api::CREATE_ACCESS_KEY, [&args.user], request, Basis::Any)
         .await?;
     context.out.result("AccessKey", &key, || created_text(&key))
 }

@@ -65,6 +65,7 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
     let spec = AccessKeySpec {
         access_key: None,
         secret_key: None,
+        policy: None,
         description: "Prometheus".to_owned(),
         expires,
     };

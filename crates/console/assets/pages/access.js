@@ -32,38 +32,81 @@ async function editUser(user) {
   });
 }
 
-function createKey(user) {
-  form("Create access key", [input("Description", "description"), expirySelect("")], "Create", async (data) => {
-    const key = await admin("POST", path`/users/${user.name}/keys`, { description: data.get("description"), expires: data.get("expires") || undefined });
+function parsePolicy(text) {
+  let policy;
+  try {
+    policy = JSON.parse(text);
+  } catch (error) {
+    throw new ApiError(`the document is not valid JSON: ${error.message}`);
+  }
+  if (!policy) throw new ApiError("the document is not a JSON object");
+  return policy;
+}
+
+const keyPolicyField = (policy) => textarea("Policy", "policy", {
+  value: policy ? JSON.stringify(policy, null, 2) : "",
+  rows: policy ? 16 : 6,
+  hint: "The key may do only what both this document and its owner allow. Leave it empty for all permissions of the owner.",
+});
+const keyPolicyOf = (data) => (data.get("policy").trim() ? parsePolicy(data.get("policy")) : undefined);
+
+function editKeyPolicy({ accessKey, policy }) {
+  form(`Policy of ${accessKey}`, keyPolicyField(policy), "Save", async (data) => {
+    const document = keyPolicyOf(data);
+    await admin(document ? "PUT" : "DELETE", path`/keys/${accessKey}/policy`, document);
+    go();
+  }, { isWide: true });
+}
+
+function createKey(owner) {
+  form("Create access key", [input("Description", "description"), expirySelect(""), keyPolicyField()], "Create", async (data) => {
+    const spec = { description: data.get("description"), expires: data.get("expires") || undefined, policy: keyPolicyOf(data) };
+    const key = await admin("POST", path`/users/${owner}/keys`, spec);
     show("Access key created", [notice("warn", "Copy the secret key now. It is not shown again."), copyable("Access key", key.accessKey), copyable("Secret key", key.secretKey)]);
     go();
   });
 }
 
-async function userPage(name) {
-  const user = await admin("GET", path`/users/${name}`);
+const listKeys = async (owner) => (await admin("GET", path`/users/${owner}/keys`)).keys;
+
+/** Without `hasDetails`, only the ID and status of each key are known. */
+function keysCard(owner, keys, hasDetails = true) {
   const setStatus = (key, enabled) => async () => {
     await admin("PUT", path`/keys/${key}/status`, { enabled });
     toast(`Key ${key} is ${enabled ? "enabled" : "disabled"}.`);
     go();
   };
-  const isEnabled = (key) => !user.disabledKeys?.includes(key);
   const deleteKey = (key) => () => confirm("Delete access key?", `Programs that use ${key} stop working at once.`, "Delete", async () => {
     await admin("DELETE", path`/keys/${key}`);
     go();
   });
+  const details = [
+    { title: "Permissions", value: (key) => (key.policy ? "Limited by its policy" : "All of its owner") },
+    { title: "Expires", value: (key) => key.expiresAt, cell: (key) => time(key.expiresAt) },
+    { title: "Description", value: (key) => key.description },
+  ];
+  return card("Access keys", grid("access keys", [
+    { title: "Access key", value: (key) => key.accessKey, cell: (key) => h("code", null, key.accessKey) },
+    { title: "Status", cell: status },
+    ...(hasDetails ? details : []),
+    actionColumn((key) => [
+      hasDetails && button("Policy", () => editKeyPolicy(key), { subject: key.accessKey }),
+      button(key.enabled ? "Disable" : "Enable", setStatus(key.accessKey, !key.enabled), { subject: key.accessKey }),
+      button("Delete", deleteKey(key.accessKey), { style: "danger", subject: key.accessKey }),
+    ]),
+  ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.") }),
+  button("Create access key", () => createKey(owner), { style: "primary" }));
+}
+
+const rootKeys = async () => keysCard("root", await listKeys("root"));
+
+async function userPage(name) {
+  const [user, keys] = await Promise.all([admin("GET", path`/users/${name}`), unlessDenied(listKeys(name), null)]);
+  const bareKeys = (user.accessKeys ?? []).map((accessKey) => ({ accessKey, enabled: !user.disabledKeys?.includes(accessKey) }));
   const remove = () => confirm(`Delete ${name}?`, "The user's access keys stop working at once.", "Delete", async () => {
     await admin("DELETE", path`/users/${name}`);
     go(route(["access"]));
   });
-  const keys = grid("access keys", [
-    { title: "Access key", value: (key) => key, cell: (key) => h("code", null, key) },
-    { title: "Status", cell: (key) => status({ enabled: isEnabled(key) }) },
-    actionColumn((key) => [
-      button(isEnabled(key) ? "Disable" : "Enable", setStatus(key, !isEnabled(key)), { subject: key }),
-      button("Delete", deleteKey(key), { style: "danger", subject: key }),
-    ]),
-  ], user.accessKeys ?? [], { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.") });
   return [
     heading(name, {
       crumbs: link("Users", ["access"]),
@@ -71,7 +114,7 @@ async function userPage(name) {
       buttons: [button("Edit", () => editUser(user)), button("Delete", remove, { style: "danger" })],
     }),
     card(null, facts([["Status", status(user)], ["Policies", user.policies.join(", ") || muted("None")], ["Created", time(user.createdAt)]])),
-    card("Access keys", keys, button("Create access key", () => createKey(user), { style: "primary" })),
+    keysCard(name, keys ?? bareKeys, keys !== null),
   ];
 }
 
@@ -92,12 +135,7 @@ function editPolicy(policy) {
     !policy && input("Name", "name", { required: true }),
     textarea("Document", "document", { value, rows: 18, required: true }),
   ], "Save", async (data) => {
-    let document;
-    try {
-      document = JSON.parse(data.get("document"));
-    } catch (error) {
-      throw new ApiError(`the document is not valid JSON: ${error.message}`);
-    }
+    const document = parsePolicy(data.get("document"));
     await admin("PUT", path`/policies/${policy?.name ?? data.get("name")}`, document, basedOn(policy));
     go();
   }, { isWide: true });
@@ -121,5 +159,6 @@ async function policies() {
 
 export function accessPage([, name], query) {
   if (name) return userPage(name);
-  return [heading("Users and policies", { subtitle: "One identity for S3, the catalog and administration." }), tabs({ Users: users, Policies: policies }, ["access"], query)];
+  const pages = { Users: users, Policies: policies, "Root keys": rootKeys };
+  return [heading("Users and policies", { subtitle: "One identity for S3, the catalog and administration." }), tabs(pages, ["access"], query)];
 }

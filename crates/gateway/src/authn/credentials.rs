@@ -1,7 +1,7 @@
 //! Access keys: one store for the S3 API, the admin API and everything else that is signed.
 
 use crate::authn::error::AuthError;
-use crate::authn::principal::Principal;
+use crate::authn::principal::{Principal, ServiceAccount};
 use crate::authn::sessions::SessionId;
 use crate::authz::decision::Policies;
 use crate::gateway::Gateway;
@@ -9,7 +9,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
 use lakeport_iam::Policy;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, PolicyDocument, User};
+use lakeport_metadata::control::{AccessKey, ControlView, PolicyDocument, User};
 use lakeport_types::Secret;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -139,23 +139,46 @@ impl Gateway {
         let Some(user) = &key.user else {
             return Ok(None);
         };
-        let Some(user) = view.user(user)?.filter(|user| user.enabled) else {
-            return Ok(None);
+        let owner = match view.user(user)? {
+            Some(user) if user.enabled => Principal::User {
+                policies: self.policies_of(view, &user)?,
+                user: user.name,
+                access_key: access_key_id.to_owned(),
+            },
+            None if user == AccessKey::ROOT => Principal::Root,
+            _ => return Ok(None),
         };
         let plain = self
             .sealer
             .open(&access_key_purpose(access_key_id), &key.sealed_secret)?;
         let secret = String::from_utf8(plain.expose().clone()).map_err(|_| crate::SealError)?;
-        let policies = self.policies_of(view, &user)?;
-        let principal = Principal::User {
-            user: user.name,
-            access_key: access_key_id.to_owned(),
-            policies,
-        };
+        let principal = self.through_key(owner, key);
         Ok(Some(Credential {
             secret: Secret::new(secret),
             principal,
         }))
+    }
+
+    /// The principal of requests that `owner` makes with this key.
+    pub(crate) fn through_key(&self, owner: Principal, key: AccessKey) -> Principal {
+        if key.policy.is_none() && !owner.is_root() {
+            return owner;
+        }
+        let policy = key.policy.map(|document| {
+            self.parsed(&PolicyDocument {
+                name: access_key_purpose(&key.id),
+                document,
+                built_in: false,
+                created: key.created,
+                updated: key.created,
+                revision: key.revision,
+            })
+        });
+        Principal::ServiceAccount(ServiceAccount {
+            access_key: key.id,
+            owner: Arc::new(owner),
+            policy,
+        })
     }
 
     /// Policies of a user and of the enabled groups they are in, parsed.

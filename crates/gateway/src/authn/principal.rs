@@ -24,6 +24,8 @@ pub enum Principal {
         /// What they may do.
         policies: Policies,
     },
+    /// An access key that has its own policy, or belongs to the root.
+    ServiceAccount(ServiceAccount),
     /// Somebody whom an identity provider knows, by a token of it.
     WebIdentity(WebIdentity),
     /// One of the above, through temporary credentials.
@@ -37,10 +39,19 @@ pub enum Principal {
     Anonymous,
 }
 
+/// An access key that is allowed what both its owner and its own policy allow.
+#[derive(Clone, Debug)]
+pub struct ServiceAccount {
+    pub(crate) access_key: String,
+    /// The root or a user.
+    pub(crate) owner: Arc<Principal>,
+    pub(crate) policy: Option<Arc<Policy>>,
+}
+
 /// Temporary credentials that are good now.
 #[derive(Clone, Debug)]
 pub struct Session {
-    /// Whom they act for, as they are now: the root, a user or a web identity.
+    /// Whom they act for, as they are now: the root, a user, a service account or a web identity.
     pub holder: Arc<Principal>,
     /// What the session may do of what its holder may do; `None`: all of it.
     pub policy: Option<Arc<Policy>>,
@@ -78,6 +89,7 @@ impl Principal {
     pub fn access_key(&self) -> Option<&str> {
         match self {
             Self::User { access_key, .. } => Some(access_key),
+            Self::ServiceAccount(account) => Some(&account.access_key),
             Self::Session(session) => session.holder.access_key(),
             Self::Root
             | Self::WebIdentity(_)
@@ -95,7 +107,11 @@ impl Principal {
             Self::Session(session) if session.is_renewable => session.holder.ends(),
             Self::Session(session) => Some(session.expires),
             Self::Recipient(recipient) => recipient.expires,
-            Self::Root | Self::User { .. } | Self::TableReader(_) | Self::Anonymous => None,
+            Self::Root
+            | Self::User { .. }
+            | Self::ServiceAccount(_)
+            | Self::TableReader(_)
+            | Self::Anonymous => None,
         }
     }
 
@@ -108,12 +124,22 @@ impl Principal {
         }
     }
 
-    /// Whether it is the root, be it through a session. What a session may do is for its policy to say.
+    /// Whether it acts for the root: with the root credentials, an access key of the root, or a session of either.
+    pub fn acts_for_root(&self) -> bool {
+        match self {
+            Self::ServiceAccount(account) => account.owner.is_root(),
+            Self::Session(session) => session.holder.acts_for_root(),
+            _ => self.is_root(),
+        }
+    }
+
+    /// Whether it has the root credentials or a session of them, which can't be revoked while the server runs.
     pub fn is_root(&self) -> bool {
         match self {
             Self::Root => true,
             Self::Session(session) => session.holder.is_root(),
             Self::User { .. }
+            | Self::ServiceAccount(_)
             | Self::WebIdentity(_)
             | Self::Recipient(_)
             | Self::TableReader(_)
@@ -126,6 +152,7 @@ impl Principal {
         match self {
             Self::Root => "root".to_owned(),
             Self::Session(session) => session.holder.name(),
+            Self::ServiceAccount(account) => account.owner.name(),
             Self::User { user, .. } => user.clone(),
             Self::WebIdentity(identity) => identity.name(),
             Self::Recipient(r) => format!("token:{}", r.token_id),

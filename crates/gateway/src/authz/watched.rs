@@ -212,6 +212,11 @@ impl Gateway {
             Principal::User { access_key, .. } => {
                 self.lasting_credential(access_key).await?.principal
             }
+            Principal::ServiceAccount(account) => {
+                self.lasting_credential(&account.access_key)
+                    .await?
+                    .principal
+            }
             Principal::WebIdentity(identity) => {
                 Principal::WebIdentity(self.identity_now(identity).await?)
             }

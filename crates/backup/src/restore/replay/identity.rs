@@ -10,7 +10,7 @@ use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, DeleteIdentityProvider, DeleteUser, GroupRow,
     IdentityProviderRow, PutAccessKey, PutBucketAccess, PutGroup, PutIdentityProvider, PutPolicy,
-    PutUser, Sealed, UserRow,
+    PutUser, UserRow,
 };
 
 const MIXED: &str = "it both gives and takes access, or can't be compared: put it again";
@@ -43,6 +43,20 @@ fn denies(
         }
     }
     Ok(false)
+}
+
+/// A key without a policy has all permissions of its owner.
+fn key_relation(old: Option<&str>, new: Option<&str>) -> Relation {
+    match (old, new) {
+        (_, None) => Relation::NotTighter,
+        (None, Some(_)) => Relation::Tighter,
+        (Some(old), Some(new)) => relation(old, new),
+    }
+}
+
+fn relation(old: &str, new: &str) -> Relation {
+    let documents = Document::parse(old).zip(Document::parse(new));
+    documents.map_or(Relation::Mixed, |(old, new)| new.relative_to(&old))
 }
 
 impl Work<'_> {
@@ -180,28 +194,29 @@ impl Work<'_> {
             .as_ref()
             .is_some_and(|before| before.document != last.document)
             && digest_of(&key.sealed_secret) != last.document;
+        let relation = key_relation(key.policy.as_deref(), last.policy.as_deref());
         let disabled = match (key.enabled, last.enabled == Some(false), was_replaced) {
             (true, _, true) => {
                 Some("disabled, because its secret was replaced: set the secret again")
             }
             (true, true, false) => Some("disabled"),
+            (true, false, false) if relation == Relation::Mixed => {
+                Some("disabled, because its policy was replaced: set the policy again")
+            }
             _ => None,
         };
         let end = earlier_end(last, key.expires);
         let mut done = Vec::from_iter(disabled.map(str::to_owned));
         done.extend(end.map(|end| format!("ends at {}", print_time(end))));
-        let row = AccessKeyRow {
-            access_key_id: key.id,
-            user: key.user.unwrap_or_default(),
-            secret: Some(Sealed {
-                key_id: key.sealed_by,
-                ciphertext: key.sealed_secret,
-            }),
+        let mut row = AccessKeyRow {
             enabled: key.enabled && disabled.is_none(),
-            description: key.description,
             expires_ms: end.or(key.expires).map_or(0, |end| end.0),
-            ..AccessKeyRow::default()
+            ..key.into()
         };
+        if relation == Relation::Tighter {
+            row.policy = last.policy.clone().unwrap_or_default();
+            done.push("policy tightened".to_owned());
+        }
         let put = Kind::PutAccessKey(PutAccessKey {
             key: Some(row),
             based_on: None,
@@ -291,8 +306,7 @@ impl Work<'_> {
     }
 
     fn tighten(&mut self, subject: &Subject, (old, new): (&str, &str), put: Kind) -> Step {
-        let documents = Document::parse(old).zip(Document::parse(new));
-        match documents.map_or(Relation::Mixed, |(old, new)| new.relative_to(&old)) {
+        match relation(old, new) {
             Relation::Tighter if new.is_empty() => {
                 self.apply(&subject.object, &subject.name, "removed", put)?
             }

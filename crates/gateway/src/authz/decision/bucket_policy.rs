@@ -5,7 +5,7 @@
 
 use super::Policies;
 use crate::authn::openid::WebIdentity;
-use crate::authn::principal::{Principal, Session};
+use crate::authn::principal::{Principal, ServiceAccount, Session};
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
@@ -112,6 +112,10 @@ impl BucketAccess {
             Principal::Session(session) => Principal::Session(Session {
                 holder: Arc::new(self.applied_to(&session.holder)),
                 ..session.clone()
+            }),
+            Principal::ServiceAccount(account) => Principal::ServiceAccount(ServiceAccount {
+                owner: Arc::new(self.applied_to(&account.owner)),
+                ..account.clone()
             }),
             other => other.clone(),
         }

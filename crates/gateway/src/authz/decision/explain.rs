@@ -8,7 +8,7 @@ use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 use lakeport_iam::{Action, Decision, Effect, Policy};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, User};
+use lakeport_metadata::control::{AccessKey, ControlView, ReadError, User};
 use std::sync::Arc;
 
 /// Who would make a request.
@@ -20,6 +20,37 @@ pub enum Requester {
     User(User),
     /// A request without credentials.
     Anonymous,
+    /// An access key, and its owner.
+    AccessKey(AccessKey, Box<Requester>),
+}
+
+impl Requester {
+    /// The user with this name, or else the access key with this ID.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn named(view: &ControlView, name: &str) -> Result<Option<Self>, ReadError> {
+        if let Some(user) = view.user(name)? {
+            return Ok(Some(Self::User(user)));
+        }
+        let Some(key) = view.access_key(name)? else {
+            return Ok(None);
+        };
+        let owner = match key.user.as_deref() {
+            Some(AccessKey::ROOT) => Some(Self::Root),
+            Some(user) => view.user(user)?.map(Self::User),
+            None => None,
+        };
+        Ok(owner.map(|owner| Self::AccessKey(key, Box::new(owner))))
+    }
+
+    fn user(&self) -> Option<&User> {
+        match self {
+            Self::User(user) => Some(user),
+            Self::AccessKey(_, owner) => owner.user(),
+            Self::Root | Self::Anonymous => None,
+        }
+    }
 }
 
 /// The statement by which one policy decides a request.
@@ -62,10 +93,7 @@ impl Gateway {
                 .map(|bucket| self.bucket_policies.get(&view, bucket))
                 .transpose()?
                 .flatten();
-            let user = match requester {
-                Requester::User(user) => Some(user.name.as_str()),
-                Requester::Root | Requester::Anonymous => None,
-            };
+            let user = requester.user().map(|user| user.name.as_str());
             policies.extend(
                 access
                     .iter()
@@ -102,7 +130,13 @@ impl Gateway {
                 }
                 _ => denied.reason,
             });
-            let is_disabled = matches!(requester, Requester::User(user) if !user.enabled);
+            let denial = match requester {
+                Requester::AccessKey(key, _) if !key.is_valid(view.now(self.clock.wall())) => {
+                    Some("the access key is disabled or has expired".to_owned())
+                }
+                _ => denial,
+            };
+            let is_disabled = requester.user().is_some_and(|user| !user.enabled);
             Ok(Explanation {
                 denial: is_disabled
                     .then(|| "the user is disabled".to_owned())
@@ -121,6 +155,15 @@ impl Gateway {
             Requester::Root => return Ok((Principal::Root, Vec::new())),
             Requester::Anonymous => return Ok((Principal::Anonymous, Vec::new())),
             Requester::User(user) => user,
+            Requester::AccessKey(key, owner) => {
+                let (owner, mut named) = self.with_named_policies(view, owner)?;
+                let principal = self.through_key(owner, key.clone());
+                if let Principal::ServiceAccount(account) = &principal {
+                    let name = Some("(access key)".to_owned());
+                    named.extend(account.policy.clone().map(|policy| (name, policy)));
+                }
+                return Ok((principal, named));
+            }
         };
         let documents = view.policies_of(user)?;
         let named: Vec<NamedPolicy> = documents

@@ -1,8 +1,8 @@
-//! What the policies of a principal and of its session decide.
+//! What the policies of a principal, its access key and its session decide.
 
 use super::table_rights::{AskForTable, Holder, Ruling, judge, path_in_bucket, spares};
 use crate::authn::openid::WebIdentity;
-use crate::authn::principal::{Principal, Session};
+use crate::authn::principal::{Principal, ServiceAccount, Session};
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use lakeport_iam::{Action, Decision, Effect, concern};
@@ -35,11 +35,40 @@ pub(super) fn decide(
             let ruling = judge(&policies.0, principal, action, resource, context, holder)?;
             return Ok(outcome(action, &ruling));
         }
+        Principal::ServiceAccount(account) => {
+            return match decide(&account.owner, action, resource, context, holder)? {
+                Ok(()) => decide_key_policy(account, action, resource, context, holder),
+                denied => Ok(denied),
+            };
+        }
         Principal::Session(session) => {
             return decide_session(session, action, resource, context, holder);
         }
     };
     Ok(Err(Denied::because(reason)))
+}
+
+/// What the key's own policy says, whatever its owner may do.
+fn decide_key_policy(
+    account: &ServiceAccount,
+    action: Action,
+    resource: &Resource,
+    context: &Context,
+    holder: Holder<'_>,
+) -> Result<Result<(), Denied>, AskForTable> {
+    let Some(policy) = &account.policy else {
+        return Ok(Ok(()));
+    };
+    if action.hands_out_rights() {
+        let reason = "an access key with its own policy can't grant permissions";
+        return Ok(Err(Denied::because(reason)));
+    }
+    let who = &account.owner;
+    let ruling = judge(from_ref(policy), who, action, resource, context, holder)?;
+    Ok(outcome(action, &ruling).map_err(|denied| match ruling {
+        Ruling::OfTable => denied,
+        Ruling::By(_) => Denied::because("the access key's policy does not allow it"),
+    }))
 }
 
 /// Both must allow it: the holder's rights as they are now, and the policy of the session.
@@ -53,6 +82,9 @@ fn decide_session(
     let own = match (&*session.holder, &session.policy) {
         // Which files the root means to delete stands in there.
         (Principal::Root, Some(_)) => Ok(()),
+        (Principal::ServiceAccount(account), Some(_)) if account.owner.is_root() => {
+            decide_key_policy(account, action, resource, context, holder)?
+        }
         (own, _) => decide(own, action, resource, context, holder)?,
     };
     let Some(policy) = session.policy.as_ref().filter(|_| own.is_ok()) else {
@@ -164,6 +196,33 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+        #[test]
+        fn a_key_policy_never_widens(own in policy(), of_key in policy(), of_session in policy(), request in request()) {
+            let user = |policy: &Arc<Policy>| Principal::User {
+                user: "anna".to_owned(),
+                access_key: "anna".to_owned(),
+                policies: [Arc::clone(policy)].into_iter().collect(),
+            };
+            let (action, resource) = request;
+            let table = HoldingTable::for_test("lake", TABLE);
+            let context = Context { over_s3: true, ..Context::default() };
+            for holder in [Holder::Table(&table), Holder::Nobody] {
+                let may = |who: &Principal| decide(who, action, &resource, &context, holder).unwrap().is_ok();
+                let in_session = |who: &Principal| may(&session(who.clone(), Some(Arc::clone(&of_session))));
+                let by_key = may(&user(&of_key)) && !action.hands_out_rights();
+                for owner in [user(&own), Principal::Root] {
+                    let key = Principal::ServiceAccount(ServiceAccount {
+                        access_key: "key".to_owned(),
+                        owner: Arc::new(owner.clone()),
+                        policy: Some(Arc::clone(&of_key)),
+                    });
+                    prop_assert_eq!(may(&key), may(&owner) && by_key);
+                    prop_assert_eq!(may(&session(key.clone(), None)), may(&key));
+                    prop_assert_eq!(in_session(&key), in_session(&owner) && by_key);
+                }
+            }
+        }
 
         /// Whatever a session's policy says, it allows nothing that its holder may not do, and nothing that
         /// it does not allow by itself.

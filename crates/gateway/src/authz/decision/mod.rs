@@ -2,7 +2,8 @@
 //!
 //! Deny unless allowed. The root is allowed everything, except to delete the files of tables over S3
 //! (`table_rights`). A user or a web identity is allowed what their policies allow, and an explicit Deny wins. A
-//! session is allowed what both its holder and its own policy allow. A recipient may read their own shares, and the
+//! session, or an access key with a policy, is allowed what both its owner and its own policy allow.
+//! A recipient may read their own shares, and the
 //! files of those tables with the credentials vended for them (`shared_files`). A bucket's policy adds to all of these
 //! except recipients (`bucket_policy`).
 
@@ -175,7 +176,7 @@ impl Gateway {
             ..
         } = request;
         let access = match resource.bucket() {
-            Some(bucket) if !principal.is_root() || binds_root(action, context) => {
+            Some(bucket) if !principal.acts_for_root() || binds_root(action, context) => {
                 self.bucket_access(bucket, freshness).await?
             }
             _ => None,
@@ -184,7 +185,7 @@ impl Gateway {
             Cow::Owned(access.applied_to(principal))
         });
         // The root has no policies that the bucket's statements could join.
-        let of_root = access.iter().filter(|_| principal.is_root());
+        let of_root = access.iter().filter(|_| principal.acts_for_root());
         let of_root: Vec<&Policy> = of_root
             .flat_map(|access| access.policy.about(None))
             .map(AsRef::as_ref)

@@ -31,11 +31,16 @@ impl FromIterator<Arc<Policy>> for Policies {
 }
 
 impl Principal {
-    /// Every policy that limits them: their own, and that of their session.
+    /// Every policy that limits them: their own, and those of their access key and session.
     pub(super) fn policies(&self) -> Vec<&Policy> {
         match self {
             Self::User { policies, .. } | Self::WebIdentity(WebIdentity { policies, .. }) => {
                 policies.0.iter().map(AsRef::as_ref).collect()
+            }
+            Self::ServiceAccount(account) => {
+                let mut policies = account.owner.policies();
+                policies.extend(account.policy.as_deref());
+                policies
             }
             Self::Session(session) => {
                 let mut policies = session.holder.policies();

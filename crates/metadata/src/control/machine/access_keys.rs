@@ -1,9 +1,11 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
+use super::nodes::feature_level;
 use crate::control::keys as key;
-use crate::control::limits::ACCESS_KEYS_PER_USER_MAX;
+use crate::control::limits::{ACCESS_KEYS_PER_USER_MAX, POLICY_BYTES_MAX};
 use crate::control::names::check_access_key_id;
 use crate::control::rows::{rest_as_text, scan};
+use crate::control::{AccessKey, REPLICATION};
 use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, PutAccessKey, Reason, RootKey, SetKeyStatus, SetRootKey,
 };
@@ -21,7 +23,10 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     check::description(&row.description)?;
     check::expiry(row.expires_ms, change.now_ms())?;
     row.secret = Some(super::sealing::current(change, "secret", row.secret)?);
-    if row.user.is_empty() || !change.exists(&key::name(key::USER, &row.user))? {
+    check::at_most("the policy", row.policy.len(), POLICY_BYTES_MAX)?;
+    // Below that level it was refused, and a replayed log must have the same outcome.
+    let is_of_root = row.user == AccessKey::ROOT && feature_level(change)? >= REPLICATION;
+    if row.user.is_empty() || !is_of_root && !change.exists(&key::name(key::USER, &row.user))? {
         return Err(refuse(
             Reason::NoSuchUser,
             format!("user {} does not exist", row.user),

@@ -1,6 +1,6 @@
 use super::shape::{RowShapeError, time_or_none};
 use bytes::Bytes;
-use lakeport_proto::control::{AccessKeyRow, GroupRow, PolicyRow, UserRow};
+use lakeport_proto::control::{AccessKeyRow, GroupRow, PolicyRow, Sealed, UserRow};
 use lakeport_types::TimestampMs;
 
 /// A user.
@@ -48,8 +48,10 @@ pub struct Group {
 pub struct AccessKey {
     /// The access key id.
     pub id: String,
-    /// The user it belongs to; `None`: root.
+    /// Its owner: a user or [`Self::ROOT`]. `None`: it is the root credentials.
     pub user: Option<String>,
+    /// A policy document that limits the owner's permissions.
+    pub policy: Option<String>,
     /// Name of the key that sealed the secret.
     pub sealed_by: String,
     /// The sealed secret.
@@ -67,6 +69,9 @@ pub struct AccessKey {
 }
 
 impl AccessKey {
+    /// The owner of the root's additional keys. No user can have this name.
+    pub const ROOT: &str = "root";
+
     /// Whether it is enabled and has not ended at `now` ([`super::super::ControlView::now`]). The
     /// user must be enabled too.
     pub fn is_valid(&self, now: TimestampMs) -> bool {
@@ -129,6 +134,7 @@ impl TryFrom<AccessKeyRow> for AccessKey {
         Ok(Self {
             id: row.access_key_id,
             user: (!row.user.is_empty()).then_some(row.user),
+            policy: (!row.policy.is_empty()).then_some(row.policy),
             sealed_by: secret.key_id,
             sealed_secret: secret.ciphertext,
             enabled: row.enabled,
@@ -137,6 +143,25 @@ impl TryFrom<AccessKeyRow> for AccessKey {
             expires: time_or_none(row.expires_ms),
             revision: row.revision,
         })
+    }
+}
+
+impl From<AccessKey> for AccessKeyRow {
+    fn from(key: AccessKey) -> Self {
+        Self {
+            access_key_id: key.id,
+            user: key.user.unwrap_or_default(),
+            policy: key.policy.unwrap_or_default(),
+            secret: Some(Sealed {
+                key_id: key.sealed_by,
+                ciphertext: key.sealed_secret,
+            }),
+            enabled: key.enabled,
+            description: key.description,
+            created_ms: key.created.0,
+            expires_ms: key.expires.map_or(0, |at| at.0),
+            revision: key.revision,
+        }
     }
 }
 
