@@ -22,6 +22,10 @@ impl Body {
         value.ok_or_else(|| expected(name, "a string"))
     }
 
+    pub(crate) fn optional_text(&self, name: &str) -> Result<Option<&str>, Error> {
+        self.0.get(name).map(|_| self.text(name)).transpose()
+    }
+
     /// `true` or `false`; `false` when nothing is said.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Error> {
         match self.0.get(name) {

@@ -13,13 +13,14 @@ use crate::shares;
 use crate::signing::sign;
 use crate::tables::undrop::{list_dropped, release_dropped, undrop_table};
 use crate::tables::{
-    add_location, commit_table, commit_transaction, create_table, drop_table, list_locations,
-    list_tables, load_table, register_table, remove_location, rename_table, rename_view,
-    report_metrics, table_exists, unregister_table,
+    add_location, check_table, commit_table, commit_transaction, create_table, drop_table,
+    list_locations, list_tables, load_table, register_table, remove_location, rename_table,
+    rename_view, report_metrics, table_exists, unregister_table,
 };
 use crate::tokens;
 use crate::views::{
-    create_view, drop_view, list_views, load_view, register_view, replace_view, view_exists,
+    check_view, create_view, drop_view, list_views, load_view, register_view, replace_view,
+    view_exists,
 };
 use crate::warehouses::{create_warehouse, delete_warehouse, get_warehouse, list_warehouses};
 use axum::Router;
@@ -130,6 +131,9 @@ fn ours(mounts: Mounts) -> Mounts {
         .on(M::GET, LOCATIONS, A::GetTable, "list_locations", list_locations)
         .on(M::POST, LOCATIONS, A::UpdateTable, "add_location", add_location)
         .on(M::DELETE, LOCATIONS, A::UpdateTable, "remove_location", remove_location)
+        .on(M::POST, &format!("{NAMESPACE}/dry-run"), A::CreateNamespace, "check_namespace", crate::dry_run::namespace)
+        .on(M::POST, &format!("{REGISTER}/dry-run"), A::RegisterTable, "check_table", check_table)
+        .on(M::POST, &format!("{REGISTER_VIEW}/dry-run"), A::RegisterView, "check_view", check_view)
         .on(M::GET, ALL_DROPPED, A::ListTables, "list_dropped_tables", list_dropped)
         .on(M::DELETE, DROPPED, A::DeleteTable, "release_dropped_table", release_dropped)
         .on(M::POST, UNDROP, A::CreateTable, "undrop_table", undrop_table)

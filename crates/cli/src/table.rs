@@ -2,7 +2,7 @@
 
 use crate::Task;
 use crate::catalog::{
-    config, dropped, encrypt, location, maintenance, namespace, table, view, warehouse,
+    config, dropped, encrypt, location, maintenance, migrate, namespace, table, view, warehouse,
 };
 use crate::{ClientError, Context, delta_maintenance, import, share};
 use clap::{Args, Subcommand};
@@ -42,6 +42,8 @@ enum Noun {
     Rename(table::RenameArgs),
     /// Register an existing Iceberg table by its metadata file
     Register(table::RegisterArgs),
+    /// Register the namespaces, tables and views of another Iceberg REST catalog
+    Migrate(migrate::MigrateArgs),
     /// Drop a table from the catalog; its files are kept by default
     #[command(visible_alias = "rm")]
     Remove(table::RemoveArgs),
@@ -69,7 +71,7 @@ enum Noun {
     // Known, so that a script meets "unsupported" (7) and not "badly written" (2).
     #[command(
         hide = true,
-        aliases = ["migrate", "catalog", "replicate"],
+        aliases = ["catalog", "replicate"],
         before_help = "Examples:\n  lakeport table tag list here/warehouse"
     )]
     Tag(OtherArgs),
@@ -87,7 +89,7 @@ impl OtherArgs {
     pub(crate) fn refused(self) -> ClientError {
         drop(self.words);
         ClientError::NotImplemented {
-            what: "tags, migration and replication of tables",
+            what: "tags and replication of tables",
         }
     }
 }
@@ -105,6 +107,7 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::Show(args) => table::show(&args, context).await,
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,
+            Noun::Migrate(args) => Box::pin(migrate::run(&args, context)).await,
             Noun::Remove(args) => table::remove(&args, context).await,
             Noun::Undrop(args) => dropped::undrop(&args, context).await,
             Noun::Dropped(args) => dropped::run(args, context).await,

@@ -13,6 +13,7 @@ mod refusal;
 pub use once::OnceKey;
 pub(crate) use once::{KeyedAnswers, answered};
 pub use refusal::decide;
+pub(crate) use refusal::preview;
 
 use crate::api::{CatalogApi, Warehouse};
 use crate::commit_locks::CommitLock;

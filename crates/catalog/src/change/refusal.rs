@@ -8,6 +8,7 @@ use crate::error::{Error, Kind};
 use crate::names::{no_such_namespace, rendered};
 use crate::rights::Name;
 use crate::tables::location_taken;
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::outcome::Kind as Outcome;
@@ -140,4 +141,22 @@ pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error
         Outcome::Refused(why) => Err(of_command(&why, &command)),
         done => Ok(done),
     }
+}
+
+/// The state after a command, which is not proposed.
+///
+/// # Errors
+/// It would be refused.
+pub(crate) fn preview(
+    api: &CatalogApi,
+    view: &ControlView,
+    command: &Command,
+) -> Result<ControlView, Error> {
+    let after = view.try_preview(command, api.now());
+    after
+        .map_err(|error| Error::unexpected(&error))?
+        .map_err(|why| match command {
+            Command::ChangeEntries(command) => refused(&why, command),
+            _ => of_command(&why, command),
+        })
 }

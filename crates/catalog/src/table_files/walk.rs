@@ -23,11 +23,11 @@ impl Site<'_> {
     ///
     /// # Errors
     /// The manifest can't be read.
-    pub(crate) async fn pick_entries(
+    pub(crate) async fn pick_entries<T: Send + 'static>(
         &self,
         manifest: ManifestFile,
-        pick: impl Fn(&Entry<'_>) -> Option<u64> + Send + 'static,
-    ) -> Result<Vec<u64>, Error> {
+        pick: impl Fn(&Entry<'_>) -> Option<T> + Send + 'static,
+    ) -> Result<Vec<T>, Error> {
         let path = manifest.path.clone();
         if manifest.is_encrypted {
             return Err(Error::invalid(format!("{path} is encrypted")));

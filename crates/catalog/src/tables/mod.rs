@@ -26,7 +26,7 @@ pub(crate) use load::{
 };
 pub(crate) use locations::{add_location, list_locations, remove_location};
 pub use purge::{Delay, DelayedPurge, delayed_purges, finish_purges};
-pub(crate) use register::register_table;
+pub(crate) use register::{check_table, register_table};
 pub(crate) use relocate::location_taken;
 pub(crate) use rename::{rename_table, rename_view};
 pub(crate) use reports::{REPORT_BYTES_MAX, count_report, report_metrics};

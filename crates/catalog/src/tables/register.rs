@@ -7,6 +7,7 @@ use crate::access::{Access, mark};
 use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Changed, Plan, Request};
+use crate::dry_run;
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile};
 use crate::owned_places::OwnedPlaces;
@@ -17,7 +18,7 @@ use crate::table_files::{Fate, Target};
 use async_trait::async_trait;
 use axum::response::Response;
 use bytes::Bytes;
-use lakeport_gateway::Resource;
+use lakeport_gateway::{Principal, Resource};
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
@@ -35,6 +36,15 @@ const HISTORY_MAX: usize = 500;
 
 /// `POST …/register`
 pub(crate) async fn register_table(req: CatalogRequest) -> Result<Response, Error> {
+    register(req, false).await
+}
+
+/// `POST …/register/dry-run`
+pub(crate) async fn check_table(req: CatalogRequest) -> Result<Response, Error> {
+    register(req, true).await
+}
+
+async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let body = Body::parse(&req.body)?;
     let name = Name::table(&levels, body.text("name")?);
@@ -82,7 +92,11 @@ pub(crate) async fn register_table(req: CatalogRequest) -> Result<Response, Erro
         added,
         loaded: &loaded,
         overwrite,
+        expected: body.optional_text("expected-metadata-location")?,
     };
+    if is_dry_run {
+        return Box::pin(registration.dry_run()).await;
+    }
     let once = req.once.as_ref();
     let principal = req.principal();
     let changed = req.api.change(&warehouse, &principal, once, &registration);
@@ -150,6 +164,8 @@ struct Registration<'a> {
     added: Vec<TableLocation>,
     loaded: &'a Arc<Loaded<TableMetadata>>,
     overwrite: bool,
+    /// The metadata file that an overwritten table must still have.
+    expected: Option<&'a str>,
 }
 
 #[async_trait]
@@ -193,6 +209,10 @@ impl Request for Registration<'_> {
                         judged: Some(row),
                     });
                 }
+                if self.expected.is_some_and(|file| file != file_of(&row)) {
+                    let message = "Cannot overwrite: the table has changed meanwhile";
+                    return Err(Error::new(Kind::CommitFailed, message));
+                }
                 self.check_files(view, Some(&row)).await?;
                 swap(&row, facts, true)
             }
@@ -215,6 +235,15 @@ impl Request for Registration<'_> {
 }
 
 impl Registration<'_> {
+    async fn dry_run(&self) -> Result<Response, Error> {
+        let after = dry_run::registered(self.req, self).await?;
+        let row = after.entry(self.warehouse.id, self.name.levels, self.name.name)?;
+        let locations = TableLocations::of(&row.ok_or_else(|| self.name.is_missing())?);
+        let table = &self.loaded.metadata;
+        let found = dry_run::check_files(self.req, self.warehouse, table, &locations).await?;
+        Ok(answer::json(&found))
+    }
+
     /// Creates the table. Its UUID is whatever its metadata file says, and may be that of a dropped table that was shared.
     /// It is back in those shares only if the caller could have added it to them.
     async fn creation(&self, view: &ControlView, facts: EntryFacts) -> Result<EntryChange, Error> {
@@ -226,7 +255,7 @@ impl Registration<'_> {
         let (caller, action) = (&self.req.caller, A::DeltaSharingUpdateShare);
         // A policy may allow it on the store, and deny it on some shares.
         let mut may_share = caller.allows_also(action, &Resource::Server).await?;
-        if may_share && !caller.principal.is_root() {
+        if may_share && !matches!(caller.principal, Principal::Root) {
             for share in view.shares(None, usize::MAX)? {
                 may_share &= caller
                     .allows_also(action, &Resource::NamedShare(share.name))

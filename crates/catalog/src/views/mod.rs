@@ -8,7 +8,7 @@ mod register;
 pub(crate) use commit::replace_view;
 pub(crate) use create::create_view;
 pub(crate) use load::{drop_view, list_views, load_view, view_exists};
-pub(crate) use register::register_view;
+pub(crate) use register::{check_view, register_view};
 
 use crate::files::Loaded;
 use crate::place::Place;

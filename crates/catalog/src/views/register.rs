@@ -8,8 +8,8 @@ use crate::files::Loaded;
 use crate::place::Place;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
-use crate::tables::check_free;
 use crate::tables::judged::create;
+use crate::tables::{answer, check_free};
 use async_trait::async_trait;
 use axum::response::Response;
 use lakeport_iam::Action as A;
@@ -19,6 +19,15 @@ use std::sync::Arc;
 
 /// `POST …/register-view`
 pub(crate) async fn register_view(req: CatalogRequest) -> Result<Response, Error> {
+    register(req, false).await
+}
+
+/// `POST …/register-view/dry-run`
+pub(crate) async fn check_view(req: CatalogRequest) -> Result<Response, Error> {
+    register(req, true).await
+}
+
+async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Error> {
     let (_, warehouse, levels) = req.namespace().await?;
     let body = Body::parse(&req.body)?;
     let name = Name::view(&levels, body.text("name")?);
@@ -48,6 +57,11 @@ pub(crate) async fn register_view(req: CatalogRequest) -> Result<Response, Error
         location,
         loaded,
     };
+    if is_dry_run {
+        crate::dry_run::registered(&req, &registration).await?;
+        let uuid = registration.loaded.metadata.uuid().to_string();
+        return Ok(answer::json(&serde_json::json!({ "uuid": uuid })));
+    }
     carry_out(&req, &warehouse, &registration).await
 }
 

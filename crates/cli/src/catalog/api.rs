@@ -197,10 +197,15 @@ impl Catalog {
         if levels.len() < 2 {
             return Ok(levels.concat());
         }
+        Ok(levels.join(&self.separator(warehouse).await?))
+    }
+
+    /// What joins the levels of a namespace in paths.
+    pub(crate) async fn separator(&self, warehouse: &str) -> Result<String, ClientError> {
         let config = self.get(&["config"], &[("warehouse", warehouse)]).await?;
         let chosen = config["overrides"]["namespace-separator"].as_str();
         let chosen = chosen.map(|text| percent_decode_str(text).decode_utf8_lossy());
-        Ok(levels.join(chosen.as_deref().unwrap_or(UNIT_SEPARATOR)))
+        Ok(chosen.as_deref().unwrap_or(UNIT_SEPARATOR).to_owned())
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod maintenance;
 mod maintenance_args;
 mod maintenance_run;
 mod maintenance_status;
+pub(crate) mod migrate;
 mod names;
 pub(crate) mod namespace;
 mod shared;

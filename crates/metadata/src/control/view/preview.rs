@@ -5,7 +5,7 @@ use crate::control::ControlMachine;
 use crate::machine::{ApplyContext, ApplyError, Overlay, StateMachine, scan_changed};
 use bytes::Bytes;
 use lakeport_kv::{Direction, RowIter, Rows};
-use lakeport_proto::control::{command, outcome};
+use lakeport_proto::control::{Refused, command, outcome};
 use lakeport_types::TimestampMs;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -41,6 +41,18 @@ impl ControlView {
         command: &command::Kind,
         now: TimestampMs,
     ) -> Result<Option<Self>, ApplyError> {
+        Ok(self.try_preview(command, now)?.ok())
+    }
+
+    /// As [`Self::preview`], with the reason of a refusal.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn try_preview(
+        &self,
+        command: &command::Kind,
+        now: TimestampMs,
+    ) -> Result<Result<Self, Refused>, ApplyError> {
         let context = ApplyContext {
             index: self.index() + 1,
             term: 0,
@@ -48,14 +60,14 @@ impl ControlView {
         };
         let (mut rows, command) = (Overlay::new(self.rows()), command.clone());
         let outcome = ControlMachine.apply(&mut rows, context, &ControlMachine::encode(command))?;
-        if let outcome::Kind::Refused(_) = ControlMachine::decode_outcome(&outcome)? {
-            return Ok(None);
+        if let outcome::Kind::Refused(why) = ControlMachine::decode_outcome(&outcome)? {
+            return Ok(Err(why));
         }
         let rows = Previewed {
             base: Arc::clone(&self.inner.rows),
             changes: rows.into_changes().into_iter().collect(),
         };
         // With a cache of its own, because the next real change gets the same revision.
-        Ok(Some(Self::new(Arc::new(rows), context.index)?))
+        Ok(Ok(Self::new(Arc::new(rows), context.index)?))
     }
 }

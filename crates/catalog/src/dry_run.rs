@@ -1,0 +1,159 @@
+//! Dry runs for `lakeport table migrate`. The real requests' checks run on a preview of control state.
+//!
+//! They have their own paths, because an older server would ignore a parameter and make the change.
+
+use crate::api::Warehouse;
+use crate::body::Body;
+use crate::change::{Request, preview};
+use crate::error::Error;
+use crate::names::check_new;
+use crate::place::{Place, key_in};
+use crate::request::CatalogRequest;
+use crate::rights::On;
+use crate::table_files::Site;
+use crate::tables::answer::empty;
+use axum::response::Response;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::StatusCode;
+use lakeport_gateway::Resource;
+use lakeport_iam::Action as A;
+use lakeport_iceberg_format::{Entry, TableMetadata};
+use lakeport_metadata::control::{ControlView, TableLocations};
+use lakeport_object::GetRequest;
+use lakeport_proto::control::command::Kind as Command;
+use lakeport_proto::control::{ChangeEntries, CreateNamespace, UpdateNamespace};
+use lakeport_types::ObjectKey;
+use serde_json::{Value, json};
+
+/// Files after which a request starts no further manifest, so that it ends long before its time limit.
+const FILES_PER_PAGE: usize = 10_000;
+/// The same for manifests with few files.
+const MANIFESTS_PER_PAGE: usize = 100;
+/// Lookups at a time, which share their round trips.
+const CONCURRENCY: usize = 32;
+
+/// `POST /namespaces/{namespace}/dry-run`: whether the namespace could be created with these properties, or be given them.
+pub(crate) async fn namespace(req: CatalogRequest) -> Result<Response, Error> {
+    let (view, warehouse, levels) = req.namespace().await?;
+    let on = || On::Namespace(warehouse.name(), &levels);
+    req.may(req.action, on()).await?;
+    if view.namespace(warehouse.id, &levels)?.is_some() {
+        req.may(A::UpdateNamespaceProperties, on()).await?;
+    }
+    let view = with_namespace(&req, view, &warehouse, &levels)?;
+    let update = UpdateNamespace {
+        warehouse_id: warehouse.row.warehouse_id,
+        levels,
+        set: Body::parse(&req.body)?.properties("properties")?,
+        ..UpdateNamespace::default()
+    };
+    preview(&req.api, &view, &Command::UpdateNamespace(update))?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+fn with_namespace(
+    req: &CatalogRequest,
+    mut view: ControlView,
+    warehouse: &Warehouse,
+    levels: &[String],
+) -> Result<ControlView, Error> {
+    for depth in 1..=levels.len() {
+        let levels = &levels[..depth];
+        if view.namespace(warehouse.id, levels)?.is_none() {
+            check_new(levels.iter().map(String::as_str))?;
+            let create = CreateNamespace {
+                warehouse_id: warehouse.row.warehouse_id.clone(),
+                levels: levels.to_vec(),
+                ..CreateNamespace::default()
+            };
+            view = preview(&req.api, &view, &Command::CreateNamespace(create))?;
+        }
+    }
+    Ok(view)
+}
+
+/// The state after a registration, as if its namespace existed.
+pub(crate) async fn registered(
+    req: &CatalogRequest,
+    registration: &impl Request,
+) -> Result<ControlView, Error> {
+    let (view, warehouse, levels) = req.namespace().await?;
+    let view = with_namespace(req, view, &warehouse, &levels)?;
+    let changes = registration.judge(&view).await?.changes;
+    if changes.is_empty() {
+        return Ok(view);
+    }
+    let command = ChangeEntries {
+        warehouse_id: warehouse.row.warehouse_id,
+        changes,
+        once: None,
+    };
+    preview(&req.api, &view, &Command::ChangeEntries(command))
+}
+
+/// Checks that a page of the current snapshot's files exists, and returns the response.
+pub(crate) async fn check_files(
+    req: &CatalogRequest,
+    warehouse: &Warehouse,
+    table: &TableMetadata,
+    locations: &TableLocations,
+) -> Result<Value, Error> {
+    let token = req.query("pageToken").filter(|token| !token.is_empty());
+    let first = token.map_or(Ok(0), str::parse::<usize>);
+    let first = first.map_err(|_| Error::malformed("pageToken is not from this route"))?;
+    let site = Site {
+        engine: &req.api.engine,
+        bucket: &req.api.bucket(warehouse).await?,
+        place: &Place::parse(table.location())?,
+        owner: &warehouse.row.owner,
+    };
+    let snapshot = table.current_snapshot();
+    let manifests = match snapshot {
+        Some(snapshot) => site.manifests(snapshot).await?,
+        None => Vec::new(),
+    };
+    let (mut n_files, mut outside, mut next) = (0, None, None);
+    for (at, manifest) in manifests.into_iter().enumerate().skip(first) {
+        if n_files >= FILES_PER_PAGE || at - first >= MANIFESTS_PER_PAGE {
+            next = Some(at.to_string());
+            break;
+        }
+        outside = outside.or(check_file(req, site, locations, manifest.path.clone()).await?);
+        let live = |entry: &Entry<'_>| entry.is_live().then(|| entry.file.path.to_owned());
+        let paths = site.pick_entries(manifest, live).await?;
+        n_files += paths.len();
+        let checks = stream::iter(paths).map(|path| check_file(req, site, locations, path));
+        let found: Vec<_> = checks.buffered(CONCURRENCY).try_collect().await?;
+        outside = outside.or(found.into_iter().flatten().next());
+    }
+    Ok(json!({
+        "uuid": table.uuid().map(|uuid| uuid.to_string()),
+        "current-snapshot-id": snapshot.map(|snapshot| snapshot.id),
+        "file-outside-locations": outside,
+        "next-page-token": next,
+    }))
+}
+
+/// Returns the path if the file is outside the table's locations. The caller then needs a permission of their own on it.
+async fn check_file(
+    req: &CatalogRequest,
+    site: Site<'_>,
+    locations: &TableLocations,
+    path: String,
+) -> Result<Option<String>, Error> {
+    let bucket = site.place.bucket();
+    let key = key_in(bucket, &path);
+    let key = key.ok_or_else(|| Error::invalid(format!("{path} is outside the warehouse")))?;
+    let is_outside = locations.kind_of(key).is_none();
+    if is_outside {
+        let (bucket, key) = (bucket.to_owned(), key.to_owned());
+        req.caller
+            .authorize_also(A::GetObject, &Resource::Object { bucket, key })
+            .await?;
+    }
+    let key = ObjectKey::new(key).map_err(|error| Error::invalid(format!("{path}: {error}")))?;
+    match site.engine.head(&GetRequest::new(site.bucket, key)).await {
+        Ok(_) => Ok(is_outside.then_some(path)),
+        Err(error) => Err(Error::of_file(&error, &path)),
+    }
+}
