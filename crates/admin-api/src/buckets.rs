@@ -1,9 +1,13 @@
-//! Quotas and lifecycle rules of buckets.
+//! Usage, quotas and lifecycle rules of buckets.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 routes! {
+    /// Show a bucket's size and object counts; `s3:ListBucketVersions` on it also permits this
+    GET_BUCKET_USAGE: Get "/buckets/{name}/usage", DataUsageInfo, () => BucketUsage;
+    /// List a page of the buckets whose usage the caller may see
+    LIST_BUCKET_USAGE: Post "/bucket-usage", DataUsageInfo, BucketUsageQuery => BucketUsagePage;
     /// Show a bucket's quota and usage
     GET_QUOTA: Get "/buckets/{name}/quota", GetBucketQuota, () => Quota;
     /// Set or remove a bucket's quota
@@ -12,6 +16,44 @@ routes! {
     GET_LIFECYCLE_STATUS: Get "/buckets/{name}/lifecycle", GetLifecycleConfiguration, () => LifecycleStatus;
     /// List a page of what a bucket's lifecycle rules would delete, and change nothing
     PREVIEW_LIFECYCLE: Post "/buckets/{name}/lifecycle/dry-run", GetLifecycleConfiguration, LifecycleDryRun => LifecyclePage;
+}
+
+/// What a bucket holds. Incomplete multipart uploads are not counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketUsage {
+    /// Bucket name.
+    pub bucket: String,
+    /// Size of all versions, before erasure coding.
+    pub bytes: u64,
+    /// Keys whose current version is not a delete marker.
+    pub objects: u64,
+    /// Current and noncurrent versions, without delete markers.
+    pub versions: u64,
+    /// Current and noncurrent delete markers.
+    pub delete_markers: u64,
+    /// False until a bucket from an earlier release has been counted: the numbers are too low then.
+    pub complete: bool,
+}
+
+/// Which page of buckets to list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BucketUsageQuery {
+    /// `next` of the page before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+}
+
+/// The usage of up to 1,000 buckets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketUsagePage {
+    /// In name order.
+    pub buckets: Vec<BucketUsage>,
+    /// Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// A quota to set.

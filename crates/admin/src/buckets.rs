@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
+    crate::bucket_usage::routes(routes)
         .on(&api::GET_QUOTA, get_quota)
         .on(&api::PUT_QUOTA, put_quota)
         .on(&api::GET_LIFECYCLE_STATUS, lifecycle_status)
@@ -24,11 +24,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// How long a request counts a bucket's usage. The lifecycle job counts the rest.
-const COUNTING_MAX: Duration = Duration::from_secs(5);
+pub(crate) const COUNTING_MAX: Duration = Duration::from_secs(5);
 
 /// Authorises the route's action on a bucket, and finds that.
 async fn open(admin: &Admin, caller: &Caller, name: &str) -> Result<BucketHandle, AdminError> {
     caller.authorize(&Resource::Bucket(name.to_owned())).await?;
+    find(admin, name).await
+}
+
+pub(crate) async fn find(admin: &Admin, name: &str) -> Result<BucketHandle, AdminError> {
     let missing = || AdminError::no_such("NoSuchBucket", "bucket", name);
     let name = BucketName::new(name).map_err(|_| missing())?;
     match admin.engine.bucket(&name).await {
@@ -47,7 +51,7 @@ async fn quota_of(admin: &Admin, bucket: &BucketHandle) -> Result<Json<api::Quot
         bucket: bucket.name.to_string(),
         bytes: settings.quota_bytes,
         used_bytes: usage
-            .filter(|usage| usage.is_complete)
+            .filter(|usage| usage.is_complete && settings.quota_bytes > 0)
             .map(|usage| usage.bytes),
     }))
 }

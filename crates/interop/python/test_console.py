@@ -337,3 +337,41 @@ def test_sign_in_through_a_real_provider(start, tab, client):
         store.cli("admin", "idp", "openid", "remove", "it", "our-sso")
         ui.follow("Cluster")
         ui.see("Your session has ended")
+
+
+def test_bucket_usage_and_a_key_with_a_policy(start, tab):
+    store = start(n_drives=1)
+    s3 = store.s3()
+    for bucket, size in ("sales", 2048), ("payroll", 5120):
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="report", Body=bytes(size))
+    ui = tab(store.console)
+    ui.sign_in(store.user, store.password)
+    ui.follow("Buckets")
+    ui.check("bucket-usage", "5 KiB")
+
+    def only(bucket):
+        return json.dumps({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}*"}})
+
+    ui.follow("Users and policies")
+    ui.follow("Root keys")
+    ui.click("Create access key")
+    ui.fill(Policy=only("sales"))
+    ui.click("Create")
+    ui.see("Copy the secret key now")
+    key, secret = ui.top().locator("pre").all_inner_texts()
+    ui.click("Close")
+    ui.check("root-keys", "Limited by its policy")
+
+    limited = tab(store.console)
+    limited.sign_in(key, secret)
+    limited.see("Signed in as root")
+    for bucket, text in ("payroll", "Fix: ask an administrator"), ("sales", "report"):
+        limited.page.goto(f"{store.console}/#/buckets/{bucket}")
+        limited.see(text)
+    ui.click(f"Policy {key}")
+    ui.fill(Policy=only("payroll"))
+    with ui.page.expect_response("**/policy"):
+        ui.click("Save")
+    limited.page.reload()
+    limited.see("Fix: ask an administrator")

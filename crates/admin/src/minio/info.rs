@@ -1,16 +1,20 @@
-//! `mc admin info`. "Used" is the space taken on the drives, and "Objects" counts versions.
+//! `mc admin info`, and the usage that `mc stat` shows for a bucket.
 
 use super::Error;
+use crate::json::print_time;
 use crate::router::Admin;
-use crate::{drives, nodes};
+use crate::{bucket_usage, drives, nodes};
 use axum::Json;
 use axum::extract::State;
-use lakeport_admin_api::{Drive, DriveState, NodeState};
+use lakeport_admin_api::{BucketUsage, Drive, DriveState, NodeState};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_types::NodeId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+
+/// Buckets whose usage one call reads: MinIO's API has no paging.
+const BUCKETS_MAX: usize = 10_000;
 
 fn is_online(drive: &Drive) -> bool {
     matches!(drive.state, DriveState::Ok | DriveState::Draining) && drive.free_bytes.is_some()
@@ -82,11 +86,7 @@ pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Js
         })
     });
     let servers: Value = servers.collect();
-    let mut n_objects = 0u64;
-    for group in map.index_groups.keys() {
-        n_objects += admin.engine.n_objects(*group).await?;
-    }
-    let n_objects = n_objects.saturating_sub(admin.audit.n_archive_objects().await?);
+    let total = total(&admin, drives.iter().map(used).sum()).await?;
     let view = admin.control(Freshness::Confirmed).await?;
     let n_buckets = view.n_user_buckets()?;
     let n_online = drives.iter().filter(|drive| is_online(drive)).count();
@@ -99,9 +99,68 @@ pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Js
         "mode": "online",
         "deploymentID": map.cluster.id.to_string(),
         "buckets": { "count": n_buckets },
-        "objects": { "count": n_objects },
-        "usage": { "size": drives.iter().map(used).sum::<u64>() },
+        "objects": { "count": total.objects },
+        "versions": { "count": total.versions },
+        "deletemarkers": { "count": total.delete_markers },
+        "usage": { "size": total.bytes },
         "backend": { "backendType": "Erasure", "onlineDisks": n_online, "offlineDisks": drives.len() - n_online, "standardSCParity": parity },
         "servers": servers,
     })))
+}
+
+fn sum(buckets: &[BucketUsage]) -> BucketUsage {
+    let mut sum = BucketUsage::default();
+    for bucket in buckets {
+        sum.bytes += bucket.bytes;
+        sum.objects += bucket.objects;
+        sum.versions += bucket.versions;
+        sum.delete_markers += bucket.delete_markers;
+    }
+    sum
+}
+
+/// The sum of all buckets. Where that is not known, the used space of the drives and the number of versions.
+async fn total(admin: &Admin, on_drives: u64) -> Result<BucketUsage, Error> {
+    let page = bucket_usage::page(admin, None, None, BUCKETS_MAX).await?;
+    if page.next.is_none() && page.buckets.iter().all(|bucket| bucket.complete) {
+        return Ok(sum(&page.buckets));
+    }
+    let mut n_versions = 0u64;
+    for group in admin.map().await?.index_groups.keys() {
+        n_versions += admin.engine.n_objects(*group).await?;
+    }
+    Ok(BucketUsage {
+        bytes: on_drives,
+        objects: n_versions.saturating_sub(admin.audit.n_archive_objects().await?),
+        ..BucketUsage::default()
+    })
+}
+
+/// Leaves out buckets that are still being counted, as MinIO does with those that it has not scanned.
+pub(super) async fn usage(
+    State(admin): State<Admin>,
+    caller: Caller,
+) -> Result<Json<Value>, Error> {
+    let mut page = bucket_usage::page(&admin, Some(&caller), None, BUCKETS_MAX).await?;
+    if page.next.is_some() {
+        let message = format!("this call is limited to {BUCKETS_MAX} buckets");
+        return Err(super::unsupported(&message, "use `lakeport admin usage`"));
+    }
+    page.buckets.retain(|bucket| bucket.complete);
+    let counts = |usage: &BucketUsage, size: &str| {
+        json!({
+            size: usage.bytes,
+            "objectsCount": usage.objects,
+            "versionsCount": usage.versions,
+            "deleteMarkersCount": usage.delete_markers,
+        })
+    };
+    let mut info = counts(&sum(&page.buckets), "objectsTotalSize");
+    info["lastUpdate"] = print_time(admin.gateway.clock().wall()).into();
+    info["bucketsCount"] = page.buckets.len().into();
+    let buckets = page.buckets.iter();
+    info["bucketsUsageInfo"] = buckets
+        .map(|usage| (usage.bucket.clone(), counts(usage, "size")))
+        .collect();
+    Ok(Json(info))
 }

@@ -43,7 +43,7 @@ const REPLACEMENTS: [(&str, &str); 16] = [
     ("metrics", "lakeport admin prometheus generate"),
     ("service", "lakeport admin cluster"),
     ("update", "lakeport admin cluster"),
-    ("usageinfo", "lakeport admin info"),
+    ("accountinfo", "lakeport admin usage"),
     ("export", "lakeport admin backup"),
     ("import", "lakeport admin backup"),
     ("top", "lakeport admin cluster info"),
@@ -57,6 +57,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         Error(of_auth(error)).into_response()
     })
     .on(M::GET, &at("info"), A::ServerInfo, info::get)
+    .on(M::GET, &at("datausageinfo"), A::DataUsageInfo, info::usage)
     .on(
         M::GET,
         &at("get-bucket-quota"),

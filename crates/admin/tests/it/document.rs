@@ -213,6 +213,19 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
         ("GET", providers, providers, nothing.clone()),
         ("PUT", "/users/{name}", "/users/alice", user),
         ("POST", "/users/{name}/keys", "/users/alice/keys", key),
+        (
+            "PUT",
+            "/keys/{id}/policy",
+            "/keys/alicekey/policy",
+            policy.clone(),
+        ),
+        ("GET", "/keys/{id}", "/keys/alicekey", nothing.clone()),
+        (
+            "GET",
+            "/users/{name}/keys",
+            "/users/alice/keys",
+            nothing.clone(),
+        ),
         ("GET", "/users/{name}", "/users/alice", nothing.clone()),
         ("GET", "/users", "/users", nothing.clone()),
         (
@@ -287,6 +300,8 @@ fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
         ("DELETE", "/rebuild/holds/{scope}", Value::Null),
         ("PUT", "/buckets/{name}/quota", json!({"bytes": 1_000})),
         ("GET", "/buckets/{name}/quota", Value::Null),
+        ("GET", "/buckets/{name}/usage", Value::Null),
+        ("POST", "/bucket-usage", json!({"cursor": "a"})),
         ("GET", "/buckets/{name}/lifecycle", Value::Null),
         (
             "POST",

@@ -1,8 +1,8 @@
-import { listBuckets, listObjects, path, s3, unlessDenied } from "../api.js";
+import { admin, listBuckets, listObjects, path, s3, unlessDenied } from "../api.js";
 import { deltaTable, listWarehouses, routeOf } from "../catalog.js";
 import { button, confirm, form, input, show } from "../dialog.js";
-import { badge, card, empty, errorNotice, fill, go, h, heading, link, meter, notice, route, row, toast } from "../dom.js";
-import { bytes, plural, sum, time } from "../format.js";
+import { badge, card, empty, errorNotice, fill, go, h, heading, link, meter, muted, notice, route, row, toast } from "../dom.js";
+import { bytes, count, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { upload } from "../upload.js";
 
@@ -16,8 +16,29 @@ function createBucket() {
 
 const openBucket = () => form("Open bucket", input("Name", "name", { required: true }), "Open", (data) => go(route(["buckets", data.get("name")])));
 
+/** By bucket name. Buckets can still be browsed if it is denied or unavailable. */
+async function listUsage() {
+  const usage = new Map();
+  let cursor;
+  do {
+    const page = await admin("POST", "/bucket-usage", { cursor }).catch(() => ({ buckets: [] }));
+    for (const one of page.buckets) usage.set(one.bucket, one);
+    cursor = page.next;
+  } while (cursor);
+  return usage;
+}
+
+function usageColumns(usage) {
+  const columns = [["Size", "bytes", bytes], ["Objects", "objects", count], ["Versions", "versions", count]];
+  return columns.map(([title, field, format]) => {
+    const value = ({ name }) => (usage.get(name)?.complete ? usage.get(name)[field] : undefined);
+    const cell = (bucket) => (value(bucket) === undefined ? muted(usage.has(bucket.name) ? "Counting" : "–") : format(value(bucket)));
+    return { title, isNumber: true, value, cell };
+  });
+}
+
 async function bucketList() {
-  const [buckets, warehouses] = await Promise.all([unlessDenied(listBuckets(), null), listWarehouses()]);
+  const [buckets, warehouses, usage] = await Promise.all([unlessDenied(listBuckets(), null), listWarehouses(), listUsage()]);
   const isWarehouse = new Set(warehouses.map(({ name }) => name));
   const remove = ({ name }) => () => confirm(`Delete ${name}?`, "Only an empty bucket can be deleted.", "Delete", async () => {
     await s3("DELETE", path`/${name}`);
@@ -30,6 +51,7 @@ async function bucketList() {
     heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: button("Create bucket", createBucket, { style: "primary" }) }),
     card(null, grid("buckets", [
       { title: "Name", value: ({ name }) => name, cell: ({ name }) => row(link(name, ["buckets", name]), isWarehouse.has(name) && badge("warehouse", "info")) },
+      ...usageColumns(usage),
       { title: "Created", value: ({ created }) => created, cell: ({ created }) => time(created) },
       actionColumn((bucket) => !isWarehouse.has(bucket.name) && button("Delete", remove(bucket), { style: "danger", subject: bucket.name })),
     ], buckets ?? [], { ifEmpty })),
