@@ -76,7 +76,7 @@ class Server(Store):
         return self.pool.urlopen(method, url.removeprefix(self.endpoint), body=body, headers=headers, redirect=False)
 
     def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
-               headers: dict[str, str] | None = None, credentials: Credentials | None = None) -> Any:
+               headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:
         """Signature Version 4 by the server's clock, which botocore can't be told. It also costs a tenth of a boto3 call."""
         who, stamp = credentials or self.root, self.clock.now().strftime("%Y%m%dT%H%M%SZ")
         headers = dict(headers or {})
@@ -86,7 +86,7 @@ class Server(Store):
         headers |= {"host": f"127.0.0.1:{self.port}", "x-amz-date": stamp, "x-amz-content-sha256": digest}
         if who.token:
             headers["x-amz-security-token"] = who.token
-        path, names, scope = quote(path), sorted(headers), f"{stamp[:8]}/us-east-1/s3/aws4_request"
+        path, names, scope = quote(path), sorted(headers), f"{stamp[:8]}/us-east-1/{service}/aws4_request"
         parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
         canonical = "\n".join([method, path, parameters, *(f"{name}:{headers[name]}" for name in names), "", ";".join(names), digest])
         key = f"AWS4{who.secret}".encode()

@@ -17,6 +17,8 @@ KINDS = {
     "plaintext-object": "data of an encrypted object is in one that is not encrypted, or not with its KMS key",
     "plaintext-on-drive": "data of an encrypted object is readable on a drive or in the log",
     "plaintext-temporary-file": "data of an encrypted object was readable in the temporary folder",
+    "key-policy-bypassed": "an access key, or a session of it, read an object that the key's policy withholds",
+    "key-refused": "an access key can't read what its policy and its owner allow",
     "policy-bypassed": "a write or delete got past a bucket policy",
     "table-damaged": "a live table can't be read, or has other rows",
     "history-lost": "snapshots expired before their time",

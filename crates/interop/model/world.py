@@ -11,11 +11,13 @@ from .access import Share
 from .data import DATA, NAMESPACE, VAULT, WAREHOUSE, Bucket, Document, Origin, Table
 from .engines import Engines
 from .markers import new_marker
-from .server import Server, checked, describe, succeeded
+from .server import Credentials, Server, checked, describe, succeeded
 from .violations import KINDS, Violated, Violation
 
 # The feature level that brought sharing by name, KMS keys of tables and the guarded clock.
 PROTECTION = 11
+# The one that brought policies of access keys.
+REPLICATION = 12
 
 
 @dataclass(frozen=True)
@@ -27,6 +29,17 @@ class StoredObject:
     kms_key: str
 
 
+@dataclass
+class LimitedKey:
+    """An access key that may read the objects whose `BUCKET/KEY` starts with `allowed`, and not with `denied`."""
+
+    # The key itself, then the temporary credentials that were made with it.
+    credentials: list[Credentials]
+    allowed: str = ""
+    denied: str | None = None
+    is_enabled: bool = True
+
+
 class World:
     def __init__(self, seed: int, server: Server, ignored: frozenset[str]) -> None:
         self.ignored = ignored
@@ -35,6 +48,7 @@ class World:
         self.tables: list[Table] = []
         self.documents: list[Document] = []
         self.shares: list[Share] = []
+        self.keys: list[LimitedKey] = []
         self.origins: dict[str, Origin] = {}
         # The table formats and encryptions that this seed uses.
         self.formats: list[str] = []
