@@ -25,8 +25,8 @@ pub const BUILT_IN_POLICIES: &[BuiltInPolicy] = &[
         name: "readonly",
         since: 1,
         document: r#"{"Version":"2012-10-17","Statement":[
-            {"Effect":"Allow","Action":["s3:GetBucketLocation","s3:GetObject"],
-             "Resource":["arn:aws:s3:::*"]}]}"#,
+            {"Effect":"Allow","Action":["s3:GetBucketLocation","s3:GetObject",
+             "s3:GetObjectVersion","s3:ListAllMyBuckets"],"Resource":["arn:aws:s3:::*"]}]}"#,
     },
     BuiltInPolicy {
         name: "writeonly",

@@ -16,6 +16,7 @@ mod condition;
 mod context;
 mod error;
 mod evaluate;
+pub mod minio;
 mod pattern;
 mod policy;
 

@@ -9,6 +9,7 @@ use crate::pattern::{Pattern, Verdict};
 
 /// One name a line, but for lines that begin with `#`.
 const OF_AWS: &str = include_str!("aws.txt");
+const OF_MINIO: &str = include_str!("minio.txt");
 
 /// A service that policies may name, and of which nothing is known here.
 const UNKNOWN: &str = "kms";
@@ -37,8 +38,9 @@ pub(crate) fn check(text: &str, pattern: &Pattern) -> Result<(), String> {
 
 fn names() -> impl Iterator<Item = &'static str> {
     let own = Action::ALL.iter().copied().map(Action::as_str);
-    let of_aws = OF_AWS.lines().filter(|line| !line.starts_with('#'));
-    own.flat_map(|name| Names::of(name).iter()).chain(of_aws)
+    let others = OF_AWS.lines().chain(OF_MINIO.lines());
+    let others = others.filter(|line| !line.starts_with('#'));
+    own.flat_map(|name| Names::of(name).iter()).chain(others)
 }
 
 fn is_of(name: &str, service: &str) -> bool {

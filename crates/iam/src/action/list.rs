@@ -82,6 +82,8 @@ actions! {
     GetBucketNotification = "s3:GetBucketNotification",
     /// PutBucketNotificationConfiguration.
     PutBucketNotification = "s3:PutBucketNotification",
+    /// Following a bucket's events, as `mc watch` does. The name is MinIO's.
+    ListenBucketNotification = "s3:ListenBucketNotification",
     /// GetBucketReplication.
     GetReplicationConfiguration = "s3:GetReplicationConfiguration",
     /// PutBucketReplication, DeleteBucketReplication.
@@ -188,6 +190,10 @@ actions! {
     KeyRotate = "admin:KeyRotate",
     /// Configuring, creating and reading backups. A backup contains every secret of the store.
     Backup = "admin:Backup",
+    /// Configuring replication, and changing the store's role. A replica gets all data and secrets.
+    Replication = "admin:Replication",
+    /// Adding and removing the webhooks that receive events.
+    Webhooks = "admin:Webhooks",
     /// Searching all audit records, and reading the status of the audit log.
     AuditRead = "admin:AuditRead",
     /// Setting and removing the audit webhook.
@@ -200,6 +206,8 @@ actions! {
     KmsKeyStatus = "admin:KMSKeyStatus",
     /// Creates a master key.
     KmsCreateKey = "admin:KMSCreateKey",
+    /// Writes versions with the time, ID and ETag that they have in another store.
+    ImportObjects = "admin:ImportObjects",
 
     // Identity.
     /// Making users and changing them.

@@ -11,7 +11,7 @@ use std::marker::PhantomData;
 pub(super) struct RawPolicy {
     #[serde(rename = "Version")]
     pub(super) version: Option<String>,
-    #[serde(rename = "Id")]
+    #[serde(rename = "Id", alias = "ID")]
     #[allow(dead_code)] // known, and without meaning here
     pub(super) id: Option<String>,
     #[serde(rename = "Statement", deserialize_with = "one_or_many")]

@@ -57,7 +57,7 @@ fn built_in_policies() {
         &[
             ('+', Action::GetObject, KEY),
             ('+', Action::GetBucketLocation, BUCKET),
-            (' ', Action::GetObjectVersion, KEY),
+            ('+', Action::GetObjectVersion, KEY),
             (' ', Action::ListBucket, BUCKET),
             (' ', Action::PutObject, KEY),
         ],

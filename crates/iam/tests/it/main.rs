@@ -6,6 +6,7 @@ mod bucket_policy;
 mod concerns;
 mod conditions;
 mod documents;
+mod minio;
 mod naive;
 mod named_shares;
 mod prefixes;
