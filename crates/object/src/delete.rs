@@ -67,6 +67,15 @@ impl Engine {
         &'a self,
         request: &'a DeleteRequest<'a>,
     ) -> BoxFuture<'a, Result<DeletedObject, Error>> {
+        self.delete_from(request, None)
+    }
+
+    /// As [`Self::delete`], with the origin of the delete marker: see [`Self::put_from`].
+    pub fn delete_from<'a>(
+        &'a self,
+        request: &'a DeleteRequest<'a>,
+        origin: Option<index::Origin>,
+    ) -> BoxFuture<'a, Result<DeletedObject, Error>> {
         Box::pin(async move {
             let retry = request.retry.as_ref().map(|token| index::RetryToken {
                 principal: token.principal.clone(),
@@ -86,6 +95,7 @@ impl Engine {
                     owner: request.owner.clone(),
                     retry: retry.clone(),
                     bypass_governance: request.item.bypass_governance,
+                    origin: origin.clone(),
                 })
             };
             match self.commit(request.bucket, None, make).await? {

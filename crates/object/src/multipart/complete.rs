@@ -51,6 +51,15 @@ impl Engine {
         &'a self,
         request: CompleteUpload<'a>,
     ) -> BoxFuture<'a, Result<Committed, Error>> {
+        self.complete_upload_from(request, None)
+    }
+
+    /// As [`Self::complete_upload`], with the origin of the version: see [`Self::put_from`].
+    pub fn complete_upload_from<'a>(
+        &'a self,
+        request: CompleteUpload<'a>,
+        origin: Option<index::Origin>,
+    ) -> BoxFuture<'a, Result<Committed, Error>> {
         Box::pin(async move {
             if request.parts.len() > MAX_PARTS as usize {
                 return Err(Error::Parts(PartsProblem::TooMany));
@@ -71,6 +80,7 @@ impl Engine {
                     expected_size: request.expected_size.unwrap_or_default(),
                     has_expected_size: request.expected_size.is_some(),
                     min_part_bytes: self.settings().min_part_bytes,
+                    origin: origin.clone(),
                 })
             };
             committed(self.commit(request.bucket, None, make).await?)

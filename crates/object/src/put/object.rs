@@ -108,10 +108,23 @@ impl Engine {
         &'a self,
         request: PutRequest<'a>,
         body: BodyStream,
+        exemption: Exemption,
+    ) -> BoxFuture<'a, Result<Committed, Error>> {
+        self.put_from(request, body, exemption, None)
+    }
+
+    /// As [`Self::put_exempt`]. With an `origin`, which needs feature level 12, the version keeps the time, ID and ETag
+    /// that it has in another store.
+    pub fn put_from<'a>(
+        &'a self,
+        request: PutRequest<'a>,
+        body: BodyStream,
         mut exemption: Exemption,
+        origin: Option<index::Origin>,
     ) -> BoxFuture<'a, Result<Committed, Error>> {
         Box::pin(async move {
             request.meta.check()?;
+            self.require_writable(&request.bucket.name).await?;
             if exemption != Exemption::None && !self.has_protection_level().await? {
                 exemption = Exemption::None;
             }
@@ -170,6 +183,7 @@ impl Engine {
                     object: Some(object.clone()),
                     retry: retry.clone(),
                     exemption: exemption.into(),
+                    origin: origin.clone(),
                 })
             };
             if exemption != Exemption::Bookkeeping || !self.has_ranges(request.bucket) {
@@ -185,9 +199,17 @@ impl Engine {
     /// # Errors
     /// The control state can't be read now.
     pub async fn has_protection_level(&self) -> Result<bool, Error> {
+        self.has_level(PROTECTION).await
+    }
+
+    /// Whether the cluster has reached a feature level.
+    ///
+    /// # Errors
+    /// The control state can't be read now.
+    pub async fn has_level(&self, level: u32) -> Result<bool, Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let map = view.map().map_err(MetadataError::from)?;
-        Ok(map.is_some_and(|map| map.cluster.feature_level >= PROTECTION))
+        Ok(map.is_some_and(|map| map.cluster.feature_level >= level))
     }
 }
 

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 /// Decodes a value that consists of UTF-8 encoded words. `None` for any other value, which is
 /// stored and returned as it was sent.
-pub(super) fn decode(value: &str) -> Option<String> {
+pub fn decode(value: &str) -> Option<String> {
     let words: Option<Vec<Vec<u8>>> = value.split_whitespace().map(word).collect();
     String::from_utf8(words?.concat()).ok()
 }

@@ -36,7 +36,7 @@ const USER_METADATA_MAX: usize = 2 * 1024;
 pub(crate) struct ObjectHeaders(pub(crate) Vec<(HeaderName, String)>);
 
 /// Whether a header is stored with an object.
-pub(crate) fn is_stored(name: &str) -> bool {
+pub fn is_stored(name: &str) -> bool {
     STORED.contains(&name) || name.starts_with(USER_PREFIX)
 }
 

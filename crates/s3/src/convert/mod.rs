@@ -3,7 +3,7 @@
 pub(crate) mod body;
 pub(crate) mod checksums;
 pub(crate) mod conditions;
-mod encoded_words;
+pub(crate) mod encoded_words;
 pub(crate) mod lock;
 pub(crate) mod meta;
 pub(crate) mod names;

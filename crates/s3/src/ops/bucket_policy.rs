@@ -128,6 +128,9 @@ pub(crate) async fn put(
     handle(api, &bucket).await?;
     let parsed = BucketPolicy::parse_new(&policy, &bucket)
         .map_err(|error| s3_error!(MalformedPolicy, "{error}"))?;
+    if lakeport_iam::minio::has_minio_id(&policy) {
+        super::import::require_level(api, "The spelling ID for Id").await?;
+    }
     let current = view(api).await?;
     check_principals(&current, &bucket, &parsed)?;
     if parsed.is_public() && BLOCK_PUBLIC_ACCESS.try_get(&current).map_err(failed)? {

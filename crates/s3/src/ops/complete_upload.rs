@@ -24,6 +24,7 @@ pub(crate) async fn run(
     req: S3Request<CompleteMultipartUploadInput>,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
     let s3_caller = S3Caller::of(&req)?;
+    let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let expected_checksum = object_checksum(&req.headers)?;
     let location = location(&req);
     let upload = req.extensions.get::<UploadEntry>();
@@ -70,8 +71,8 @@ pub(crate) async fn run(
             .map(|n| u64::try_from(n).unwrap_or(u64::MAX)),
     };
     apply_checksum_type(api, &mut request, input.checksum_type.as_ref()).await?;
-    let again = over.may_repeat().then(|| request.clone());
-    let done = match api.engine.complete_upload(request).await {
+    let again = (origin.is_none() && over.may_repeat()).then(|| request.clone());
+    let done = match api.engine.complete_upload_from(request, origin).await {
         Ok(done) => done,
         Err(error) => over.complete_again(error, again).await?,
     };

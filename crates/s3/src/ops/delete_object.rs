@@ -16,7 +16,8 @@ pub(crate) async fn run(
     req: S3Request<DeleteObjectInput>,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
     let s3_caller = S3Caller::of(&req)?;
-    let owner = s3_caller.principal.name();
+    let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
+    let owner = super::import::owner(origin.as_ref(), s3_caller.principal.name());
     let input = &req.input;
     let bucket = handle(api, &input.bucket).await?;
     let mut precondition = conditions::write(input.if_match.as_ref(), None);
@@ -52,7 +53,8 @@ pub(crate) async fn run(
     for checked in api.protection.check_deletes(&bucket, &object).await {
         checked.map_err(from_protected)?;
     }
-    let deleted = api.engine.delete(&request).await.map_err(from_engine)?;
+    let deleted = api.engine.delete_from(&request, origin).await;
+    let deleted = deleted.map_err(from_engine)?;
     let output = DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
         version_id: (!deleted.version_id.is_empty()).then_some(deleted.version_id),

@@ -154,6 +154,20 @@ pub fn rules(settings: &BucketSettings) -> Vec<Rule> {
         .collect()
 }
 
+/// The rules of a configuration.
+///
+/// # Errors
+/// Why PutBucketLifecycleConfiguration would refuse it.
+pub fn parse_rules(xml: Bytes) -> Result<Vec<Rule>, String> {
+    let parse = || -> S3Result<Vec<Rule>> {
+        let document = Document(crate::xml::simplify(xml)?);
+        check_elements(&document)?;
+        let rules = validated(document.parse::<BucketLifecycleConfiguration>()?.rules)?;
+        rules.iter().map(rule).collect()
+    };
+    parse().map_err(|error| error.message().unwrap_or_default().to_owned())
+}
+
 /// What the header `x-amz-expiration` is computed from.
 pub(crate) struct RuleCache {
     /// The parsed rules of buckets, each with the document that they came from.

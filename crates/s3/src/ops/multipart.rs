@@ -33,6 +33,8 @@ pub(crate) async fn create(
     let bucket = handle(api, &req.input.bucket).await?;
     let (target, canned) = ((&bucket, req.input.key.as_str()), req.input.acl.as_ref());
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
+    let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
+    let owner = super::import::owner(origin.as_ref(), owner);
     let meta = meta::build(&req, tagging, class, owner)?;
     let input = req.input;
     object_lock::authorize_new(api, &s3_caller, (&input.bucket, &input.key), meta.lock).await?;

@@ -7,7 +7,7 @@ use crate::convert::{body, conditions, etag, meta, names, signed, sse};
 use crate::ops::buckets::handle;
 use crate::ops::overwriting::Overwriting;
 use crate::ops::{acl, object_lock, ownership};
-use lakeport_object::{BucketHandle, PutRequest, RetryToken};
+use lakeport_object::{BucketHandle, Exemption, PutRequest, RetryToken};
 use s3s::dto::{
     ObjectCannedACL, PostObjectInput, PostObjectOutput, PutObjectInput, PutObjectOutput,
 };
@@ -21,6 +21,8 @@ pub(crate) async fn run(
     let bucket = handle(api, &req.input.bucket).await?;
     let (target, canned) = ((&bucket, req.input.key.as_str()), req.input.acl.as_ref());
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
+    let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
+    let owner = super::import::owner(origin.as_ref(), owner);
     let checks = body::checks(
         &req,
         req.input.content_md5.as_ref(),
@@ -31,13 +33,8 @@ pub(crate) async fn run(
         req.input.storage_class.as_ref(),
     );
     let meta = meta::build(&req, tagging, class, owner)?;
-    object_lock::authorize_new(
-        api,
-        &s3_caller,
-        (&req.input.bucket, &req.input.key),
-        meta.lock,
-    )
-    .await?;
+    let place = (req.input.bucket.as_str(), req.input.key.as_str());
+    object_lock::authorize_new(api, &s3_caller, place, meta.lock).await?;
     let extracts = meta::header(&meta.user_metadata, "snowball-auto-extract");
     if extracts.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(s3_error!(
@@ -60,11 +57,15 @@ pub(crate) async fn run(
         checks,
     };
     let sent = body::stream(req.input.body.take());
-    let place = (req.input.bucket.as_str(), req.input.key.as_str());
     let sent = body::watched(&api.gateway, &s3_caller, place, sent);
     let (stream, content) = over.noted(sent);
-    let done = match api.engine.put(request, stream).await {
+    let is_import = origin.is_some();
+    let put = api
+        .engine
+        .put_from(request, stream, Exemption::None, origin);
+    let done = match put.await {
         Ok(done) => done,
+        Err(error) if is_import => return Err(crate::error::from_engine(error)),
         // Rare, and it would make every request larger.
         Err(error) => Box::pin(over.put_again(error, content, meta.clone())).await?,
     };
