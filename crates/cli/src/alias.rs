@@ -6,7 +6,7 @@ use crate::admin::text;
 use crate::alias_file::{Alias, AliasFile};
 use crate::api::Api;
 use crate::error::ClientError;
-use crate::store::parse_url;
+use crate::store::{Store, parse_url};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::BufRead;
@@ -154,6 +154,12 @@ async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
         Err(ClientError::Network { url, cause }) => {
             let cause = format!("{cause} (use --no-check to save the alias anyway)");
             Err(ClientError::Network { url, cause })
+        }
+        // The source of a migration.
+        Err(error @ ClientError::Foreign { .. }) => {
+            let store = Store::new(alias.clone(), &context.trust)?;
+            let checked = crate::migrate::check_minio_credentials(&store).await;
+            checked.unwrap_or(Err(error))
         }
         other => other.map(drop),
     }

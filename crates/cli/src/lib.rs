@@ -17,6 +17,7 @@ mod doctor;
 mod error;
 mod import;
 mod local_time;
+pub mod migrate;
 pub mod objects;
 mod output;
 pub mod recipient;

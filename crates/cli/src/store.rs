@@ -50,6 +50,7 @@ pub(crate) struct Store {
     http: reqwest::Client,
     url: Url,
     alias: Alias,
+    region: String,
     clock: SystemClock,
 }
 
@@ -105,13 +106,40 @@ impl Store {
             http,
             url,
             alias,
+            region: REGION.to_owned(),
             clock: SystemClock::new(),
         })
+    }
+
+    /// For a store that accepts only signatures for its own region.
+    pub(crate) fn in_region(mut self, region: &str) -> Self {
+        region.clone_into(&mut self.region);
+        self
+    }
+
+    /// The same store and connections for somebody else. With an empty key, requests are anonymous.
+    pub(crate) fn with_credentials(&self, access_key: &str, secret_key: &str) -> Self {
+        Self {
+            http: self.http.clone(),
+            url: self.url.clone(),
+            alias: Alias {
+                access_key: access_key.to_owned(),
+                secret_key: secret_key.to_owned(),
+                ..self.alias.clone()
+            },
+            region: self.region.clone(),
+            clock: SystemClock::new(),
+        }
     }
 
     /// The credentials, and where it is.
     pub(crate) fn alias(&self) -> &Alias {
         &self.alias
+    }
+
+    /// The HTTP client, for requests that are authenticated in another way.
+    pub(crate) fn client(&self) -> &reqwest::Client {
+        &self.http
     }
 
     /// Its scheme, host and port.
@@ -172,6 +200,9 @@ impl Store {
         url: &Url,
         headers: &HeaderMap,
     ) -> Result<HeaderMap, ClientError> {
+        if self.alias.access_key.is_empty() {
+            return Ok(HeaderMap::new());
+        }
         // The signer panics on a key that cannot be sent.
         if HeaderValue::from_str(&self.alias.access_key).is_err() {
             let remedy = "set the alias again: `lakeport alias set NAME URL KEY SECRET`";
@@ -202,8 +233,8 @@ impl Store {
                 request.headers_mut().insert(name.clone(), value.clone());
             }
         }
-        let signed =
-            AwsAuthorizer::new(&credential, service, REGION).try_authorize(&mut request, None);
+        let signed = AwsAuthorizer::new(&credential, service, &self.region)
+            .try_authorize(&mut request, None);
         signed.map_err(|e| failed(e.to_string()))?;
         Ok(request.into_parts().0.headers)
     }

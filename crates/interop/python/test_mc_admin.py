@@ -1,24 +1,16 @@
-"""What operators of MinIO type into mc, and the guide by which they move."""
+"""What operators of MinIO type into mc."""
 
 import json
-import os
 import re
 import subprocess
-from pathlib import Path
 
 import boto3
-import pyarrow as pa
 import pytest
 import requests
-from deltalake import write_deltalake
-from governance import reader, refusal
-from programs import PROGRAMS
-from pyiceberg.catalog.memory import InMemoryCatalog
-from store import BINARY, free_port, wait_for
+from governance import refusal
 from test_mc import Mc
 
 pytestmark = pytest.mark.needs("mc")
-GUIDE = Path(__file__).parents[3] / "docs/guides/migrate-from-minio.md"
 READ = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::sales/*"]}]}
 
 
@@ -119,7 +111,6 @@ def test_admin_commands(store, mc, tmp_path):
     for verb, allowed in ("disable", False), ("enable", True), ("rm", False):
         mc("admin", "accesskey", verb, "x", key)
         assert reads(store, key, "another-secret") == allowed, verb
-    assert b"policy of its own" in mc.run("admin", "accesskey", "create", "x", "alice", "--policy", tmp_path / "policy.json").stderr
 
     mc("alias", "set", "alice", store.endpoint, *alice[1:])
     for words in (
@@ -134,81 +125,3 @@ def test_admin_commands(store, mc, tmp_path):
     for words in "group rm x team alice", "group rm x team", "user rm x alice", "policy rm x read":
         mc("admin", *words.split())
     assert not reads(*alice) and store.cli_json("admin", "group", "list", "it") == []
-
-
-@pytest.fixture
-def minio(tmp_path):
-    endpoint = f"http://127.0.0.1:{free_port()}"
-    env = {"HOME": str(tmp_path), "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CI_CD": "1"}
-    process = subprocess.Popen(
-        [PROGRAMS / "minio", "server", "--address", endpoint[7:], tmp_path / "minio"],
-        env=env,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.STDOUT,
-    )
-
-    def is_ready():
-        try:
-            return requests.get(f"{endpoint}/minio/health/cluster").ok
-        except requests.ConnectionError:
-            return False
-
-    try:
-        wait_for(is_ready, "MinIO is up")
-        yield endpoint
-    finally:
-        process.kill()
-        process.wait()
-
-
-@pytest.mark.needs("minio")
-def test_the_migration_guide(store, mc, minio, tmp_path):
-    mc("alias", "set", "old", minio, "minioadmin", "minioadmin")
-    mc("alias", "set", "new", store.endpoint, store.user, store.password)
-    store.cli("alias", "set", "new", store.endpoint, store.user, store.password)
-    for words in (
-        "mb old/sales old/lake old/public",
-        "version enable old/sales",
-        "anonymous set download old/public",
-        "ilm rule add --expire-days 90 --prefix tmp/ old/sales",
-        "quota set old/sales --size 1GiB",
-        "admin user add old alice alice-secret",
-        "admin user add old bob bob-secret",
-        "admin user add old eve eve-secret",
-        f"admin policy create old read {tmp_path}/policy.json",
-        "admin group add old team alice eve",
-        "admin policy attach old read --group team",
-        "admin policy attach old readonly --user bob",
-        "admin user disable old eve",
-    ):
-        mc(*words.split())
-    for target in "old/sales/k", "old/public/ü b+c.txt":
-        mc("pipe", target, stdin=b"x")
-    rows = pa.table({"id": range(1_000), "text": [f"row {n}" for n in range(1_000)]})
-    for part in rows[:400], rows[400:]:
-        write_deltalake("s3://sales/orders", part, mode="append", storage_options=store.storage_options() | {"AWS_ENDPOINT_URL": minio})
-    s3 = {"s3.endpoint": minio, "s3.access-key-id": "minioadmin", "s3.secret-access-key": "minioadmin", "s3.region": "us-east-1"}
-    catalog = InMemoryCatalog("old", warehouse="s3://lake", **s3)
-    catalog.create_namespace("crm")
-    table = catalog.create_table("crm.customers", rows.schema)
-    table.append(rows)
-    table.delete("id >= 900")
-
-    # The first block only sets the aliases.
-    script = "\n".join(re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.S)[1:])
-    script = re.sub(r"s3://lake/\S+\.metadata\.json", table.metadata_location, script)
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin/lakeport").symlink_to(BINARY)
-    env = store.env | mc.env | {"PATH": f"{tmp_path}/bin:{PROGRAMS}:{os.environ['PATH']}"}
-    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=tmp_path, env=env, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 0, done.stdout + done.stderr
-
-    assert [reads(store, name, f"{name}-secret") for name in ("alice", "bob", "eve")] == [True, True, False]
-    assert requests.get(f"{store.endpoint}/public/ü b%2Bc.txt").content == b"x" and not requests.get(f"{store.endpoint}/sales/k").ok
-    assert (
-        store.s3().get_bucket_versioning(Bucket="sales")["Status"] == "Enabled"
-        and mc.json("quota", "info", "new/sales")[0]["quota"] == 1 << 30
-    )
-    assert store.s3().get_bucket_lifecycle_configuration(Bucket="sales")["Rules"][0]["Expiration"] == {"Days": 90}
-    for name, expected in ("orders", rows), ("customers", rows[:900]):
-        assert reader(store, "partners", f"main.{name}")().sort_values("id").to_dict("list") == expected.to_pydict()

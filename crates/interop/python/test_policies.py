@@ -199,3 +199,51 @@ def test_a_disabled_user_is_refused(cli, s3, bucket, make_user):
         while reader.s3.get_object(Bucket=bucket, Key="k"):
             assert time.monotonic() - disabled < 1.0, "a key outlived its user by a second"
     assert e.value.response["Error"]["Code"] == "InvalidAccessKeyId"
+
+
+@pytest.mark.parametrize(("fields", "action"), [({"ID": "app"}, "s3:DeleteBucket"), ({}, "s3:ForceDeleteBucket")])
+def test_a_policy_as_minio_exports_it_is_accepted(cli, tmp_path, fields, action):
+    (tmp_path / "p.json").write_text(json.dumps(fields | {"Statement": [deny(action)]}))
+    cli("admin", "policy", "create", "it", tmp_path.name, str(tmp_path / "p.json"))
+    cli("admin", "policy", "delete", "it", tmp_path.name)
+
+
+def test_listing_granted_only_on_the_objects_of_a_bucket_gets_a_warning(cli, bucket, make_user, tmp_path):
+    user, arn = make_user(allow("s3:GetObject")), f"arn:aws:s3:::{bucket}"
+    for resources, expected in ([f"{arn}/*"], (True, 403)), ([arn, f"{arn}/*"], (False, 200)):
+        (tmp_path / "p.json").write_text(json.dumps({"Statement": allow("s3:ListBucket", resource=resources)}))
+        done = cli.run("admin", "policy", "update", "it", user.name, str(tmp_path / "p.json"))
+        assert ("warning" in done.stderr, status(lambda: user.s3.list_objects_v2(Bucket=bucket))) == expected
+
+
+def test_readonly_reads_a_version_by_its_id_as_mc_cat_does(cli, s3, bucket, make_user):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    version = s3.put_object(Bucket=bucket, Key="a", Body=b"1")["VersionId"]
+    user = make_user(allow("s3:GetBucketLocation"))
+    cli("admin", "user", "update", "it", user.name, "--policy", "readonly")
+    assert user.s3.get_object(Bucket=bucket, Key="a", VersionId=version)["Body"].read() == b"1"
+
+
+def test_backdating_an_object_needs_an_admin_permission(s3, bucket, make_user):
+    source = {"modified": "1000000000000", "version-id": str(uuid.uuid4()), "etag": "abc-2"}
+
+    def add_source(request, **_):
+        for name, value in source.items():
+            request.headers[f"x-amz-lakeport-source-{name}"] = value
+
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    user, importer = make_user(allow("s3:*")).s3, make_user(allow("s3:*", "admin:ImportObjects")).s3
+    for client in user, importer:
+        client.meta.events.register("before-sign.s3", add_source)
+    for write in user.put_object, user.delete_object, user.create_multipart_upload:
+        assert status(lambda write=write: write(Bucket=bucket, Key="k")) == 403
+    for _ in range(2):
+        importer.put_object(Bucket=bucket, Key="k", Body=b"1")
+    [found] = s3.list_object_versions(Bucket=bucket)["Versions"]
+    assert (found["VersionId"], found["ETag"], found["LastModified"].year) == (source["version-id"], '"abc-2"', 2001)
+    with pytest.raises(ClientError, match="NotImplemented"):
+        importer.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/k")
+    for name, invalid in ("etag", "a b"), ("version-id", "1"), ("modified", "99999999999999"):
+        source[name] = invalid
+        with pytest.raises(ClientError, match=f"InvalidArgument.*{name}"):
+            importer.put_object(Bucket=bucket, Key="k")

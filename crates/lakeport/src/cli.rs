@@ -77,6 +77,8 @@ enum Command {
     Recipient(client::recipient::RecipientArgs),
     /// Make shares and recipients match a YAML file, or export them as one
     Apply(client::apply::ApplyArgs),
+    /// Move from another object store
+    Migrate(client::migrate::MigrateArgs),
     /// Administer the cluster, users, keys, policies, settings and drives
     Admin(client::admin::AdminArgs),
     /// Print a shell completion script
@@ -118,6 +120,7 @@ pub(crate) fn run() -> ExitCode {
         Command::Table(args) => client::run(out, client::table::run(args, &context)),
         Command::Recipient(args) => client::run(out, client::recipient::run(args, &context)),
         Command::Apply(args) => client::run(out, client::apply::run(args, &context)),
+        Command::Migrate(args) => client::run(out, client::migrate::run(args, &context)),
         Command::Share(args) => client::run(out, client::share::run(args, &context)),
         Command::Admin(args) => client::run(
             out,

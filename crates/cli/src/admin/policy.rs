@@ -161,9 +161,11 @@ async fn put(args: &PutArgs, is_update: bool, context: &Context) -> Result<(), C
     } else {
         (Basis::Absent, "created")
     };
-    let document = read_input(&args.file)?.into_bytes();
-    api.call_raw(&api::PUT_POLICY, [name], document, basis)
+    let document = read_input(&args.file)?;
+    let warnings = lakeport_iam::minio::listing_warnings(&document);
+    api.call_raw(&api::PUT_POLICY, [name], document.into_bytes(), basis)
         .await?;
+    warnings.iter().for_each(|text| context.out.warning(text));
     let text = format!("Policy '{name}' {done}.");
     context.out.done("Policy", &json!({ "name": name }), &text)
 }

@@ -6,17 +6,15 @@
 use super::S3;
 use super::buckets::request;
 use super::transport::{Request, S3Error};
+use super::versions::{decode_key, parse_time_ms};
 use crate::ClientError;
 use crate::store::harmless;
 use lakeport_checksum::s3::Md5;
 use lakeport_table_read::{ListFrom, ListPage, ObjectFacts};
 use lakeport_types::TimestampMs;
-use percent_encoding::percent_decode_str;
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderValue};
 use serde::Deserialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// The response to `ListObjectsV2`.
 #[derive(Deserialize)]
@@ -111,14 +109,10 @@ impl Listing {
     /// `None` if any of it is invalid: an object that is left out would pass for deleted.
     fn page(self) -> Option<ListPage> {
         let objects = self.contents.into_iter().map(|object| {
-            // Some stores write spaces so, and the sign itself as %2B.
-            let key = object.key.replace('+', " ");
-            let modified = OffsetDateTime::parse(&object.last_modified, &Rfc3339).ok()?;
-            let modified_ms = modified.unix_timestamp_nanos() / 1_000_000;
             Some(ObjectFacts {
-                key: percent_decode_str(&key).decode_utf8().ok()?.into_owned(),
+                key: decode_key(&object.key)?,
                 size: object.size,
-                modified: TimestampMs(u64::try_from(modified_ms).unwrap_or_default()),
+                modified: TimestampMs(parse_time_ms(&object.last_modified)?),
                 identity: identity(&object.e_tag),
             })
         });

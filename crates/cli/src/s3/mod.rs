@@ -7,12 +7,19 @@
 mod buckets;
 mod encryption;
 mod keys;
+mod request;
 mod tables;
 mod transport;
 mod upload;
+mod versions;
+mod xml;
 
 pub(crate) use buckets::{Entry, Page};
 pub(crate) use tables::RemoteTables;
+pub(crate) use transport::Request;
+pub(crate) use upload::{PART_BYTES, PARTS_MAX};
+pub(crate) use versions::{Version, Versions, decode_key, parse_time_ms};
+pub(crate) use xml::Element;
 
 use crate::ClientError;
 use crate::store::{REGION, Store, encode};

@@ -36,7 +36,8 @@ const PAUSE: Duration = Duration::from_secs(3);
 pub(super) struct Transport(Arc<Store>, HeaderMap);
 
 /// An S3 request. Its path and query are not encoded.
-pub(super) struct Request {
+#[derive(Clone)]
+pub(crate) struct Request {
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) query: Vec<(String, String)>,

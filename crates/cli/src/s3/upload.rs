@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Smallest part. Even on a slow line it takes less than the five minutes that a store may stay silent.
-const PART_BYTES: u64 = 16 << 20;
+pub(crate) const PART_BYTES: u64 = 16 << 20;
 /// Most parts of one object.
-const PARTS_MAX: u64 = 10_000;
+pub(crate) const PARTS_MAX: u64 = 10_000;
 /// Parts in memory, and in flight, at a time.
 const AT_ONCE: usize = 4;
 /// Time to abort the unfinished uploads after a failure. The store may be unreachable.

@@ -1,0 +1,106 @@
+//! What the plan finds out about the objects of a bucket.
+
+use super::listing::{History, Listing};
+use crate::ClientError;
+use crate::migrate::Migration;
+use crate::s3::Version;
+use futures::TryStreamExt;
+use lakeport_s3::import;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::migrate) struct Inventory {
+    /// With delete markers.
+    pub(in crate::migrate) versions: u64,
+    pub(in crate::migrate) bytes: u64,
+    pub(in crate::migrate) versions_to_copy: u64,
+    pub(in crate::migrate) bytes_to_copy: u64,
+    pub(in crate::migrate) versions_to_remove: u64,
+    #[serde(skip)]
+    pub(in crate::migrate) kms_keys: BTreeSet<String>,
+    /// The key and version ID of some current object.
+    #[serde(skip)]
+    pub(in crate::migrate) sample: Option<(String, String)>,
+}
+
+impl Inventory {
+    pub(in crate::migrate) async fn take(
+        run: &Migration,
+        listing: &Listing,
+    ) -> Result<Self, ClientError> {
+        let mut inventory = Self::default();
+        let doing = format!("listing {}", listing.bucket);
+        let mut histories = listing.join(run, listing.is_in_target);
+        while let Some(history) = histories.try_next().await? {
+            inventory.add(run, listing, history)?;
+            run.report.progress(&doing, inventory.versions, None);
+        }
+        Ok(inventory)
+    }
+
+    fn add(
+        &mut self,
+        run: &Migration,
+        listing: &Listing,
+        mut history: History,
+    ) -> Result<(), ClientError> {
+        if !run.args.verify_only {
+            check_imported(listing, &history)?;
+        }
+        if history.skip_sse_c() {
+            let why = format!(
+                "objects such as '{}' can't be read without their customer's key",
+                history.key
+            );
+            run.report.block(&format!("sse-c:{}", listing.bucket), why);
+        }
+        let size = |versions: &[Version]| versions.iter().map(|version| version.size).sum::<u64>();
+        let (stale, missing) = history.changes();
+        self.versions += history.source.len() as u64;
+        self.bytes += size(&history.source);
+        self.versions_to_copy += missing.len() as u64;
+        self.bytes_to_copy += size(missing);
+        self.versions_to_remove += stale.len() as u64;
+        self.kms_keys
+            .extend(history.source.iter().map(|version| version.kms_key.clone()));
+        if self.sample.is_none() && !history.key.ends_with('/') {
+            let current = history.source.pop().filter(|version| !version.is_marker);
+            self.sample = current.map(|version| (history.key, version.id));
+        }
+        Ok(())
+    }
+}
+
+/// Following MinIO would destroy what a client wrote to the target.
+pub(super) fn check_imported(listing: &Listing, history: &History) -> Result<(), ClientError> {
+    let Some(version) = history.target.iter().find(|v| v.owner != import::OWNER) else {
+        return Ok(());
+    };
+    let path = listing.path(&history.key);
+    let message = format!(
+        "the target is in use: version {} of '{path}' was written there, and not copied from MinIO",
+        version.id
+    );
+    let remedy = format!(
+        "delete that version, or leave its bucket as it is with --skip bucket:{}",
+        listing.bucket
+    );
+    Err(ClientError::refused(409, "TargetInUse", &message).with_remedy(&remedy))
+}
+
+/// Whether the target's bucket has versions, and only those of a migration.
+pub(in crate::migrate) async fn is_all_imported(
+    run: &Migration,
+    listing: &Listing,
+) -> Result<bool, ClientError> {
+    let (mut histories, mut has_versions) = (listing.histories(run), false);
+    while let Some(history) = histories.try_next().await? {
+        if check_imported(listing, &history).is_err() {
+            return Ok(false);
+        }
+        has_versions = true;
+    }
+    Ok(has_versions)
+}

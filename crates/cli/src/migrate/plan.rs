@@ -1,0 +1,200 @@
+//! Reads both stores, and says what a run will do. Nothing is changed.
+
+use super::Migration;
+use super::identities::Identities;
+use super::objects::{self, Inventory, Listing};
+use super::settings::Settings;
+use super::target::{Claim, bucket_names};
+use crate::ClientError;
+use crate::admin::human_bytes;
+use crate::output::table;
+use lakeport_admin_api as api;
+use lakeport_types::BucketName;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(super) struct Plan {
+    pub(super) claim: Option<Claim>,
+    pub(super) identities: Identities,
+    pub(super) buckets: Vec<Bucket>,
+    /// Buckets that an earlier run copied, and that MinIO no longer has.
+    pub(super) removed: Vec<Listing>,
+    /// To be created.
+    pub(super) master_keys: BTreeSet<String>,
+}
+
+pub(super) struct Bucket {
+    pub(super) listing: Listing,
+    pub(super) settings: Settings,
+    pub(super) inventory: Inventory,
+}
+
+impl Plan {
+    pub(super) async fn make(run: &Migration) -> Result<Self, ClientError> {
+        let contents = run.target.contents().await?;
+        if !run.args.verify_only {
+            contents.check_writable(&run.source.deployment)?;
+        }
+        let mut plan = Self {
+            claim: contents.claim(),
+            identities: Identities::plan(run, &contents),
+            buckets: Vec::new(),
+            removed: Vec::new(),
+            master_keys: BTreeSet::new(),
+        };
+        let of_source = bucket_names(&run.source.s3).await?;
+        for name in of_source.union(&contents.buckets) {
+            let item = format!("bucket:{name}");
+            if run.report.skips(&item) {
+                continue;
+            }
+            let listing = Listing::new(
+                name,
+                of_source.contains(name),
+                contents.buckets.contains(name),
+            );
+            if let Err(error) = BucketName::new(name) {
+                run.report.block(&item, error);
+            } else if listing.is_in_source {
+                let settings = Settings::read(run, name).await?;
+                let inventory = Inventory::take(run, &listing).await?;
+                plan.buckets.push(Bucket {
+                    listing,
+                    settings,
+                    inventory,
+                });
+            } else if objects::is_all_imported(run, &listing).await? {
+                run.report.note(
+                    &item,
+                    "MinIO no longer has it, so its copy is to be removed",
+                );
+                plan.removed.push(listing);
+            } else {
+                run.report
+                    .note(&item, "only in Lakeport, and left as it is");
+            }
+        }
+        plan.find_master_keys(run).await?;
+        if !run.args.verify_only {
+            plan.check_settings(run).await?;
+            plan.print(run)?;
+        }
+        Ok(plan)
+    }
+
+    async fn find_master_keys(&mut self, run: &Migration) -> Result<(), ClientError> {
+        for bucket in &self.buckets {
+            let of_objects = bucket.inventory.kms_keys.iter().map(String::as_str);
+            for id in of_objects
+                .chain([bucket.settings.kms_key()])
+                .filter(|id| !id.is_empty())
+            {
+                match lakeport_kms::key_name(id) {
+                    Ok(name) => drop(self.master_keys.insert(name.to_owned())),
+                    Err(error) => run.report.block(
+                        &format!("bucket:{}", bucket.listing.bucket),
+                        format!("KMS key '{id}': {error}"),
+                    ),
+                }
+            }
+        }
+        if !self.master_keys.is_empty() {
+            for key in run.target.api.get(&api::LIST_MASTER_KEYS, []).await?.keys {
+                self.master_keys.remove(&key.name);
+            }
+        }
+        for name in &self.master_keys {
+            run.report.note(
+                &format!("kms-key:{name}"),
+                "a new master key of this name encrypts the copies; back it up",
+            );
+        }
+        Ok(())
+    }
+
+    async fn check_settings(&self, run: &Migration) -> Result<(), ClientError> {
+        let settings = run.target.api.get(&api::LIST_SETTINGS, []).await?.settings;
+        let value = |key: &str| {
+            settings
+                .iter()
+                .find(|setting| setting.key == key)?
+                .value
+                .as_deref()
+        };
+        let blocks = value("s3.block_public_access")
+            .map(|text| lakeport_settings::BLOCK_PUBLIC_ACCESS.parse(text));
+        if matches!(blocks, Some(Ok(true))) {
+            for bucket in self
+                .buckets
+                .iter()
+                .filter(|bucket| bucket.settings.is_public())
+            {
+                let item = format!("bucket-policy:{}", bucket.listing.bucket);
+                run.report.block(
+                    &item,
+                    "it is public, and Lakeport's setting s3.block_public_access is on",
+                );
+            }
+        }
+        if self.claim.is_none() {
+            let why = "MinIO may not list a key 'a/b' while there is an object 'a', and what it does not list is not copied";
+            run.report.note("hidden-keys", why);
+            run.report.note("configuration", "MinIO's server configuration is not carried over: identity providers, event targets, tiers, automatic encryption and allowed origins (s3.cors_origins)");
+        }
+        Ok(())
+    }
+
+    fn print(&self, run: &Migration) -> Result<(), ClientError> {
+        let describe = |bucket: &Bucket| {
+            let mut row = json!(bucket.inventory);
+            row["name"] = json!(bucket.listing.bucket);
+            row["settings"] = json!(bucket.settings.names());
+            row
+        };
+        let all = &self.identities;
+        let [users, groups, keys, policies] = [
+            all.users.len(),
+            all.groups.len(),
+            all.keys.len(),
+            all.policies.len(),
+        ];
+        let object = json!({
+            "buckets": self.buckets.iter().map(describe).collect::<Vec<_>>(),
+            "users": users, "groups": groups, "accessKeys": keys, "policies": all.policies,
+        });
+        run.report.out.result("MigrationPlan", &object, || {
+            let rows = self.buckets.iter().map(
+                |Bucket {
+                     listing,
+                     settings,
+                     inventory,
+                 }| {
+                    vec![
+                        listing.bucket.clone(),
+                        inventory.versions.to_string(),
+                        human_bytes(inventory.bytes),
+                        format!(
+                            "{} ({})",
+                            inventory.versions_to_copy,
+                            human_bytes(inventory.bytes_to_copy)
+                        ),
+                        inventory.versions_to_remove.to_string(),
+                        settings.names().join(", "),
+                    ]
+                },
+            );
+            let headings = [
+                "BUCKET",
+                "VERSIONS",
+                "SIZE",
+                "TO COPY",
+                "TO REMOVE",
+                "SETTINGS",
+            ];
+            format!(
+                "{}\nUsers: {users}, groups: {groups}, access keys: {keys}, policies: {policies}",
+                table(&headings, rows)
+            )
+        })
+    }
+}
