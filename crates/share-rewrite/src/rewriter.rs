@@ -41,7 +41,8 @@ const NUMBERING_EVERY: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Progress {
     /// The size limit.
-    evicted: Option<(u64, Instant)>,
+    /// With the settings' revision, since a limit may have been raised and lowered again between two rounds.
+    evicted: Option<((u64, u64), Instant)>,
     /// The revision at which a table was last dropped.
     dropped: u64,
     orphans: Option<Instant>,
@@ -132,14 +133,15 @@ impl Rewriter {
             .cluster()?
             .is_some_and(|cluster| cluster.feature_level >= PROTECTION);
         let (dropped, shares) = (view.counters().last_drop_revision, view.sharing_revision());
+        let (wanted, is_read_only) = ((limit, view.settings_revision()), view.is_read_only());
         drop(view);
         let is_recent = |at: Instant| at.elapsed() < SWEEP_EVERY;
         let is_swept = last
             .evicted
-            .is_some_and(|(old, at)| old == limit && is_recent(at));
+            .is_some_and(|(old, at)| old == wanted && is_recent(at));
         if is_in_use && !is_swept {
             self.cache.sweep(limit).await?;
-            last.evicted = Some((limit, Instant::now()));
+            last.evicted = Some((wanted, Instant::now()));
         }
         if !has_level {
             return Ok(());
@@ -149,7 +151,7 @@ impl Rewriter {
             last.dropped = dropped;
         }
         let is_due = |(old, at): (u64, Instant)| old != shares && at.elapsed() > NUMBERING_EVERY;
-        if last.numbered.is_none_or(is_due) {
+        if last.numbered.is_none_or(is_due) && !is_read_only {
             self.record_missing_numberings().await?;
             last.numbered = Some((shares, Instant::now()));
         }
