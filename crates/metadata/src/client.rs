@@ -139,6 +139,11 @@ pub enum MetadataError {
         /// Largest size accepted.
         bytes_max: usize,
     },
+    /// The store is a standby. Nothing was changed.
+    #[error(
+        "this store is a read-only standby: send changes to the primary, or run `lakeport admin replication promote`"
+    )]
+    ReadOnly,
     /// No such index group.
     #[error("metadata group {plane} does not exist")]
     NoSuchGroup {
@@ -169,6 +174,7 @@ impl HasClass for MetadataError {
             Self::Unavailable { .. } => ErrorClass::Unavailable,
             Self::OutcomeUnknown { .. } => ErrorClass::OutcomeUnknown,
             Self::OutOfSpace { .. } => ErrorClass::OutOfSpace,
+            Self::ReadOnly => ErrorClass::Forbidden,
             Self::TooLarge { .. } => ErrorClass::InvalidInput,
             Self::NoSuchGroup { .. } | Self::Fatal { .. } => ErrorClass::Internal,
             Self::Corrupt { .. } => ErrorClass::Corruption,

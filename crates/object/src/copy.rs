@@ -161,7 +161,7 @@ impl Engine {
             key: request.key.clone(),
             meta,
             size: Some(answer.range.len()),
-            precondition: request.precondition.clone(),
+            precondition: as_copy(&request.precondition),
             retry: request.retry.clone(),
             checks: BodyChecks {
                 also,
@@ -231,7 +231,7 @@ impl Engine {
                     bucket_id: request.bucket.id.0,
                     range_epoch,
                     key: request.key.as_str().to_owned(),
-                    precondition: Some(request.precondition.clone()),
+                    precondition: Some(as_copy(&request.precondition)),
                     object: Some(with_body_of(record, object.clone())),
                     retry: retry.clone(),
                     ..Default::default()
@@ -325,4 +325,11 @@ pub(crate) fn source_stream(body: ObjectBody) -> BodyStream {
             what: error.to_string(),
         })
     }))
+}
+
+fn as_copy(precondition: &index::Precondition) -> index::Precondition {
+    index::Precondition {
+        is_copy: true,
+        ..precondition.clone()
+    }
 }

@@ -137,6 +137,9 @@ pub enum Error {
         "the bucket's quota is exceeded: delete objects and old versions, or raise it with `lakeport admin quota set`"
     )]
     QuotaExceeded,
+    /// The store is a standby.
+    #[error("{}", MetadataError::ReadOnly)]
+    ReadOnly,
     /// A master key can't be used; nothing was changed.
     #[error(transparent)]
     Kms(#[from] lakeport_kms::Error),
@@ -221,6 +224,7 @@ impl HasClass for Error {
             Self::OutOfSpace => ErrorClass::OutOfSpace,
             Self::QuotaExceeded => ErrorClass::QuotaExceeded,
             Self::Locked { .. } => ErrorClass::Forbidden,
+            Self::ReadOnly => ErrorClass::Forbidden,
             Self::Kms(error) => error.class(),
             Self::Corrupt { .. } => ErrorClass::Corruption,
             Self::Internal { .. } => ErrorClass::Internal,
@@ -235,6 +239,7 @@ impl From<MetadataError> for Error {
             ErrorClass::Unavailable | ErrorClass::Throttled => Self::Unavailable { what },
             ErrorClass::OutcomeUnknown => Self::OutcomeUnknown { what },
             ErrorClass::OutOfSpace => Self::OutOfSpace,
+            ErrorClass::Forbidden => Self::ReadOnly,
             ErrorClass::Corruption => Self::Corrupt { what },
             ErrorClass::InvalidInput => Self::InvalidRequest {
                 what: "the metadata of the object is too large",

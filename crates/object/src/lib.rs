@@ -38,6 +38,7 @@ mod object_meta;
 pub mod progress;
 mod put;
 mod ranges;
+mod replica;
 mod server_writes;
 mod settings;
 mod spool;
@@ -51,7 +52,7 @@ pub use attributes::{Attributes, AttributesRequest};
 pub use body::{BodyError, BodyStream, body_of};
 pub use bucket::{
     BucketEntry, BucketHandle, BucketPage, BucketSettings, CreateBucket, SettingsChange,
-    UploadExpiry, Versioning,
+    UploadExpiry, Usage, Versioning,
 };
 pub use checks::{BodyChecks, LateChecks, LateValues};
 pub use conditions::{EtagSet, ReadConditions};
@@ -77,6 +78,7 @@ pub use object_info::{ObjectChecksum, ObjectInfo};
 pub use object_meta::ObjectMeta;
 pub use put::{Committed, PutRequest, RetryToken};
 pub use ranges::{RangeSelector, query_by_key};
+pub use replica::StoredBody;
 pub use server_writes::{ServerWriteError, WritePolicy};
 pub use settings::Settings;
 pub use spool::Spool;

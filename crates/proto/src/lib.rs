@@ -53,3 +53,60 @@ impl index::ObjectLock {
         self.legal_hold() == index::LegalHold::On || self.is_retained(now_ms)
     }
 }
+
+impl index::BucketSettings {
+    /// Whether the index keeps the bucket's usage.
+    pub fn has_usage(&self) -> bool {
+        self.quota_bytes > 0 || self.is_counted
+    }
+
+    /// The settings that commands are checked against, which every group of the bucket has.
+    #[must_use]
+    pub fn for_commands(&self) -> Self {
+        Self {
+            versioning: self.versioning,
+            object_lock: self.object_lock,
+            quota_bytes: self.quota_bytes,
+            is_counted: self.is_counted,
+            notifications: self.notifications.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+impl index::Counts {
+    /// What one version counts for.
+    pub fn of_version(is_delete_marker: bool, is_current: bool) -> Self {
+        Self {
+            n_objects: (is_current && !is_delete_marker).into(),
+            n_versions: (!is_delete_marker).into(),
+            n_delete_markers: is_delete_marker.into(),
+        }
+    }
+
+    /// Adds `other` this many times.
+    pub fn add(&mut self, times: i64, other: Self) {
+        self.n_objects += times * other.n_objects;
+        self.n_versions += times * other.n_versions;
+        self.n_delete_markers += times * other.n_delete_markers;
+    }
+}
+
+impl index::NotificationRule {
+    /// Whether a change of this key is an event for the rule's target.
+    pub fn matches(&self, kind: index::ChangeKind, key: &str) -> bool {
+        self.kinds & kind.bit() != 0 && key.starts_with(&self.prefix) && key.ends_with(&self.suffix)
+    }
+}
+
+impl index::ChangeKind {
+    /// Its bit in [`index::NotificationRule::kinds`].
+    pub const fn bit(self) -> u32 {
+        1 << self as u32
+    }
+
+    /// Whether the change added an object, which a delete marker is not.
+    pub fn is_creation(self) -> bool {
+        matches!(self, Self::Put | Self::Copy | Self::Complete)
+    }
+}

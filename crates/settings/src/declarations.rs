@@ -204,6 +204,21 @@ settings! {
         parse: |text| parse::duration(text, "1m", "7d"),
     }
 
+    // The primary reports every 2 seconds.
+    STANDBY_TIMEOUT: Duration {
+        name: "replication.standby_timeout",
+        default: "5m",
+        help: "How long a standby serves recipients without hearing from its primary, 5s to 30d; set it on the standby",
+        parse: |text| parse::duration(text, "5s", "30d"),
+    }
+
+    CHANGE_LOG_LIMIT: u64 {
+        name: "change_log.limit",
+        default: "10000000",
+        help: "Changes that each index group keeps for replicas and event targets that are behind; at least 100",
+        parse: |text| Some(parse::count(text)?).filter(|n| *n >= 100).ok_or_else(|| "must be at least 100".to_owned()),
+    }
+
     // A start with a clock that is ahead by less passes for downtime, and makes things expire that much early.
     CLOCK_MAX_DOWNTIME: Duration {
         name: "clock.max_downtime",

@@ -128,7 +128,8 @@ fn put_error(out: &mut Encoder, error: MetadataError) -> Bytes {
             out.u8(4);
         }
         // That node's copy has stopped: here it is only one that can't be asked.
-        MetadataError::Fatal { .. } => {
+        // `ReadOnly` travels as an outcome.
+        MetadataError::Fatal { .. } | MetadataError::ReadOnly => {
             out.u8(0).u8(number_of("stopped"));
         }
         MetadataError::Corrupt { what, .. } => {

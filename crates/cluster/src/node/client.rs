@@ -68,7 +68,15 @@ impl MetadataClient for Groups {
         }
         let command = Bytes::from(ControlMachine::encode(command));
         let outcome = self.propose(plane, command).await?;
-        ControlMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))
+        match ControlMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))? {
+            // Any command can meet this, so no caller should have to know it.
+            control::outcome::Kind::Refused(refused)
+                if refused.reason() == control::Reason::ReadOnly =>
+            {
+                Err(MetadataError::ReadOnly)
+            }
+            outcome => Ok(outcome),
+        }
     }
 
     async fn control(&self, freshness: Freshness) -> Result<ControlView, MetadataError> {

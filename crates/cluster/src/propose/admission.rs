@@ -76,6 +76,10 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
         | Kind::SetObjectLock(_)
         | Kind::CountUsage(_)
         | Kind::RepairTimes(_)
+        | Kind::ChangeLog(_)
+        | Kind::Role(_)
+        | Kind::ReplicateBucket(_)
+        | Kind::ReplicateChange(_)
         | Kind::DropGarbage(_)
         | Kind::QueueOrphans(_) => false,
     }
@@ -112,6 +116,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::SetNodeState(_)
         | Kind::RaiseFeatureLevel(_)
         | Kind::SetClock(_)
+        | Kind::Site(_)
         | Kind::ChangeRanges(_)
         | Kind::AddDrive(_)
         | Kind::SetDriveState(_)

@@ -8,6 +8,7 @@ use uuid::Uuid;
 pub(crate) const CLUSTER: u8 = 0x01;
 pub(crate) const COUNTERS: u8 = 0x02;
 pub(crate) const UNBOUND_TABLES: u8 = 0x03;
+pub(crate) const SITE: u8 = 0x04;
 pub(crate) const NODE: u8 = 0x10;
 pub(crate) const DRIVE: u8 = 0x11;
 pub(crate) const POOL: u8 = 0x12;
@@ -61,6 +62,9 @@ pub(crate) const DROP_ORDER: u8 = 0x7b;
 pub(crate) const STAGED_TABLE: u8 = 0x7c;
 pub(crate) const RETAINED_TABLE: u8 = 0x7d;
 pub(crate) const RETAINED_LOCATION: u8 = 0x7e;
+pub(crate) const CHANGE: u8 = 0xa0;
+pub(crate) const CURSOR: u8 = 0xa1;
+pub(crate) const STAGED_ROW: u8 = 0xa2;
 
 /// What holds what, in a HOLDER row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

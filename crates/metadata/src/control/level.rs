@@ -7,7 +7,7 @@ use lakeport_proto::control::{
 };
 
 /// The feature level of this version: what its nodes understand.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 /// From this level on shares know the tables of the catalog by their UUIDs, and no longer by their names.
 pub const SHARED_BY_UUID: u32 = 4;
 /// From this level on the positions of closed placement groups may stand closer than s, so that their drives can be
@@ -42,6 +42,8 @@ pub const SHARING_OPTIONS: u32 = 9;
 pub const BUCKET_GOVERNANCE: u32 = 10;
 /// From this level on restrictions, version numbers and keys in use are recorded, and cluster time is guarded.
 pub const PROTECTION: u32 = 11;
+/// From this level on there are change logs, standbys, imported versions, counted buckets and policies of access keys.
+pub const REPLICATION: u32 = 12;
 
 /// The level that a cluster must have before anybody proposes `command`: a node of an older version
 /// would stop at it, or read past a part of it.
@@ -58,8 +60,16 @@ pub fn level_of(command: &Kind) -> u32 {
         {
             2
         }
+        Kind::PutAccessKey(put)
+            if (put.key.as_ref()).is_some_and(|key| {
+                !key.policy.is_empty() || key.user == super::AccessKey::ROOT
+            }) =>
+        {
+            REPLICATION
+        }
         Kind::PutMasterKey(_) => PROTECTION,
         Kind::SetClock(_) => PROTECTION,
+        Kind::Site(_) => REPLICATION,
         Kind::ChangeRanges(_) => PROTECTION,
         Kind::BeginCreateBucket(begin)
             if begin.name == lakeport_types::BucketName::AUDIT_ARCHIVE =>

@@ -20,6 +20,7 @@ mod model;
 mod names;
 mod offline;
 mod read_error;
+pub mod replicated;
 mod restore;
 mod rows;
 mod table_locations;
@@ -30,7 +31,7 @@ pub use basis::{basis_absent, basis_revision};
 pub use lakeport_proto::control::{Lineage, SchemaSource, TableOptions, VersionNumbering};
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_STAND_CLOSER, FEATURE_LEVEL, INDEX_GROUPS_ADDED, MOST_READ_FILLS,
-    NODES_REJOIN, OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, RECIPIENT_SETTINGS,
+    NODES_REJOIN, OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, RECIPIENT_SETTINGS, REPLICATION,
     SEALING_KEY_ROTATED, SHARED_BY_UUID, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SMALL_CELLS,
     TABLE_LOCATIONS, level_of,
 };

@@ -26,6 +26,16 @@ pub fn log_of_file(key: &str) -> Option<&str> {
     (is_versioned || name.starts_with("_sidecars/")).then_some(folder)
 }
 
+/// The folder of a table, with its slash, and the version, if this is a commit file of a Delta log.
+pub fn commit_of_file(key: &str) -> Option<(&str, u64)> {
+    let name = key.strip_suffix(".json")?;
+    let folder = log_folder(name)?;
+    let digits = &name[folder.len()..];
+    let is_version = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
+    let version = digits.parse().ok().filter(|_| is_version)?;
+    Some((&folder[..folder.len() - LOG.len()], version))
+}
+
 /// Logs share 65,536 rows by hash, so no row ever has to be removed. A collision costs a needless reload.
 pub(super) fn row_key(bucket_id: u64, folder: &str) -> Vec<u8> {
     let mut hasher = blake3::Hasher::new();

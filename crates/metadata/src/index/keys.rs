@@ -36,6 +36,9 @@ pub(super) mod table {
     pub(crate) const OUTBOX: u8 = 0x3a;
     pub(crate) const REMEMBERED: u8 = 0x40;
     pub(crate) const FORGET: u8 = 0x41;
+    pub(crate) const CHANGE: u8 = 0x50;
+    pub(crate) const CURSORS: u8 = 0x51;
+    pub(crate) const RETAINED: u8 = 0x52;
 }
 
 /// Bytes of an upload id.
@@ -57,6 +60,21 @@ fn build(table: u8, parts: &[&[u8]]) -> Vec<u8> {
 
 pub(super) fn group() -> Vec<u8> {
     vec![table::GROUP]
+}
+
+pub(super) fn change(number: u64) -> Vec<u8> {
+    build(table::CHANGE, &[&number.to_be_bytes()])
+}
+
+pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
+    build(
+        table::RETAINED,
+        &[
+            &bucket_id.to_be_bytes(),
+            &commit_order.to_be_bytes(),
+            key.as_bytes(),
+        ],
+    )
 }
 
 pub(super) fn incarnation(incarnation: u64) -> Vec<u8> {

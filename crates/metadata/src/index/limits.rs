@@ -106,5 +106,16 @@ pub const RESERVATION_TTL_MS: u64 = 60 * 60 * 1000;
 /// Range epoch of a new bucket. Once the bucket has ranges, it rises with each change of its settings.
 pub const INITIAL_RANGE_EPOCH: u64 = 1;
 
+/// Rows of a group's change log, unless another limit is set: about 2 GB.
+pub const CHANGE_LOG_ROWS: u64 = 10_000_000;
+/// Rows of the change log that one command removes, which takes some milliseconds.
+pub const TRIM_ROWS: u64 = 2_000;
+/// Readers of a change log. They share one row.
+pub const MAX_CURSORS: usize = 64;
+/// Notification rules of a bucket, as in S3. Every write evaluates all of them.
+pub const MAX_NOTIFICATION_RULES: usize = 100;
+/// Versions that one query returns with their records and inline bodies: 6 MiB at most.
+pub const MAX_FOUND_VERSIONS: usize = 128;
+
 const _: () = assert!(MAX_PAGE * (MAX_INLINE_BYTES + MAX_RECORD_BYTES) < SCAN_BUDGET_BYTES);
 const _: () = assert!(FORGET_PER_COMMAND > 1);

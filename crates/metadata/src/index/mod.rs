@@ -16,6 +16,7 @@ mod keys;
 pub mod limits;
 mod machine;
 mod moved_rows;
+mod pointers;
 mod query;
 mod restore;
 mod rows;
@@ -24,12 +25,16 @@ mod tests;
 mod version_id;
 mod version_row;
 
-pub use delta_logs::{log_folder, log_of_file};
+pub use delta_logs::{commit_of_file, log_folder, log_of_file};
 pub(crate) use keys::prefix_end;
 pub use machine::IndexMachine;
 pub(crate) use moved_rows::{held_by_body, held_by_part, held_by_row};
+pub use pointers::{class_of, pointer_folder};
 pub use restore::{RestoredRow, restore_changes};
 pub use version_id::VersionId;
 
 /// Name of this machine in errors, logs and metric labels.
 const NAME: &str = "index";
+
+/// The bucket document with the notification configuration, as the S3 API wrote it.
+pub const NOTIFICATION_DOCUMENT: &str = "notification";

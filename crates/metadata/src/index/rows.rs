@@ -5,7 +5,9 @@ use super::version_id::VersionId;
 use super::version_row::VersionRow;
 use crate::ApplyError;
 use lakeport_kv::{Direction, Rows};
-use lakeport_proto::index::{BucketRow, BucketSettings, BucketUsage, Incarnation};
+use lakeport_proto::index::{
+    BucketRow, BucketSettings, BucketUsage, Incarnation, LogCursor, LogCursors,
+};
 use prost::Message;
 use std::ops::Bound;
 
@@ -59,20 +61,22 @@ pub(super) fn whole_bucket(rows: &dyn Rows, mut head: BucketRow) -> Result<Bucke
             versioning: own.versioning,
             object_lock: own.object_lock,
             quota_bytes: own.quota_bytes,
+            is_counted: own.is_counted,
+            notifications: own.notifications,
             ..details
         });
     }
     if head
         .settings
         .as_ref()
-        .is_some_and(|settings| settings.quota_bytes > 0)
+        .is_some_and(BucketSettings::has_usage)
     {
         head.usage = Some(usage(rows, head.bucket_id)?);
     }
     Ok(head)
 }
 
-/// The usage of a bucket that has a quota.
+/// The usage of a bucket that has a quota or is counted.
 pub(super) fn usage(rows: &dyn Rows, bucket_id: u64) -> Result<BucketUsage, ApplyError> {
     let key = keys::of_bucket(keys::table::BUCKET_USAGE, bucket_id);
     Ok(read_message(rows, &key, "bucket usage")?.unwrap_or_default())
@@ -143,12 +147,46 @@ pub(super) fn version(
     let order = match id {
         VersionId::Sequence { sequence, .. } => Some(sequence),
         VersionId::Null => null_among_older(rows, bucket_id, key)?,
+        VersionId::Imported(_) => order_among_older(rows, bucket_id, key, id)?,
     };
     let Some(order) = order else { return Ok(None) };
     match older(rows, bucket_id, key, order)? {
         Some(row) if VersionId::of(&row.summary()?) == id => Ok(Some((Place::Older(order), row))),
         _ => Ok(None),
     }
+}
+
+/// An imported id says nothing about its row, so the key's versions are searched.
+fn order_among_older(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+    id: VersionId,
+) -> Result<Option<u64>, ApplyError> {
+    for row in scan_prefix(rows, &keys::older_of(bucket_id, key)) {
+        let (row_key, raw) = row?;
+        let version = VersionRow::parse(raw, &row_key)?.summary()?;
+        if VersionId::of(&version) == id {
+            return Ok(Some(version.commit_order));
+        }
+    }
+    Ok(None)
+}
+
+/// The readers of the change log.
+pub(super) fn cursors(rows: &dyn Rows) -> Result<Vec<LogCursor>, ApplyError> {
+    let row: Option<LogCursors> = read_message(rows, &[keys::table::CURSORS], "log cursors")?;
+    Ok(row.unwrap_or_default().cursors)
+}
+
+/// A removed version that replication may still need.
+pub(super) fn retained(
+    rows: &dyn Rows,
+    bucket_id: u64,
+    key: &str,
+    commit_order: u64,
+) -> Result<Option<VersionRow>, ApplyError> {
+    version_at(rows, &keys::retained(bucket_id, key, commit_order))
 }
 
 /// The version of a key with a commit order, and where it lies.

@@ -14,6 +14,8 @@ pub enum VersionId {
         /// Drawn by the node that wrote it, so that ids can't be guessed.
         nonce: [u8; 8],
     },
+    /// A version that was migrated from another store keeps its UUID.
+    Imported(uuid::Uuid),
 }
 
 impl VersionId {
@@ -24,6 +26,10 @@ impl VersionId {
     pub fn parse(text: &str) -> Option<Self> {
         if text == Self::NULL {
             return Some(Self::Null);
+        }
+        if text.len() == uuid::fmt::Hyphenated::LENGTH {
+            let id = uuid::Uuid::try_parse(text).ok().map(Self::Imported);
+            return id.filter(|id| id.to_string() == text);
         }
         let is_hex = |b: &u8| b.is_ascii_digit() || (b'a'..=b'f').contains(b);
         if text.len() != 32 || !text.as_bytes().iter().all(is_hex) {
@@ -44,6 +50,9 @@ impl VersionId {
         if version.is_null_version {
             return Self::Null;
         }
+        if let Ok(id) = uuid::Uuid::from_slice(&version.imported_id) {
+            return Self::Imported(id);
+        }
         Self::Sequence {
             sequence: version.sequence,
             nonce: version.nonce.as_ref().try_into().unwrap_or_default(),
@@ -55,6 +64,7 @@ impl fmt::Display for VersionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str(Self::NULL),
+            Self::Imported(id) => id.fmt(f),
             Self::Sequence { sequence, nonce } => {
                 write!(f, "{sequence:016x}{:016x}", u64::from_be_bytes(*nonce))
             }
@@ -70,6 +80,7 @@ mod tests {
     fn texts() {
         for id in [
             VersionId::Null,
+            VersionId::Imported(uuid::Uuid::from_u128(0xab)),
             VersionId::Sequence {
                 sequence: 1,
                 nonce: [0; 8],

@@ -7,8 +7,8 @@ use crate::{Freshness, MetadataClient, MetadataError};
 use futures::future::{join_all, try_join_all};
 use lakeport_proto::index::range_command::Kind;
 use lakeport_proto::index::{
-    BucketRow, BucketSettings, BucketUsage, CloseBucket, CloseRanges, CountUsage, GetBucket,
-    Reason, SetUsageElsewhere, answer, command, outcome, query,
+    BucketRow, BucketSettings, BucketUsage, CloseBucket, CloseRanges, CountUsage, Counts,
+    GetBucket, Reason, SetUsageElsewhere, answer, command, outcome, query,
 };
 use lakeport_types::IndexGroupId;
 
@@ -60,12 +60,7 @@ pub(super) async fn sync_to(
         return Ok(());
     };
     // Only what commands are checked against: documents may be larger than a log entry.
-    row.settings = row.settings.map(|settings| BucketSettings {
-        versioning: settings.versioning,
-        object_lock: settings.object_lock,
-        quota_bytes: settings.quota_bytes,
-        ..BucketSettings::default()
-    });
+    row.settings = row.settings.as_ref().map(BucketSettings::for_commands);
     let mut calls = Vec::new();
     for group in copies {
         calls.push(sync_one(client, map, group, &row));
@@ -109,33 +104,33 @@ fn count_usage(map: &RangeMap) -> command::Kind {
     })
 }
 
-/// The quota and each host's usage, in the order of the hosts; `None` without a quota.
+/// The settings and each host's usage, in the order of the hosts; `None` if no usage is kept.
 async fn usages(
     client: &dyn MetadataClient,
     map: &RangeMap,
-) -> Result<Option<(u64, Vec<BucketUsage>)>, RangeError> {
+) -> Result<Option<(BucketSettings, Vec<BucketUsage>)>, RangeError> {
     let mut calls = Vec::new();
     for group in map.hosts() {
         calls.push(row_in(client, map, *group));
     }
     let rows = try_join_all(calls).await?;
     let home = rows.first().and_then(|row| row.as_ref()?.settings.as_ref());
-    let quota = home.map_or(0, |settings| settings.quota_bytes);
-    if quota == 0 {
+    let Some(settings) = home.filter(|settings| settings.has_usage()).cloned() else {
         return Ok(None);
-    }
+    };
     // A group without a row owns no keys yet.
     let nothing = BucketUsage {
+        counts: Some(Counts::default()),
         is_complete: true,
         ..BucketUsage::default()
     };
     let usages = rows
         .into_iter()
         .map(|row| row.map_or(nothing.clone(), |row| row.usage.unwrap_or_default()));
-    Ok(Some((quota, usages.collect())))
+    Ok(Some((settings, usages.collect())))
 }
 
-/// The usage of a bucket over all its groups; `None` if it has no quota. Groups that are still counting count one step on.
+/// The usage of a bucket over all its groups; `None` if none is kept. Groups that are still counting count one step on.
 ///
 /// # Errors
 /// A group did not answer.
@@ -143,15 +138,16 @@ pub async fn usage(
     client: &dyn MetadataClient,
     map: &RangeMap,
 ) -> Result<Option<BucketUsage>, RangeError> {
-    let Some((_, usages)) = usages(client, map).await? else {
+    let Some((settings, usages)) = usages(client, map).await? else {
         return Ok(None);
     };
     let mut sum = BucketUsage {
+        counts: settings.is_counted.then(Counts::default),
         is_complete: true,
         ..BucketUsage::default()
     };
     for (group, mut usage) in map.hosts().iter().zip(usages) {
-        if !usage.is_complete {
+        if !usage.is_complete || settings.is_counted && usage.counts.is_none() {
             sync_to(client, map, &[*group]).await?;
             let count = count_usage(map);
             if let outcome::Kind::Bucket(row) = client.propose_index(*group, count).await? {
@@ -160,6 +156,9 @@ pub async fn usage(
         }
         sum.bytes = sum.bytes.saturating_add(usage.bytes);
         sum.is_complete &= usage.is_complete;
+        if let Some(counts) = &mut sum.counts {
+            counts.add(1, usage.counts.unwrap_or_default());
+        }
     }
     Ok(Some(sum))
 }
@@ -177,21 +176,21 @@ pub async fn prepare_quota(
     if map.is_single() {
         return Ok(());
     }
-    let Some((quota, usages)) = usages(client, map).await? else {
+    let Some((settings, usages)) = usages(client, map).await? else {
         return Ok(());
     };
     let (mut own, mut bytes) = (BucketUsage::default(), 0u64);
     for (host, usage) in map.hosts().iter().zip(usages) {
         match *host == group {
             true => own = usage,
-            false => bytes = bytes.saturating_add(usage.bytes),
+            false => bytes = bytes.saturating_add(usage.bytes.max(usage.bytes_before)),
         }
     }
     let at_most = own
         .bytes
         .saturating_add(size)
         .saturating_add(bytes.max(own.bytes_elsewhere));
-    if bytes == own.bytes_elsewhere || at_most <= quota {
+    if bytes == own.bytes_elsewhere || at_most <= settings.quota_bytes {
         return Ok(());
     }
     let bucket_id = map.bucket_id.0;

@@ -355,6 +355,7 @@ impl Driver<'_> {
         if let Some(transfer) = self.side(target).await?.transfer {
             let cede = MoveStep {
                 bytes: transfer.bytes,
+                counts: transfer.counts,
                 ..self.step(MoveStepKind::Cede)
             };
             self.propose(source, Kind::Step(cede)).await?;

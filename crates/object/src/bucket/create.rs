@@ -50,6 +50,7 @@ impl Engine {
             let mut settings = index::BucketSettings {
                 versioning: request.versioning.to_row().into(),
                 tags: to_tags(&request.tags),
+                is_counted: self.has_change_log().await?,
                 ..Default::default()
             };
             if request.object_lock {

@@ -29,6 +29,20 @@ impl Engine {
     /// [`Error::BucketNotEmpty`] while it holds a version or a delete marker.
     pub fn delete_bucket<'a>(&'a self, name: &'a BucketName) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            self.require_writable(name).await?;
+            self.delete_replica_bucket(name).await
+        })
+    }
+
+    /// As [`Self::delete_bucket`], also on a standby.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn delete_replica_bucket<'a>(
+        &'a self,
+        name: &'a BucketName,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;
             let found = view.bucket(name.as_str()).map_err(MetadataError::from)?;
             let bucket = found
@@ -192,9 +206,11 @@ impl Engine {
         }
     }
 
-    /// Aborts the uploads of a sealed bucket: S3 deletes a bucket that has some, and nobody can
-    /// complete them any more.
-    async fn give_up_uploads(
+    /// Aborts the uploads of a sealed bucket, or of a standby's: nobody can complete them any more.
+    ///
+    /// # Errors
+    /// A group of the bucket is unavailable.
+    pub async fn give_up_uploads(
         &self,
         name: &BucketName,
         id: BucketId,
@@ -227,7 +243,7 @@ impl Engine {
             }
         }
         if n_aborted > 0 {
-            tracing::info!(bucket = %name, n_aborted, "aborted the multipart uploads of a deleted bucket");
+            tracing::info!(bucket = %name, n_aborted, "aborted multipart uploads that can't be completed");
         }
         Ok(())
     }

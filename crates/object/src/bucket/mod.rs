@@ -20,4 +20,5 @@ pub use expire_uploads::UploadExpiry;
 pub(crate) use handle::BucketCache;
 pub use handle::{BucketHandle, Versioning};
 pub use list::{BucketEntry, BucketPage};
+pub use quota::Usage;
 pub use settings::{BucketSettings, SettingsChange};

@@ -1,13 +1,61 @@
-//! Bucket quotas. The index enforces them when a version is committed.
+//! Bucket usage and quotas. The index counts and enforces them when a version is committed.
 
 use super::handle::{BucketHandle, Versioning};
+use super::settings::SettingsChange;
 use crate::engine::Engine;
 use crate::error::Error;
+use futures::future::BoxFuture;
 use lakeport_metadata::ranges;
 use lakeport_proto::index::{BucketUsage, CountUsage, command, outcome};
 use lakeport_types::ObjectKey;
 
+/// What a bucket holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Of all versions.
+    pub bytes: u64,
+    /// Keys whose newest version is no delete marker.
+    pub objects: u64,
+    /// Current and noncurrent ones, without delete markers.
+    pub versions: u64,
+    /// Current and noncurrent ones.
+    pub delete_markers: u64,
+    /// False while a bucket of an earlier release is counted, or the upgrade is not finished. The numbers are too low then.
+    pub is_complete: bool,
+}
+
 impl Engine {
+    /// The usage of all ranges together. A count that is not complete makes one step.
+    ///
+    /// # Errors
+    /// A group of the bucket can't be reached.
+    pub fn bucket_usage<'a>(
+        &'a self,
+        bucket: &'a BucketHandle,
+    ) -> BoxFuture<'a, Result<Usage, Error>> {
+        Box::pin(async move {
+            let map = self.range_map(bucket).await?;
+            let mut usage = ranges::usage(self.metadata(), &map)
+                .await?
+                .unwrap_or_default();
+            if usage.counts.is_none() && self.has_change_log().await? {
+                self.set_bucket_settings(bucket, 0, SettingsChange::StartCounting)
+                    .await?;
+                usage = ranges::usage(self.metadata(), &map)
+                    .await?
+                    .unwrap_or_default();
+            }
+            let counts = usage.counts.unwrap_or_default();
+            Ok(Usage {
+                bytes: usage.bytes,
+                objects: counts.n_objects.try_into().unwrap_or(0),
+                versions: counts.n_versions.try_into().unwrap_or(0),
+                delete_markers: counts.n_delete_markers.try_into().unwrap_or(0),
+                is_complete: usage.is_complete && usage.counts.is_some(),
+            })
+        })
+    }
+
     /// Counts the next keys of a bucket that has got a quota. Returns whether its usage is complete.
     ///
     /// # Errors
@@ -32,8 +80,9 @@ impl Engine {
     /// A group of the bucket can't be reached.
     pub async fn usage(&self, bucket: &BucketHandle) -> Result<Option<BucketUsage>, Error> {
         let map = self.range_map(bucket).await?;
-        match map.is_single() {
-            true => Ok(self.bucket_settings(bucket).await?.usage),
+        let at_home = self.bucket_settings(bucket).await?.usage;
+        match map.is_single() || at_home.is_none() {
+            true => Ok(at_home),
             false => Ok(ranges::usage(self.metadata(), &map).await?),
         }
     }

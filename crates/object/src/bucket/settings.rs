@@ -34,7 +34,7 @@ pub struct BucketSettings {
 }
 
 /// A change of one setting.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum SettingsChange {
     /// Keep former versions from now on, or no longer.
     Versioning(Versioning),
@@ -55,6 +55,10 @@ pub enum SettingsChange {
     DefaultEncryption(Option<index::Encryption>),
     /// Adds or rewraps a key.
     Key(index::BucketKey),
+    /// Keeps the usage from now on, with or without a quota. Needs [`Engine::has_change_log`].
+    StartCounting,
+    /// Replaces the notification rules. Needs [`Engine::has_change_log`].
+    Notifications(index::NotificationRules),
 }
 
 impl Engine {
@@ -123,6 +127,8 @@ impl Engine {
                     Change::DefaultEncryption(default.unwrap_or_default())
                 }
                 SettingsChange::Key(key) => Change::Key(key),
+                SettingsChange::StartCounting => Change::StartCounting(index::Done {}),
+                SettingsChange::Notifications(rules) => Change::Notifications(rules),
                 SettingsChange::Versioning(versioning) => {
                     Change::Versioning(versioning.to_row().into())
                 }
@@ -184,7 +190,7 @@ pub(super) fn settings_of(row: index::BucketRow) -> BucketSettings {
         revision: row.revision,
         object_lock: settings.object_lock,
         quota_bytes: settings.quota_bytes,
-        usage: row.usage,
+        usage: row.usage.filter(|_| settings.quota_bytes > 0),
         default_encryption: settings.default_encryption,
         keys: settings.keys,
     }

@@ -1,5 +1,6 @@
 //! From a record and a range to the pieces to be read.
 
+use super::body::ObjectBody;
 use super::target::Target;
 use crate::bucket::BucketHandle;
 use crate::cluster_map::Group;
@@ -9,6 +10,7 @@ use crate::error::Error;
 use crate::limits::PARTS_PER_PAGE;
 use crate::stripes::Stripes;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::ranges::set_home;
 use lakeport_proto::index::{self, answer, body, part, query};
@@ -95,6 +97,27 @@ impl Engine {
         };
         plan.push(piece, span);
         Ok(Some(plan))
+    }
+
+    /// The bytes of a write as they are stored, so encrypted ones stay encrypted.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn read_stored<'a>(
+        &'a self,
+        write: &'a index::Striped,
+    ) -> BoxFuture<'a, Result<ObjectBody, Error>> {
+        Box::pin(async move {
+            let span = Span {
+                salt: Bytes::new(),
+                size: write.size,
+                range: ByteRange::all(write.size),
+            };
+            let piece = self.striped(write, &span, &mut Groups::new()).await?;
+            let mut body = ObjectBody::new(self.clone(), vec![piece], write.size, None, None);
+            body.fetch_first().await?;
+            Ok(body)
+        })
     }
 
     async fn plan_parts(

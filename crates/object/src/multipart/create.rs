@@ -35,6 +35,7 @@ impl Engine {
     ) -> BoxFuture<'a, Result<UploadId, Error>> {
         Box::pin(async move {
             request.meta.check()?;
+            self.require_writable(&request.bucket.name).await?;
             self.check_lock(request.bucket, request.meta.lock).await?;
             let wanted = request.meta.encryption.as_ref();
             let wanted = self.with_required_key(request.bucket, request.key.as_str(), wanted);

@@ -173,6 +173,7 @@ impl Error {
             Reason::LockNotEnabled => Self::LOCK_NOT_ENABLED,
             Reason::LockNeedsVersioning => Self::LockNeedsVersioning,
             Reason::QuotaExceeded => Self::QuotaExceeded,
+            Reason::ReadOnly => Self::ReadOnly,
             Reason::TooManyKeys => Self::InvalidRequest {
                 what: "the objects of a bucket can use at most 256 master keys",
             },
@@ -184,15 +185,16 @@ impl Error {
             },
             // Nothing was changed, and the same request may succeed: with a new write id, or with the
             // bucket's new place.
-            Reason::BelowFence | Reason::StaleRange | Reason::UnknownIncarnation => {
-                Self::Unavailable {
-                    what: format!(
-                        "the index refused: {:?} {}",
-                        refused.reason(),
-                        refused.detail
-                    ),
-                }
-            }
+            Reason::BelowFence
+            | Reason::StaleRange
+            | Reason::UnknownIncarnation
+            | Reason::StaleSession => Self::Unavailable {
+                what: format!(
+                    "the index refused: {:?} {}",
+                    refused.reason(),
+                    refused.detail
+                ),
+            },
             Reason::InvalidCommand | Reason::Unspecified => Self::Internal {
                 what: format!(
                     "the index refused: {:?} {}",

@@ -322,6 +322,7 @@ fn key_of(command: &command::Kind) -> Option<&str> {
         Kind::CompleteUpload(c) => &c.key,
         Kind::AbortUpload(c) => &c.key,
         Kind::CopyPart(c) => &c.key,
+        Kind::ReplicateChange(c) => &c.key,
         _ => return None,
     };
     Some(key.as_str())

@@ -284,6 +284,12 @@ pub struct Counters {
     /// dropped tables that can be undropped
     #[prost(uint64, tag = "190")]
     pub n_retained_tables: u64,
+    /// present once something reads the change log; feature level 12
+    #[prost(message, optional, tag = "300")]
+    pub log: ::core::option::Option<ControlLog>,
+    /// present while the store is read-only; feature level 12
+    #[prost(message, optional, tag = "301")]
+    pub standby: ::core::option::Option<Standby>,
 }
 /// The guarded cluster time, as the control leader or an operator last recorded it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -615,6 +621,9 @@ pub struct AccessKeyRow {
     pub expires_ms: u64,
     #[prost(uint64, tag = "8")]
     pub revision: u64,
+    /// feature level 12: JSON, checked by the proposer, that limits the owner's rights; empty: none
+    #[prost(string, tag = "320")]
+    pub policy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PolicyRow {
@@ -1383,7 +1392,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 300"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1547,6 +1556,9 @@ pub mod command {
         /// feature level 11
         #[prost(message, tag = "260")]
         SetNodeZone(super::SetNodeZone),
+        /// feature level 12
+        #[prost(message, tag = "300")]
+        Site(super::SiteCommand),
     }
 }
 /// The first command of a cluster; refused ever after.
@@ -1826,6 +1838,7 @@ pub struct RemoveSigningKey {
     #[prost(message, optional, tag = "2")]
     pub based_on: ::core::option::Option<Basis>,
 }
+/// From feature level 12 on, one without a secret removes the row.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutSealedSecret {
     #[prost(string, tag = "1")]
@@ -2497,6 +2510,200 @@ pub struct Refused {
     #[prost(string, tag = "2")]
     pub detail: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ControlLog {
+    #[prost(uint64, tag = "1")]
+    pub trimmed: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+/// What one command changed of the rows that are replicated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ControlChange {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub stamp_ms: u64,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// there were too many keys: a replica compares all rows
+    #[prost(bool, tag = "4")]
+    pub is_incomplete: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub events: ::prost::alloc::vec::Vec<ControlEvent>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ControlEvent {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ControlCursor {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    #[prost(uint64, tag = "3")]
+    pub n_dropped: u64,
+}
+/// What requests need to know of the site's row.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Standby {
+    /// it is still the primary, and has all data
+    #[prost(bool, tag = "1")]
+    pub is_draining: bool,
+    #[prost(bool, tag = "2")]
+    pub is_consistent: bool,
+    /// when its identities and tokens were last known to be current
+    #[prost(uint64, tag = "3")]
+    pub heard_ms: u64,
+    /// the primary's revision at which it has all objects
+    #[prost(uint64, tag = "4")]
+    pub data_revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LaneState {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// the log that `position` is in; empty: all rows must be compared
+    #[prost(bytes = "bytes", tag = "2")]
+    pub source: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub position: u64,
+}
+/// The store's part in replication.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteRow {
+    /// the same in a primary and all its replicas
+    #[prost(bytes = "bytes", tag = "1")]
+    pub family: ::prost::bytes::Bytes,
+    /// rises with each promotion
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(enumeration = "SiteRole", tag = "3")]
+    pub role: i32,
+    /// of the last SetSite
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    #[prost(uint64, tag = "5")]
+    pub since_ms: u64,
+    /// a bucket's id here, less its id in the family
+    #[prost(uint64, tag = "6")]
+    pub bucket_offset: u64,
+    /// new versions get a higher commit order
+    #[prost(uint64, tag = "7")]
+    pub order_floor: u64,
+    /// it has only some of the family's buckets
+    #[prost(bool, tag = "8")]
+    pub is_partial: bool,
+    /// for operators: the other site
+    #[prost(string, tag = "9")]
+    pub peer: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "10")]
+    pub access: ::core::option::Option<LaneState>,
+    #[prost(message, optional, tag = "11")]
+    pub catalog: ::core::option::Option<LaneState>,
+    /// how far objects have arrived; only the primary reads it
+    #[prost(bytes = "bytes", tag = "12")]
+    pub checkpoint: ::prost::bytes::Bytes,
+    /// a fenced primary: it may have what its successor lacks
+    #[prost(bool, tag = "13")]
+    pub has_own_writes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SiteCommand {
+    #[prost(oneof = "site_command::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    pub kind: ::core::option::Option<site_command::Kind>,
+}
+/// Nested message and enum types in `SiteCommand`.
+pub mod site_command {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Set(super::SetSite),
+        /// the outcome's revision is the session
+        #[prost(message, tag = "2")]
+        Open(super::OpenSession),
+        /// the outcome's revision is 0 while staged rows are left to commit
+        #[prost(message, tag = "3")]
+        Rows(super::ReplicateRows),
+        #[prost(message, tag = "4")]
+        Checkpoint(super::SaveCheckpoint),
+        #[prost(message, tag = "5")]
+        Bucket(super::AddReplicaBucket),
+        /// adds or advances a cursor, and starts the change log
+        #[prost(message, tag = "6")]
+        Cursor(super::ControlCursor),
+        #[prost(string, tag = "7")]
+        RemoveCursor(::prost::alloc::string::String),
+    }
+}
+/// Based on `row.revision`. It ends all sessions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetSite {
+    #[prost(message, optional, tag = "1")]
+    pub row: ::core::option::Option<SiteRow>,
+    /// of a new standby: it has everything, and may serve recipients
+    #[prost(bool, tag = "2")]
+    pub is_current: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub secrets: ::prost::alloc::vec::Vec<PutSealedSecret>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenSession {
+    #[prost(enumeration = "Lane", tag = "1")]
+    pub lane: i32,
+    #[prost(uint64, tag = "2")]
+    pub site_revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicatedRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicateRows {
+    #[prost(enumeration = "Lane", tag = "1")]
+    pub lane: i32,
+    #[prost(message, optional, tag = "2")]
+    pub state: ::core::option::Option<LaneState>,
+    /// staged, so that any number of rows appears at once
+    #[prost(message, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<ReplicatedRow>,
+    /// the id of the key that sealed their secrets
+    #[prost(string, tag = "4")]
+    pub sealing_key: ::prost::alloc::string::String,
+    /// the primary's: apply all staged rows
+    #[prost(message, optional, tag = "5")]
+    pub commit: ::core::option::Option<Counters>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveCheckpoint {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub checkpoint: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_consistent: bool,
+    #[prost(uint64, tag = "4")]
+    pub data_revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddReplicaBucket {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, optional, tag = "2")]
+    pub bucket: ::core::option::Option<BucketRow>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeState {
@@ -2861,6 +3068,8 @@ pub enum Reason {
     LocationTaken = 68,
     /// the `Once` belongs to another request
     KeyReused = 69,
+    /// the store is a standby
+    ReadOnly = 70,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2913,6 +3122,7 @@ impl Reason {
             Self::PointerMoved => "POINTER_MOVED",
             Self::LocationTaken => "LOCATION_TAKEN",
             Self::KeyReused => "KEY_REUSED",
+            Self::ReadOnly => "READ_ONLY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2962,6 +3172,65 @@ impl Reason {
             "POINTER_MOVED" => Some(Self::PointerMoved),
             "LOCATION_TAKEN" => Some(Self::LocationTaken),
             "KEY_REUSED" => Some(Self::KeyReused),
+            "READ_ONLY" => Some(Self::ReadOnly),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SiteRole {
+    Primary = 0,
+    Draining = 1,
+    Standby = 2,
+}
+impl SiteRole {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Primary => "SITE_ROLE_PRIMARY",
+            Self::Draining => "SITE_ROLE_DRAINING",
+            Self::Standby => "SITE_ROLE_STANDBY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SITE_ROLE_PRIMARY" => Some(Self::Primary),
+            "SITE_ROLE_DRAINING" => Some(Self::Draining),
+            "SITE_ROLE_STANDBY" => Some(Self::Standby),
+            _ => None,
+        }
+    }
+}
+/// Rows of one lane are replicated together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Lane {
+    /// identities, shares, tokens and settings: at once
+    Access = 0,
+    /// after the files that they name
+    Catalog = 1,
+}
+impl Lane {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Access => "LANE_ACCESS",
+            Self::Catalog => "LANE_CATALOG",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LANE_ACCESS" => Some(Self::Access),
+            "LANE_CATALOG" => Some(Self::Catalog),
             _ => None,
         }
     }

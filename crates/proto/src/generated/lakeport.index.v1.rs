@@ -238,6 +238,9 @@ pub struct ObjectVersion {
     pub encryption: ::core::option::Option<Encryption>,
     #[prost(message, optional, tag = "19")]
     pub lock: ::core::option::Option<ObjectLock>,
+    /// 16 bytes: the UUID that it had in another store, and its id here. Feature level 12
+    #[prost(bytes = "bytes", tag = "300")]
+    pub imported_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -263,8 +266,15 @@ pub struct BucketSettings {
     pub default_encryption: ::core::option::Option<Encryption>,
     #[prost(message, repeated, tag = "7")]
     pub keys: ::prost::alloc::vec::Vec<BucketKey>,
+    /// Feature level 12:
+    ///
+    /// its usage is kept without a quota too, with `counts`
+    #[prost(bool, tag = "300")]
+    pub is_counted: bool,
+    #[prost(message, repeated, tag = "301")]
+    pub notifications: ::prost::alloc::vec::Vec<NotificationRule>,
 }
-/// Bytes of all versions of a bucket with a quota.
+/// Bytes of all versions of a bucket that has a quota or is counted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BucketUsage {
     #[prost(uint64, tag = "1")]
@@ -277,6 +287,12 @@ pub struct BucketUsage {
     /// in the bucket's ranges in other groups, as last reported
     #[prost(uint64, tag = "280")]
     pub bytes_elsewhere: u64,
+    /// if the bucket is counted
+    #[prost(message, optional, tag = "300")]
+    pub counts: ::core::option::Option<Counts>,
+    /// what the quota goes by at least, while the bucket is counted again
+    #[prost(uint64, tag = "301")]
+    pub bytes_before: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketRow {
@@ -319,7 +335,7 @@ pub struct Command {
     pub time: ::core::option::Option<ClusterTime>,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280"
+        tags = "10, 11, 12, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 230, 50, 51, 52, 53, 54, 55, 151, 280, 300, 301, 302, 303"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -394,6 +410,18 @@ pub mod command {
         /// feature level 11
         #[prost(message, tag = "280")]
         Range(super::RangeCommand),
+        /// feature level 12
+        #[prost(message, tag = "300")]
+        ChangeLog(super::ChangeLogCommand),
+        /// feature level 12
+        #[prost(message, tag = "301")]
+        Role(super::GroupRole),
+        /// feature level 12
+        #[prost(message, tag = "302")]
+        ReplicateBucket(super::ReplicateBucket),
+        /// feature level 12
+        #[prost(message, tag = "303")]
+        ReplicateChange(super::ReplicateChange),
     }
 }
 /// The proposer's guarded cluster time.
@@ -495,7 +523,10 @@ pub struct SetBucketSettings {
     /// 0: whatever it is
     #[prost(uint64, tag = "2")]
     pub based_on_revision: u64,
-    #[prost(oneof = "set_bucket_settings::Change", tags = "3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "set_bucket_settings::Change",
+        tags = "3, 4, 5, 6, 7, 8, 9, 300, 301"
+    )]
     pub change: ::core::option::Option<set_bucket_settings::Change>,
 }
 /// Nested message and enum types in `SetBucketSettings`.
@@ -519,6 +550,11 @@ pub mod set_bucket_settings {
         /// Replaces the key with this id. Otherwise it is added, unless the bucket has one for its master key.
         #[prost(message, tag = "9")]
         Key(super::BucketKey),
+        /// Feature level 12:
+        #[prost(message, tag = "300")]
+        StartCounting(super::Done),
+        #[prost(message, tag = "301")]
+        Notifications(super::NotificationRules),
     }
 }
 /// Counts the next keys of a bucket whose usage is incomplete.
@@ -574,6 +610,9 @@ pub struct Precondition {
     /// with `if_commit_order`; feature level 11
     #[prost(message, optional, tag = "140")]
     pub if_expired: ::core::option::Option<Expiration>,
+    /// no condition: the change log reports this CommitVersion as a copy
+    #[prost(bool, tag = "300")]
+    pub is_copy: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -627,6 +666,8 @@ pub struct CommitVersion {
     pub retry: ::core::option::Option<RetryToken>,
     #[prost(enumeration = "Exemption", tag = "140")]
     pub exemption: i32,
+    #[prost(message, optional, tag = "300")]
+    pub origin: ::core::option::Option<Origin>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteObject {
@@ -651,6 +692,9 @@ pub struct DeleteObject {
     /// feature level 10
     #[prost(bool, tag = "9")]
     pub bypass_governance: bool,
+    /// of the delete marker
+    #[prost(message, optional, tag = "300")]
+    pub origin: ::core::option::Option<Origin>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetObjectLock {
@@ -795,6 +839,8 @@ pub struct CompleteUpload {
     /// every part but the last
     #[prost(uint64, tag = "11")]
     pub min_part_bytes: u64,
+    #[prost(message, optional, tag = "300")]
+    pub origin: ::core::option::Option<Origin>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbortUpload {
@@ -951,17 +997,17 @@ pub struct Refused {
     #[prost(string, tag = "2")]
     pub detail: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
 /// Nested message and enum types in `Query`.
 pub mod query {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "1")]
         GetBucket(super::GetBucket),
@@ -999,6 +1045,16 @@ pub mod query {
         /// feature level 11
         #[prost(message, tag = "280")]
         Range(super::RangeQuery),
+        /// Feature level 12:
+        #[prost(message, tag = "300")]
+        ReadChanges(super::ReadChanges),
+        #[prost(message, tag = "301")]
+        GetVersions(super::GetVersions),
+        #[prost(message, tag = "302")]
+        ScanVersions(super::ScanVersions),
+        /// an upload id; a PartPage with all parts of the set
+        #[prost(bytes, tag = "303")]
+        AdoptedParts(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1186,7 +1242,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1230,6 +1286,12 @@ pub mod answer {
         Releases(super::ReleasePage),
         #[prost(message, tag = "284")]
         RangeSize(super::RangeSize),
+        #[prost(message, tag = "300")]
+        Changes(super::ChangePage),
+        #[prost(message, tag = "301")]
+        FoundVersions(super::FoundVersions),
+        #[prost(message, tag = "302")]
+        ScannedVersions(super::ScannedVersions),
         /// read at its source: it is not there
         #[prost(message, tag = "20")]
         Missing(super::Missing),
@@ -1521,6 +1583,10 @@ pub struct GroupRow {
     /// steps between groups that were applied here
     #[prost(uint64, tag = "283")]
     pub n_range_commands: u64,
+    #[prost(message, optional, tag = "300")]
+    pub log: ::core::option::Option<ChangeLog>,
+    #[prost(message, optional, tag = "301")]
+    pub role: ::core::option::Option<GroupRole>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incarnation {
@@ -1611,6 +1677,9 @@ pub struct Transfer {
     /// target: size of the imported versions
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
+    /// target: their numbers, if the bucket was counted when the move began
+    #[prost(message, optional, tag = "300")]
+    pub counts: ::core::option::Option<Counts>,
 }
 /// A write (28 bytes) or a part set (16 bytes), and the group that counts its holders.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1703,6 +1772,9 @@ pub struct MoveStep {
     /// ACTIVATE: the source's
     #[prost(uint64, tag = "7")]
     pub last_stamp_ms: u64,
+    /// CEDE: the target's `Transfer.counts`
+    #[prost(message, optional, tag = "300")]
+    pub counts: ::core::option::Option<Counts>,
 }
 /// The key of a part is that of its upload's row followed by its number. Without a value the row is gone.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1958,6 +2030,284 @@ pub struct SplitPoint {
     #[prost(uint32, tag = "3")]
     pub depth: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Counts {
+    /// keys whose newest version is no delete marker
+    #[prost(sint64, tag = "1")]
+    pub n_objects: i64,
+    /// without delete markers
+    #[prost(sint64, tag = "2")]
+    pub n_versions: i64,
+    #[prost(sint64, tag = "3")]
+    pub n_delete_markers: i64,
+}
+/// A new version that existed in another store before. It gets no default retention.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Origin {
+    /// 0: now
+    #[prost(uint64, tag = "1")]
+    pub modified_ms: u64,
+    /// a UUID; if the key has this version already, nothing changes
+    #[prost(bytes = "bytes", tag = "2")]
+    pub version_id: ::prost::bytes::Bytes,
+    /// empty: as computed
+    #[prost(string, tag = "3")]
+    pub etag: ::prost::alloc::string::String,
+    /// also where versioning is enabled
+    #[prost(bool, tag = "4")]
+    pub is_null_version: bool,
+    /// Not 0: a replica. Its record is stored as it is, with its commit order, and the fields above are unused.
+    #[prost(uint64, tag = "5")]
+    pub session: u64,
+    /// of a replica: it replaces a null version with a higher commit order too
+    #[prost(bool, tag = "6")]
+    pub replaces_null: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotificationRule {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// the name of its cursor
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+    /// bit i: ChangeKind i
+    #[prost(uint32, tag = "3")]
+    pub kinds: u32,
+    #[prost(string, tag = "4")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub suffix: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NotificationRules {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<NotificationRule>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub document: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MatchedRule {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+}
+/// A row of the change log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Change {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// a commit order of its own: orders the changes of a key, also across groups
+    #[prost(uint64, tag = "2")]
+    pub order: u64,
+    #[prost(uint64, tag = "3")]
+    pub stamp_ms: u64,
+    #[prost(enumeration = "ChangeKind", tag = "4")]
+    pub kind: i32,
+    #[prost(uint64, tag = "5")]
+    pub bucket_id: u64,
+    #[prost(string, tag = "6")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub key: ::prost::alloc::string::String,
+    /// of the version
+    #[prost(uint64, tag = "8")]
+    pub commit_order: u64,
+    #[prost(string, tag = "9")]
+    pub version_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "10")]
+    pub size: u64,
+    #[prost(string, tag = "11")]
+    pub etag: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "13")]
+    pub rules: ::prost::alloc::vec::Vec<MatchedRule>,
+    /// the removed version is kept until replication has passed this row
+    #[prost(bool, tag = "14")]
+    pub is_retained: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeLog {
+    /// the rows after this number exist
+    #[prost(uint64, tag = "1")]
+    pub trimmed: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    /// no row up to this one retains a version
+    #[prost(uint64, tag = "3")]
+    pub released: u64,
+    /// rows; 0: the default
+    #[prost(uint64, tag = "4")]
+    pub limit: u64,
+    /// the widest of its cursors
+    #[prost(enumeration = "LogScope", tag = "5")]
+    pub scope: i32,
+    /// until then all changes are logged
+    #[prost(uint64, tag = "6")]
+    pub watched_until_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub n_retained: u64,
+    #[prost(uint64, tag = "8")]
+    pub retained_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogCursor {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// its reader is done with the rows up to this one
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    #[prost(enumeration = "LogScope", tag = "3")]
+    pub scope: i32,
+    /// events that overflowed before they were read
+    #[prost(uint64, tag = "4")]
+    pub n_dropped: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogCursors {
+    #[prost(message, repeated, tag = "1")]
+    pub cursors: ::prost::alloc::vec::Vec<LogCursor>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeLogCommand {
+    #[prost(oneof = "change_log_command::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    pub kind: ::core::option::Option<change_log_command::Kind>,
+}
+/// Nested message and enum types in `ChangeLogCommand`.
+pub mod change_log_command {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// adds or moves a cursor; a position outside the log means its nearest end
+        #[prost(message, tag = "1")]
+        Put(super::LogCursor),
+        /// only one that exists, and only forward
+        #[prost(message, tag = "2")]
+        Advance(super::LogCursor),
+        #[prost(string, tag = "3")]
+        Remove(::prost::alloc::string::String),
+        /// removes one page of the rows up to this number that all cursors have passed
+        #[prost(uint64, tag = "4")]
+        Trim(u64),
+        #[prost(uint64, tag = "5")]
+        Limit(u64),
+        #[prost(uint64, tag = "6")]
+        WatchMs(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadChanges {
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    #[prost(uint32, tag = "2")]
+    pub max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangePage {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+    #[prost(message, optional, tag = "2")]
+    pub log: ::core::option::Option<ChangeLog>,
+    #[prost(message, repeated, tag = "3")]
+    pub cursors: ::prost::alloc::vec::Vec<LogCursor>,
+    #[prost(uint64, tag = "4")]
+    pub last_order: u64,
+    #[prost(message, optional, tag = "5")]
+    pub role: ::core::option::Option<GroupRole>,
+}
+/// What the store's role in replication means for a group. As a command it is ignored unless its revision is higher.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupRole {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(bool, tag = "2")]
+    pub is_read_only: bool,
+    /// replicas of earlier sessions are refused
+    #[prost(uint64, tag = "3")]
+    pub session: u64,
+    /// later versions get a higher commit order than this
+    #[prost(uint64, tag = "4")]
+    pub last_order: u64,
+}
+/// Creates a bucket or replaces its settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicateBucket {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, optional, tag = "2")]
+    pub bucket: ::core::option::Option<BucketRow>,
+}
+/// Adds a delete marker, updates the tags, lock and time of a version, or removes one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicateChange {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub range_epoch: u64,
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub origin: ::core::option::Option<Origin>,
+    #[prost(oneof = "replicate_change::Kind", tags = "5, 6, 7")]
+    pub kind: ::core::option::Option<replicate_change::Kind>,
+}
+/// Nested message and enum types in `ReplicateChange`.
+pub mod replicate_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "5")]
+        Marker(super::ObjectVersion),
+        #[prost(message, tag = "6")]
+        Update(super::ObjectVersion),
+        #[prost(uint64, tag = "7")]
+        Remove(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VersionName {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub commit_order: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetVersions {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub versions: ::prost::alloc::vec::Vec<VersionName>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FoundVersion {
+    #[prost(message, optional, tag = "1")]
+    pub object: ::core::option::Option<ObjectVersion>,
+    #[prost(bool, tag = "2")]
+    pub is_retained: bool,
+    #[prost(bool, tag = "3")]
+    pub is_owned: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FoundVersions {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<FoundVersion>,
+}
+/// Versions of one class in key order, from `from.key` on; of that key only those below `from.commit_order`, unless that is 0.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanVersions {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(enumeration = "VersionClass", tag = "2")]
+    pub class: i32,
+    #[prost(message, optional, tag = "3")]
+    pub from: ::core::option::Option<VersionName>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScannedVersions {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<VersionName>,
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<VersionName>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum EncryptionMode {
@@ -2179,6 +2529,10 @@ pub enum Reason {
     LockNeedsVersioning = 23,
     QuotaExceeded = 24,
     TooManyKeys = 25,
+    /// the store is a standby
+    ReadOnly = 26,
+    /// a later replication session has begun, or the store was promoted
+    StaleSession = 27,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2213,6 +2567,8 @@ impl Reason {
             Self::LockNeedsVersioning => "LOCK_NEEDS_VERSIONING",
             Self::QuotaExceeded => "QUOTA_EXCEEDED",
             Self::TooManyKeys => "TOO_MANY_KEYS",
+            Self::ReadOnly => "READ_ONLY",
+            Self::StaleSession => "STALE_SESSION",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2244,6 +2600,8 @@ impl Reason {
             "LOCK_NEEDS_VERSIONING" => Some(Self::LockNeedsVersioning),
             "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
             "TOO_MANY_KEYS" => Some(Self::TooManyKeys),
+            "READ_ONLY" => Some(Self::ReadOnly),
+            "STALE_SESSION" => Some(Self::StaleSession),
             _ => None,
         }
     }
@@ -2366,6 +2724,136 @@ impl MoveStepKind {
             "ACTIVATE" => Some(Self::Activate),
             "ABORT_MOVE" => Some(Self::AbortMove),
             "DROP_ROWS" => Some(Self::DropRows),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ChangeKind {
+    Unspecified = 0,
+    Put = 1,
+    Copy = 2,
+    Complete = 3,
+    Marker = 4,
+    Delete = 5,
+    /// the null version gave way to another
+    Replaced = 6,
+    Expired = 7,
+    /// a lifecycle rule added a delete marker
+    ExpiredMarker = 8,
+    PutTags = 9,
+    DeleteTags = 10,
+    Retention = 11,
+    LegalHold = 12,
+    /// its settings
+    Bucket = 13,
+}
+impl ChangeKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHANGE_KIND_UNSPECIFIED",
+            Self::Put => "CHANGE_KIND_PUT",
+            Self::Copy => "CHANGE_KIND_COPY",
+            Self::Complete => "CHANGE_KIND_COMPLETE",
+            Self::Marker => "CHANGE_KIND_MARKER",
+            Self::Delete => "CHANGE_KIND_DELETE",
+            Self::Replaced => "CHANGE_KIND_REPLACED",
+            Self::Expired => "CHANGE_KIND_EXPIRED",
+            Self::ExpiredMarker => "CHANGE_KIND_EXPIRED_MARKER",
+            Self::PutTags => "CHANGE_KIND_PUT_TAGS",
+            Self::DeleteTags => "CHANGE_KIND_DELETE_TAGS",
+            Self::Retention => "CHANGE_KIND_RETENTION",
+            Self::LegalHold => "CHANGE_KIND_LEGAL_HOLD",
+            Self::Bucket => "CHANGE_KIND_BUCKET",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHANGE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHANGE_KIND_PUT" => Some(Self::Put),
+            "CHANGE_KIND_COPY" => Some(Self::Copy),
+            "CHANGE_KIND_COMPLETE" => Some(Self::Complete),
+            "CHANGE_KIND_MARKER" => Some(Self::Marker),
+            "CHANGE_KIND_DELETE" => Some(Self::Delete),
+            "CHANGE_KIND_REPLACED" => Some(Self::Replaced),
+            "CHANGE_KIND_EXPIRED" => Some(Self::Expired),
+            "CHANGE_KIND_EXPIRED_MARKER" => Some(Self::ExpiredMarker),
+            "CHANGE_KIND_PUT_TAGS" => Some(Self::PutTags),
+            "CHANGE_KIND_DELETE_TAGS" => Some(Self::DeleteTags),
+            "CHANGE_KIND_RETENTION" => Some(Self::Retention),
+            "CHANGE_KIND_LEGAL_HOLD" => Some(Self::LegalHold),
+            "CHANGE_KIND_BUCKET" => Some(Self::Bucket),
+            _ => None,
+        }
+    }
+}
+/// Which changes are logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LogScope {
+    /// those that a notification rule matches
+    Rules = 0,
+    /// also new commit files of Delta logs
+    Commits = 1,
+    /// all, and removed versions are retained
+    All = 2,
+}
+impl LogScope {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Rules => "LOG_SCOPE_RULES",
+            Self::Commits => "LOG_SCOPE_COMMITS",
+            Self::All => "LOG_SCOPE_ALL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LOG_SCOPE_RULES" => Some(Self::Rules),
+            "LOG_SCOPE_COMMITS" => Some(Self::Commits),
+            "LOG_SCOPE_ALL" => Some(Self::All),
+            _ => None,
+        }
+    }
+}
+/// When a version may appear on a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum VersionClass {
+    Data = 0,
+    /// it names other files: after those
+    Pointer = 1,
+    /// it hides a file: after the pointers
+    Marker = 2,
+}
+impl VersionClass {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Data => "VERSION_CLASS_DATA",
+            Self::Pointer => "VERSION_CLASS_POINTER",
+            Self::Marker => "VERSION_CLASS_MARKER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VERSION_CLASS_DATA" => Some(Self::Data),
+            "VERSION_CLASS_POINTER" => Some(Self::Pointer),
+            "VERSION_CLASS_MARKER" => Some(Self::Marker),
             _ => None,
         }
     }

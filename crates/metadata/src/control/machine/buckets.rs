@@ -23,6 +23,9 @@ use lakeport_types::{BucketName, NameError};
 /// is being created gets the first intent, settings included.
 pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) -> Applied {
     let name = check_name(command.name)?;
+    if change.counters.standby.is_some() && !BucketName::is_internal(&name) {
+        return Err(super::site::read_only());
+    }
     check::present("the owner", &command.owner)?;
     check::at_most(
         "the settings",
@@ -59,6 +62,40 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
     Ok(put(change, row, BucketState::BucketCreating))
 }
 
+/// Begins to create a bucket of the primary, with its id and time.
+pub(super) fn begin_replica(change: &mut Change<'_>, wanted: BucketRow) -> Applied {
+    let name = check_name(wanted.name)?;
+    match lookup(change, &name)? {
+        Some(there) if there.bucket_id == wanted.bucket_id => {
+            return Ok(OutcomeKind::Bucket(there));
+        }
+        Some(_) => {
+            return Err(refuse(
+                Reason::BucketExists,
+                format!("bucket {name} already exists"),
+            ));
+        }
+        None => change.grow(|c| &mut c.n_buckets, BUCKETS_MAX, "buckets")?,
+    }
+    let row = BucketRow {
+        name,
+        bucket_id: wanted.bucket_id,
+        index_group: take_index_group(change)?,
+        owner: wanted.owner,
+        created_ms: wanted.created_ms,
+        ..BucketRow::default()
+    };
+    Ok(put(change, row, BucketState::BucketCreating))
+}
+
+/// On a standby, a bucket's warehouse and policy come and go with their own lanes.
+fn is_standby(change: &Change<'_>) -> bool {
+    change
+        .counters
+        .standby
+        .is_some_and(|standby| !standby.is_draining)
+}
+
 /// The index group knows the bucket: clients may see it.
 pub(super) fn finish_create(change: &mut Change<'_>, command: &FinishCreateBucket) -> Applied {
     let mut row = get(change, &command.name, command.bucket_id)?;
@@ -87,6 +124,7 @@ pub(super) fn begin_delete(change: &mut Change<'_>, command: &BeginDeleteBucket)
                 return Err(busy("deleted"));
             }
         }
+        _ if is_standby(change) => {}
         _ => check_no_warehouse(change, &row.name)?,
     }
     if super::ranges::map_of(change, &row)?.moving.is_some() {
@@ -129,7 +167,10 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
         // Its shared tables end with it.
         change.revise(Area::Sharing);
     }
-    bucket_is_gone(change, &row)?;
+    if !is_standby(change) {
+        bucket_is_gone(change, &row)?;
+        change.delete(&key::name(key::BUCKET_ACCESS, &row.name));
+    }
     change.shrink(|c| &mut c.n_buckets);
     let group_key = key::number32(key::INDEX_GROUP, row.index_group);
     if let Some(mut group) = change.lookup::<IndexGroupRow>("index group", &group_key)? {
@@ -137,7 +178,6 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
         change.put(&group_key, &group);
     }
     change.delete(&key::name(key::PENDING_BUCKET, &row.name));
-    change.delete(&key::name(key::BUCKET_ACCESS, &row.name));
     if row.range_epoch != 0 {
         change.delete(&key::name(key::BUCKET_RANGES, &row.name));
     }

@@ -70,15 +70,20 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// What was changed, the counters included; nothing when no revision was made.
-    pub(super) fn finish(mut self) -> Vec<(Vec<u8>, Option<Bytes>)> {
-        if self.revision.is_some() {
-            self.counters.last_stamp_ms = self.stamp.0;
-            let counters = self.counters;
-            self.put(&key::single(key::COUNTERS), &counters);
-        } else {
-            assert!(self.rows.is_empty(), "a change of rows makes a revision");
-        }
+    /// The counters to store; `None` when no revision was made.
+    pub(super) fn finish_counters(&self) -> Option<Counters> {
+        assert!(
+            self.revision.is_some() || self.rows.is_empty(),
+            "a change of rows makes a revision"
+        );
+        self.revision.map(|_| Counters {
+            last_stamp_ms: self.stamp.0,
+            ..self.counters
+        })
+    }
+
+    /// The other rows that were changed.
+    pub(super) fn into_changes(self) -> Vec<(Vec<u8>, Option<Bytes>)> {
         self.rows.into_changes()
     }
 

@@ -4,6 +4,7 @@ mod access_keys;
 mod bound_tables;
 mod buckets;
 mod change;
+mod change_log;
 mod check;
 mod clock;
 mod custody;
@@ -12,6 +13,7 @@ mod drives;
 mod entries;
 mod entry_edit;
 mod entry_locations;
+mod events;
 mod groups;
 mod identity_providers;
 mod index_groups;
@@ -33,6 +35,7 @@ mod secrets;
 mod settings;
 mod share_edit;
 mod shares;
+mod site;
 mod staged_tables;
 mod token_lifecycle;
 mod tokens;
@@ -41,8 +44,10 @@ mod votes;
 mod warehouses;
 mod zones;
 
+use super::keys as key;
 use super::level::level_of;
 use super::limits::COMMAND_BYTES_MAX;
+use super::replicated::lane_of;
 use crate::machine::{ApplyContext, ApplyError, Overlay, StateMachine};
 use bytes::Bytes;
 use change::{Applied, Change, Stop, refuse};
@@ -154,8 +159,35 @@ fn run(
         let detail = format!("not every node understands feature level {level} yet");
         return Err(refuse(Reason::WrongState, detail));
     }
+    let is_read_only = change.counters.standby.is_some();
+    if is_read_only && matches!(kind, Kind::RecordTokenUses(_)) {
+        return Ok((change::done(change.counters.revision), Changes::new()));
+    }
+    // These change replicated rows, but only in what is the site's own.
+    let is_local = matches!(
+        kind,
+        Kind::Site(_) | Kind::ResealSecrets(_) | Kind::SetRootKey(_)
+    );
     let outcome = dispatch(&mut change, kind)?;
-    Ok((outcome, change.finish()))
+    let counters = change.finish_counters();
+    let mut changes = change.into_changes();
+    if let Some(mut counters) = counters {
+        let is_replicated = !is_local && changes.iter().any(|(key, _)| lane_of(key).is_some());
+        if is_replicated && is_read_only {
+            return Err(site::read_only());
+        }
+        if is_replicated {
+            change_log::record(rows, &mut counters, &mut changes)?;
+        }
+        changes.insert(
+            0,
+            (
+                key::single(key::COUNTERS),
+                Some(counters.encode_to_vec().into()),
+            ),
+        );
+    }
+    Ok((outcome, changes))
 }
 
 fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
@@ -165,6 +197,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::SetNodeState(c) => nodes::set_node_state(change, &c),
         Kind::RaiseFeatureLevel(c) => nodes::raise_feature_level(change, &c),
         Kind::SetClock(c) => clock::set_clock(change, c),
+        Kind::Site(c) => site::apply(change, c),
         Kind::AddDrive(c) => drives::add_drive(change, c),
         Kind::SetDriveState(c) => drives::set_drive_state(change, c),
         Kind::ReplaceDrive(c) => drives::replace_drive(change, c),

@@ -22,12 +22,18 @@ pub(super) fn current(
     sealed: Option<Sealed>,
 ) -> Result<Sealed, Stop> {
     let sealed = check::sealed(what, sealed)?;
+    check_key(change, &sealed.key_id)?;
+    Ok(sealed)
+}
+
+/// Refuses any sealing key but the current one.
+pub(super) fn check_key(change: &Change<'_>, key_id: &str) -> Result<(), Stop> {
     match lookup(change)? {
-        Some(row) if row.key_id != sealed.key_id => Err(refuse(
+        Some(row) if row.key_id != key_id => Err(refuse(
             Reason::StaleRevision,
             "the sealing key was just rotated: try again",
         )),
-        _ => Ok(sealed),
+        _ => Ok(()),
     }
 }
 

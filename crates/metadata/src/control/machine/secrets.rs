@@ -118,6 +118,12 @@ pub(super) fn put_sealed_secret(change: &mut Change<'_>, command: PutSealedSecre
         there.map(|r| r.revision),
         "the sealed secret",
     )?;
+    if command.secret.is_none()
+        && super::nodes::feature_level(change)? >= crate::control::REPLICATION
+    {
+        change.delete(&row_key);
+        return Ok(done(change.revise(Area::Keys)));
+    }
     let revision = put_secret_row(change, &command.name, command.secret)?;
     Ok(done(revision))
 }

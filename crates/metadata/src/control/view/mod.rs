@@ -14,6 +14,7 @@ mod retained_tables;
 mod sealing;
 mod share_guards;
 mod sharing;
+mod site;
 mod staged_tables;
 mod tokens;
 mod volumes;

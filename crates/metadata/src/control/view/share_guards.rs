@@ -64,6 +64,9 @@ impl ControlView {
     /// # Errors
     /// The rows can't be read.
     pub fn is_shared(&self, share: Uuid, id: Uuid, generation: u64) -> Result<bool, ReadError> {
+        if self.is_ahead_of_data(generation) {
+            return Ok(false);
+        }
         let is_meant = |place: &TablePlace| (place.share, place.generation) == (share, generation);
         if let Some(place) = self.table_by_id(id)?.filter(is_meant)
             && let Some(table) = self.table(share, &place.schema, &place.name)?

@@ -1,11 +1,11 @@
 //! Buckets: create, seal, drop, settings, and the check that every other command begins with.
 
-use super::{Step, Stop, Tx};
+use super::{Step, Stop, Tx, change_log, quota, replica};
 use crate::ApplyError;
 use crate::index::hosted;
 use crate::index::keys::{self, table};
 use crate::index::limits::{
-    INITIAL_RANGE_EPOCH, MAX_BUCKET_KEYS, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS,
+    INITIAL_RANGE_EPOCH, MAX_BUCKET_KEYS, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, MAX_NOTIFICATION_RULES,
 };
 use crate::index::rows::{any_with_prefix, bucket_head, whole_bucket};
 use lakeport_env::Mutant;
@@ -13,13 +13,17 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::set_bucket_settings::Change;
 use lakeport_proto::index::{
     BucketKey, BucketRow, BucketSettings, CloseBucket, CreateBucket, Document, Done, DropBucket,
-    EncryptionMode, LockConfiguration, Reason, SealBucket, SetBucketSettings, Versioning,
+    EncryptionMode, LockConfiguration, NotificationRule, Reason, SealBucket, SetBucketSettings,
+    Versioning,
 };
 
 /// What a command on a key needs to know of its bucket.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Bucket {
     pub(super) id: u64,
+    pub(super) name: String,
+    pub(super) has_usage: bool,
+    pub(super) notifications: Vec<NotificationRule>,
     pub(super) versioning: Versioning,
     pub(super) object_lock: Option<LockConfiguration>,
     /// 0: none.
@@ -46,12 +50,18 @@ pub(super) fn open(tx: &Tx<'_, '_>, bucket_id: u64, range_epoch: u64, key: &str)
     if head.sealed {
         return Err(no_such_bucket(bucket_id));
     }
+    if tx.cause.is_visible() {
+        replica::check_writable(tx, &head.name)?;
+    }
     let settings = head.settings.unwrap_or_default();
     let versioning = Versioning::try_from(settings.versioning)
         .map_err(|_| ApplyError::corrupt_message("versioning of a bucket"))?;
     Ok(Bucket {
         id: bucket_id,
         versioning,
+        name: head.name,
+        has_usage: settings.has_usage(),
+        notifications: settings.notifications,
         object_lock: settings.object_lock,
         quota_bytes: settings.quota_bytes,
     })
@@ -99,6 +109,7 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateBucket) -> Step<Outcome> {
         owner: c.owner,
         usage: None,
     };
+    quota::follow(tx, c.bucket_id, &settings)?;
     Ok(Outcome::Bucket(store(tx, head, settings)))
 }
 
@@ -113,25 +124,25 @@ pub(super) fn store(
         versioning: 0,
         object_lock: None,
         quota_bytes: 0,
+        is_counted: false,
+        notifications: Vec::new(),
         ..settings.clone()
     };
     match details == BucketSettings::default() {
         true => tx.delete(details_key),
         false => tx.put(details_key, &details),
     }
-    head.settings = Some(BucketSettings {
-        versioning: settings.versioning,
-        object_lock: settings.object_lock,
-        quota_bytes: settings.quota_bytes,
-        ..BucketSettings::default()
-    });
+    head.settings = Some(settings.for_commands());
     head.usage = None;
     tx.put(keys::of_bucket(table::BUCKET, head.bucket_id), &head);
     head.settings = Some(settings);
     head
 }
 
-fn check_details(settings: &BucketSettings) -> Step<()> {
+pub(super) fn check_details(settings: &BucketSettings) -> Step<()> {
+    if settings.notifications.len() > MAX_NOTIFICATION_RULES {
+        return Err(Stop::invalid("too many notification rules"));
+    }
     // In any other state a write would replace the null version, locked or not.
     if settings.object_lock.is_some() && settings.versioning() != Versioning::Enabled {
         return Err(Stop::refused(Reason::LockNeedsVersioning, ""));
@@ -229,6 +240,10 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
             format!("revision is {}", head.revision),
         ));
     }
+    // Each site wraps the keys with its own master keys, and counts for itself.
+    if !matches!(c.change, Some(Change::Key(_) | Change::StartCounting(_))) {
+        replica::check_writable(tx, &head.name)?;
+    }
     let mut head = whole_bucket(tx.rows(), head)?;
     match hosted::read(tx.rows(), c.bucket_id)? {
         Some(hosted) if hosted.is_copy => {
@@ -251,12 +266,21 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
             settings.default_encryption = is_set.then_some(default);
         }
         Some(Change::Key(key)) => put_key(&mut settings.keys, key)?,
+        Some(Change::StartCounting(_)) => settings.is_counted = true,
+        Some(Change::Notifications(wanted)) => {
+            let document = Document {
+                name: crate::index::NOTIFICATION_DOCUMENT.to_owned(),
+                body: wanted.document,
+                remove: wanted.rules.is_empty(),
+            };
+            set_document(&mut settings, document)?;
+            settings.notifications = wanted.rules;
+        }
         None => return Err(Stop::invalid("no change named")),
     }
     check_details(&settings)?;
-    if settings.quota_bytes == 0 {
-        forget_usage(tx, c.bucket_id)?;
-    }
+    quota::follow(tx, c.bucket_id, &settings)?;
+    change_log::record_settings(tx, &head);
     head.revision += 1;
     Ok(Outcome::Bucket(store(tx, head, settings)))
 }

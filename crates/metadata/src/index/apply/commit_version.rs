@@ -19,7 +19,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CommitVersion) -> Step<Outcome> {
     let exemption = c.exemption();
     let object = c.object.unwrap_or_default();
     let write = validate::new_object(tx, &object)?;
-    versions::check_nonce(&bucket, &object.nonce)?;
+    versions::check_nonce(tx, &bucket, &object.nonce)?;
 
     let token = remembered::token(c.retry, bucket.id, &c.key);
     if let Some(token) = &token

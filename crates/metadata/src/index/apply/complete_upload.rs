@@ -31,10 +31,17 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CompleteUpload) -> Step<Outcome> {
     if !c.nonce.is_empty() && c.nonce.len() != 8 {
         return Err(Stop::invalid("a version nonce has 8 bytes"));
     }
-    versions::check_nonce(&bucket, &c.nonce)?;
+    versions::check_nonce(tx, &bucket, &c.nonce)?;
 
     let (parts, has_others) = choose(tx, &id, &c.parts)?;
-    let object = assemble(&c, upload, &parts)?;
+    let original = upload.object.as_ref().filter(|_| tx.is_replica()).cloned();
+    let mut object = assemble(&c, upload, &parts)?;
+    if let Some(original) = original {
+        object = ObjectVersion {
+            body: object.body,
+            ..original
+        };
+    }
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
     precondition::check(c.precondition.as_ref(), live.as_ref())?;

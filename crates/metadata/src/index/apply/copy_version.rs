@@ -15,7 +15,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CopyVersion) -> Step<Outcome> {
         return Err(Stop::invalid("a copy has the body of its source"));
     }
     validate::record(&object)?;
-    versions::check_nonce(&bucket, &object.nonce)?;
+    versions::check_nonce(tx, &bucket, &object.nonce)?;
 
     let token = remembered::token(c.retry, bucket.id, &c.key);
     if let Some(token) = &token

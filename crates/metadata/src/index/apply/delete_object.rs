@@ -21,7 +21,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: DeleteObject) -> Step<Outcome> {
     };
     validate::record(&marker)?;
     if c.version_id.is_empty() {
-        versions::check_nonce(&bucket, &c.nonce)?;
+        versions::check_nonce(tx, &bucket, &c.nonce)?;
     }
     let token = remembered::token(c.retry.clone(), bucket.id, &c.key);
     if let Some(token) = &token

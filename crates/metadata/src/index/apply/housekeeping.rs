@@ -10,6 +10,7 @@ use crate::index::rows::{scan_from, scan_prefix};
 /// Marks what the command changed in moving ranges, releases a few parts, and clears away a few rows whose time has passed.
 pub(in crate::index) fn run(tx: &mut Tx<'_, '_>) -> Step<()> {
     super::dirty::record(tx)?;
+    super::change_log::drop_overflow(tx)?;
     remembered::forget_expired(tx)?;
     releasing::a_few(tx)?;
     drop_released_set(tx)

@@ -5,6 +5,7 @@
 //! that [`Tx`] reads at the start and writes at the end.
 
 mod buckets;
+mod change_log;
 mod checksums;
 mod commit_version;
 mod complete_upload;
@@ -19,6 +20,7 @@ mod incarnations;
 mod maintenance;
 mod move_body;
 mod object_lock;
+mod origin;
 mod part_sets;
 mod parts;
 mod placement_fence;
@@ -31,6 +33,7 @@ mod references;
 mod releasing;
 mod remembered;
 mod repair_times;
+mod replica;
 mod set_tags;
 mod shared;
 mod tx;
@@ -48,6 +51,8 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 
 /// Applies one command.
 pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
+    tx.cause = change_log::Cause::of(&command);
+    tx.origin = origin::of(tx, &command)?;
     match command {
         Command::OpenIncarnation(c) => incarnations::open(tx, &c),
         Command::RenewEpoch(c) => incarnations::renew(tx, &c),
@@ -76,6 +81,10 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
         Command::Range(c) => ranges::apply(tx, c),
         Command::MoveBody(c) => move_body::apply(tx, c),
         Command::FencePlacement(c) => placement_fence::raise(tx, &c),
+        Command::ChangeLog(c) => change_log::apply(tx, c),
+        Command::Role(c) => Ok(replica::set_role(tx, c)),
+        Command::ReplicateBucket(c) => replica::bucket(tx, c),
+        Command::ReplicateChange(c) => replica::change(tx, c),
     }
 }
 

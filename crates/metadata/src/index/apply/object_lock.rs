@@ -66,6 +66,16 @@ pub(super) fn check_delete(
     check_retention(tx, &lock, version.modified_ms, bypass_governance)
 }
 
+/// Refuses to delete a version under compliance retention, which no permission overrides.
+pub(super) fn check_compliance(tx: &Tx<'_, '_>, version: &ObjectVersion) -> Step<()> {
+    check_retention(
+        tx,
+        &version.lock.unwrap_or_default(),
+        version.modified_ms,
+        true,
+    )
+}
+
 /// Refuses to end or weaken a retention that is in force.
 fn check_retention(
     tx: &Tx<'_, '_>,
@@ -104,6 +114,7 @@ pub(super) fn set(tx: &mut Tx<'_, '_>, c: &SetObjectLock) -> Step<Outcome> {
         lock.legal_hold = wanted.legal_hold;
     }
     let committed = versions::committed(&bucket, &object);
+    super::change_log::record_update(tx, &bucket, &c.key, &object);
     versions::rewrite(tx, bucket.id, &c.key, place, object);
     Ok(Outcome::Committed(committed))
 }

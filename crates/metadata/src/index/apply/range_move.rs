@@ -7,7 +7,7 @@ use super::{Step, Stop, Tx, buckets, quota, range_rows, ranges};
 use crate::index::hosted;
 use lakeport_proto::index::TransferPhase::{Dropping, Exporting, Frozen, Importing, Unmarking};
 use lakeport_proto::index::{
-    HostedRanges, MoveStep, MoveStepKind, Reason, Transfer, TransferPhase,
+    Counts, HostedRanges, MoveStep, MoveStepKind, Reason, Transfer, TransferPhase,
 };
 
 pub(super) fn step(tx: &mut Tx<'_, '_>, c: MoveStep) -> Step<()> {
@@ -23,14 +23,14 @@ pub(super) fn step(tx: &mut Tx<'_, '_>, c: MoveStep) -> Step<()> {
         MoveStepKind::Cede => {
             let (mut hosted, transfer) = in_phase(tx, bucket_id, move_id, &[Frozen])?;
             hosted::remove(&mut hosted, &transfer.span.clone().unwrap_or_default());
-            quota::transfer(tx, bucket_id, 0, c.bytes)?;
+            quota::transfer(tx, bucket_id, -1, c.bytes, c.counts)?;
             enter(hosted, transfer, Dropping)
         }
         MoveStepKind::Activate => {
             let (mut hosted, transfer) = in_phase(tx, bucket_id, move_id, &[Importing])?;
             hosted::add(&mut hosted, transfer.span.unwrap_or_default());
             hosted.activated_move_id = move_id;
-            quota::transfer(tx, bucket_id, transfer.bytes, 0)?;
+            quota::transfer(tx, bucket_id, 1, transfer.bytes, transfer.counts)?;
             tx.group.last_order = tx.group.last_order.max(c.last_order);
             tx.stamp_ms = tx.stamp_ms.max(c.last_stamp_ms);
             hosted
@@ -78,7 +78,8 @@ fn begin(tx: &mut Tx<'_, '_>, c: MoveStep, phase: TransferPhase) -> Step<HostedR
     if c.move_id <= hosted.last_move_id {
         return Err(overtaken());
     }
-    if buckets::existing(tx, c.bucket_id)?.sealed {
+    let head = buckets::existing(tx, c.bucket_id)?;
+    if head.sealed {
         return Err(buckets::no_such_bucket(c.bucket_id));
     }
     let span = c.span.unwrap_or_default();
@@ -98,9 +99,15 @@ fn begin(tx: &mut Tx<'_, '_>, c: MoveStep, phase: TransferPhase) -> Step<HostedR
     hosted.last_move_id = c.move_id;
     let transfer = Transfer {
         span: Some(span),
+        phase: phase.into(),
+        counts: head
+            .settings
+            .filter(|settings| settings.is_counted)
+            .map(|_| Counts::default()),
         ..Transfer::default()
     };
-    Ok(enter(hosted, transfer, phase))
+    hosted.transfer = Some(transfer);
+    Ok(hosted)
 }
 
 fn abort(tx: &mut Tx<'_, '_>, bucket_id: u64, move_id: u64) -> Step<HostedRanges> {

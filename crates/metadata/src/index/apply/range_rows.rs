@@ -9,7 +9,7 @@ use crate::index::rows::scan_prefix;
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
 use lakeport_proto::index::{
-    Held, ImportRows, KeySpan, MovedRow, Remembered, Transfer, TransferPhase,
+    Counts, Held, ImportRows, KeySpan, MovedRow, Remembered, Transfer, TransferPhase,
 };
 use prost::Message;
 
@@ -39,7 +39,7 @@ pub(super) fn import(tx: &mut Tx<'_, '_>, c: ImportRows) -> Step<()> {
                 tx.delete(row.key.to_vec());
                 releasing::begin(tx, &id)?;
             }
-            _ => replace(tx, &row, &mut transfer.bytes)?,
+            _ => replace(tx, &row, &mut transfer)?,
         }
     }
     holds::end_reservation(tx);
@@ -74,8 +74,19 @@ fn size_of_object(row: &MovedRow) -> Result<Option<u64>, ApplyError> {
     Ok((!version.delete_marker).then_some(version.size))
 }
 
+fn counts_of(row: &MovedRow) -> Result<Counts, ApplyError> {
+    let (RowKind::Version, Some(value)) = (RowKind::of(&row.key)?, &row.value) else {
+        return Ok(Counts::default());
+    };
+    let is_marker = VersionRow::parse(value.clone(), &row.key)?.is_delete_marker();
+    Ok(Counts::of_version(
+        is_marker,
+        row.key.first() == Some(&table::CURRENT),
+    ))
+}
+
 /// Writes or removes a row, with what it holds and what it counts for.
-fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, bytes: &mut u64) -> Step<()> {
+fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, transfer: &mut Transfer) -> Step<()> {
     let stored_key = RowKind::of(&row.key)?.stored_key(&row.key);
     let before = MovedRow {
         key: row.key.clone(),
@@ -89,11 +100,15 @@ fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, bytes: &mut u64) -> Step<()> {
     }
     if let Some(size) = size_of_object(row)? {
         tx.group.n_objects += 1;
-        *bytes = bytes.saturating_add(size);
+        transfer.bytes = transfer.bytes.saturating_add(size);
     }
     if let Some(size) = size_of_object(&before)? {
         tx.group.n_objects = tx.group.n_objects.saturating_sub(1);
-        *bytes = bytes.saturating_sub(size);
+        transfer.bytes = transfer.bytes.saturating_sub(size);
+    }
+    if let Some(counts) = &mut transfer.counts {
+        counts.add(1, counts_of(row)?);
+        counts.add(-1, counts_of(&before)?);
     }
     match &row.value {
         Some(value) => tx.put_raw(stored_key, value.clone()),
@@ -142,7 +157,7 @@ pub(super) fn drop_page(
             key: key.into(),
             value: None,
         };
-        replace(tx, &row, &mut 0)?;
+        replace(tx, &row, &mut Transfer::default())?;
     }
     Ok(next.map(|next| {
         transfer.cursor = Bytes::from(next);

@@ -96,9 +96,7 @@ fn sync_bucket(tx: &mut Tx<'_, '_>, mut row: BucketRow) -> Step<()> {
         }
     }
     let settings = row.settings.take().unwrap_or_default();
-    if settings.quota_bytes == 0 {
-        buckets::forget_usage(tx, bucket_id)?;
-    }
+    quota::follow(tx, bucket_id, &settings)?;
     row.sealed = false;
     buckets::store(tx, row, settings);
     Ok(())

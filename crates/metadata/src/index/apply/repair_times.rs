@@ -66,6 +66,9 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
         }
     }
     if !c.dry_run {
+        if repair.found.n_versions > 0 {
+            super::change_log::invalidate(tx)?;
+        }
         for (key, value) in repair.changes {
             if let Some((expires_ms, _)) =
                 keys::parse_released_set(&key).filter(|_| key[0] == table::RELEASED_SET)

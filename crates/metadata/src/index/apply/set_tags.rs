@@ -10,6 +10,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: SetTags) -> Step<Outcome> {
     object.tags = c.tags;
     validate::record(&object)?;
     let committed = versions::committed(&bucket, &object);
+    super::change_log::record_update(tx, &bucket, &c.key, &object);
     versions::rewrite(tx, bucket.id, &c.key, place, object);
     Ok(Outcome::Committed(committed))
 }

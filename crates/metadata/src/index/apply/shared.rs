@@ -32,7 +32,7 @@ fn commit_version(tx: &mut Tx<'_, '_>, hold_id: u64, c: CommitVersion) -> Step<O
     let exemption = c.exemption();
     let object = c.object.unwrap_or_default();
     validate::record(&object)?;
-    versions::check_nonce(&bucket, &object.nonce)?;
+    versions::check_nonce(tx, &bucket, &object.nonce)?;
     let body = object.body.as_ref().and_then(|body| body.kind.as_ref());
     let held = body.and_then(|body| held_by_body(body, tx.home));
     let held = reserved(tx, hold_id, held)?;

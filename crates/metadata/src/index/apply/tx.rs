@@ -3,7 +3,7 @@ use crate::index::rows::read_message;
 use crate::index::{keys, moved_rows};
 use crate::{ApplyContext, ApplyError, Overlay};
 use lakeport_kv::Rows;
-use lakeport_proto::index::{ClusterTime, GroupRow, Reason, Refused, Striped};
+use lakeport_proto::index::{ClusterTime, GroupRow, Origin, Reason, Refused, Striped};
 use lakeport_types::{IndexGroupId, TimestampMs, WriteId};
 use prost::Message;
 
@@ -62,6 +62,10 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) touched: Vec<Vec<u8>>,
     /// The holds that the command may take over.
     pub(super) reservation: Option<super::holds::Reservation>,
+    /// How the change log describes the command.
+    pub(super) cause: super::change_log::Cause,
+    /// Set if the command's version comes from another store.
+    pub(super) origin: Option<Origin>,
     before: GroupRow,
 }
 
@@ -89,6 +93,8 @@ impl<'t, 'o> Tx<'t, 'o> {
             time,
             touched: Vec::new(),
             reservation: None,
+            cause: super::change_log::Cause::default(),
+            origin: None,
         })
     }
 
@@ -99,6 +105,13 @@ impl<'t, 'o> Tx<'t, 'o> {
             Some(time) => time.now_ms,
             None => self.stamp_ms,
         }
+    }
+
+    /// Whether the command repeats a change of the primary store.
+    pub(super) fn is_replica(&self) -> bool {
+        self.origin
+            .as_ref()
+            .is_some_and(|origin| origin.session != 0)
     }
 
     /// Writes the group's row.

@@ -5,7 +5,11 @@
 //! older rows, a pointer row names its commit order.
 
 use super::buckets::Bucket;
-use super::{Step, Stop, Tx, contradiction, holds, object_lock, part_sets, quota, references};
+use super::change_log::{self, Removal};
+use super::{
+    Step, Stop, Tx, contradiction, holds, object_lock, origin, part_sets, quota, references,
+    replica,
+};
 use crate::ApplyError;
 use crate::index::delta_logs;
 use crate::index::keys::{self, UPLOAD_ID_LEN};
@@ -50,8 +54,8 @@ pub(super) fn find_object(
 }
 
 /// Refuses a record that could not be named if it became a version.
-pub(super) fn check_nonce(bucket: &Bucket, nonce: &[u8]) -> Step<()> {
-    if bucket.versioning == Versioning::Enabled && nonce.len() != 8 {
+pub(super) fn check_nonce(tx: &Tx<'_, '_>, bucket: &Bucket, nonce: &[u8]) -> Step<()> {
+    if bucket.versioning == Versioning::Enabled && nonce.len() != 8 && !tx.is_replica() {
         return Err(Stop::invalid("a version needs a nonce of 8 bytes"));
     }
     Ok(())
@@ -67,31 +71,75 @@ pub(super) fn put(
     mut object: ObjectVersion,
     current: Option<VersionRow>,
 ) -> Step<Committed> {
-    if current.as_ref().is_some_and(|row| !row.is_delete_marker()) {
-        count_log_change(tx, bucket.id, key, object.delete_marker)?;
+    if tx.is_replica() {
+        return replica::put(tx, bucket, key, object);
     }
-    let order = tx.next_order();
-    object.commit_order = order;
     object.modified_ms = tx.stamp_ms;
-    object_lock::apply_default(bucket, &mut object);
     object.is_null_version = bucket.versioning != Versioning::Enabled;
+    object.imported_id = Bytes::new();
+    match tx.origin.clone() {
+        None => object_lock::apply_default(bucket, &mut object),
+        Some(origin) => {
+            if let Some(there) = origin::import(tx, bucket, key, origin, &mut object)? {
+                release_body(tx, object.body)?;
+                return Ok(Committed {
+                    replayed: true,
+                    ..committed(bucket, &there)
+                });
+            }
+        }
+    }
+    object.commit_order = tx.next_order();
+    object.sequence = object.commit_order;
     if object.is_null_version {
         object.sequence = 0;
         object.nonce = Bytes::new();
-        replace_null(tx, bucket, key, current.as_ref())?;
-    } else {
-        object.sequence = order;
-        if let Some(row) = &current {
-            demote(tx, bucket.id, key, row)?;
-        }
     }
-    if !object.delete_marker {
-        tx.group.n_objects += 1;
-        quota::adjust(tx, bucket, key, object.size, 0)?;
+    change_log::record_new(tx, bucket, key, &object);
+    put_newest(tx, bucket, key, object, current.as_ref())
+}
+
+/// Stores a complete record as the newest version of the key.
+pub(super) fn put_newest(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    object: ObjectVersion,
+    current: Option<&VersionRow>,
+) -> Step<Committed> {
+    let was_live = current.is_some_and(|row| !row.is_delete_marker());
+    if was_live {
+        count_log_change(tx, bucket.id, key, object.delete_marker)?;
     }
+    if object.is_null_version {
+        replace_null(tx, bucket, key, current)?;
+    } else if let Some(row) = current {
+        demote(tx, bucket.id, key, row)?;
+    }
+    count_new(tx, bucket, key, &object)?;
+    quota::count_current(tx, bucket, key, was_live, !object.delete_marker)?;
     let committed = committed(bucket, &object);
     tx.put_raw(keys::current(bucket.id, key), VersionRow::encode(object));
     Ok(committed)
+}
+
+/// Stores a complete record behind the newest version of the key. If it is the null version, the key has no other.
+pub(super) fn put_older(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    object: ObjectVersion,
+) -> Step<Committed> {
+    count_new(tx, bucket, key, &object)?;
+    let committed = committed(bucket, &object);
+    let row = VersionRow::parse(VersionRow::encode(object), key.as_bytes())?;
+    demote(tx, bucket.id, key, &row)?;
+    Ok(committed)
+}
+
+fn count_new(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, object: &ObjectVersion) -> Step<()> {
+    tx.group.n_objects += u64::from(!object.delete_marker);
+    quota::count_version(tx, bucket, key, 1, object)
 }
 
 /// Counts that the current object of a key is deleted or replaced, if it is a file of a Delta log.
@@ -177,7 +225,8 @@ pub(super) fn remove(
     match place {
         Place::Older(order) => remove_older(tx, bucket, key, order, row),
         Place::Current => {
-            promote(tx, bucket.id, key)?;
+            let is_live = promote(tx, bucket.id, key)?;
+            quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
             release(tx, bucket, key, row)
         }
     }
@@ -192,6 +241,7 @@ pub(super) fn remove_only(
 ) -> Step<()> {
     count_log_change(tx, bucket.id, key, true)?;
     tx.delete(keys::current(bucket.id, key));
+    quota::count_current(tx, bucket, key, !row.is_delete_marker(), false)?;
     release(tx, bucket, key, row)
 }
 
@@ -209,15 +259,15 @@ fn remove_older(
     release(tx, bucket, key, row)
 }
 
-/// Replaces the current row by the newest of the older ones.
-fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<()> {
+/// Replaces the current row by the newest of the older ones. Returns whether that is an object.
+fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<bool> {
     let next = scan_prefix(tx.rows(), &keys::older_of(bucket_id, key))
         .next()
         .transpose()?;
     count_log_change(tx, bucket_id, key, next.is_none())?;
     let Some((row_key, raw)) = next else {
         tx.delete(keys::current(bucket_id, key));
-        return Ok(());
+        return Ok(false);
     };
     let row = VersionRow::parse(raw, &row_key)?;
     if row.is_null_version() {
@@ -225,7 +275,7 @@ fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<()> {
     }
     tx.delete(row_key.to_vec());
     tx.put_raw(keys::current(bucket_id, key), row.raw());
-    Ok(())
+    Ok(!row.is_delete_marker())
 }
 
 /// Rewrites a version where it lies.
@@ -245,14 +295,24 @@ pub(super) fn rewrite(
 
 /// Lets go of what a removed version held.
 fn release(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) -> Step<()> {
-    if row.is_delete_marker() {
+    let version = row.summary()?;
+    tx.group.n_objects = tx
+        .group
+        .n_objects
+        .saturating_sub((!version.delete_marker).into());
+    quota::count_version(tx, bucket, key, -1, &version)?;
+    match change_log::record_removal(tx, bucket, key, &version, row) {
+        Removal::Retained => Ok(()),
+        Removal::Final => release_body(tx, row.body()?),
+    }
+}
+
+/// Takes a holder from the bytes of a body. A delete marker has none.
+pub(super) fn release_body(tx: &mut Tx<'_, '_>, body: Option<Body>) -> Step<()> {
+    if body.is_none() {
         return Ok(());
     }
-    tx.group.n_objects = tx.group.n_objects.saturating_sub(1);
-    if bucket.quota_bytes > 0 {
-        quota::adjust(tx, bucket, key, 0, row.summary()?.size)?;
-    }
-    match kind(row.rest()?.body)? {
+    match kind(body)? {
         body::Kind::Inline(_) => Ok(()),
         body::Kind::Striped(write) => references::release(tx, &write),
         body::Kind::Multipart(parts) => match parts.home.filter(|home| *home != tx.home.0) {

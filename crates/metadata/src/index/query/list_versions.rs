@@ -182,7 +182,7 @@ fn order_below(rows: &dyn Rows, q: &ListVersions) -> Result<Option<u64>, ApplyEr
     }
     let below = match VersionId::parse(&q.version_id_marker) {
         Some(VersionId::Sequence { sequence, .. }) => sequence,
-        Some(VersionId::Null) => match rows::version(rows, q.bucket_id, key, VersionId::Null)? {
+        Some(id) => match rows::version(rows, q.bucket_id, key, id)? {
             Some((_, row)) => row.summary()?.commit_order,
             None => u64::MAX,
         },

@@ -3,6 +3,7 @@
 
 mod at_risk;
 mod bodies;
+mod changes;
 mod cursor;
 mod export;
 mod grouping;
@@ -52,6 +53,10 @@ pub(super) fn run(
         QueryKind::GetUpload(q) => parts::get_upload(rows, &q).map(encode),
         QueryKind::LocateObjects(q) => locate::run(rows, &q).map(encode),
         QueryKind::ListBodies(q) => bodies::run(rows, home, &q).map(encode),
+        QueryKind::ReadChanges(q) => changes::read(rows, q).map(encode),
+        QueryKind::GetVersions(q) => changes::get(rows, home, &q).map(encode),
+        QueryKind::ScanVersions(q) => changes::scan(rows, &q).map(encode),
+        QueryKind::AdoptedParts(id) => changes::adopted_parts(rows, &id).map(encode),
         QueryKind::GroupStatus(_) => maintenance::status(rows).map(encode),
     }
 }

@@ -1,0 +1,158 @@
+//! Which control rows a replica gets, and what in them differs between sites.
+
+use super::keys as key;
+use super::read_error::ReadError;
+use super::rows::decode;
+use bytes::Bytes;
+use lakeport_proto::control::{
+    AccessKeyRow, Lane, SchemaRow, SealedSecretRow, SigningKeyRow, TableRow, VolumeRow,
+    WarehouseRow,
+};
+use prost::Message;
+use uuid::Uuid;
+
+/// Sealed secrets with this prefix describe event targets, which a promoted standby delivers to.
+pub const EVENT_TARGET_PREFIX: &str = "event-target.";
+
+/// A promotion skips this many revisions, bucket ids and commit orders: the former primary may have used some that never
+/// arrived.
+pub const PROMOTION_GAP: u64 = 1 << 32;
+
+/// Settings about the data. The others are about a site's hardware, addresses and operation.
+const SETTINGS: [&str; 6] = [
+    "delta_sharing.",
+    "iceberg.",
+    "lifecycle.",
+    "multipart.",
+    "encryption.",
+    "s3.",
+];
+const SITE_SETTINGS: [&str; 3] = [
+    "delta_sharing.endpoint",
+    "delta_sharing.urls",
+    "delta_sharing.rewrite_cache_size",
+];
+
+/// The lane in which a row is replicated; `None` if each site has its own.
+pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
+    let (tag, rest) = row_key.split_first()?;
+    let begins = |prefix: &&str| rest.starts_with(prefix.as_bytes());
+    match *tag {
+        key::SETTING => (SETTINGS.iter().any(begins) && !SITE_SETTINGS.iter().any(begins))
+            .then_some(Lane::Access),
+        key::SEALED_SECRET => begins(&EVENT_TARGET_PREFIX).then_some(Lane::Access),
+        key::SIGNING_KEY
+        | key::USER..=key::IDENTITY_PROVIDER
+        | key::BUCKET_ACCESS
+        | key::SHARE..key::WAREHOUSE => Some(Lane::Access),
+        key::ONCE | key::ONCE_DONE => None,
+        key::WAREHOUSE..=key::RETAINED_LOCATION => Some(Lane::Catalog),
+        _ => None,
+    }
+}
+
+/// What a row belongs to, where that decides whether it is replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner<'k> {
+    /// The bucket with this name.
+    Bucket(&'k str),
+    /// The warehouse with this id.
+    Warehouse(Uuid),
+    /// The access key with this id.
+    AccessKey(&'k str),
+}
+
+/// The owner of the row under a key.
+pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
+    let (tag, rest) = row_key.split_first()?;
+    let text = |from: usize| std::str::from_utf8(rest.get(from..)?).ok();
+    match *tag {
+        key::ACCESS_KEY => text(0).map(Owner::AccessKey),
+        key::KEY_OF_USER => text(0)?
+            .split_once('\0')
+            .map(|(_, id)| Owner::AccessKey(id)),
+        key::BUCKET_ACCESS | key::WAREHOUSE_NAME => text(0).map(Owner::Bucket),
+        key::DROPPED_TABLE => text(16).map(Owner::Bucket),
+        key::DROP_ORDER => text(24).map(Owner::Bucket),
+        key::WAREHOUSE..=key::RETAINED_LOCATION => {
+            Uuid::from_slice(rest.get(..16)?).ok().map(Owner::Warehouse)
+        }
+        _ => None,
+    }
+}
+
+/// A row whose secret each site seals with its own key.
+#[allow(missing_docs, reason = "named after their rows")]
+pub enum SecretRow {
+    AccessKey(AccessKeyRow),
+    SigningKey(SigningKeyRow),
+    Named(SealedSecretRow),
+}
+
+impl SecretRow {
+    /// Decodes a row if it is one of these.
+    ///
+    /// # Errors
+    /// The row is corrupt.
+    pub fn of(row_key: &[u8], value: Bytes) -> Result<Option<Self>, ReadError> {
+        Ok(match row_key.first() {
+            Some(&key::ACCESS_KEY) => Some(Self::AccessKey(decode("access key", row_key, value)?)),
+            Some(&key::SIGNING_KEY) => {
+                Some(Self::SigningKey(decode("signing key", row_key, value)?))
+            }
+            Some(&key::SEALED_SECRET) => {
+                Some(Self::Named(decode("sealed secret", row_key, value)?))
+            }
+            _ => None,
+        })
+    }
+
+    /// The row's value.
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Self::AccessKey(row) => row.encode_to_vec().into(),
+            Self::SigningKey(row) => row.encode_to_vec().into(),
+            Self::Named(row) => row.encode_to_vec().into(),
+        }
+    }
+}
+
+/// A row with `offset` added to the ids of the buckets that it names, modulo 2^64.
+///
+/// # Errors
+/// The row is corrupt.
+pub fn shift_bucket_ids(row_key: &[u8], value: Bytes, offset: u64) -> Result<Bytes, ReadError> {
+    fn edit<M: Message + Default>(
+        key: &[u8],
+        value: Bytes,
+        offset: u64,
+        ids: impl Fn(&mut M) -> Vec<&mut u64>,
+    ) -> Result<Bytes, ReadError> {
+        let mut row: M = decode("replicated row", key, value)?;
+        for id in ids(&mut row).into_iter().filter(|id| **id != 0) {
+            *id = id.wrapping_add(offset);
+        }
+        Ok(row.encode_to_vec().into())
+    }
+    match row_key.first() {
+        Some(&key::WAREHOUSE) => edit(row_key, value, offset, |row: &mut WarehouseRow| {
+            vec![&mut row.bucket_id]
+        }),
+        Some(&key::VOLUME) => edit(row_key, value, offset, |row: &mut VolumeRow| {
+            vec![&mut row.bucket_id]
+        }),
+        Some(&key::SCHEMA) => edit(row_key, value, offset, |row: &mut SchemaRow| {
+            row.source
+                .iter_mut()
+                .map(|source| &mut source.bucket_id)
+                .collect()
+        }),
+        Some(&key::TABLE) => edit(row_key, value, offset, |row: &mut TableRow| {
+            row.buckets
+                .iter_mut()
+                .map(|bound| &mut bound.bucket_id)
+                .collect()
+        }),
+        _ => Ok(value),
+    }
+}
