@@ -61,7 +61,7 @@ pub struct PolicyDocument {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessQuestion {
-    /// A user name, `root` or `anonymous`.
+    /// A user name, an access key ID, `root` or `anonymous`.
     pub user: String,
     /// Such as `s3:GetObject`.
     pub action: String,

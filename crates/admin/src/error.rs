@@ -195,6 +195,7 @@ impl From<MetadataError> for AdminError {
             ErrorClass::OutcomeUnknown => "OutcomeUnknown",
             ErrorClass::Unavailable => "Unavailable",
             ErrorClass::OutOfSpace => "StorageFull",
+            ErrorClass::Forbidden => "ReadOnlyStandby",
             _ => "Internal",
         };
         Self::new(class, code, error.to_string())

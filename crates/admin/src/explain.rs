@@ -44,7 +44,8 @@ async fn explain(
         "anonymous" => Requester::Anonymous,
         name => {
             let view = admin.control(Freshness::Linearizable).await?;
-            Requester::User(crate::users::find(&view, name)?)
+            Requester::named(&view, name)?
+                .ok_or_else(|| AdminError::no_such("NoSuchUser", "user", name))?
         }
     };
     let mut context = caller.context();
@@ -63,6 +64,7 @@ async fn explain(
         .await?;
     let approval = match requester {
         Requester::Root => "the root may do what no bucket policy denies",
+        Requester::AccessKey(..) => "its owner may do it, and the key does not restrict it",
         _ if explanation.statements.is_empty() => {
             "it is allowed by default, or by a permission on the table that holds the object"
         }

@@ -102,6 +102,8 @@ pub struct AdminSettings {
     pub sealing_key: Arc<dyn SealingKeyRotation>,
     /// Evaluates lifecycle rules.
     pub lifecycle: Arc<Lifecycle>,
+    /// Replicas and webhooks.
+    pub replication: Arc<lakeport_replication::Replication>,
 }
 
 /// State of the handlers.
@@ -155,6 +157,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(heal::routes)
         .with(crate::buckets::routes)
         .with(crate::ranges::routes)
+        .with(crate::replication::routes)
         .with(crate::explain::routes)
         .with(crate::kms::routes)
         .with(crate::user_groups::routes)

@@ -2,7 +2,7 @@
 
 use http::HeaderValue;
 use lakeport_admin_api::AuditWebhook;
-use lakeport_gateway::{Sealer, may_connect_to};
+use lakeport_gateway::{Sealer, outbound};
 use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_settings::audit::AuditTable;
 use lakeport_settings::{
@@ -10,14 +10,10 @@ use lakeport_settings::{
     AUDIT_TABLE_RETENTION,
 };
 use std::time::Duration;
-use url::{Host, Url};
 
 /// The sealed secret that holds the webhook as JSON, or `null`. The URL is sealed with the token, so that whoever changes
 /// it must supply the token again.
 pub const WEBHOOK_SECRET: &str = "audit.webhook";
-
-/// Longest URL, and longest token: both fit a sealed secret.
-const TEXT_BYTES_MAX: usize = 4_096;
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Config {
@@ -60,56 +56,16 @@ impl Config {
 /// # Errors
 /// A message for the operator, which repeats neither the URL nor the token.
 pub fn validate_webhook(webhook: &AuditWebhook) -> Result<String, String> {
-    if webhook
-        .url
-        .len()
-        .max(webhook.token.as_ref().map_or(0, String::len))
-        > TEXT_BYTES_MAX
-    {
-        return Err(format!(
-            "the URL and the token may have {TEXT_BYTES_MAX} bytes each"
-        ));
-    }
-    let url = Url::parse(&webhook.url).map_err(|error| format!("invalid webhook URL: {error}"))?;
-    if !matches!(url.scheme(), "http" | "https") {
-        return Err("the webhook URL must begin with https:// or http://".to_owned());
-    }
-    if !url.username().is_empty() || url.password().is_some() {
-        return Err(
-            "the webhook URL must not contain a user name or password: pass a token".to_owned(),
-        );
-    }
-    let is_allowed = match url.host() {
-        Some(Host::Domain(_)) => true,
-        Some(Host::Ipv4(address)) => may_connect_to(address.into()),
-        Some(Host::Ipv6(address)) => may_connect_to(address.into()),
-        None => false,
-    };
-    if !is_allowed {
-        return Err(
-            "link-local, multicast and cloud metadata addresses are not allowed for a webhook"
-                .to_owned(),
-        );
-    }
-    authorization(webhook)?;
-    Ok(url.origin().ascii_serialization())
+    outbound::validate("webhook", &webhook.url, webhook.token.as_deref())
 }
 
 /// The `Authorization` header of a webhook's requests.
 pub(crate) fn authorization(webhook: &AuditWebhook) -> Result<Option<HeaderValue>, String> {
-    let Some(token) = &webhook.token else {
-        return Ok(None);
-    };
-    let text = match token.contains(' ') {
-        true => token.clone(),
-        false => format!("Bearer {token}"),
-    };
-    let value = HeaderValue::from_str(&text)
-        .ok()
-        .filter(|_| !token.is_empty());
-    let mut value = value.ok_or("the token must be one line of text, and not empty")?;
-    value.set_sensitive(true);
-    Ok(Some(value))
+    webhook
+        .token
+        .as_deref()
+        .map(outbound::authorization)
+        .transpose()
 }
 
 #[cfg(test)]

@@ -73,7 +73,11 @@ impl Repository {
         })
     }
 
-    fn connect(
+    /// The store and the prefix of a location.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn connect(
         location: &Location,
         authorities: Option<&[u8]>,
     ) -> object_store::Result<(Box<dyn ObjectStore>, Path)> {

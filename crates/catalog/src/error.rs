@@ -191,6 +191,9 @@ impl Error {
             }
             ErrorClass::OutOfSpace => Kind::Full,
             ErrorClass::QuotaExceeded => return Self::new(Kind::QuotaExceeded, QUOTA_EXCEEDED),
+            _ if *error == lakeport_object::Error::ReadOnly => {
+                return Self::new(Kind::Forbidden, error.to_string());
+            }
             _ => Kind::Internal,
         };
         tracing::warn!(%error, file, "a metadata file can't be read or written");
@@ -270,6 +273,7 @@ impl From<MetadataError> for Error {
             }
             ErrorClass::OutOfSpace => Self::new(Kind::Full, "no space is left for metadata"),
             ErrorClass::InvalidInput => Self::invalid(error.to_string()),
+            ErrorClass::Forbidden => Self::new(Kind::Forbidden, error.to_string()),
             ErrorClass::OutcomeUnknown => Self::new(Kind::Unknown, UNKNOWN),
             _ => Self::new(Kind::Internal, "the catalog can't be read"),
         }

@@ -14,6 +14,7 @@ mod files;
 mod gateway;
 mod http;
 mod limits;
+pub mod outbound;
 
 pub use self::http::bucket_hosts::BucketHosts;
 pub use self::http::certificate_end::ends_at as certificate_ends_at;
@@ -38,7 +39,7 @@ pub use authn::openid::may_connect_to;
 pub use authn::openid::{
     ProviderFound, SignIn, WebIdentity, WebIdentityError, check_jwks, role_arn,
 };
-pub use authn::principal::{Principal, RecipientInfo, Session};
+pub use authn::principal::{Principal, RecipientInfo, ServiceAccount, Session};
 pub use authn::recipients::{OAUTH_TOKEN_PATH, SecretKind, expires_soon};
 pub use authn::sealing::{SealError, Sealer};
 pub use authn::sessions::{

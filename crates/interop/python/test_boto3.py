@@ -493,7 +493,6 @@ NOT_OFFERED = {
     "lifecycle": lambda s3, b: s3.put_bucket_lifecycle_configuration(
         Bucket=b, LifecycleConfiguration={"Rules": [{"Status": "Enabled", "Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}]}),
     "replication": lambda s3, b: s3.put_bucket_replication(Bucket=b, ReplicationConfiguration={"Role": "x", "Rules": []}),
-    "notification": lambda s3, b: s3.get_bucket_notification_configuration(Bucket=b),
     "logging": lambda s3, b: s3.put_bucket_logging(Bucket=b, BucketLoggingStatus={"LoggingEnabled": {"TargetBucket": b, "TargetPrefix": "l/"}}),
     "accelerate": lambda s3, b: s3.put_bucket_accelerate_configuration(Bucket=b, AccelerateConfiguration={"Status": "Enabled"}),
     "payment": lambda s3, b: s3.put_bucket_request_payment(Bucket=b, RequestPaymentConfiguration={"Payer": "Requester"}),

@@ -87,6 +87,8 @@ def test_s3_presigned_urls_sessions_and_bucket_policies(cli, s3, bucket, owner, 
         return {"".join(name for name, url in some.items() if requests.get(url).ok) for some in urls}
 
     assert readable() == {"ab"}
+    for name, is_allowed in ("a", True), ("c", False):
+        assert cli.json("admin", "policy", "explain", "it", key[0], "s3:GetObject", f"{bucket}/{name}")[0]["allowed"] == is_allowed
     for one in clients:
         assert refusal(one.put_object, Bucket=bucket, Key="a") == refusal(one.list_buckets) == DENIED
     statements = [allow("s3:GetObject", f"{bucket}/*"), deny("s3:GetObject", f"{bucket}/b")]

@@ -166,7 +166,7 @@ impl Lifecycle {
         let view = self.metadata.control(Freshness::Confirmed).await?;
         Ok(LIFECYCLE_INTERVAL
             .try_get(&view)?
-            .filter(|_| !view.is_restore_pending()))
+            .filter(|_| !view.is_maintenance_suspended()))
     }
 
     /// The cluster's time; `None` while it can't be trusted, and nothing may expire.

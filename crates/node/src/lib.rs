@@ -46,6 +46,7 @@ mod setup;
 mod start;
 mod store;
 mod survey;
+mod usage;
 mod watchdog;
 mod zone;
 

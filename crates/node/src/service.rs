@@ -31,6 +31,7 @@ use lakeport_kms::Kms;
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::MetadataError;
 use lakeport_object::Engine;
+use lakeport_replication::Replication;
 use lakeport_s3::{S3Api, S3Settings};
 use lakeport_shard::{ClusterShards, DriveStatus, LocalShards, ShardService, ShardStore};
 use lakeport_share_rewrite::Rewriter;
@@ -60,6 +61,7 @@ pub(crate) struct Service {
     duties: Arc<dyn Duties>,
     discovery: Arc<ShareDiscovery>,
     lifecycle: Arc<Lifecycle>,
+    replication: Arc<Replication>,
     kms: (Arc<Kms>, Engine),
     rewriter: Arc<Rewriter>,
     audit: (Audit, TableAccess),
@@ -194,7 +196,9 @@ impl Service {
         };
         let backups = Backups::new(setup, &store, &engine, &health, &healer);
         let key_rotation = KeyRotation::new(setup, &store);
+        let replication = replication(setup, &store, &gateway, &engine);
         let admin = lakeport_admin::router(AdminSettings {
+            replication: Arc::clone(&replication),
             audit: audit.clone(),
             backups: Arc::new(backups.clone()),
             sealing_key: key_rotation.clone(),
@@ -224,6 +228,7 @@ impl Service {
                 .merge(lakeport_gateway::stream_probe(Arc::clone(&gateway)))
                 .merge(catalog)
                 .merge(admin)
+                .merge(replication.routes())
                 .merge(console.sign_in_routes())
                 .merge(peer.unwrap_or_default()),
             files: DataFiles::new(node, Arc::clone(&gateway), engine, vectors),
@@ -250,6 +255,7 @@ impl Service {
             duties,
             discovery,
             lifecycle,
+            replication,
             kms,
             rewriter,
             audit: (audit, audit_table),
@@ -306,6 +312,8 @@ impl Service {
             .start(&mut jobs, Arc::new(move |group| duties.tends(group)));
         crate::kms::start(&mut jobs, &self.kms, self.links.is_none()).await;
         crate::ranges::start(&mut jobs, &self.lifecycle, is_leader.clone());
+        self.replication.start(&mut jobs);
+        crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
         lakeport_gateway::fold_metrics(&mut jobs);
         let console_url = console_port
@@ -480,6 +488,37 @@ fn gateway(setup: &Setup<'_>, store: &Store, root: RootCredentials) -> Result<Ar
         root,
     };
     Ok(Gateway::new(settings, deps))
+}
+
+fn replication(
+    setup: &Setup<'_>,
+    store: &Store,
+    gateway: &Arc<Gateway>,
+    engine: &Engine,
+) -> Arc<Replication> {
+    let (links, node) = (
+        setup.cluster.map(|(_, links)| links),
+        Arc::clone(&store.node),
+    );
+    let replication = Replication::new(lakeport_replication::Deps {
+        gateway: Arc::clone(gateway),
+        engine: engine.clone(),
+        node: node.node(),
+        peers: links.map(|links| Arc::clone(&links.peers)),
+        leader: Box::new(move || node.leader(lakeport_metadata::Plane::Control)),
+        ca_file: setup.args.ca_file.clone(),
+        region: setup
+            .args
+            .region
+            .clone()
+            .unwrap_or_else(|| "us-east-1".to_owned()),
+    });
+    if let Some(links) = links {
+        links
+            .services
+            .add(Replication::SERVICE, replication.service());
+    }
+    replication
 }
 
 /// What this node does of the work that is done once for all.

@@ -3,6 +3,7 @@
 use crate::access::Access;
 use crate::auth::{Authenticator, Signer};
 use crate::form::Success;
+use crate::listen::Listeners;
 use crate::ops::RuleCache;
 use crate::protection::DeleteProtection;
 use crate::sts::Sts;
@@ -39,6 +40,7 @@ pub struct S3Api {
     service: S3Service,
     gateway: Arc<Gateway>,
     sts: Sts,
+    listeners: Arc<Listeners>,
     auth: Arc<Authenticator>,
     hosts: Arc<BucketHosts>,
     engine: Engine,
@@ -93,6 +95,11 @@ impl S3Api {
         builder.set_host(Hosts(settings.hosts.clone()));
         Self {
             service: builder.build(),
+            listeners: Arc::new(Listeners::new(
+                engine.clone(),
+                Arc::clone(&gateway),
+                region.to_owned(),
+            )),
             gateway,
             sts,
             auth: Arc::new(auth),
@@ -114,19 +121,10 @@ impl S3Api {
             let (parts, body) = request.into_parts();
             let target = wire::target(&parts, &self.hosts);
             if method == http::Method::OPTIONS {
-                let response = Box::pin(cors::preflight(
-                    &self.engine,
-                    &self.gateway,
-                    &parts,
-                    &target,
-                ))
-                .await;
-                return answers::finish(
-                    response.unwrap_or_else(answers::error_response),
-                    false,
-                    &path,
-                    &id,
-                );
+                let response = cors::preflight(&self.engine, &self.gateway, &parts, &target);
+                let response = Box::pin(response).await;
+                let response = response.unwrap_or_else(answers::error_response);
+                return answers::finish(response, false, &path, &id);
             }
             let cors = match parts.headers.contains_key(http::header::ORIGIN) {
                 true => Box::pin(cors::allowed(&self.engine, &self.gateway, &parts, &target))
@@ -140,6 +138,7 @@ impl S3Api {
                 response.headers_mut().extend(cors.into_iter().flatten());
                 return response;
             }
+            let is_listening = target.is_bucket && Listeners::takes(&parts);
             let prepared = wire::prepare(&self.auth, parts, body, &target).await;
             let signer = prepared
                 .as_ref()
@@ -151,6 +150,16 @@ impl S3Api {
             });
             let handler = async {
                 let answer = match prepared {
+                    Ok(request) if is_listening => {
+                        let listening = self.listeners.call(
+                            request.into_parts().0,
+                            target.bucket.as_ref().map_or("", |name| name.as_str()),
+                        );
+                        match Box::pin(listening).await {
+                            Ok(response) => return response,
+                            Err(error) => answers::error_response(error),
+                        }
+                    }
                     Ok(request) => self.run(request).await,
                     Err(error) => answers::error_response(error),
                 };

@@ -15,7 +15,10 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
         AuthError::UnknownKey => s3_error!(InvalidAccessKeyId),
         AuthError::SignatureMismatch => s3_error!(SignatureDoesNotMatch),
         AuthError::TimeSkewed => s3_error!(RequestTimeTooSkewed),
-        AuthError::Unavailable(_) | AuthError::ProviderUnreachable | AuthError::TooMany { .. } => {
+        AuthError::Unavailable(_)
+        | AuthError::ProviderUnreachable
+        | AuthError::StaleStandby
+        | AuthError::TooMany { .. } => {
             slow_down("authentication is temporarily unavailable, try again")
         }
         AuthError::Malformed(what) => S3Error::with_message(S3ErrorCode::InvalidRequest, what),
@@ -149,7 +152,7 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
             error.set_code(S3ErrorCode::SlowDown);
             error
         }
-        Error::Locked { .. } => S3Error::with_message(
+        Error::Locked { .. } | Error::ReadOnly => S3Error::with_message(
             S3ErrorCode::AccessDenied,
             format!("Access Denied: {message}."),
         ),

@@ -18,6 +18,7 @@ mod error;
 mod form;
 mod framing;
 mod headers;
+mod listen;
 mod ops;
 mod payload;
 mod protection;
@@ -29,5 +30,7 @@ mod wire;
 mod xml;
 
 pub use api::{S3Api, S3Settings};
-pub use ops::lifecycle_rules;
+pub use convert::encoded_words::decode as decode_metadata;
+pub use convert::meta::is_stored as is_stored_header;
+pub use ops::{import, lifecycle_rules, parse_lifecycle_rules};
 pub use protection::{DeleteProtection, Protected, SharedAs};

@@ -53,6 +53,8 @@ const OPERATIONS: &[Operation] = {
         plain("GetPublicAccessBlock", A::GetBucketPublicAccessBlock, "publicAccessBlock"),
         plain("PutPublicAccessBlock", A::PutBucketPublicAccessBlock, "publicAccessBlock"),
         plain("DeletePublicAccessBlock", A::PutBucketPublicAccessBlock, "publicAccessBlock"),
+        plain("GetBucketNotificationConfiguration", A::GetBucketNotification, "notification"),
+        plain("PutBucketNotificationConfiguration", A::PutBucketNotification, "notification"),
         plain("GetBucketCors", A::GetBucketCors, "cors"),
         plain("PutBucketCors", A::PutBucketCors, "cors"),
         plain("DeleteBucketCors", A::PutBucketCors, "cors"),
@@ -149,7 +151,7 @@ const UNSUPPORTED_IN_WRITES: [(&str, &str); 8] = [
     ),
     (
         "x-minio-source-",
-        "MinIO replication is not supported; copy the objects with mc mirror",
+        "MinIO replication is not supported; copy the objects with lakeport migrate minio or mc mirror",
     ),
 ];
 const ONLY_IN_UPLOADS: &str = "encryption and Object Lock headers apply to uploads and copies";
@@ -255,6 +257,12 @@ impl Operation {
             }
             "x-amz-copy-source-range" if self.name != "UploadPartCopy" => {
                 Some("copy a range with UploadPartCopy")
+            }
+            _ if name.starts_with(crate::ops::import::PREFIX) => {
+                let imports =
+                    "PutObject CreateMultipartUpload CompleteMultipartUpload DeleteObject";
+                (!contains(imports, self.name))
+                    .then_some("it applies to uploads and delete markers")
             }
             "if-match" if self.name == "DeleteObject" => None,
             "if-match" | "if-none-match" if contains(UPLOADS, self.name) => None,

@@ -129,6 +129,9 @@ impl SharingApi {
             let found = self.find(|view| Ok(view.table(share.id, schema, table)?));
             let absent = || Error::absent(format!("table '{}' does not exist", name()));
             let (view, table) = found.await?.ok_or_else(absent)?;
+            if view.is_ahead_of_data(table.generation) {
+                return Err(lakeport_gateway::AuthError::StaleStandby.into());
+            }
             if let Some(bucket) = view.lost_bucket(&table)? {
                 let message = format!(
                     "the bucket of table '{}' was deleted: ask its provider to share it again",

@@ -97,6 +97,9 @@ pub(crate) async fn volume_credentials(
 ) -> Result<Response, Error> {
     let (found, volume) = api.volume(caller, share, schema, name).await?;
     let directory = Directory::of_volume(&volume);
+    if found.view.is_ahead_of_data(volume.generation) {
+        return Err(lakeport_gateway::AuthError::StaleStandby.into());
+    }
     if found.view.has_lost_bucket(&volume)? {
         return Err(forbidden(
             "the bucket of this folder was deleted: ask its provider to remove it from the share and share it again",

@@ -234,6 +234,9 @@ impl From<ReadError> for Error {
 
 impl From<AuthError> for Error {
     fn from(error: AuthError) -> Self {
+        if matches!(error, AuthError::StaleStandby) {
+            return Self::internal(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
+        }
         tracing::error!(%error, "failed to sign file URLs");
         match error.class() {
             class @ (ErrorClass::Unavailable | ErrorClass::Throttled) => Self::of_class(class),

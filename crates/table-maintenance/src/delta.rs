@@ -76,7 +76,7 @@ impl DeltaSchedule {
             .await?;
         self.read(&view)?;
         // Commits date the files that they remove, and checkpoints forget the old ones.
-        Ok(!view.is_restore_pending() && view.cluster_time().is_ok())
+        Ok(!view.is_maintenance_suspended() && view.cluster_time().is_ok())
     }
 
     fn read(&mut self, view: &ControlView) -> Result<(), ReadError> {

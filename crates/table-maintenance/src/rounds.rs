@@ -99,7 +99,7 @@ impl Maintenance {
             // A restored table lacks its later commits, and the operator may still choose another backup.
             // Without a trusted time, nothing is known to be due.
             let must_wait =
-                |view: ControlView| view.is_restore_pending() || view.cluster_time().is_err();
+                |view: ControlView| view.is_maintenance_suspended() || view.cluster_time().is_err();
             if !(self.is_on_duty)() || must_wait(self.api.view().await?) {
                 self.next.clear();
                 return Ok(());

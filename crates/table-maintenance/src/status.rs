@@ -60,6 +60,9 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     let view = api.view().await?;
     let (warehouse, row, table) = table(&req, &view).await?;
     let mode = mode_of(&req, job)?;
+    if view.is_read_only() {
+        return Err(lakeport_metadata::MetadataError::ReadOnly.into());
+    }
     if job != Job::Compaction && view.is_restore_pending() {
         let message = "a restore is waiting for confirmation: run `lakeport admin backup confirm ALIAS` first";
         return Err(Error::invalid(message));

@@ -116,7 +116,8 @@ impl ShareDiscovery {
                 let mut followed = Followed::default();
                 loop {
                     job.round_after(TICK, async {
-                        match is_leader() {
+                        let view = discovery.gateway.metadata().control(Freshness::Confirmed);
+                        match is_leader() && !view.await?.is_read_only() {
                             true => {
                                 Box::pin(discovery.poll_successors(&mut followed)).await?;
                                 Box::pin(discovery.poll(&mut watched, &mut revision)).await

@@ -204,6 +204,7 @@ impl World {
             ca_file: None,
         });
         let router = router(AdminSettings {
+            replication: replication(&gateway, &engine),
             lifecycle: Arc::new(lakeport_lifecycle::Lifecycle {
                 engine: engine.clone(),
                 metadata: Arc::clone(gateway.metadata()),
@@ -470,4 +471,19 @@ impl lakeport_lifecycle::ImportedFiles for NoCatalog {
     async fn in_bucket(&self, name: &str) -> Result<lakeport_lifecycle::Imports, String> {
         Err(format!("there is no catalog for {name}"))
     }
+}
+
+fn replication(
+    gateway: &Arc<Gateway>,
+    engine: &lakeport_object::Engine,
+) -> Arc<lakeport_replication::Replication> {
+    lakeport_replication::Replication::new(lakeport_replication::Deps {
+        gateway: Arc::clone(gateway),
+        engine: engine.clone(),
+        node: NodeId(1),
+        peers: None,
+        leader: Box::new(|| Some(NodeId(1))),
+        ca_file: None,
+        region: String::new(),
+    })
 }

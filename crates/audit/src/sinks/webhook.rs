@@ -7,12 +7,8 @@ use crate::journal::Sink;
 use async_trait::async_trait;
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use lakeport_gateway::may_connect_to;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{Certificate, Client};
-use std::error::Error;
-use std::net::SocketAddr;
-use std::path::Path;
+use lakeport_gateway::outbound::{causes, client};
+use reqwest::Client;
 use std::time::Duration;
 
 /// Below the 1 MiB that nginx accepts by default. It is halved whenever the receiver responds 413.
@@ -54,6 +50,7 @@ impl Deliver for WebhookSink {
             };
             let mut request = client
                 .post(&webhook.url)
+                .timeout(REQUEST_TIME_MAX)
                 .header(CONTENT_TYPE, "application/x-ndjson");
             if let Some(value) = authorization(&webhook)? {
                 request = request.header(AUTHORIZATION, value);
@@ -75,48 +72,6 @@ impl Deliver for WebhookSink {
             Next::Now
         } else {
             Next::OnRecords
-        })
-    }
-}
-
-/// It follows no redirect and uses no proxy, so the token goes only where the operator said.
-fn client(ca_file: Option<&Path>) -> Result<Client, String> {
-    let mut builder = Client::builder()
-        .user_agent(concat!("lakeport/", env!("CARGO_PKG_VERSION")))
-        .redirect(reqwest::redirect::Policy::none())
-        .no_proxy()
-        .timeout(REQUEST_TIME_MAX)
-        .dns_resolver(AllowedAddresses);
-    if let Some(path) = ca_file {
-        let failed = |why: &dyn Error| format!("{}: {}", path.display(), causes(why));
-        let pem = std::fs::read(path).map_err(|error| failed(&error))?;
-        builder = builder
-            .tls_certs_merge(Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?);
-    }
-    builder.build().map_err(|error| causes(&error))
-}
-
-fn causes(error: &dyn Error) -> String {
-    match error.source() {
-        Some(source) => format!("{error}: {}", causes(source)),
-        None => error.to_string(),
-    }
-}
-
-struct AllowedAddresses;
-
-impl Resolve for AllowedAddresses {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
-            let allowed: Vec<SocketAddr> = found.filter(|at| may_connect_to(at.ip())).collect();
-            if allowed.is_empty() {
-                return Err(
-                    "the host name has only link-local, multicast or cloud metadata addresses"
-                        .into(),
-                );
-            }
-            Ok(Box::new(allowed.into_iter()) as Addrs)
         })
     }
 }

@@ -76,6 +76,12 @@ impl CatalogRequest {
             let message = format!("Table does not exist: {schema}.{name}");
             return Err(Error::new(Kind::NoSuchTable, message));
         };
+        if view.is_ahead_of_data(table.generation) {
+            return Err(Error::new(
+                Kind::NotNow,
+                "this standby has not received the table yet, try again",
+            ));
+        }
         if view.lost_bucket(&table)?.is_some() {
             let message = format!(
                 "Table does not exist: the bucket of {schema}.{name} was removed by its provider. Ask the provider to share it again"

@@ -70,7 +70,7 @@ pub(super) async fn until_ms(
 fn is_over(view: &ControlView, dropped: &RetainedTableRow) -> bool {
     view.cluster_time()
         .is_ok_and(|now| now.0 >= dropped.until_ms)
-        && !view.is_restore_pending()
+        && !view.is_maintenance_suspended()
 }
 
 fn uuid_of(dropped: &RetainedTableRow) -> Result<Uuid, Error> {

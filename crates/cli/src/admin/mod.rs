@@ -22,8 +22,11 @@ mod prometheus;
 mod quota;
 mod range;
 mod rebuild;
+mod replication;
+mod usage;
 mod user;
 mod user_group;
+mod webhook;
 
 use super::{ClientError, Context, Task};
 use crate::target::AliasArg;
@@ -68,10 +71,16 @@ enum Noun {
     Idp(idp::IdpArgs),
     /// Manage the master keys of encryption at rest
     Kms(kms::KmsArgs),
+    /// Show the size and object counts of buckets
+    Usage(usage::UsageArgs),
     /// Manage bucket quotas
     Quota(quota::QuotaArgs),
     /// Spread a bucket over index groups by key range
     Range(range::RangeArgs),
+    /// Replicate to a standby or to S3, and fail over
+    Replication(replication::ReplicationArgs),
+    /// Manage the webhooks that receive events
+    Webhook(webhook::WebhookArgs),
     /// See what lifecycle rules have deleted, or would delete
     Lifecycle(lifecycle::LifecycleArgs),
     /// Inspect, confirm and repair the cluster time
@@ -111,8 +120,11 @@ pub fn run<'a>(args: AdminArgs, context: &'a Context, restorer: &'a dyn Restorer
             Noun::User(args) => user::run(args, context).await,
             Noun::Group(args) => user_group::run(args, context).await,
             Noun::Kms(args) => kms::run(args, context).await,
+            Noun::Usage(args) => usage::run(args, context).await,
             Noun::Quota(args) => quota::run(args, context).await,
             Noun::Range(args) => range::run(args, context).await,
+            Noun::Replication(args) => Box::pin(replication::run(args, context)).await,
+            Noun::Webhook(args) => webhook::run(args, context).await,
             Noun::Lifecycle(args) => lifecycle::run(args, context).await,
             Noun::Clock(args) => clock::run(args, context).await,
             Noun::Key(args) => key::run(args, context).await,
@@ -182,7 +194,7 @@ pub(super) fn items(answer: &Value, field: &str) -> Vec<Value> {
 }
 
 /// Reads a file, or standard input for `-`.
-fn read_input(path: &str) -> Result<String, ClientError> {
+pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
     let fail = |e| ClientError::local(if path == "-" { "standard input" } else { path }, e);
     let mut input: Box<dyn Read> = if path == "-" {
         Box::new(std::io::stdin())

@@ -54,7 +54,7 @@ enum Verb {
 struct ExplainArgs {
     /// Alias of the store
     alias: String,
-    /// User name, root or anonymous
+    /// User name, access key ID, root or anonymous
     user: String,
     /// Action, such as s3:GetObject
     action: String,

@@ -60,6 +60,11 @@ pub enum AuthError {
         /// Longest body, in bytes.
         max: usize,
     },
+    /// This standby may have missed a revocation.
+    #[error(
+        "this server is a standby that is not up to date: try again later, or ask the provider"
+    )]
+    StaleStandby,
     /// Control state could not be confirmed.
     #[error("authentication is temporarily unavailable, try again")]
     Unavailable(#[from] MetadataError),
@@ -98,7 +103,9 @@ impl HasClass for AuthError {
     fn class(&self) -> ErrorClass {
         match self {
             Self::Malformed(_) | Self::TooLarge { .. } => ErrorClass::InvalidInput,
-            Self::Unavailable(_) | Self::ProviderUnreachable => ErrorClass::Unavailable,
+            Self::Unavailable(_) | Self::ProviderUnreachable | Self::StaleStandby => {
+                ErrorClass::Unavailable
+            }
             Self::TooMany { .. } => ErrorClass::Throttled,
             Self::Unreadable(error) => error.class(),
             Self::Sealed(_) => ErrorClass::Internal,

@@ -17,11 +17,13 @@ mod disabled;
 mod encryption;
 mod generated;
 mod get_object;
+pub mod import;
 mod lifecycle;
 mod list_object_versions;
 mod list_objects;
 mod listing;
 mod multipart;
+mod notification;
 mod object_lock;
 mod overwriting;
 mod ownership;
@@ -31,9 +33,10 @@ mod upload_part_copy;
 
 pub(crate) use encryption::PLACEHOLDER as ENCRYPTION_PLACEHOLDER;
 pub(crate) use lifecycle::RuleCache;
-pub use lifecycle::rules as lifecycle_rules;
+pub use lifecycle::{parse_rules as parse_lifecycle_rules, rules as lifecycle_rules};
 pub(crate) use listing::wants_metadata;
 pub(crate) use multipart::find_upload;
+pub(crate) use notification::require_change_log;
 pub(crate) use object_lock::{requested_hold, requested_retention};
 
 use crate::api::Operations;
@@ -67,6 +70,8 @@ operations! {
     get_public_access_block: GetPublicAccessBlockInput => GetPublicAccessBlockOutput = bucket_policy::get_block;
     put_public_access_block: PutPublicAccessBlockInput => PutPublicAccessBlockOutput = bucket_policy::put_block;
     delete_public_access_block: DeletePublicAccessBlockInput => DeletePublicAccessBlockOutput = bucket_policy::delete_block;
+    get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = notification::get;
+    put_bucket_notification_configuration: PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput = notification::put;
     get_bucket_cors: GetBucketCorsInput => GetBucketCorsOutput = cors::get;
     put_bucket_cors: PutBucketCorsInput => PutBucketCorsOutput = cors::put;
     delete_bucket_cors: DeleteBucketCorsInput => DeleteBucketCorsOutput = cors::delete;

@@ -50,7 +50,7 @@ pub(super) fn credentials(issued: &Issued, id: &str) -> Response<Body> {
 /// The response to `GetCallerIdentity`. Temporary credentials report their holder.
 pub(super) fn caller_identity(caller: &Principal, id: &str) -> Response<Body> {
     let name = escape(&caller.name());
-    let resource = match caller.is_root() {
+    let resource = match caller.acts_for_root() {
         true => "root".to_owned(),
         false => format!("user/{name}"),
     };

@@ -66,7 +66,10 @@ impl Gateway {
         let view = self.metadata.control(Freshness::Confirmed).await?;
         match self.recipient_in(&view, text, address).await {
             Err(
-                AuthError::InvalidToken | AuthError::Rejected(_) | AuthError::Restricted { .. },
+                AuthError::InvalidToken
+                | AuthError::StaleStandby
+                | AuthError::Rejected(_)
+                | AuthError::Restricted { .. },
             ) => {
                 let view = self.metadata.control(Freshness::Linearizable).await?;
                 self.recipient_in(&view, text, address).await
@@ -112,6 +115,9 @@ impl Gateway {
         address: Option<IpAddr>,
     ) -> Result<RecipientInfo, AuthError> {
         audit::recipient(token.recipient, token.id);
+        if view.refuses_recipients(self.clock.wall()) {
+            return Err(AuthError::StaleStandby);
+        }
         if token.is_expired(view.now(self.clock.wall())) {
             return Err(AuthError::Expired);
         }
@@ -192,7 +198,9 @@ fn count_failure(error: &AuthError) {
     let reason = match error {
         AuthError::Expired => "expired",
         AuthError::Missing => "missing",
-        AuthError::Unavailable(_) | AuthError::ProviderUnreachable => "unavailable",
+        AuthError::Unavailable(_) | AuthError::ProviderUnreachable | AuthError::StaleStandby => {
+            "unavailable"
+        }
         AuthError::Restricted { why, .. } => match why {
             Restriction::Suspended => "suspended",
             Restriction::Address => "address",

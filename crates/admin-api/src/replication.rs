@@ -1,0 +1,247 @@
+//! Replication to a standby store or to S3, and the change of a store's role.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+routes! {
+    /// Show the store's role, and how far each replica is behind
+    GET_REPLICATION: Get "/replication", ServerInfo, () => ReplicationStatus;
+    /// Start to replicate to an empty store or S3 prefix, or to a former replica or primary
+    ADD_REPLICA: Put "/replication/replicas/{name}", Replication, ReplicaSpec => ();
+    /// Pause or resume a replica, change its bandwidth limit, or start a comparison of listings
+    UPDATE_REPLICA: Patch "/replication/replicas/{name}", Replication, ReplicaChange => ();
+    /// Stop replicating to a replica, which keeps its data
+    REMOVE_REPLICA: Delete "/replication/replicas/{name}", Replication, () => ();
+    /// Compare the next page of objects and metadata with a replica
+    VERIFY_REPLICA: Post "/replication/replicas/{name}/verify", Replication, ReplicaCheck => ReplicaCheckPage;
+    /// Swap roles with a standby, without loss
+    SWITCH_OVER: Post "/replication/replicas/{name}/switchover", Replication, SwitchoverSpec => RoleChanged;
+    /// Make this standby the primary
+    PROMOTE: Post "/replication/promote", Replication, PromoteSpec => RoleChanged;
+    /// Start to fill this empty store from a copy in S3
+    REBUILD_FROM_COPY: Post "/replication/rebuild", Replication, CopyRebuildSpec => ();
+    /// Make this store a standby; its primary sends this request
+    ATTACH_STANDBY: Post "/replication/attach", Replication, StandbySpec => ();
+}
+
+/// How the nodes reach a replica.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplicaAddress {
+    /// `http(s)://HOST[:PORT]` of the standby or the S3 service.
+    pub endpoint: String,
+    /// For a standby, one with `admin:Replication` there. It is used once, and not stored.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: String,
+    /// `s3://BUCKET/PREFIX` for a copy in S3; absent for a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// The S3 region. The default is `us-east-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// For S3: 64 hexadecimal digits that encrypt the copy's metadata and keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Allows an endpoint without TLS that is not on this machine.
+    #[serde(default)]
+    pub allow_http: bool,
+}
+
+/// A new replica.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplicaSpec {
+    /// Where it is.
+    pub address: ReplicaAddress,
+    /// The buckets and warehouses to replicate; empty: all, also later ones.
+    #[serde(default)]
+    pub buckets: Vec<String>,
+    /// Bytes per second of all nodes together, such as `100MB`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<String>,
+    /// Allows a former primary to lose what it had not replicated.
+    #[serde(default)]
+    pub discard_changes: bool,
+}
+
+/// What to change of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplicaChange {
+    /// Whether objects and tables wait. Revocations go on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
+    /// Bytes per second of all nodes together; `0` is unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<String>,
+    /// Compares the listings of both sides, and repairs what differs.
+    #[serde(default)]
+    pub resync: bool,
+}
+
+/// Which page to compare.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplicaCheck {
+    /// `next` of the page before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+    /// Also reads every byte on both sides.
+    #[serde(default)]
+    pub data: bool,
+}
+
+/// The result of one page.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicaCheckPage {
+    /// Object versions and delete markers of the primary that were compared.
+    pub versions: u64,
+    /// What differs, and is not merely on its way.
+    pub differences: Vec<String>,
+    /// Absent at the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// A planned swap of roles.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SwitchoverSpec {
+    /// How the standby's nodes reach this store.
+    pub endpoint: String,
+    /// What this store is called as a replica of the other.
+    pub name: String,
+}
+
+/// A promotion.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PromoteSpec {
+    /// Also while the primary is alive, or the standby is incomplete.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The result of a promotion or switchover.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RoleChanged {
+    /// The epoch of the new primary.
+    pub epoch: u64,
+    /// What the operator should check.
+    pub warnings: Vec<String>,
+}
+
+/// The copy to rebuild from.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CopyRebuildSpec {
+    /// Where it is.
+    pub address: ReplicaAddress,
+    /// Also if the copy is incomplete.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// What a primary tells its new standby.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct StandbySpec {
+    /// Hexadecimal id of the primary and all its replicas.
+    pub family: String,
+    /// The primary's epoch.
+    pub epoch: u64,
+    /// The primary's cluster id.
+    pub cluster: String,
+    /// 64 hexadecimal digits that authenticate its further requests.
+    pub key: String,
+    /// Whether only some buckets will be replicated.
+    #[serde(default)]
+    pub partial: bool,
+    /// Allows a former primary to lose what it had not replicated.
+    #[serde(default)]
+    pub discard_changes: bool,
+}
+
+/// A table with commits that a replica lacks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TableLag {
+    /// The location of a Delta table, or `WAREHOUSE/NAMESPACE/TABLE`.
+    pub table: String,
+    /// How many.
+    pub commits: u64,
+    /// Age of the oldest.
+    pub lag_seconds: f64,
+}
+
+/// A replica, as its primary sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicaStatus {
+    /// Its name.
+    pub name: String,
+    /// Where it is.
+    pub endpoint: String,
+    /// `s3://BUCKET/PREFIX` of a copy in S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// Empty: all.
+    pub buckets: Vec<String>,
+    /// Bytes per second; 0 is unlimited.
+    pub bandwidth: u64,
+    /// `current`, `sending`, `comparing`, `paused` or `failing`.
+    pub state: String,
+    /// Age of the oldest change that it lacks.
+    pub lag_seconds: f64,
+    /// Rows of the change log that it has not passed.
+    pub pending_changes: u64,
+    /// Progress of a comparison of listings.
+    pub compared_versions: u64,
+    /// The tables that are furthest behind, among the oldest pending changes.
+    pub tables: Vec<TableLag>,
+    /// Why the last attempt failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// What a standby knows of itself.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StandbyStatus {
+    /// Whether all its tables are complete.
+    pub consistent: bool,
+    /// Whether it is consistent, and has heard from the primary in time.
+    pub serves_recipients: bool,
+    /// When its identities and tokens were last known to be current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heard_at: Option<String>,
+    /// It has at least every change from before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_as_of: Option<String>,
+    /// Progress of a rebuild.
+    pub rebuilt_versions: u64,
+    /// Why the last attempt of a rebuild failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A store's part in replication.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicationStatus {
+    /// `primary`, `standby`, `draining` (in a switchover), `fenced` (a former primary) or `rebuilding`.
+    pub role: String,
+    /// Rises with each promotion.
+    pub epoch: u64,
+    /// Absent on a primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub standby: Option<StandbyStatus>,
+    /// In the order of their names.
+    pub replicas: Vec<ReplicaStatus>,
+    /// Size of the deleted versions that are kept until every replica has passed their deletion.
+    pub retained_bytes: u64,
+}

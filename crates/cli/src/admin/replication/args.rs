@@ -1,0 +1,153 @@
+//! The command line of `lakeport admin replication`.
+
+use clap::{Args, Subcommand};
+
+/// Replication and failover
+#[derive(Args)]
+#[command(before_help = "Examples:
+  lakeport admin replication add here standby
+  lakeport admin replication status here
+  lakeport admin replication promote standby")]
+pub(crate) struct ReplicationArgs {
+    #[command(subcommand)]
+    pub(super) verb: Verb,
+}
+
+#[derive(Subcommand)]
+pub(super) enum Verb {
+    /// Start to replicate to an empty Lakeport store, or to an empty prefix of any S3 service
+    #[command(before_help = "Examples:
+  lakeport admin replication add here standby --bandwidth 200MB
+  lakeport admin replication add here offsite/copies/lake --key-file copy.key")]
+    Add(AddArgs),
+    /// Show a store's role, and how far its replicas and their tables are behind
+    #[command(before_help = "Examples:
+  lakeport admin replication status here")]
+    Status {
+        /// Alias of the store
+        alias: String,
+    },
+    /// Compare every object version and all metadata with a replica
+    #[command(before_help = "Examples:
+  lakeport admin replication verify here standby --data")]
+    Verify {
+        #[command(flatten)]
+        replica: Replica,
+        /// Also read and compare every byte
+        #[arg(long)]
+        data: bool,
+    },
+    /// Compare listings with a replica, and repair what differs
+    #[command(before_help = "Examples:
+  lakeport admin replication resync here standby")]
+    Resync(Replica),
+    /// Stop sending objects and tables for now; revocations go on
+    #[command(before_help = "Examples:
+  lakeport admin replication pause here standby")]
+    Pause(Replica),
+    /// Go on after a pause
+    #[command(before_help = "Examples:
+  lakeport admin replication resume here standby")]
+    Resume(Replica),
+    /// Change a replica's bandwidth limit
+    #[command(before_help = "Examples:
+  lakeport admin replication update here standby --bandwidth 50MB")]
+    Update {
+        #[command(flatten)]
+        replica: Replica,
+        /// Bytes per second of all nodes together, or 0 for no limit
+        #[arg(long, value_name = "RATE")]
+        bandwidth: String,
+    },
+    /// Stop replicating to a replica, which keeps its data
+    #[command(visible_alias = "rm")]
+    #[command(before_help = "Examples:
+  lakeport admin replication remove here standby")]
+    Remove(Replica),
+    /// Swap the roles of a primary and its standby, without loss
+    #[command(before_help = "Examples:
+  lakeport admin replication switchover here standby")]
+    Switchover {
+        #[command(flatten)]
+        replica: Replica,
+        /// How the standby's nodes reach the primary (default: the URL of its alias)
+        #[arg(long, value_name = "URL")]
+        endpoint: Option<String>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Make a standby the primary after the loss of the other site
+    #[command(before_help = "Examples:
+  lakeport admin replication promote standby")]
+    Promote {
+        /// Alias of the standby
+        alias: String,
+        /// Also if the primary is alive, or the standby is incomplete
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Fill a new, empty store from a copy in S3
+    #[command(before_help = "Examples:
+  lakeport admin replication rebuild here offsite/copies/lake --key-file copy.key")]
+    Rebuild {
+        /// Alias of the empty store
+        alias: String,
+        /// The copy: ALIAS/BUCKET[/PREFIX]
+        copy: String,
+        #[command(flatten)]
+        address: AddressArgs,
+        /// Also if the copy is incomplete
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct Replica {
+    /// Alias of the primary
+    pub(super) alias: String,
+    /// Name of the replica
+    pub(super) name: String,
+}
+
+#[derive(Args)]
+pub(super) struct AddArgs {
+    /// Alias of the primary
+    pub(super) alias: String,
+    /// Alias of the standby, or ALIAS/BUCKET[/PREFIX] for a copy in S3
+    pub(super) target: String,
+    /// Name of the replica (default: its alias)
+    #[arg(long)]
+    pub(super) name: Option<String>,
+    /// Replicate only this bucket or warehouse; may be repeated (default: all, also later ones)
+    #[arg(long = "bucket", value_name = "NAME")]
+    pub(super) buckets: Vec<String>,
+    /// Bytes per second of all nodes together, such as 100MB (default: no limit)
+    #[arg(long, value_name = "RATE")]
+    pub(super) bandwidth: Option<String>,
+    #[command(flatten)]
+    pub(super) address: AddressArgs,
+    /// For a failback: let the former primary lose what it had not replicated
+    #[arg(long)]
+    pub(super) discard_changes: bool,
+}
+
+#[derive(Args)]
+pub(super) struct AddressArgs {
+    /// How the store's nodes reach the other side (default: the URL of its alias)
+    #[arg(long, value_name = "URL")]
+    pub(super) endpoint: Option<String>,
+    /// For a copy in S3: file with its key, or - for standard input; create one with `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE")]
+    pub(super) key_file: Option<String>,
+    /// For a copy in S3: its region (default: us-east-1)
+    #[arg(long, value_name = "NAME")]
+    pub(super) region: Option<String>,
+    /// Allow an endpoint without TLS
+    #[arg(long)]
+    pub(super) allow_http: bool,
+}

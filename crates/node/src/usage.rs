@@ -1,0 +1,78 @@
+//! Counts the buckets of an earlier release, once. From then on the index keeps their usage with every write.
+
+use lakeport_jobs::{Failure, JobSet};
+use lakeport_lifecycle::Lifecycle;
+use lakeport_metadata::Freshness;
+use lakeport_object::Error;
+use lakeport_types::{BucketId, BucketName};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const EVERY: Duration = Duration::from_secs(30);
+/// Between two steps of a count, each of which holds up its index group for some milliseconds.
+const STEP_PAUSE: Duration = Duration::from_millis(20);
+
+/// The buckets that are counted, with the epoch of their ranges: a move may start a count again.
+type Counted = BTreeSet<(BucketId, u64)>;
+
+pub(crate) fn start(
+    jobs: &mut JobSet,
+    store: &Arc<Lifecycle>,
+    is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
+) {
+    jobs.spawn(
+        "bucket-usage",
+        &(Arc::clone(store), is_leader),
+        |(store, is_leader), job| async move {
+            job.allow_long_rounds();
+            let mut counted = Counted::new();
+            loop {
+                job.round(count(&store, &*is_leader, &mut counted)).await;
+                tokio::time::sleep(EVERY).await;
+            }
+        },
+    );
+}
+
+async fn count(
+    store: &Lifecycle,
+    is_leader: &(dyn Fn() -> bool + Send + Sync),
+    counted: &mut Counted,
+) -> Result<(), Failure> {
+    if !is_leader() || !store.engine.has_change_log().await? {
+        return Ok(());
+    }
+    let buckets = store
+        .metadata
+        .control(Freshness::Confirmed)
+        .await?
+        .buckets("", None, usize::MAX)?;
+    let before = std::mem::take(counted);
+    for bucket in buckets {
+        let (mark, Ok(name)) = (
+            (bucket.id, bucket.range_epoch),
+            BucketName::new(bucket.name),
+        ) else {
+            continue;
+        };
+        while !before.contains(&mark) {
+            match async {
+                store
+                    .engine
+                    .bucket_usage(&store.engine.bucket(&name).await?)
+                    .await
+            }
+            .await
+            {
+                Ok(usage) if usage.is_complete => break,
+                Ok(_) if is_leader() => tokio::time::sleep(STEP_PAUSE).await,
+                Ok(_) => return Ok(()),
+                Err(Error::NoSuchBucket { .. }) => break,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        counted.insert(mark);
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! One error for operators, other nodes and other sites.
+
+use lakeport_metadata::MetadataError;
+use lakeport_metadata::control::ReadError;
+use lakeport_types::{ErrorClass, HasClass};
+use serde::{Deserialize, Serialize};
+use std::fmt::Display;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why something was not done. No field contains a secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}{}{remedy}", if remedy.is_empty() { "" } else { "; " })]
+#[serde(default)]
+pub struct Error {
+    /// Stable, for programs.
+    pub code: String,
+    /// The cause.
+    pub message: String,
+    /// What to do about it; may be empty.
+    pub remedy: String,
+    /// Set if the other site belongs to a primary of this later epoch.
+    pub later_epoch: Option<u64>,
+}
+
+impl Error {
+    pub(crate) fn new(code: &str, message: impl Display, remedy: impl Display) -> Self {
+        Self {
+            code: code.to_owned(),
+            message: message.to_string(),
+            remedy: remedy.to_string(),
+            later_epoch: None,
+        }
+    }
+
+    pub(crate) fn invalid(message: impl Display) -> Self {
+        Self::new("InvalidArgument", message, "")
+    }
+
+    pub(crate) fn conflict(message: impl Display, remedy: impl Display) -> Self {
+        Self::new("Conflict", message, remedy)
+    }
+
+    /// It may work later.
+    pub(crate) fn failed(message: impl Display) -> Self {
+        Self::new("Unavailable", message, "")
+    }
+
+    pub(crate) fn malformed(what: &str) -> Self {
+        Self::new(
+            "InvalidArgument",
+            format!("{what} is damaged, or from a later version"),
+            "run the same version at both sites",
+        )
+    }
+
+    pub(crate) fn superseded(epoch: u64) -> Self {
+        let error = Self::conflict(
+            format!("the target belongs to a later primary, of epoch {epoch}"),
+            "replicate from that primary to this store, or choose an empty target",
+        );
+        Self {
+            later_epoch: Some(epoch),
+            ..error
+        }
+    }
+
+    pub(crate) fn about(self, subject: impl Display) -> Self {
+        Self {
+            message: format!("{subject}: {}", self.message),
+            ..self
+        }
+    }
+
+    fn of_class(error: &(impl HasClass + Display)) -> Self {
+        match error.class() {
+            ErrorClass::OutcomeUnknown => Self::new("OutcomeUnknown", error, ""),
+            ErrorClass::Forbidden => Self::conflict(error, ""),
+            _ => Self::failed(error),
+        }
+    }
+}
+
+impl HasClass for Error {
+    fn class(&self) -> ErrorClass {
+        match self.code.as_str() {
+            "Unavailable" => ErrorClass::Unavailable,
+            "OutcomeUnknown" => ErrorClass::OutcomeUnknown,
+            "Conflict" => ErrorClass::AlreadyExists,
+            "NoSuchReplica" | "NoSuchWebhook" | "NoSuchBucket" => ErrorClass::NotFound,
+            _ => ErrorClass::InvalidInput,
+        }
+    }
+}
+
+macro_rules! from_class {
+    ($($error:ty),*) => {
+        $(impl From<$error> for Error {
+            fn from(error: $error) -> Self {
+                Self::of_class(&error)
+            }
+        })*
+    };
+}
+
+from_class!(
+    MetadataError,
+    ReadError,
+    lakeport_object::Error,
+    lakeport_object::KmsError,
+    lakeport_object::BodyError
+);

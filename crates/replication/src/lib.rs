@@ -1,0 +1,30 @@
+//! The readers of the change log: replication to a standby or to S3, and event delivery to webhooks.
+//!
+//! The control leader runs one `sender` for each replica, and hands its transfers to all nodes. A replica is a `target`:
+//! a `standby` behind HTTP, or a copy in S3. The design is in `docs/adr/0022-replication.md`.
+//!
+//! **Invariants:** a pointer reaches a replica after the files that it names, and a delete after the pointer that
+//! stops naming its file. Nothing is acknowledged to the log before the replica has it.
+
+mod config;
+mod error;
+mod jobs;
+mod manage;
+mod node;
+mod peers;
+mod rebuild;
+mod roles;
+mod rows;
+mod sender;
+mod standby;
+mod status;
+mod target;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod versions;
+mod webhooks;
+mod wire;
+
+pub use error::Error;
+pub use node::{Deps, Replication};

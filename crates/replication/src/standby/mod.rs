@@ -1,0 +1,161 @@
+//! This store as a replica. Any node takes any request: sessions are checked where the change is committed.
+
+mod buckets;
+mod http;
+mod objects;
+
+use crate::error::{Error, Result};
+use crate::node::Replication;
+use crate::rows::SiteRows;
+use crate::target::{Items, Target, apply_each};
+use crate::versions::{bucket_digest, buckets_of};
+use crate::wire::{Batch, Call, Checkpoint, Response, Rows};
+use async_trait::async_trait;
+use futures::FutureExt;
+use lakeport_proto::control::site_command::Kind;
+use lakeport_proto::control::{Lane, OpenSession, ReplicateRows, SaveCheckpoint, SiteRow};
+use prost::Message;
+
+/// The store in the role that a request found it in.
+pub(crate) struct Standby<'a> {
+    pub(crate) node: &'a Replication,
+    pub(crate) site: SiteRow,
+}
+
+pub(crate) fn checkpoint_of(site: &SiteRow) -> Checkpoint {
+    Checkpoint::decode(site.checkpoint.clone()).unwrap_or_default()
+}
+
+impl Standby<'_> {
+    async fn state(&self, lane: i32) -> Result<Response> {
+        let site = self.node.view().await?.site()?;
+        let checkpoint = checkpoint_of(&site);
+        let state = if lane == Lane::Access as i32 {
+            site.access
+        } else {
+            site.catalog
+        };
+        Ok(Response {
+            state: state.unwrap_or_default(),
+            checkpoint,
+            ..Response::default()
+        })
+    }
+
+    async fn open(&self, lane: i32) -> Result<Response> {
+        if lane == Lane::Catalog as i32 {
+            self.node.enforce_role().await?;
+        }
+        let mut session = 0;
+        while session == 0 {
+            session = self
+                .node
+                .change_site(Kind::Open(OpenSession {
+                    lane,
+                    site_revision: self.site.revision,
+                }))
+                .await?;
+        }
+        if lane == Lane::Catalog as i32 {
+            for (_, bucket) in buckets_of(&self.node.view().await?)? {
+                let name = lakeport_types::BucketName::new(bucket.name).map_err(Error::invalid)?;
+                self.node
+                    .deps
+                    .engine
+                    .give_up_uploads(&name, bucket.id, bucket.index_group)
+                    .await?;
+            }
+        }
+        let mut response = self.state(lane).await?;
+        response.state.session = session;
+        Ok(response)
+    }
+
+    async fn write_rows(&self, mut rows: Rows) -> Result<()> {
+        let view = self.node.recent_view().await?;
+        let own = SiteRows::new(self.node, &view, None)?;
+        rows.commit
+            .iter_mut()
+            .for_each(|counters| own.import_counters(counters));
+        let mut command = ReplicateRows {
+            lane: rows.lane,
+            state: Some(rows.state),
+            sealing_key: self.node.deps.gateway.sealer().key_id(),
+            rows: own.import(rows.rows)?,
+            commit: rows.commit,
+        };
+        while self.node.change_site(Kind::Rows(command.clone())).await? == 0 {
+            command.rows.clear();
+        }
+        Ok(())
+    }
+
+    /// For changes that no single command can check.
+    fn check_session(&self, session: u64) -> Result<()> {
+        match self
+            .site
+            .catalog
+            .as_ref()
+            .is_some_and(|state| state.session == session && session != 0)
+        {
+            true => Ok(()),
+            false => Err(Error::failed("the replication session has ended")),
+        }
+    }
+}
+
+#[async_trait]
+impl Target for Standby<'_> {
+    async fn call(&self, session: u64, call: Call) -> Result<Response> {
+        let (node, mut response) = (self.node, Response::default());
+        match call {
+            Call::Ping(()) => {}
+            Call::State(lane) => return self.state(lane).await,
+            Call::Open(lane) => return self.open(lane).await,
+            Call::Rows(rows) => self.write_rows(*rows).await?,
+            Call::RowDigests(page) => {
+                (response.rows, response.next) = SiteRows::new(node, &node.view().await?, None)?
+                    .digests(page.lane(), &page.after)?
+            }
+            Call::Save(checkpoint) => {
+                let save = SaveCheckpoint {
+                    session,
+                    checkpoint: checkpoint.encode_to_vec().into(),
+                    is_consistent: checkpoint.is_consistent,
+                    data_revision: checkpoint.revision,
+                };
+                node.change_site(Kind::Checkpoint(save)).await?;
+            }
+            Call::ListBuckets(()) => {
+                response.buckets = buckets_of(&node.view().await?)?
+                    .into_iter()
+                    .map(|(bucket, _)| bucket)
+                    .collect()
+            }
+            Call::PutBucket(bucket) => self.put_bucket(session, *bucket).await?,
+            Call::BucketDigest(bucket) => response
+                .digests
+                .extend(node.export_bucket(&bucket).await?.map(bucket_digest)),
+            Call::DropBucket(bucket) => {
+                self.check_session(session)?;
+                node.deps
+                    .engine
+                    .delete_replica_bucket(&self.handle(&bucket).await?.name)
+                    .await?;
+            }
+            Call::Scan(scan) => return node.scan(&scan).await,
+            Call::Probe(probe) => response.digests = node.probe(probe).await?.digests,
+            Call::TakeOver(request) => Box::pin(node.take_over(self.site.clone(), request)).await?,
+            Call::Apply(_) => return Err(Error::malformed("the request")),
+        }
+        Ok(response)
+    }
+
+    async fn apply(&self, batch: Batch, items: Items) -> Result<()> {
+        self.check_session(batch.session)?;
+        apply_each(&batch, items, |loaded| {
+            self.apply_one(batch.session, loaded).boxed()
+        })
+        .await
+    }
+}

@@ -1,0 +1,249 @@
+//! A standby, over HTTP.
+//!
+//! A request's body is a sequence of frames, each a length of four bytes and a sealed message: the request, and for a
+//! batch its items, each followed by its bodies.
+
+use super::{Items, SMALL_BYTES, Target, body_error};
+use crate::config::ReplicaConfig;
+use crate::error::{Error, Result};
+use crate::node::Replication;
+use crate::versions::{ITEMS_AT_ONCE, Loaded};
+use crate::wire::{self, Batch, Call, PROTOCOL, Request, Response};
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt, stream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use lakeport_admin_api as api;
+use lakeport_gateway::{Sealer, outbound, sigv4};
+use lakeport_object::{BodyStream, body_of};
+use lakeport_types::TimestampMs;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(crate) const PATH: &str = "/_lakeport/replication/v1";
+/// A request fails when no byte of it was taken for this long, and there is no response.
+const SILENCE_MAX: Duration = Duration::from_secs(45);
+/// The same for a request that has the standby read objects.
+const READING_MAX: Duration = Duration::from_hours(6);
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+/// Lets a standby refuse a stranger before it reads a body.
+pub(crate) fn token_of(sealer: &Sealer) -> String {
+    format!(
+        "Bearer {}",
+        hex::encode(sealer.derive("replication token").expose())
+    )
+}
+
+pub(crate) struct Remote {
+    client: reqwest::Client,
+    endpoint: String,
+    sealer: Arc<Sealer>,
+    epoch: u64,
+}
+
+fn frame(sealer: &Sealer, purpose: &str, message: &impl prost::Message) -> BodyStream {
+    let sealed = wire::seal(sealer, purpose, message);
+    let length = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
+    body_of([&length.to_be_bytes()[..], &sealed].concat())
+}
+
+/// Reads a small item ahead.
+async fn encode(sealer: Arc<Sealer>, loaded: Result<Loaded>) -> Result<BodyStream> {
+    let Loaded { mut item, bodies } = loaded?;
+    let bytes = frame(&sealer, "item", &item).chain(stream::iter(bodies).flatten());
+    let mut bytes: BodyStream = Box::pin(bytes);
+    if item.body_sizes().iter().sum::<u64>() > SMALL_BYTES {
+        return Ok(bytes);
+    }
+    let mut pieces = Vec::new();
+    while let Some(piece) = bytes.next().await {
+        pieces.push(piece);
+    }
+    Ok(Box::pin(stream::iter(pieces)))
+}
+
+impl Remote {
+    pub(crate) fn new(node: &Replication, config: &ReplicaConfig, epoch: u64) -> Result<Self> {
+        Ok(Self {
+            client: outbound::client(node.deps.ca_file.as_deref()).map_err(Error::failed)?,
+            endpoint: config.endpoint.clone(),
+            sealer: Arc::new(node.sealer_of(&config.key)?),
+            epoch,
+        })
+    }
+
+    fn unreachable(&self, error: reqwest::Error) -> Error {
+        let cause = outbound::causes(&error.without_url());
+        let remedy = match cause.contains("certificate") {
+            true => "start this store's nodes with --ca-file",
+            false => "",
+        };
+        Error::new("Unavailable", format!("{}: {cause}", self.endpoint), remedy)
+    }
+
+    async fn send(&self, request: reqwest::RequestBuilder) -> Result<(http::StatusCode, Bytes)> {
+        let mut response = request
+            .send()
+            .await
+            .map_err(|error| self.unreachable(error))?;
+        let mut body = BytesMut::new();
+        while let Some(bytes) = response
+            .chunk()
+            .await
+            .map_err(|error| self.unreachable(error))?
+        {
+            body.extend_from_slice(&bytes);
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(Error::malformed("the standby's response"));
+            }
+        }
+        Ok((response.status(), body.freeze()))
+    }
+
+    async fn exchange(&self, session: u64, call: Call, rest: BodyStream) -> Result<Response> {
+        let patience = match &call {
+            Call::Probe(probe) if probe.with_data => READING_MAX,
+            _ => SILENCE_MAX,
+        };
+        let request = Request {
+            protocol: PROTOCOL,
+            epoch: self.epoch,
+            session,
+            call: Some(call),
+        };
+        let heard = Arc::new(Mutex::new(Instant::now()));
+        let taken = Arc::clone(&heard);
+        let body = frame(&self.sealer, "request", &request)
+            .chain(rest)
+            .map(move |bytes| {
+                *taken.lock() = Instant::now();
+                bytes
+            });
+        let token = outbound::authorization(&token_of(&self.sealer)).map_err(Error::invalid)?;
+        let request = self
+            .client
+            .post(format!("{}{PATH}", self.endpoint))
+            .header(AUTHORIZATION, token);
+        let mut sent = Box::pin(self.send(request.body(reqwest::Body::wrap_stream(body))));
+        let (status, body) = loop {
+            let deadline = *heard.lock() + patience;
+            if deadline <= Instant::now() {
+                return Err(Error::failed(format!("{} does not respond", self.endpoint)));
+            }
+            if let Ok(result) = tokio::time::timeout_at(deadline, &mut sent).await {
+                break result?;
+            }
+        };
+        if status.is_success() {
+            return wire::open(&self.sealer, "response", &body);
+        }
+        // Sealed, because it can fence this store.
+        let error = self
+            .sealer
+            .open("error", &body)
+            .ok()
+            .and_then(|plain| serde_json::from_slice::<Error>(plain.expose()).ok());
+        Err(match (error, status) {
+            (Some(error), _) => error.about(&self.endpoint),
+            (None, http::StatusCode::UNAUTHORIZED) => Error::conflict(
+                format!("{} is not a standby of this store any more", self.endpoint),
+                "remove the replica, and add it again",
+            ),
+            (None, _) => Error::failed(format!("{} responded {status}", self.endpoint)),
+        })
+    }
+
+    /// Makes the store a standby, through its admin API.
+    pub(crate) async fn attach(
+        &self,
+        address: &api::ReplicaAddress,
+        spec: &api::StandbySpec,
+        now: TimestampMs,
+    ) -> Result<()> {
+        let (path, body) = (
+            format!("{}{}", api::BASE, api::ATTACH_STANDBY.path),
+            serde_json::to_vec(spec).map_err(Error::invalid)?,
+        );
+        let date = sigv4::verify::amz_date(now)
+            .chars()
+            .take("YYYYMMDD".len())
+            .collect();
+        let scope = sigv4::Scope {
+            date,
+            region: "us-east-1".to_owned(),
+            service: "s3".to_owned(),
+        };
+        let (key, host) = (
+            sigv4::keys::derive(&address.secret_key, &scope),
+            self.endpoint.split_once("://").unwrap_or_default().1,
+        );
+        let signed = sigv4::sign_headers(
+            &key,
+            &address.access_key,
+            &scope,
+            now,
+            "POST",
+            host,
+            &path,
+            &[],
+            &body,
+        );
+        let request = self
+            .client
+            .post(format!("{}{path}", self.endpoint))
+            .header(CONTENT_TYPE, "application/json")
+            .header(AUTHORIZATION, signed.authorization)
+            .header("x-amz-date", signed.amz_date)
+            .header("x-amz-content-sha256", signed.content_sha256);
+        let (status, body) = self.send(request.timeout(SILENCE_MAX).body(body)).await?;
+        let error = match serde_json::from_slice::<api::ErrorResponse>(&body) {
+            _ if status == http::StatusCode::NO_CONTENT => {
+                return self.call(0, Call::Ping(())).await.map(drop);
+            }
+            Ok(api::ErrorResponse { error }) if matches!(status.as_u16(), 401 | 403) => Error::new(
+                "InvalidArgument",
+                error.message,
+                "use an access key of the standby that has admin:Replication",
+            ),
+            Ok(api::ErrorResponse { error }) if status != http::StatusCode::NOT_FOUND => {
+                Error::new(&error.code, error.message, error.remedy)
+            }
+            _ => Error::new(
+                "InvalidArgument",
+                format!("this is no Lakeport store that can be a standby (it responded {status})"),
+                "check the address and its version; for another S3 service, name a bucket and a key file",
+            ),
+        };
+        Err(error.about(&self.endpoint))
+    }
+}
+
+#[async_trait]
+impl Target for Remote {
+    async fn call(&self, session: u64, call: Call) -> Result<Response> {
+        self.exchange(session, call, body_of(Bytes::new())).await
+    }
+
+    async fn apply(&self, batch: Batch, items: Items) -> Result<()> {
+        self.exchange(
+            batch.session,
+            Call::Apply(batch),
+            encode_all(Arc::clone(&self.sealer), items),
+        )
+        .await
+        .map(drop)
+    }
+}
+
+fn encode_all(sealer: Arc<Sealer>, items: Items) -> BodyStream {
+    let encoded = items.map(move |loaded| encode(Arc::clone(&sealer), loaded));
+    Box::pin(
+        encoded
+            .buffered(ITEMS_AT_ONCE / 2)
+            .map_err(body_error)
+            .try_flatten(),
+    )
+}

@@ -1,0 +1,272 @@
+//! Compares a replica with this store while both are in use. It changes nothing.
+
+use crate::error::{Error, Result};
+use crate::node::Replication;
+use crate::roles::CATCH_UP_MAX;
+use crate::rows::SiteRows;
+use crate::sender::{CLASSES, Link, changed_keys, differing_keys, source_of};
+use crate::versions::{bucket_digest, buckets_of};
+use crate::wire::{BucketRef, Call, Comparison, Item, Probe, Scan};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_admin_api as api;
+use lakeport_proto::control::Lane;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Bytes that one request reads on each side, beyond its last object.
+const DATA_PAGE_BYTES: u64 = 1 << 30;
+
+/// What differs, by its name: the digests of this store and of the replica.
+type Suspects = BTreeMap<String, (Bytes, Bytes)>;
+
+/// A difference counts if it outlasts the replica's catching up, and this store's side has not changed meanwhile.
+fn confirmed(before: &Suspects, after: Suspects) -> Vec<String> {
+    let lasting = after
+        .into_iter()
+        .filter(|(name, (own, _))| before.get(name).is_some_and(|(earlier, _)| earlier == own));
+    let describe =
+        |(name, (own, theirs)): (String, (Bytes, Bytes))| match (own.is_empty(), theirs.is_empty())
+        {
+            (true, _) => format!("{name}: only on the replica"),
+            (_, true) => format!("{name}: missing on the replica"),
+            _ => format!("{name}: different on the replica"),
+        };
+    lasting.map(describe).collect()
+}
+
+impl Replication {
+    /// Waits until a replica has everything that was committed before the call.
+    pub(crate) async fn catch_up(&self, link: &Link) -> Result<()> {
+        if link.config.value.is_paused {
+            return Err(Error::conflict(
+                "the replica is paused",
+                "run `lakeport admin replication resume`",
+            ));
+        }
+        let (view, until) = (self.view().await?, Instant::now() + CATCH_UP_MAX);
+        let (heads, source) = (
+            self.logs.heads(&view).await?.positions(),
+            source_of(&view, &link.config.value)?,
+        );
+        let last = view.counters().log.unwrap_or_default().last;
+        for lane in [Lane::Catalog, Lane::Access] {
+            loop {
+                let found = link.target.call(0, Call::State(lane.into())).await?;
+                let (state, at) = (found.state, found.checkpoint);
+                let has_objects = at.source == source
+                    && at.comparison.is_none()
+                    && at.buckets_revision >= view.buckets_revision()
+                    && heads
+                        .iter()
+                        .all(|(group, head)| at.deletes.get(group) >= Some(head));
+                if has_objects
+                    && state.source == source
+                    && (state.position >= last
+                        || changed_keys(&view, lane, state.position)?
+                            .is_some_and(|keys| keys.is_empty()))
+                {
+                    break;
+                }
+                if Instant::now() > until {
+                    return Err(Error::conflict(
+                        "the replica has not caught up within a minute",
+                        "wait until `lakeport admin replication status` shows a short lag",
+                    ));
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares one page: first the metadata, then each bucket's versions as either side lists them.
+    ///
+    /// # Errors
+    /// The replica is unreachable or far behind, or an object can't be read.
+    pub fn verify<'a>(
+        &'a self,
+        name: &'a str,
+        check: api::ReplicaCheck,
+    ) -> BoxFuture<'a, Result<api::ReplicaCheckPage>> {
+        Box::pin(async move {
+            let view = self.view().await?;
+            let link = self.link(&view, name)?;
+            let Some(cursor) = check.cursor else {
+                return Ok(api::ReplicaCheckPage {
+                    versions: 0,
+                    differences: self.verify_metadata(&link).await?,
+                    next: Some(String::new()),
+                });
+            };
+            let at = hex::decode(cursor)
+                .ok()
+                .and_then(|bytes| Comparison::decode(&bytes[..]).ok());
+            let mut at = at.ok_or_else(|| Error::invalid("the cursor is not valid"))?;
+            let is_left = |bucket: &BucketRef| {
+                bucket.name >= at.bucket && link.config.value.includes(&bucket.name)
+            };
+            let Some(bucket) = buckets_of(&view)?
+                .into_iter()
+                .map(|(bucket, _)| bucket)
+                .find(is_left)
+            else {
+                return Ok(api::ReplicaCheckPage::default());
+            };
+            if bucket.name != at.bucket {
+                at = Comparison {
+                    bucket: bucket.name.clone(),
+                    ..Comparison::default()
+                };
+            }
+            // Each class has two steps: this store's listing, then the replica's.
+            let step = at.pass() as usize;
+            let scan = Scan {
+                bucket,
+                class: CLASSES[step / 2].into(),
+                cursor: at.cursor,
+            };
+            let mut page = api::ReplicaCheckPage::default();
+            at.cursor = self
+                .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
+                .await?;
+            match at.cursor.is_empty() {
+                true if step + 1 == 2 * CLASSES.len() => at.bucket.push('\0'),
+                true => at.pass = at.pass.saturating_add(1),
+                false => {}
+            }
+            page.next = Some(hex::encode(at.encode_to_vec()));
+            Ok(page)
+        })
+    }
+
+    async fn verify_page(
+        &self,
+        link: &Link,
+        scan: Scan,
+        (is_own, with_data): (bool, bool),
+        result: &mut api::ReplicaCheckPage,
+    ) -> Result<Bytes> {
+        let mut page = if is_own {
+            self.scan(&scan).await?
+        } else {
+            link.target.call(0, Call::Scan(scan)).await?
+        };
+        let (found, mut items, mut bytes) = (self.find(&page.items).await?, Vec::<Item>::new(), 0);
+        for (item, own) in page.items.into_iter().zip(found) {
+            if let Some(last) = items
+                .last()
+                .filter(|_| with_data && bytes > DATA_PAGE_BYTES)
+            {
+                page.next = last.name().encode_to_vec().into();
+                break;
+            }
+            if own.object.is_some() == is_own {
+                bytes += own.object.map_or(0, |object| object.size);
+                items.push(Item {
+                    object: None,
+                    parts: Vec::new(),
+                    ..item
+                });
+            }
+        }
+        result.versions = if is_own { items.len() as u64 } else { 0 };
+        let mut probe = Probe {
+            items,
+            with_data: with_data && is_own,
+        };
+        let before = self.suspect_versions(link, &mut probe).await?;
+        if !before.is_empty() {
+            self.catch_up(link).await?;
+            result.differences = confirmed(&before, self.suspect_versions(link, &mut probe).await?);
+        }
+        Ok(page.next)
+    }
+
+    /// Leaves only these in the probe.
+    async fn suspect_versions(&self, link: &Link, probe: &mut Probe) -> Result<Suspects> {
+        let theirs = link
+            .target
+            .call(0, Call::Probe(probe.clone()))
+            .await?
+            .digests;
+        let (own, mut suspects) = (self.probe(probe.clone()).await?.digests, Suspects::new());
+        for (item, digests) in std::mem::take(&mut probe.items)
+            .into_iter()
+            .zip(own.into_iter().zip(theirs))
+        {
+            if digests.0 != digests.1 {
+                suspects.insert(
+                    format!("{} (version {:016x})", item.path(), item.commit_order),
+                    digests,
+                );
+                probe.items.push(item);
+            }
+        }
+        Ok(suspects)
+    }
+
+    async fn suspect_buckets(&self, link: &Link) -> Result<Suspects> {
+        let mut buckets = link.target.call(0, Call::ListBuckets(())).await?.buckets;
+        let own = buckets_of(&self.view().await?)?
+            .into_iter()
+            .map(|(bucket, _)| bucket);
+        buckets.extend(own.filter(|bucket| link.config.value.includes(&bucket.name)));
+        let (mut seen, mut suspects) = (BTreeSet::new(), Suspects::new());
+        buckets.retain(|bucket| seen.insert(bucket.id));
+        for bucket in buckets {
+            let theirs = link
+                .target
+                .call(0, Call::BucketDigest(bucket.clone()))
+                .await?
+                .digests
+                .pop();
+            let own = self.export_bucket(&bucket).await?.map(bucket_digest);
+            if own != theirs {
+                suspects.insert(
+                    format!("bucket {}", bucket.name),
+                    (own.unwrap_or_default(), theirs.unwrap_or_default()),
+                );
+            }
+        }
+        Ok(suspects)
+    }
+
+    async fn verify_metadata(&self, link: &Link) -> Result<Vec<String>> {
+        self.catch_up(link).await?;
+        let (before, mut differences) = (self.suspect_buckets(link).await?, Vec::new());
+        if !before.is_empty() {
+            self.catch_up(link).await?;
+            differences = confirmed(&before, self.suspect_buckets(link).await?);
+        }
+        for (lane, what) in [
+            (Lane::Access, "identities, shares and settings"),
+            (Lane::Catalog, "the catalog"),
+        ] {
+            let position = link
+                .target
+                .call(0, Call::State(lane.into()))
+                .await?
+                .state
+                .position;
+            let view = self.view().await?;
+            let keys = differing_keys(
+                &SiteRows::new(self, &view, Some(&link.config.value))?,
+                &*link.target,
+                lane,
+            )
+            .await?;
+            let changed = changed_keys(&self.view().await?, lane, position)?.unwrap_or_default();
+            match keys.difference(&changed).count() {
+                0 => {}
+                n_rows => differences.push(format!(
+                    "{what}: {n_rows} rows are different on the replica"
+                )),
+            }
+        }
+        Ok(differences)
+    }
+}
