@@ -23,7 +23,7 @@ export CXXFLAGS_x86_64_unknown_linux_gnu := -msse4.2
 else
 $(error ROCKSDB must be conda or source)
 endif
-PACKAGES := ccache clang g++ libclang-dev jq openssl python3 rclone
+PACKAGES := ccache clang g++ iproute2 libclang-dev jq openssl python3 rclone
 say = @printf '\n\033[1m== %s\033[0m\n' "$(1)"
 
 .PHONY: help dist test-packages test-aarch64 check-aarch64 sharing-matrix soak fuzz mutants bars bench-checks upgrade last-release s3-tests setup venv balancers clients build dev docs demo cluster test check unit test-changed interop interop-spark spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-venv go-sharing opentofu trino-iceberg rest-kit pyiceberg-tests kill faults bench bench-tools chaos sim model
@@ -305,7 +305,7 @@ faults: build venv balancers clients ## The long form of all fault tests, or of 
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
 BENCH_MINIO := $(HOME)/.cache/lakeport-bench/minio
-BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective paging fairness audit cluster ranges transport catalog full-node
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective paging fairness audit cluster ranges replication transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 

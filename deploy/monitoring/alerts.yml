@@ -82,6 +82,30 @@ groups:
           summary: "The last metadata backup is more than two days old"
           runbook_url: docs/operations/runbooks.md#lakeportbackupold
 
+      - alert: LakeportReplicationBehind
+        expr: max by (job, replica) (lakeport_replication_lag_seconds) > 300 or max by (job, replica) (lakeport_replication_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica is more than five minutes behind, or unreachable"
+          runbook_url: docs/operations/runbooks.md#lakeportreplicationbehind
+
+      - alert: LakeportStandbyStale
+        expr: max by (job) (lakeport_replication_standby_stale) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby or fenced store refuses recipients"
+          runbook_url: docs/operations/runbooks.md#lakeportstandbystale
+
+      - alert: LakeportWebhookFailing
+        expr: max by (job, webhook) (lakeport_webhook_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A webhook accepts no events"
+          runbook_url: docs/operations/runbooks.md#lakeportwebhookfailing
+
       - alert: LakeportMasterKeyMissing
         expr: lakeport_kms_missing_keys > 0
         for: 1m

@@ -308,3 +308,42 @@ tests:
               summary: The background job backups of n1 crashed and was restarted
               runbook_url: docs/operations/runbooks.md#lakeportjobrestarted
       - {alertname: LakeportJobRestarted, eval_time: 2h}
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_replication_lag_seconds{replica="a"}', values: 0x4 400x30}
+    alert_rule_test:
+      - {alertname: LakeportReplicationBehind, eval_time: 4m}
+      - alertname: LakeportReplicationBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {replica: a, severity: warning}
+            exp_annotations:
+              summary: A replica is more than five minutes behind, or unreachable
+              runbook_url: docs/operations/runbooks.md#lakeportreplicationbehind
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_replication_standby_stale', values: 0x4 1x30}
+    alert_rule_test:
+      - {alertname: LakeportStandbyStale, eval_time: 4m}
+      - alertname: LakeportStandbyStale
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A standby or fenced store refuses recipients
+              runbook_url: docs/operations/runbooks.md#lakeportstandbystale
+
+  - interval: 1m
+    input_series:
+      - {series: 'lakeport_webhook_failing{webhook="a"}', values: 0x4 1x30}
+    alert_rule_test:
+      - {alertname: LakeportWebhookFailing, eval_time: 4m}
+      - alertname: LakeportWebhookFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {webhook: a, severity: warning}
+            exp_annotations:
+              summary: A webhook accepts no events
+              runbook_url: docs/operations/runbooks.md#lakeportwebhookfailing

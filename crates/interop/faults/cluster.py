@@ -22,7 +22,7 @@ class Node(Store):
 
     def command(self):
         return ["server", *self.cluster.words(), "--address", f"{self.address}:{self.port}",
-                "--cluster-address", f"127.0.0.1:{self.cluster_port}", *self.args]
+                "--cluster-address", f"{self.address}:{self.cluster_port}", *self.args]
 
 
 class Cluster:

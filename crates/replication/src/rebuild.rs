@@ -161,6 +161,7 @@ async fn copy_rows(archive: &Archive, standby: &Standby<'_>, lane: Lane) -> Resu
         let rows = Rows {
             lane: lane.into(),
             state: state.clone(),
+            feature_level: stored.feature_level,
             rows,
             commit: is_last.then_some(stored.counters),
         };

@@ -405,6 +405,7 @@ impl Replication {
                     position,
                 },
                 rows: Vec::new(),
+                feature_level: map_of(&view)?.cluster.feature_level,
                 commit,
             };
             former.call(session, Call::Rows(Box::new(rows))).await?;

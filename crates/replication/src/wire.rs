@@ -207,6 +207,9 @@ pub(crate) struct Rows {
     /// The rows sent so far appear, all at once.
     #[prost(message, optional, tag = "4")]
     pub(crate) commit: Option<Counters>,
+    /// The sender's. A store of a lower one might ignore a restriction in these rows.
+    #[prost(uint32, tag = "5")]
+    pub(crate) feature_level: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -346,6 +349,8 @@ pub(crate) struct CopyLane {
     /// Of those, the ones that the last compaction wrote.
     #[prost(uint64, tag = "4")]
     pub(crate) n_compacted: u64,
+    #[prost(uint32, tag = "5")]
+    pub(crate) feature_level: u32,
 }
 
 /// What the leader asks of another node.

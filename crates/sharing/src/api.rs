@@ -130,6 +130,14 @@ impl SharingApi {
             let absent = || Error::absent(format!("table '{}' does not exist", name()));
             let (view, table) = found.await?.ok_or_else(absent)?;
             if view.is_ahead_of_data(table.generation) {
+                let now = self
+                    .gateway
+                    .metadata()
+                    .control(Freshness::Linearizable)
+                    .await?;
+                if !now.is_ahead_of_data(table.generation) {
+                    continue;
+                }
                 return Err(lakeport_gateway::AuthError::StaleStandby.into());
             }
             if let Some(bucket) = view.lost_bucket(&table)? {

@@ -185,6 +185,12 @@ fn membership() -> Vec<(&'static str, &'static str, String, Value)> {
     ]
 }
 
+fn provider_spec(issuer: &str) -> Value {
+    json!({"configUrl": issuer, "clientIds": ["lake"], "policyClaim": "groups",
+        "allowedPolicies": ["readonly"], "rolePolicies": [], "subjects": ["*"], "description": "x",
+        "enabled": true})
+}
+
 /// Requests to every route that takes or gives a body: route, path, body. There is an identity provider at
 /// `issuer`.
 fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Value)> {
@@ -202,13 +208,10 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
     let ttl = "/config/delta_sharing.presigned_url_expiry";
     let drive = "/drives/02020202-0202-0202-0202-020202020202/replace";
     let nothing = Value::Null;
-    let provider = json!({"configUrl": issuer, "clientIds": ["lake"], "policyClaim": "groups",
-        "allowedPolicies": ["readonly"], "rolePolicies": [], "subjects": ["*"], "description": "x",
-        "enabled": true});
     let (named, sso) = ("/identity-providers/{name}", "/identity-providers/sso");
     let providers = "/identity-providers";
     vec![
-        ("PUT", named, sso, provider),
+        ("PUT", named, sso, provider_spec(issuer)),
         ("GET", named, sso, nothing.clone()),
         ("GET", providers, providers, nothing.clone()),
         ("PUT", "/users/{name}", "/users/alice", user),
@@ -362,6 +365,23 @@ async fn lost_key(world: &World) -> Vec<(&'static str, &'static str, String, Val
     vec![("POST", "/kms/keys/{name}/forget", path, Value::Null)]
 }
 
+fn events() -> Vec<(&'static str, &'static str, String, Value)> {
+    let routes = [
+        (
+            "PUT",
+            "/webhooks/{name}",
+            json!({"url": "http://localhost/", "tables": true}),
+        ),
+        ("GET", "/webhooks", Value::Null),
+        ("DELETE", "/webhooks/{name}", Value::Null),
+        ("GET", "/replication", Value::Null),
+    ];
+    let request = |(method, route, body): (_, &'static str, _)| {
+        (method, route, route.replace("{name}", "jobs"), body)
+    };
+    routes.into_iter().map(request).collect()
+}
+
 fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
         (
@@ -423,6 +443,7 @@ async fn bodies_are_as_the_document_says() {
         .chain(tables(&world).await)
         .chain(membership())
         .chain(audit())
+        .chain(events())
         .chain(lost_key(&world).await)
         .chain(governance())
         .chain(ranges(&world).await)
@@ -441,8 +462,13 @@ async fn bodies_are_as_the_document_says() {
             }
         }
     }
-    // None is described and never sent.
-    let described = document.to_string().matches("application/json").count();
+    // None is described and never sent, apart from those that need a second store: `test_replication.py` sends these.
+    let mut local = document.clone();
+    local["paths"]
+        .as_object_mut()
+        .unwrap()
+        .retain(|path, _| !path.starts_with("/replication/"));
+    let described = local.to_string().matches("application/json").count();
     assert_eq!(n_bodies + 1, described, "one more: that of errors");
 
     let (status, error) = world

@@ -30,6 +30,7 @@ mod secrets;
 mod share_buckets;
 mod share_options;
 mod shares;
+mod site;
 mod staged_tables;
 mod table_locations;
 mod table_versions;

@@ -365,6 +365,14 @@ fn level_11_commands_leave_the_recorded_rows() {
     }
 }
 
+#[test]
+fn level_12_commands_leave_the_recorded_rows() {
+    let tables = assert_history("index-level-12.txt", script::level_12());
+    for table in [0x13, 0x50, 0x51, 0x52] {
+        assert!(tables.contains(&table), "no row of table {table:x}");
+    }
+}
+
 /// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
 fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     let commands: Vec<_> = (1_000_u64..)

@@ -303,3 +303,94 @@ pub(super) fn striped(counter: u64) -> Striped {
         roots_hash: Bytes::from_static(&[0xab; 32]),
     }
 }
+
+/// An imported version, its retained removal, and a replica's delete marker.
+pub(super) fn level_12() -> Vec<Kind> {
+    let (bucket_id, range_epoch, key) = (VERSIONED, INITIAL_RANGE_EPOCH, || "k".to_owned());
+    let rule = NotificationRule {
+        id: "rule".into(),
+        target: "hook".into(),
+        kinds: ChangeKind::Put.bit(),
+        prefix: key(),
+        suffix: key(),
+    };
+    let settings = BucketSettings {
+        versioning: Versioning::Enabled.into(),
+        is_counted: true,
+        notifications: vec![rule],
+        ..BucketSettings::default()
+    };
+    let cursor = LogCursor {
+        name: "replica".into(),
+        scope: LogScope::All.into(),
+        ..LogCursor::default()
+    };
+    let body = Some(Body {
+        kind: Some(body::Kind::Inline("ab".into())),
+    });
+    let object = ObjectVersion {
+        size: 2,
+        nonce: vec![3; 8].into(),
+        body,
+        ..ObjectVersion::default()
+    };
+    let origin = Origin {
+        modified_ms: 7,
+        version_id: vec![0x11; 16].into(),
+        etag: "etag".into(),
+        ..Origin::default()
+    };
+    let version_id = "11111111-1111-1111-1111-111111111111".to_owned();
+    vec![
+        Kind::CreateBucket(CreateBucket {
+            bucket_id,
+            name: "lake".into(),
+            settings: Some(settings),
+            owner: "root".into(),
+        }),
+        Kind::ChangeLog(ChangeLogCommand {
+            kind: Some(change_log_command::Kind::Put(cursor)),
+        }),
+        Kind::CommitVersion(CommitVersion {
+            bucket_id,
+            range_epoch,
+            key: key(),
+            object: Some(object),
+            origin: Some(origin),
+            ..CommitVersion::default()
+        }),
+        Kind::DeleteObject(DeleteObject {
+            bucket_id,
+            range_epoch,
+            key: key(),
+            version_id,
+            ..DeleteObject::default()
+        }),
+        Kind::Role(GroupRole {
+            revision: 1,
+            is_read_only: true,
+            session: 1,
+            last_order: 9,
+        }),
+        replicated_marker(),
+    ]
+}
+
+fn replicated_marker() -> Kind {
+    let marker = ObjectVersion {
+        delete_marker: true,
+        is_null_version: true,
+        commit_order: 12,
+        ..ObjectVersion::default()
+    };
+    Kind::ReplicateChange(ReplicateChange {
+        bucket_id: VERSIONED,
+        range_epoch: INITIAL_RANGE_EPOCH,
+        key: "k".into(),
+        origin: Some(Origin {
+            session: 2,
+            ..Origin::default()
+        }),
+        kind: Some(replicate_change::Kind::Marker(marker)),
+    })
+}

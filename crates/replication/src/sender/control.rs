@@ -114,6 +114,7 @@ impl Session<'_> {
             let commit = is_last.then(|| own.export_counters());
             self.call(Call::Rows(Box::new(Rows {
                 lane: self.lane.into(),
+                feature_level: crate::node::map_of(view)?.cluster.feature_level,
                 state: state.clone(),
                 rows,
                 commit,

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::wire::{Action, BucketRef, Item, Pass};
 use lakeport_change_log::{Heads, Positions, Reader};
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::index::class_of;
+use lakeport_metadata::index::{class_of, log_folder};
 use lakeport_proto::control::{ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::{Change, ChangeKind, LogCursor, LogScope, VersionClass};
@@ -43,9 +43,10 @@ fn classify(change: &Change) -> Option<(Phase, Action, VersionClass)> {
     };
     // Only a delete marker has no ETag.
     let class = class_of(&change.key, change.etag.is_empty());
-    let phase = match (class, action) {
-        (VersionClass::Pointer, _) => Phase::Pointers,
-        (VersionClass::Data, Action::Put | Action::Update) => Phase::Data,
+    let adds = !change.etag.is_empty() && matches!(action, Action::Put | Action::Update);
+    let phase = match class {
+        VersionClass::Pointer if adds || log_folder(&change.key).is_some() => Phase::Pointers,
+        VersionClass::Data if adds => Phase::Data,
         _ => Phase::Deletes,
     };
     Some((phase, action, class))
@@ -71,6 +72,7 @@ impl Session<'_> {
         if is_round_due && pass.is_none_or(|pass| pass >= Pass::CopyMarkers) {
             let is_idle = heads.positions() == self.checkpoint.deletes
                 && !self.is_behind(&view)
+                && view.sharing_revision() <= self.checkpoint.revision
                 && view.buckets_revision() == self.checkpoint.buckets_revision;
             if is_idle {
                 self.checkpoint.as_of_ms = began_ms;
@@ -278,4 +280,39 @@ impl crate::Replication {
 
 pub(super) fn overflow() -> Error {
     Error::failed("the change log has overflowed, so listings will be compared")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_go_before_pointers_and_what_hides_them_after() {
+        use ChangeKind::{Delete, Expired, Marker, Put};
+        for (kind, key, phase) in [
+            (Put, "t/part.parquet", Phase::Data),
+            (Put, "t/_delta_log/_sidecars/a.parquet", Phase::Data),
+            (Put, "t/metadata/snap-1.avro", Phase::Data),
+            (Put, "t/my_delta_log/1.json", Phase::Data),
+            (Put, "_delta_log/_last_checkpoint", Phase::Pointers),
+            (Put, "t/metadata/v2.metadata.json", Phase::Pointers),
+            // A table may be deleted and created again within one round.
+            (Delete, "t/_delta_log/1.json", Phase::Pointers),
+            (Marker, "t/_delta_log/1.json", Phase::Pointers),
+            // The catalog may still name it.
+            (Delete, "t/metadata/1-a.metadata.json", Phase::Deletes),
+            (Marker, "t/metadata/1-a.metadata.json", Phase::Deletes),
+            (Marker, "t/part.parquet", Phase::Deletes),
+            (Expired, "t/part.parquet", Phase::Deletes),
+        ] {
+            let etag = if kind == Marker { "" } else { "etag" }.to_owned();
+            let change = Change {
+                kind: kind.into(),
+                key: key.to_owned(),
+                etag,
+                ..Change::default()
+            };
+            assert_eq!(classify(&change).unwrap().0, phase, "{kind:?} {key}");
+        }
+    }
 }

@@ -73,6 +73,15 @@ impl Standby<'_> {
 
     async fn write_rows(&self, mut rows: Rows) -> Result<()> {
         let view = self.node.recent_view().await?;
+        if rows.feature_level > crate::node::map_of(&view)?.cluster.feature_level {
+            return Err(Error::conflict(
+                format!(
+                    "this store is below its source's feature level {}",
+                    rows.feature_level
+                ),
+                "upgrade all its nodes, and reset its setting feature_level.hold",
+            ));
+        }
         let own = SiteRows::new(self.node, &view, None)?;
         rows.commit
             .iter_mut()

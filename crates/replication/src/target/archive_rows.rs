@@ -85,6 +85,7 @@ impl Archive {
         };
         let mut stored = CopyLane {
             state: rows.state,
+            feature_level: rows.feature_level,
             counters,
             ..self.lane(lane).await?
         };

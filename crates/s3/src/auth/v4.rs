@@ -128,21 +128,32 @@ fn matches_any(
     };
     let names = claim.signed_headers.iter();
     let headers: Vec<_> = names.map(|name| (name.clone(), value(name))).collect();
-    let query = canonical_query(query);
-    let signs = |path: &str| {
+    let (pairs, query) = (query, canonical_query(query));
+    let signs_with = |path: &str, query: &str| {
         let path = &match prefix {
             "" => Cow::Borrowed(path),
             prefix => Cow::Owned(format!("{prefix}{path}")),
         };
         payloads.iter().any(|payload| {
-            let request = canonical_request(parts.method.as_str(), path, &query, &headers, payload);
+            let request = canonical_request(parts.method.as_str(), path, query, &headers, payload);
             claim.check_canonical(&request, key).is_ok()
         })
     };
+    let signs = |path: &str| signs_with(path, &query);
     let raw = parts.uri.path();
     let path = canonical_path(raw).ok_or_else(|| s3_error!(InvalidURI))?;
     // Some clients sign the path as they send it, with reserved characters unencoded.
-    Ok(signs(&path) || (raw != path && signs(raw)))
+    Ok(signs(&path)
+        || (raw != path && signs(raw))
+        || events_as_sent(pairs).is_some_and(|query| signs_with(&path, &query)))
+}
+
+/// MinIO's Go client does not sort the values of a repeated parameter. Only `events` is one, and its order means nothing.
+fn events_as_sent(pairs: &[(String, String)]) -> Option<String> {
+    parameter(pairs, "events")?;
+    let mut pairs = pairs.to_vec();
+    pairs.sort_by(|a, b| a.0.cmp(&b.0));
+    Some(lakeport_gateway::sigv4::sign::encode_query(&pairs))
 }
 
 fn check_lifetime(query: &[(String, String)]) -> S3Result<()> {

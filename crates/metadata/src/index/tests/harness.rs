@@ -327,6 +327,7 @@ impl Group {
     pub(super) fn put_command(&mut self, key: &str, etag: &str, write: &Striped) -> CommitVersion {
         let nonce = self.nonce();
         CommitVersion {
+            origin: None,
             bucket_id: BUCKET,
             range_epoch: INITIAL_RANGE_EPOCH,
             key: key.into(),

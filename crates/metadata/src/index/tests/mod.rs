@@ -15,5 +15,6 @@ mod model_test;
 mod moving;
 mod multipart;
 mod naive_listing;
+mod replication;
 mod retries;
 mod versioning;

@@ -1,0 +1,106 @@
+"""What a standby costs its primary, and how far it is behind. Both are single nodes on this machine."""
+
+import json
+import os
+import signal
+import statistics
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from harness.context import Context, Fault, median
+from harness.nodes import USER
+from harness.results import short, table
+
+SAYS = "PUT with and without a standby, and its lag at half the full rate (about 5 minutes)"
+SIZES = {"4 KiB": 4 << 10, "1 MiB": 1 << 20}
+CLIENTS, LOAD_S, PACED_S, CATCH_UP_S = 32, 3, 12, 300
+Figures = dict[str, float]
+
+
+class Bench:
+    def __init__(self, context: Context, primary: Any, standby: Any, size: int) -> None:
+        self.context, self.primary, self.standby, self.size, self.n_loads = context, primary, standby, size, 0
+        for name, server in ("it", primary), ("standby", standby):
+            self.cli("alias", "set", name, f"http://{server.address}", USER, USER)
+        context.load("bucket", primary.address, [])
+
+    def cli(self, *words: str) -> str:
+        env = os.environ | {"XDG_CONFIG_HOME": str(self.context.home / "config")}
+        done = subprocess.run([self.context.options.binary, *words], env=env, capture_output=True, text=True)
+        if done.returncode:
+            raise Fault(f"{words}: {done.stderr}")
+        return done.stdout
+
+    def status(self) -> Any:
+        return json.loads(self.cli("--json", "admin", "replication", "status", "it"))["replicas"][0]
+
+    def catch_up(self) -> None:
+        deadline = time.monotonic() + CATCH_UP_S
+        while self.status()["state"] != "current":
+            if time.monotonic() > deadline:
+                raise Fault(f"the standby does not catch up: {self.status()}")
+            time.sleep(0.5)
+
+    def put(self, server: Any, **options: Any) -> float:
+        """New keys; returns their number per second."""
+        self.n_loads += 1
+        options = {"size": self.size, "keys": 10**8, "prefix": f"{self.n_loads}/", "clients": CLIENTS, "seconds": LOAD_S} | options
+        return float(self.context.load("put", server.address, [], **options)["operations_per_second"])
+
+    def put_while_frozen(self) -> float:
+        """The primary logs every change, and the standby takes nothing of the machine."""
+        self.standby.process.send_signal(signal.SIGSTOP)
+        try:
+            return self.put(self.primary)
+        finally:
+            self.standby.process.send_signal(signal.SIGCONT)
+
+    def cpu_per_put(self, server: Any, count: int) -> float:
+        """Until the standby has them all."""
+        before = server.cpu_seconds()
+        self.put(server, count=count, seconds=3_600)
+        if server is self.primary:
+            self.catch_up()
+        return float(server.cpu_seconds() - before) / count
+
+    def lag_at(self, rate: float) -> Figures:
+        def write() -> float:
+            began = time.monotonic()
+            for second in range(1, PACED_S + 1):
+                self.put(self.primary, count=int(rate), seconds=3_600)
+                time.sleep(max(0, began + second - time.monotonic()))
+            return int(rate) * PACED_S / (time.monotonic() - began)
+
+        with ThreadPoolExecutor() as pool:
+            writing, lags = pool.submit(write), []
+            while not writing.done():
+                lags.append(self.status()["lagSeconds"])
+                time.sleep(0.7)
+        return {"paced PUT/s": writing.result(), "its median lag, s": statistics.median(lags), "its highest lag, s": max(lags)}
+
+
+def measure(context: Context, size: int) -> Figures:
+    with context.own_store("alone") as alone, context.own_store("primary") as primary, context.own_store("standby") as standby:
+        bench = Bench(context, primary, standby, size)
+        context.load("bucket", alone.address, [])
+        bench.cli("admin", "replication", "add", "it", "standby")
+        bench.catch_up()
+        rate = bench.put(alone)
+        figures = {"PUT/s without a standby": rate, "with the log alone ÷ without": bench.put_while_frozen() / rate}
+        bench.catch_up()
+        figures["with the standby on the same cores and disk ÷ without"] = bench.put(primary) / rate
+        bench.catch_up()
+        sending, plain = (bench.cpu_per_put(server, int(2 * rate)) for server in (primary, alone))
+        figures["the primary's CPU per object, sending included ÷ without"] = sending / plain
+        figures |= bench.lag_at(rate / 2)
+        bench.catch_up()
+        return figures
+
+
+def run(context: Context) -> dict[str, Any]:
+    n_rounds = context.options.rounds or (1 if context.quick else 3)
+    rounds = {name: [measure(context, size) for _ in range(n_rounds)] for name, size in SIZES.items()}
+    lines = [[figure, *(short(median([one[figure] for one in found])) for found in rounds.values())] for figure in rounds["4 KiB"][0]]
+    return {"rounds": rounds, "markdown": table([f"median of {n_rounds}", *SIZES], lines)}
