@@ -24,6 +24,7 @@ class Bucket:
     is_over_quota: bool = False
     denies_plaintext: bool = False
     has_object_lock: bool = False
+    sends_events: bool = False
     # The KMS key of a warehouse, and all that were ever assigned, by the folders that they applied to.
     required_key: str | None = None
     assigned_keys: set[tuple[str, str]] = field(default_factory=set)

@@ -4,6 +4,7 @@ import shutil
 import tempfile
 import traceback
 from collections import Counter
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,7 +13,10 @@ from .data import DELTA, ICEBERG, KMS_KEYS, SSE_S3
 from .invariants import invariants
 from .server import Server, checked
 from .violations import Violated, Violation
-from .world import NotApplicable, World
+from .world import REPLICATION, NotApplicable, World
+
+# The multiples of this get the actions of replication, which take several times as long as the others.
+REPLICATED_EVERY = 4
 
 
 @dataclass
@@ -29,11 +33,12 @@ class Outcome:
 def run_seed(seed: int, n_steps: int, folder: Path, preload: Path, ignored: frozenset[str] = frozenset(), keep: bool = False) -> Outcome:
     """Runs a seed on a new server until it has taken `n_steps`, or one has violated an invariant."""
     home = Path(tempfile.mkdtemp(prefix=f"seed-{seed}-", dir=folder))
-    server, outcome = Server(home, preload), Outcome(seed)
+    server, outcome, cleanup = Server(home, preload), Outcome(seed), ExitStack()
+    cleanup.callback(server.close)
     try:
         if not server.try_start():
             raise RuntimeError("the server refuses to start")
-        world = World(seed, server, ignored)
+        world = World(seed, server, ignored, cleanup)
         world.invariants = invariants(world)
         outcome.steps, outcome.violations, outcome.counts = world.steps, world.violations, world.counts
         run_actions(world, n_steps, outcome.actions)
@@ -42,12 +47,11 @@ def run_seed(seed: int, n_steps: int, folder: Path, preload: Path, ignored: froz
     except Exception as error:
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename.startswith(str(Path(__file__).parent))]
         places = [f"    {Path(frame.filename).name}:{frame.lineno} {frame.name}" for frame in frames]
-        log = server.log_file.read_text(errors="replace").splitlines()
+        log = [line for file in sorted(home.rglob(server.log_file.name)) for line in file.read_text(errors="replace").splitlines()]
         problems = [line for line in log if " ERROR " in line or "panic" in line or line.startswith("error")]
         outcome.violations.append(Violation("aborted", "\n".join([repr(error), *places, *problems[-3:]])))
     finally:
-        server.close()
-        server.pool.close()
+        cleanup.close()
     if keep and outcome.violations:
         outcome.home = home
     else:
@@ -70,6 +74,8 @@ def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
         if name in world.encryptions:
             checked(world.server.admin("PUT", f"/kms/keys/{name}"))
     actions = [action for action in ACTIONS if not action.is_recent or world.feature_level >= action.level]
+    is_replicated = world.seed % REPLICATED_EVERY == 0 and world.feature_level >= REPLICATION
+    actions = [action for action in actions if is_replicated or not action.name.startswith("replication.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
@@ -81,10 +87,15 @@ def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
         if world.now >= n_steps:
             break
         perform(world, world.rng.choices(actions, weights)[0], counts)
+    if is_replicated:
+        for name in "add_standby", "verify", world.pick(["switchover", "promote"]):
+            perform(world, named[f"replication.{name}"], counts)
     with world.step("read everything again"):
         world.epoch += 1
-        if b"panicked" in world.server.log_file.read_bytes():
-            raise RuntimeError("the server's log has a panic")
+        logs = b"".join(server.log_file.read_bytes() for server in world.sites)
+        world.counts["comparisons of listings"] += logs.count(b"comparing listings")
+        if b"panicked" in logs:
+            raise RuntimeError("a server's log has a panic")
 
 
 def perform(world: World, action: Action, counts: Counter[str]) -> None:

@@ -1,4 +1,4 @@
-"""The server of one seed: a process with a clock that can be wrong, and a client for all of its APIs."""
+"""A server of one seed: a process with a clock that can be wrong, and a client for all of its APIs."""
 
 import hashlib
 import hmac
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import urllib3
 from movable_clock import MovableClock
@@ -48,7 +48,7 @@ class Server(Store):
     """It has one drive, so that no marker is split between shards."""
 
     def __init__(self, home: Path, preload: Path) -> None:
-        self.key_file = home / "keys/master.keys"
+        self.preload, self.key_file = preload, home / "keys/master.keys"
         self.temporary, self.kept = home / "temporary", home / "temporary-deleted"
         for folder in self.temporary, self.kept:
             folder.mkdir()
@@ -62,6 +62,15 @@ class Server(Store):
         self.pool = urllib3.HTTPConnectionPool("127.0.0.1", self.port, maxsize=8, retries=once_more, timeout=60)
         self.root = Credentials(self.user, self.password)
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the test has left it running. It does not poll, so a crash shows as a request that fails."""
+        return self.process.returncode is None
+
+    def close(self) -> None:
+        super().close()
+        self.pool.close()
+
     def try_start(self) -> bool:
         """False if the server refuses to start."""
         self.spawn()
@@ -70,10 +79,12 @@ class Server(Store):
         return self.process.poll() is None
 
     def send(self, method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
-        """A body other than bytes is sent as JSON. Only this server can be reached."""
+        """A body other than bytes is sent as JSON. Only this server can be reached: it also gets the URLs of a former primary."""
         if body is not None and not isinstance(body, bytes):
             body, headers = json.dumps(body).encode(), {"content-type": "application/json"} | (headers or {})
-        return self.pool.urlopen(method, url.removeprefix(self.endpoint), body=body, headers=headers, redirect=False)
+        if host := urlsplit(url).netloc:
+            url, headers = url.partition(host)[2], {"host": host} | (headers or {})
+        return self.pool.urlopen(method, url, body=body, headers=headers, redirect=False)
 
     def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
                headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:

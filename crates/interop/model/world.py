@@ -3,9 +3,11 @@
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
+
+from receiver import Receiver
 
 from .access import Share
 from .data import DATA, NAMESPACE, VAULT, WAREHOUSE, Bucket, Document, Origin, Table
@@ -16,7 +18,7 @@ from .violations import KINDS, Violated, Violation
 
 # The feature level that brought sharing by name, KMS keys of tables and the guarded clock.
 PROTECTION = 11
-# The one that brought policies of access keys.
+# The one that brought replication, events and policies of access keys.
 REPLICATION = 12
 
 
@@ -40,10 +42,20 @@ class LimitedKey:
     is_enabled: bool = True
 
 
+@dataclass
+class Standby:
+    server: Server
+    is_paused: bool = False
+
+
 class World:
-    def __init__(self, seed: int, server: Server, ignored: frozenset[str]) -> None:
-        self.ignored = ignored
+    def __init__(self, seed: int, server: Server, ignored: frozenset[str], cleanup: ExitStack) -> None:
+        self.seed, self.ignored, self.cleanup = seed, ignored, cleanup
         self.rng, self.server, self.s3 = random.Random(seed), server, server.s3()
+        # All servers that the seed has had. `server` is the present primary.
+        self.sites = [server]
+        self.standby: Standby | None = None
+        self.webhook: Receiver | None = None
         self.buckets = {name: Bucket(name) for name in (WAREHOUSE, DATA, VAULT)}
         self.tables: list[Table] = []
         self.documents: list[Document] = []
@@ -68,6 +80,10 @@ class World:
         self.engines = Engines(server)
         checked(server.admin("PUT", "/config/lifecycle.interval", {"value": "1s"}))
         self.feature_level: int = checked(server.admin("GET", "/cluster")).json()["featureLevel"]
+
+    def connect(self, primary: Server) -> None:
+        self.server, self.s3, self.engines = primary, primary.s3(), Engines(primary)
+        self.epoch += 1
 
     def create_warehouse(self) -> None:
         checked(self.server.catalog("POST", "/warehouses", {"name": WAREHOUSE}))

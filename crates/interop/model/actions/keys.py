@@ -3,7 +3,7 @@
 from typing import Any
 
 from ..invariants.storage import element
-from ..server import Credentials, checked
+from ..server import Credentials, Server, checked
 from ..world import REPLICATION, LimitedKey, World
 from .registry import action
 
@@ -44,8 +44,11 @@ def create_key(world: World) -> None:
     with world.step(f"create {own.key} of {owner}, which may read {description}"):
         checked(server.admin("PUT", "/users/ann", {"policies": ["readwrite"], "enabled": True}))
         checked(server.admin("POST", f"/users/{owner}/keys", {"accessKey": own.key, "secretKey": own.secret, "policy": policy}))
-        form = {"content-type": "application/x-www-form-urlencoded"}
-        made = checked(server.signed("POST", "/", b"Action=AssumeRole&Version=2011-06-15", headers=form, credentials=own, service="sts"))
-        key.credentials.append(Credentials(*(element(made.data.decode(), name)
-                                             for name in ("AccessKeyId", "SecretAccessKey", "SessionToken"))))
+        key.credentials.append(new_session(server, own))
         world.keys.append(key)
+
+
+def new_session(server: Server, key: Credentials) -> Credentials:
+    form = {"content-type": "application/x-www-form-urlencoded"}
+    made = checked(server.signed("POST", "/", b"Action=AssumeRole&Version=2011-06-15", headers=form, credentials=key, service="sts"))
+    return Credentials(*(element(made.data.decode(), name) for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")))

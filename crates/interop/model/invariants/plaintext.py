@@ -1,4 +1,4 @@
-"""No file of the server holds a marker that was written with encryption."""
+"""No file of any site holds a marker that was written with encryption."""
 
 import errno
 import os
@@ -34,13 +34,14 @@ class Plaintext:
         self.seen: set[str] = set()
 
     def check(self) -> None:
-        world, server = self.world, self.world.server
+        world = self.world
         if world.encryptions == [None]:
             return
-        for path in str(server.log_file), *files_below(server.drives[0]):
-            self.search("plaintext-on-drive", path)
-        for path in *files_below(server.temporary), *files_below(server.kept):
-            self.search("plaintext-temporary-file", path)
+        for server in world.sites:
+            for path in str(server.log_file), *files_below(server.drives[0]):
+                self.search("plaintext-on-drive", path)
+            for path in *files_below(server.temporary), *files_below(server.kept):
+                self.search("plaintext-temporary-file", path)
 
     def search(self, kind: str, path: str) -> None:
         world = self.world
@@ -56,4 +57,4 @@ class Plaintext:
         world.counts["unencrypted markers found on the drive"] += len(found - self.seen)
         self.seen |= found
         if exposed := {marker for marker in found if world.origins[marker].encryption}:
-            world.report(kind, f"{os.path.relpath(path, world.server.home)} has {world.explain(exposed)}")
+            world.report(kind, f"{os.path.relpath(path, world.sites[0].home)} has {world.explain(exposed)}")

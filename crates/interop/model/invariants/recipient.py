@@ -26,6 +26,8 @@ class Recipients:
 
     def check(self) -> None:
         world, allowed, reads = self.world, {}, self.world.counts["recipient reads"]
+        for recipient in self.by_token.values():
+            recipient.server = world.server
         for share in world.shares:
             self.check_share(share, self.by_token.setdefault(share.token, Recipient(world.server, share.name, share.token)))
             allowed[share.token] = share.allowed(world.tables, world.documents, world.now, is_held=True)
