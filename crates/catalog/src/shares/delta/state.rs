@@ -6,6 +6,7 @@ use super::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
 use crate::place::Place;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::SharedTable;
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::{
@@ -40,8 +41,14 @@ pub(in crate::shares) struct State {
     file: Place,
 }
 
-fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
+async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
+    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
     let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
+    // Manifests that came from another site depend on its sealing key, which may have the same ID as this one's.
+    if view.is_read_only() || view.site()?.epoch > 0 {
+        let fingerprint = api.gateway.sealer().derive("sealing key fingerprint");
+        return Ok(converted.for_key(&hex::encode(fingerprint.expose())));
+    }
     Ok(match api.gateway.file_names().rotated_key() {
         Some(key_id) => converted.for_key(&key_id),
         None => converted,
@@ -72,7 +79,7 @@ impl State {
                 snapshot.version
             )));
         }
-        let converted = converted(api, &snapshot)?;
+        let converted = converted(api, &snapshot).await?;
         let file = place.join(&format!("{}.json", converted.name()));
         Ok(Self {
             table: table.clone(),
@@ -212,7 +219,7 @@ impl State {
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
             return Err(unreadable(&error.into()));
         }
-        let table = converted(api, &snapshot)?.reproducible();
+        let table = converted(api, &snapshot).await?.reproducible();
         let key = format!("{}/{}", self.place.url(), table.name());
         let conversions = &api.generated.conversions;
         if conversions.get(&key).is_some_and(|old| old.has_expired()) {
