@@ -157,6 +157,9 @@ pub struct StandbySpec {
     pub cluster: String,
     /// 64 hexadecimal digits that authenticate its further requests.
     pub key: String,
+    /// The buckets that will be replicated; empty: all of the primary.
+    #[serde(default)]
+    pub buckets: Vec<String>,
     /// Whether only some buckets will be replicated.
     #[serde(default)]
     pub partial: bool,

@@ -292,6 +292,42 @@ def test_ranges_move_and_the_log_overflows(site):
     assert standby.cli_json("table", "warehouse", "list", "it") == []
 
 
+def test_what_was_deleted_stays_deleted_and_closed(site):
+    primary, standby, away = site(), site(), site()
+    s3, url = primary.s3(), f"{standby.endpoint}/reused/k"
+    for name in "kept", "reused":
+        s3.create_bucket(Bucket=name)
+        s3.put_object(Bucket=name, Key="k", Body=b"private")
+    add_standby(primary, away, "--name", "away", "--bucket", "kept")
+    add_standby(primary, standby)
+    wait_current(primary)
+    replication(primary, "remove", "away")
+    refused(add_standby(primary, away, "--name", "away", "--bucket", "reused", check=False), "would lose it")
+    add_standby(primary, away, "--name", "away")
+    wait_current(primary)
+    away.kill()
+    replication(primary, "pause", "other")
+    primary.restart()
+
+    for name in "kept", "reused":
+        s3.delete_object(Bucket=name, Key="k")
+    s3.delete_bucket(Bucket="reused")
+    s3.create_bucket(Bucket="reused")
+    s3.put_object(Bucket="reused", Key="k", Body=b"public")
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::reused/*"}
+    s3.put_bucket_policy(Bucket="reused", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    add_user(primary, "later")
+    wait_for(lambda: standby.cli_json("admin", "user", "list", "it"), "the policy has had its turn")
+    assert requests.get(url, timeout=60).status_code == 403
+
+    # The comparison meets a version that is retained only for the replica that is away.
+    for verb in "resync", "resume":
+        replication(primary, verb, "other")
+    replication(primary, "verify", "other")
+    assert contents(standby) == contents(primary)
+    assert requests.get(url, timeout=60).content == b"public"
+
+
 def test_a_wrong_standby_changes_nothing(site, tmp_path):
     primary, used = site(), site()
     used.s3().create_bucket(Bucket="theirs")

@@ -7,8 +7,8 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::put::{BodySpec, StoredBytes};
 use futures::future::BoxFuture;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::REPLICATION;
-use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{command, part};
 use lakeport_types::BucketName;
 
@@ -32,9 +32,7 @@ impl Engine {
     /// # Errors
     /// The control state can't be read now.
     pub async fn has_change_log(&self) -> Result<bool, Error> {
-        let view = self.metadata().control(Freshness::Confirmed).await?;
-        let map = view.map().map_err(MetadataError::from)?;
-        Ok(map.is_some_and(|map| map.cluster.feature_level >= REPLICATION))
+        self.has_level(REPLICATION).await
     }
 
     /// Refuses a write to a standby before its body is read. The index has the last word.

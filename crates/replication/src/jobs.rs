@@ -238,7 +238,9 @@ impl Replication {
             .iter()
             .filter(|(free, total)| *free < total / 100 * SHORT_PERCENT)
             .count();
-        if n_short == 0 || n_short * 4 < drives.len() {
+        let free: u64 = drives.iter().map(|(free, _)| free).sum();
+        // For less than a tenth more room, every comparison would start over in vain.
+        if n_short == 0 || n_short * 4 < drives.len() || retained_bytes(heads) < free / 10 {
             return Ok(());
         }
         for (group, head) in &heads.0 {

@@ -47,13 +47,15 @@ impl Replication {
             }
             let partial = site.is_partial || !config.buckets.is_empty();
             let prepared = if config.location.is_some() {
-                self.prepare_copy(&config, &site, partial).await
+                self.prepare_copy(&config, &site, partial, cluster.to_string())
+                    .await
             } else {
                 let standby = api::StandbySpec {
                     family: hex::encode(&site.family),
                     epoch: site.epoch,
                     cluster: cluster.to_string(),
                     key: config.key.clone(),
+                    buckets: config.buckets.clone(),
                     partial,
                     discard_changes: spec.discard_changes,
                 };
@@ -127,6 +129,7 @@ impl Replication {
         config: &ReplicaConfig,
         site: &SiteRow,
         is_partial: bool,
+        writer: String,
     ) -> Result<()> {
         let archive = Archive::new(self, config, site.epoch)?;
         let is_empty = archive.list("", "", 1).await?.is_empty();
@@ -147,13 +150,27 @@ impl Replication {
                     remedy,
                 ));
             }
-            Some(_) => {}
+            Some(head) if head.epoch == site.epoch && head.writer != writer => {
+                return Err(Error::conflict(
+                    "another primary of the same epoch writes this copy",
+                    remedy,
+                ));
+            }
+            Some(_) => check_selection(
+                &config.buckets,
+                archive
+                    .buckets()
+                    .await?
+                    .into_iter()
+                    .map(|bucket| bucket.row.name),
+            )?,
         }
         archive
             .write(
                 HEAD,
                 &CopyHead {
                     protocol: PROTOCOL,
+                    writer,
                     family: site.family.clone(),
                     epoch: site.epoch,
                     is_partial,
@@ -242,5 +259,19 @@ pub(crate) fn as_bad_address(error: Error) -> Error {
         ),
         (ErrorClass::Unavailable, _) => Error::new("InvalidArgument", error.message, error.remedy),
         _ => error,
+    }
+}
+
+/// Refuses a choice of buckets by which a former replica would lose one.
+pub(crate) fn check_selection(
+    chosen: &[String],
+    mut there: impl Iterator<Item = String>,
+) -> Result<()> {
+    match there.find(|name| !chosen.is_empty() && !chosen.contains(name)) {
+        Some(name) => Err(Error::conflict(
+            format!("the replica has the bucket '{name}', and would lose it"),
+            "name it with --bucket too, or choose an empty replica",
+        )),
+        None => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::config::{self, REBUILD, REPLICA, ReplicaConfig, SOURCE_KEY, removal};
 use crate::error::{Error, Result};
-use crate::manage::as_bad_address;
+use crate::manage::{as_bad_address, check_selection};
 use crate::node::{Replication, map_of};
 use crate::rows::SiteRows;
 use crate::sender::{HEARTBEAT_EVERY, Link, source_of};
@@ -140,6 +140,14 @@ impl Replication {
                     "copy from it what you need, and repeat with --discard-changes",
                 ));
             }
+            if site.family == family {
+                check_selection(
+                    &spec.buckets,
+                    crate::versions::buckets_of(&view)?
+                        .into_iter()
+                        .map(|(bucket, _)| bucket.name),
+                )?;
+            }
             let mut secrets = self.without_replicas(&view)?;
             secrets.extend([self.sealed(SOURCE_KEY, &spec.key), removal(REBUILD)]);
             let site = SiteRow {
@@ -235,7 +243,7 @@ impl Replication {
         let own = self.logs.heads(&self.view().await?).await?.last_order();
         let (epoch, order_floor) = (
             site.epoch + 1,
-            own.max(checkpoint_of(&site).last_order) + PROMOTION_GAP,
+            own.max(checkpoint_of(&site).last_order) + (site.epoch + 1) * PROMOTION_GAP,
         );
         let site = SiteRow {
             role: SiteRole::Primary.into(),

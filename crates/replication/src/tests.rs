@@ -12,6 +12,7 @@ use prost::Message;
 fn the_messages_of_a_copy_are_encoded_as_recorded() {
     let head = CopyHead {
         protocol: 1,
+        writer: "w".into(),
         family: "family".into(),
         epoch: 2,
         is_partial: true,

@@ -164,7 +164,7 @@ impl Replication {
                 page.next = last.name().encode_to_vec().into();
                 break;
             }
-            if own.object.is_some() == is_own {
+            if (own.object.is_some() && own.removed_order == 0) == is_own {
                 bytes += own.object.map_or(0, |object| object.size);
                 items.push(Item {
                     object: None,

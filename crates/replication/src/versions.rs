@@ -309,7 +309,7 @@ impl Replication {
         for (mut item, version) in probe.items.into_iter().zip(found) {
             item.size = version.object.as_ref().map_or(0, |object| object.size);
             items.push(item.clone());
-            item.object = version.object.filter(|_| !version.is_retained);
+            item.object = version.object.filter(|_| version.removed_order == 0);
             work.push(match probe.with_data {
                 true => self
                     .load(item)
@@ -335,6 +335,11 @@ fn read(engine: Engine, write: Striped, path: String) -> BodyStream {
     let bytes = async move { engine.read_stored(&write).await }.try_flatten_stream();
     Box::pin(bytes.map_err(move |error| BodyError::Source {
         class: error.class(),
-        what: format!("{path}: {error}"),
+        what: match error {
+            lakeport_object::Error::Corrupt { .. } => format!(
+                "{path}: {error}; delete that version, and run `lakeport admin replication resync`"
+            ),
+            _ => format!("{path}: {error}"),
+        },
     }))
 }

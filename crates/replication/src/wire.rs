@@ -334,6 +334,9 @@ pub(crate) struct CopyHead {
     pub(crate) epoch: u64,
     #[prost(bool, tag = "4")]
     pub(crate) is_partial: bool,
+    /// The cluster id of its primary.
+    #[prost(string, tag = "5")]
+    pub(crate) writer: String,
 }
 
 /// A lane of a copy in S3.

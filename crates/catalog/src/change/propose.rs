@@ -165,6 +165,7 @@ fn is_surely_not_proposed(error: &MetadataError) -> bool {
         MetadataError::Unavailable { .. }
             | MetadataError::OutOfSpace { .. }
             | MetadataError::TooLarge { .. }
+            | MetadataError::ReadOnly
     )
 }
 

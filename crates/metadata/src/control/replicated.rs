@@ -14,8 +14,8 @@ use uuid::Uuid;
 /// Sealed secrets with this prefix describe event targets, which a promoted standby delivers to.
 pub const EVENT_TARGET_PREFIX: &str = "event-target.";
 
-/// A promotion skips this many revisions, bucket ids and commit orders: the former primary may have used some that never
-/// arrived.
+/// A promotion skips this many revisions, bucket ids and commit orders for each epoch: a former primary may have used
+/// some that never arrived.
 pub const PROMOTION_GAP: u64 = 1 << 32;
 
 /// Settings about the data. The others are about a site's hardware, addresses and operation.

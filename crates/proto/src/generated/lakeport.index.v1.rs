@@ -241,6 +241,9 @@ pub struct ObjectVersion {
     /// 16 bytes: the UUID that it had in another store, and its id here. Feature level 12
     #[prost(bytes = "bytes", tag = "300")]
     pub imported_id: ::prost::bytes::Bytes,
+    /// only in a retained row: `Change.order` of its removal
+    #[prost(uint64, tag = "301")]
+    pub removed_order: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -2126,6 +2129,9 @@ pub struct Change {
     /// the removed version is kept until replication has passed this row
     #[prost(bool, tag = "14")]
     pub is_retained: bool,
+    /// a delete marker was removed, and an object is current again
+    #[prost(bool, tag = "15")]
+    pub is_undelete: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeLog {
@@ -2281,8 +2287,8 @@ pub struct GetVersions {
 pub struct FoundVersion {
     #[prost(message, optional, tag = "1")]
     pub object: ::core::option::Option<ObjectVersion>,
-    #[prost(bool, tag = "2")]
-    pub is_retained: bool,
+    #[prost(uint64, tag = "2")]
+    pub removed_order: u64,
     #[prost(bool, tag = "3")]
     pub is_owned: bool,
 }

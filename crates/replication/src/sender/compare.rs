@@ -56,6 +56,10 @@ impl Session<'_> {
             .entry(self.id().to_owned())
             .or_default()
             .n_versions = Some(0);
+        // New cursors could fit the old positions, and so hide the gap.
+        self.checkpoint.source.clear();
+        self.call(Call::Save(Box::new(self.checkpoint.clone())))
+            .await?;
         let start = self.node.start_logs(self.id(), self.source.clone()).await?;
         // So one number tells, in every group, what the log will bring.
         for group in start.data.keys() {
@@ -118,7 +122,7 @@ impl Session<'_> {
             Pass::CopyData | Pass::CopyPointers | Pass::CopyMarkers => {
                 self.copy(&scan, &mut at).await?
             }
-            _ => self.prune(&scan).await?,
+            _ => self.prune(&scan, at.last_order).await?,
         };
         at.bucket = scan.bucket.name;
         if at.cursor.is_empty() {
@@ -174,15 +178,17 @@ impl Session<'_> {
         Ok(page.next)
     }
 
-    /// Removes what this store does not have of one page of the replica. The log removes what is still retained.
-    async fn prune(&mut self, scan: &Scan) -> Result<Bytes> {
+    /// Removes what this store does not have of one page of the replica. The log has the removals after `last_order`.
+    async fn prune(&mut self, scan: &Scan, last_order: u64) -> Result<Bytes> {
         let page = self.call(Call::Scan(scan.clone())).await?;
         let found = self.node.find(&page.items).await?;
         let extra: Vec<Item> = page
             .items
             .into_iter()
             .zip(found)
-            .filter(|(_, own)| own.object.is_none())
+            .filter(|(_, own)| {
+                own.object.is_none() || (1..=last_order).contains(&own.removed_order)
+            })
             .map(|(item, _)| item)
             .collect();
         if !extra.is_empty() {

@@ -124,18 +124,22 @@ struct Session<'a> {
     checkpoint: Checkpoint,
     /// The revision of the buckets that this session has sent.
     buckets_revision: Option<u64>,
+    /// Rows that were sent in place of bucket policies, which are still to follow.
+    closed: BTreeMap<Bytes, Bytes>,
 }
 
 impl<'a> Session<'a> {
     async fn open(node: &'a Arc<Replication>, name: &str, lane: Lane) -> Result<Self> {
         let view = node.view().await?;
+        let link = node.link(&view, name)?;
         if view.is_restore_pending() {
+            // It fences this store if the replica was promoted.
+            link.target.call(0, Call::State(lane.into())).await?;
             return Err(Error::conflict(
                 "this store was restored from a backup, and replication would delete what the replica has beyond it",
                 "promote the replica, or run `lakeport admin backup confirm`",
             ));
         }
-        let link = node.link(&view, name)?;
         let source = source_of(&view, &link.config.value)?;
         let Response {
             state, checkpoint, ..
@@ -148,6 +152,7 @@ impl<'a> Session<'a> {
             state,
             checkpoint,
             buckets_revision: None,
+            closed: BTreeMap::new(),
         })
     }
 
@@ -174,7 +179,11 @@ impl<'a> Session<'a> {
         let mut all = self.node.progress.lock();
         let progress = all.entry(self.id().to_owned()).or_default();
         if self.lane == Lane::Access {
-            progress.access_position = self.state.position;
+            progress.access_position = if self.closed.is_empty() {
+                self.state.position
+            } else {
+                0
+            };
             return;
         }
         progress.buckets_revision = self.checkpoint.buckets_revision;
@@ -197,6 +206,11 @@ impl<'a> Session<'a> {
             let began = Instant::now();
             let pause = match self.lane {
                 Lane::Access => {
+                    let heartbeat = if self.closed.is_empty() {
+                        heartbeat
+                    } else {
+                        HEARTBEAT_EVERY
+                    };
                     let is_due = last.is_none_or(|at| at.elapsed() >= heartbeat);
                     if is_due || self.is_behind(&self.node.recent_view().await?) {
                         let is_sent = self.send_rows(&self.node.view().await?, is_due).await?;

@@ -249,15 +249,21 @@ impl Session<'_> {
                 _ if !is_included => {}
                 None if phase == Phase::Data => drop(buckets.insert(bucket.id, bucket)),
                 Some((_, Action::Replaced, _)) if self.config().location.is_none() => {}
-                Some((own, action, class)) if own == phase => items.push(Item {
-                    action: action.into(),
-                    bucket,
-                    key: change.key,
-                    commit_order: change.commit_order,
-                    class: class.into(),
-                    size: change.size,
-                    ..Item::default()
-                }),
+                // A pointer may name a file that is visible again.
+                Some((own, action, class))
+                    if own == phase
+                        || change.is_undelete && (own, phase) == (Phase::Deletes, Phase::Data) =>
+                {
+                    items.push(Item {
+                        action: action.into(),
+                        bucket,
+                        key: change.key,
+                        commit_order: change.commit_order,
+                        class: class.into(),
+                        size: change.size,
+                        ..Item::default()
+                    })
+                }
                 _ => {}
             }
         }

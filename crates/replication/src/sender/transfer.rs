@@ -148,6 +148,15 @@ impl Replication {
                         Error::failed("it was deleted before it was sent").about(item.path())
                     );
                 }
+                // Its removal may have been sent already.
+                (Action::Put, Some(marker))
+                    if marker.delete_marker
+                        && !marker.is_null_version
+                        && version.removed_order > 0
+                        && !transfer.batch.is_ordered =>
+                {
+                    continue;
+                }
                 (Action::Repair | Action::Update, None) => continue,
                 (Action::Update, Some(object)) => object.body = None,
                 _ => {}

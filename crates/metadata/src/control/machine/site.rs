@@ -72,15 +72,14 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
     }
     if (site.role(), wanted.role()) == (SiteRole::Standby, SiteRole::Primary) {
         let buckets = change.all::<BucketRow>("bucket", key::BUCKET)?;
+        let gap = (site.epoch + 1) * PROMOTION_GAP;
         let counters = &mut change.counters;
-        let floor = counters
-            .last_bucket_id
-            .max(site.bucket_offset + site.epoch * PROMOTION_GAP);
+        let floor = counters.last_bucket_id.max(site.bucket_offset);
         counters.last_bucket_id = buckets
             .iter()
             .fold(floor, |id, bucket| id.max(bucket.bucket_id))
-            + PROMOTION_GAP;
-        counters.revision += PROMOTION_GAP;
+            + gap;
+        counters.revision += gap;
     }
     wanted.revision = change.revise(Area::Sharing);
     wanted.since_ms = change.now_ms();

@@ -29,6 +29,7 @@ pub(super) struct Cause {
     kind: ChangeKind,
     /// Who deletes.
     principal: String,
+    pub(super) is_undelete: bool,
 }
 
 impl Cause {
@@ -56,7 +57,11 @@ impl Cause {
                 None => ChangeKind::Unspecified,
             },
         };
-        Self { kind, principal }
+        Self {
+            kind,
+            principal,
+            is_undelete: false,
+        }
     }
 
     /// Whether readers see the command's effect, which they don't for an upload in progress or a rewritten body.
@@ -128,10 +133,12 @@ pub(super) fn record_removal(
     if !is_retained {
         return Removal::Final;
     }
-    tx.put_raw(
-        keys::retained(bucket.id, key, version.commit_order),
-        row.raw(),
-    );
+    let removal = ObjectVersion {
+        removed_order: order,
+        ..ObjectVersion::default()
+    };
+    let value = [&row.raw()[..], &prost::Message::encode_to_vec(&removal)].concat();
+    tx.put_raw(keys::retained(bucket.id, key, version.commit_order), value);
     let log = log_mut(tx);
     log.n_retained += 1;
     log.retained_bytes = log.retained_bytes.saturating_add(version.size);
@@ -182,6 +189,7 @@ fn describe(
         size: version.size,
         etag: version.etag.clone(),
         principal: tx.cause.principal.clone(),
+        is_undelete: tx.cause.is_undelete,
         rules,
         ..Change::default()
     })

@@ -226,6 +226,7 @@ pub(super) fn remove(
         Place::Older(order) => remove_older(tx, bucket, key, order, row),
         Place::Current => {
             let is_live = promote(tx, bucket.id, key)?;
+            tx.cause.is_undelete = is_live && row.is_delete_marker();
             quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
             release(tx, bucket, key, row)
         }

@@ -57,9 +57,9 @@ pub(super) fn get(
             .as_ref()
             .is_none_or(|hosted| hosted::span_of(hosted, key.as_bytes()).is_some());
         let live = rows::version_of_order(rows, q.bucket_id, key, *commit_order)?;
-        let (row, is_retained) = match live.filter(|_| is_owned) {
-            Some((_, row)) => (Some(row), false),
-            None => (rows::retained(rows, q.bucket_id, key, *commit_order)?, true),
+        let row = match live.filter(|_| is_owned) {
+            Some((_, row)) => Some(row),
+            None => rows::retained(rows, q.bucket_id, key, *commit_order)?,
         };
         let mut object = row.map(|row| row.full()).transpose()?;
         match object
@@ -71,7 +71,9 @@ pub(super) fn get(
             _ => {}
         }
         versions.push(FoundVersion {
-            is_retained: is_retained && object.is_some(),
+            removed_order: object
+                .as_mut()
+                .map_or(0, |object| std::mem::take(&mut object.removed_order)),
             object,
             is_owned,
         });
