@@ -170,5 +170,5 @@ def test_mc_event_and_mc_watch(store, receiver, tmp_path):
     assert [(event["type"], event["size"]) for event in events] == [("s3:ObjectCreated:Put", 3), ("s3:ObjectRemoved:Delete", 0)]
     assert events[0]["path"].endswith("/bucket/a/b c+d.csv")
     assert len(delivered(store, receiver)) == 2
-    assert "success" in mc(f"event remove it/bucket {ARN}")
+    assert "success" in mc(f"event remove it/bucket {ARN} --suffix .csv")
     assert "QueueConfigurations" not in s3.get_bucket_notification_configuration(Bucket="bucket")
