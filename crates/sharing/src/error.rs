@@ -184,6 +184,7 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
 /// A failed proof of identity.
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     let answer = match error.class() {
+        _ if matches!(error, AuthError::StaleStandby) => AuthError::StaleStandby.into(),
         _ if matches!(error, AuthError::Restricted { .. }) => Error::new(
             StatusCode::FORBIDDEN,
             "PERMISSION_DENIED",
