@@ -26,7 +26,7 @@ GOVERNANCE = ("SSECustomer", "SSEKMSKeyId", "CopySourceSSECustomer", "ServerSide
               "ObjectOwnership")
 CONFIGURATIONS = ("BucketLifecycle", "BucketPolicy", "PublicAccessBlock", "BucketCors", "BucketEncryption", "ObjectLockConfiguration",
                   "ObjectRetention", "ObjectLegalHold", "OwnershipControls", "BucketAccelerate", "BucketRequestPayment", "GetBucketLogging",
-                  "GetBucketWebsite", "GetBucketReplication")
+                  "GetBucketWebsite", "GetBucketReplication", "BucketNotification")
 # There is no billing, MFA, archive or annotation that they could act on.
 NO_EFFECT = {"RequestPayer", "MFA", "OptionalObjectAttributes", "AnnotationDirective"}
 HONOURED = set("""
@@ -159,7 +159,7 @@ def test_reads_ignore_only_what_cannot_change_the_result(scene):
     for query in ("future", "annotation=1", "lambdaArn=a", "versionid=1", "versions"):
         assert signed("GET", f"/{scene.bucket}/k?{query}").status_code == 501, query
     for query, status in (("fetch-owner=true", 200), ("list-type=2&marker=", 200), ("location&prefix=a", 200), ("list-type=3", 501),
-                          ("list-type=2&marker=k", 501), ("start-after=k", 501), ("Prefix=s", 501), ("events=a", 501), ("future", 501)):
+                          ("list-type=2&marker=k", 501), ("start-after=k", 501), ("Prefix=s", 501), ("events=a", 400), ("future", 501)):
         assert signed("GET", f"/{scene.bucket}?{query}").status_code == status, query
 
 
