@@ -1,4 +1,4 @@
-"""What a standby costs its primary, and how far it is behind. Both are single nodes on this machine."""
+"""What a standby costs its primary, and how far it is behind. Both are single nodes on this machine, with half its cores each."""
 
 import json
 import os
@@ -7,6 +7,7 @@ import statistics
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from typing import Any
 
 from harness.context import Context, Fault, median
@@ -82,7 +83,14 @@ class Bench:
 
 
 def measure(context: Context, size: int) -> Figures:
-    with context.own_store("alone") as alone, context.own_store("primary") as primary, context.own_store("standby") as standby:
+    cores = sorted(os.sched_getaffinity(0))
+    with ExitStack() as stack:
+        stack.callback(os.sched_setaffinity, 0, cores)
+        # Processes inherit the cores. The clients share those of the primary.
+        os.sched_setaffinity(0, cores[len(cores) // 2:])
+        standby = stack.enter_context(context.own_store("standby"))
+        os.sched_setaffinity(0, cores[:max(1, len(cores) // 2)])
+        alone, primary = (stack.enter_context(context.own_store(name)) for name in ("alone", "primary"))
         bench = Bench(context, primary, standby, size)
         context.load("bucket", alone.address, [])
         bench.cli("admin", "replication", "add", "it", "standby")
@@ -90,7 +98,7 @@ def measure(context: Context, size: int) -> Figures:
         rate = bench.put(alone)
         figures = {"PUT/s without a standby": rate, "with the log alone ÷ without": bench.put_while_frozen() / rate}
         bench.catch_up()
-        figures["with the standby on the same cores and disk ÷ without"] = bench.put(primary) / rate
+        figures["with the standby ÷ without"] = bench.put(primary) / rate
         bench.catch_up()
         sending, plain = (bench.cpu_per_put(server, int(2 * rate)) for server in (primary, alone))
         figures["the primary's CPU per object, sending included ÷ without"] = sending / plain
