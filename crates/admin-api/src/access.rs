@@ -1,6 +1,7 @@
 //! The access that a shared table, a recipient or an identity gives, and its changes.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Not;
 use utoipa::ToSchema;
 
@@ -58,6 +59,18 @@ pub struct Access {
     /// The only columns that are shared.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
+    /// Masks by column.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub masks: BTreeMap<String, String>,
+    /// When a share publishes commits, unless it does at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publish: Option<String>,
+    /// The version of a table that was last published by hand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub published_version: Option<u64>,
+    /// A recipient's properties, each as the digest of its values in a JSON array.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub properties: BTreeMap<String, String>,
     /// Digest of the row filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_filter: Option<String>,
@@ -106,7 +119,7 @@ pub struct Access {
     /// Patterns of the subjects that are accepted from it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub subjects: Vec<String>,
-    /// The owner of an access key.
+    /// The owner of an access key or a share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Attached policies.

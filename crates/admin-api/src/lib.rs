@@ -34,6 +34,7 @@ mod kms;
 mod nodes;
 mod openapi;
 mod policies;
+mod properties;
 mod ranges;
 mod rebuild;
 mod recipients;

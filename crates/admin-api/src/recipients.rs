@@ -2,6 +2,7 @@
 
 use crate::{Federation, Profile, TokenList, TokenType, TokenView};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 routes! {
@@ -61,6 +62,13 @@ pub struct RecipientSpec {
     /// Names of the shares that it may read.
     #[serde(default)]
     pub shares: Vec<String>,
+    /// The values of `current_recipient('NAME')` in filters. A single value needs no list.
+    #[serde(
+        default,
+        deserialize_with = "crate::properties::deserialize",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub properties: BTreeMap<String, Vec<String>>,
     /// IP addresses and CIDR ranges that it may connect from (default: any).
     #[serde(default)]
     pub allowed_addresses: Vec<String>,
@@ -82,6 +90,13 @@ pub struct RecipientChange {
     /// Free text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// Properties to set; an empty list removes one. A change ends the recipient's URLs.
+    #[serde(
+        default,
+        deserialize_with = "crate::properties::deserialize",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub properties: BTreeMap<String, Vec<String>>,
     /// Replaces its address ranges; an empty list allows any address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowed_addresses: Option<Vec<String>>,
@@ -122,6 +137,13 @@ pub struct RecipientView {
     pub shares: Vec<String>,
     /// Further shares of it, on which the caller has no permission.
     pub hidden_shares: usize,
+    /// The values of `current_recipient('NAME')` in filters.
+    #[serde(
+        default,
+        deserialize_with = "crate::properties::deserialize",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub properties: BTreeMap<String, Vec<String>>,
     /// IP addresses and CIDR ranges that it may connect from; empty: any.
     pub allowed_addresses: Vec<String>,
     /// Its own endpoint, if it has one.

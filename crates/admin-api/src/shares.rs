@@ -1,7 +1,8 @@
 //! Shares, which make tables available over Delta Sharing.
 
-use crate::{TableChange, TableOptionsView, TableView};
+use crate::{TableChange, TableOptionsView, TablePreview, TableView};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 routes! {
@@ -15,10 +16,32 @@ routes! {
     UPDATE_SHARE: Patch "/shares/{share}", DeltaSharingUpdateShare, ShareChange => ShareView;
     /// Look for new and dropped tables in a share's namespaces and prefixes now
     SYNC_SHARE: Post "/shares/{share}/sync", DeltaSharingUpdateShare, () => ShareView;
+    /// Publish the latest version of every table of a manually published share, atomically
+    PUBLISH_SHARE: Post "/shares/{share}/publish", DeltaSharingUpdateShare, () => ShareView;
+    /// Show the schema and the first rows of a shared table as a recipient gets them
+    PREVIEW_SHARED_TABLE: Post "/shares/{share}/schemas/{schema}/tables/{table}/preview", DeltaSharingGetShare, PreviewRequest => TablePreview;
     /// Remove a share with its tokens
     DELETE_SHARE: Delete "/shares/{share}", DeltaSharingDeleteShare, () => ();
     /// Delete the rewritten copies of a table's source, for all its shares
     ERASE_COPIES: Delete "/shares/{share}/schemas/{schema}/tables/{table}/copies", DeltaSharingUpdateShare, () => ErasedCopies;
+}
+
+/// Whose view of a shared table to show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct PreviewRequest {
+    /// A recipient's name (default: a token of the share, which has no properties).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<String>,
+    /// The claims that its JWT would have.
+    #[serde(
+        deserialize_with = "crate::properties::deserialize",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub claims: BTreeMap<String, Vec<String>>,
+    /// How many rows, up to 100 (default: 10).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<usize>,
 }
 
 /// The rewritten copies of a table that were deleted.
@@ -46,6 +69,20 @@ pub struct ShareView {
     /// Free text.
     #[serde(default)]
     pub description: String,
+    /// When recipients see commits: `immediate` (the default), `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub publish: Option<String>,
+    /// The version that recipients see of each table that has one, by `SCHEMA.TABLE`; only in the details of a share
+    /// that does not publish at once, and in responses to its changes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub published_versions: BTreeMap<String, u64>,
+    /// The user who created or adopted it, if that is recorded; only in responses.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub owner: String,
     /// Schemas with their tables.
     #[serde(default)]
     pub schemas: Vec<SchemaView>,
@@ -64,8 +101,8 @@ pub struct ShareView {
     /// What the added and altered tables expose; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Ways around its restrictions, and what is no longer served; only in a single share's details and in responses to
-    /// changes.
+    /// Ways around its restrictions, and what is no longer served; a list of shares has only the one about
+    /// an owner who can no longer read the share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// How the change widens access; only in responses to changes.
@@ -191,6 +228,16 @@ pub struct ShareChange {
     /// A new description; empty clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// When recipients see commits: `immediate`, `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub publish: Option<String>,
+    /// Make the caller the share's owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt: bool,
     /// Tables to add.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add: Vec<TableChange>,

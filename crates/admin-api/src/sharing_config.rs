@@ -32,6 +32,13 @@ pub struct ShareConfig {
     /// Free text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// When recipients see commits: `immediate` (the default), `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
+    #[serde(
+        default,
+        deserialize_with = "crate::table_options::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub publish: Option<String>,
     /// All of its schemas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<SchemaConfig>,

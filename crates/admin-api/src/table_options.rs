@@ -2,6 +2,7 @@
 
 use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use utoipa::ToSchema;
@@ -28,9 +29,16 @@ pub struct TableOptionsView {
     /// As `rewrite`, and every file has all shared columns, partition columns included.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub self_contained: Option<bool>,
-    /// The only columns to share; empty for all.
+    /// The only columns to share, nested fields by their dotted names; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub columns: Option<Vec<String>>,
+    /// Masks by column: `null`, `constant:VALUE`, `redact`, `first:N`, `last:N`, `hash`, `month` or `year`. In an update
+    /// other columns keep theirs, and `off` removes one.
+    #[serde(
+        deserialize_with = "present_map",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub masks: Option<BTreeMap<String, String>>,
     /// SQL condition that selects the rows to share; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub row_filter: Option<String>,
@@ -54,7 +62,7 @@ pub struct TableOptionsView {
 /// Builds options from two others, field by field.
 macro_rules! combine {
     ($a:expr, $b:expr, |$x:ident, $y:ident| $value:expr) => {
-        combine!($a, $b, $x, $y, $value; history start_version by_name rewrite self_contained columns row_filter
+        combine!($a, $b, $x, $y, $value; history start_version by_name rewrite self_contained columns masks row_filter
             partition_filter allowed_locations directory_access delete_protection maintenance)
     };
     ($a:expr, $b:expr, $x:ident, $y:ident, $value:expr; $($field:ident)+) => {
@@ -76,7 +84,11 @@ impl TableOptionsView {
     /// These options, and those of `base` where these have none.
     #[must_use]
     pub fn or(&self, base: &Self) -> Self {
-        combine!(self, base, |own, other| own.or(other))
+        let mut all = combine!(self, base, |own, other| own.or(other));
+        if let Some((own, other)) = self.masks.clone().zip(base.masks.clone()) {
+            all.masks = Some(other.into_iter().chain(own).collect());
+        }
+        all
     }
 
     /// Those of these options that `base` does not have with the same value.
@@ -155,6 +167,12 @@ pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
+}
+
+fn present_map<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    crate::properties::distinct(deserializer).map(Some)
 }
 
 /// A boolean, or `on` or `off` as on the command line.

@@ -72,6 +72,9 @@ pub struct TablePreview {
     pub version: u64,
     /// Column names.
     pub columns: Vec<String>,
+    /// Their types.
+    #[serde(default)]
+    pub types: Vec<String>,
     /// Values as text, cut after 1,000 bytes.
     pub rows: Vec<Vec<Option<String>>>,
     /// Whether these are all rows. Reading stops after 100 rows, 4 MiB or 10 seconds.

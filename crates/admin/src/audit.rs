@@ -335,6 +335,7 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
                 listed("altered", update.alter_tables.iter().map(altered_table)),
                 listed("volumes", update.add_volumes.iter().map(new_volume)),
                 listed("sources", update.set_sources.iter().map(set_source)),
+                listed("published", update.publish.iter().map(|_| "*".to_owned())),
             ])
         }
         // Once the token is removed, only this record tells whose it was.
@@ -427,6 +428,7 @@ fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) 
         ),
         (start_version > 0, format!("from version {start_version}")),
         (has(|o| !o.columns.is_empty()), "column subset".to_owned()),
+        (has(|o| !o.masks.is_empty()), "masks".to_owned()),
         (has(|o| !o.row_filter.is_empty()), "row filter".to_owned()),
         (
             has(|o| !o.partition_filter.is_empty()),

@@ -181,6 +181,17 @@ pub(crate) async fn may_write(
     Ok(())
 }
 
+/// A share that holds versions back keeps their files from being deleted, so it needs permission to write to their folder.
+pub(crate) async fn may_retain(caller: &Caller, folder: &str) -> Result<(), AdminError> {
+    let (bucket, key) = parse_folder(folder)?;
+    let why = "a share that is pinned, delayed or follows a branch or tag needs permission to write to its tables";
+    let remedy = format!("ask an administrator for s3:PutObject on all of {folder}");
+    let may = caller
+        .authorize_also(Action::PutObject, &Resource::folder(bucket, key))
+        .await;
+    may.map_err(|denied| forbidden(denied, why, &remedy))
+}
+
 /// Checks that the caller may read every file in every location of a table. `name` is what the share calls it.
 pub(crate) async fn may_read_table(
     caller: &Caller,

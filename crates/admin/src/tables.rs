@@ -18,7 +18,7 @@ use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_object::ListObjects;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 
-const PREVIEW_ROWS: usize = 100;
+pub(crate) const PREVIEW_ROWS: usize = 100;
 /// Listings of 1,000 objects for one page of a search.
 const LISTINGS_PER_PAGE: usize = 20;
 const LOG: &str = "_delta_log/";
@@ -142,10 +142,15 @@ async fn preview(
     let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
     let preview = admin.rewriter.preview(&source.table, options, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
-    Ok(Json(TablePreview {
+    Ok(Json(preview_view(preview)))
+}
+
+pub(crate) fn preview_view(preview: lakeport_share_rewrite::Preview) -> TablePreview {
+    TablePreview {
+        types: preview.types,
         version: preview.version,
         columns: preview.columns,
         rows: preview.rows,
         complete: preview.is_complete,
-    }))
+    }
 }

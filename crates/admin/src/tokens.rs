@@ -19,6 +19,8 @@ use lakeport_metadata::control::{ControlView, Token};
 use lakeport_proto::control::{
     CreateToken, IssueToken, RemoveToken, TokenSettings, UpdateToken, command, outcome,
 };
+use lakeport_settings::SHARING_MAX_TOKEN_LIFETIME;
+use lakeport_settings::parse::interval_text;
 use lakeport_types::parse_duration;
 use std::time::Duration;
 use uuid::Uuid;
@@ -30,6 +32,23 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::GET_TOKEN, get)
         .on(&api::UPDATE_TOKEN, update)
         .on(&api::DELETE_TOKEN, remove)
+}
+
+/// The lifetime of a new token with a secret. `inherited` is that of the token which it replaces.
+pub(crate) fn within_maximum(
+    view: &ControlView,
+    requested: Option<Duration>,
+    inherited: Option<Duration>,
+) -> Result<Option<Duration>, AdminError> {
+    let max = SHARING_MAX_TOKEN_LIFETIME.try_get(view)?;
+    if let Some(max) = max.filter(|max| requested > Some(*max)) {
+        let max = interval_text(max.as_secs());
+        let error = AdminError::invalid(format!("a token can be valid for at most {max}"));
+        return Err(error.with_remedy(format!(
+            "pass `--expires {max}`, or raise delta_sharing.max_token_lifetime"
+        )));
+    }
+    Ok(requested.or(inherited).into_iter().chain(max).min())
 }
 
 async fn create(
@@ -44,6 +63,7 @@ async fn create(
     let share = admin.share(&name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
+    let ttl = within_maximum(&view, ttl, None)?;
     let issued = issue_token(admin.gateway.random().as_ref());
     let id = admin.new_uuid();
     audit::detail(&format_args!("token={id}"));

@@ -14,6 +14,7 @@ use lakeport_metadata::control::{ControlView, ReadError};
 use lakeport_object::{BucketHandle, Engine};
 use lakeport_proto::control::WarehouseRow;
 use lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR;
+use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::TableReader;
 use lakeport_types::TimestampMs;
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub struct CatalogApi {
     pub(crate) body_bytes: usize,
     /// Reads and writes the rows of tables, for their maintenance.
     pub(crate) reader: Arc<TableReader>,
+    /// Finds the published versions of shared tables, and copies restricted ones.
+    pub(crate) rewriter: Arc<Rewriter>,
     /// One commit to a table at a time.
     pub(crate) commit_locks: CommitLocks,
     pub(crate) keyed: KeyedAnswers,
@@ -79,7 +82,7 @@ impl CatalogApi {
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
-        reader: Arc<TableReader>,
+        rewriter: Arc<Rewriter>,
         settings: Settings,
         neighbours: Option<Neighbours>,
         removal: Arc<dyn RemovalCheck>,
@@ -95,7 +98,8 @@ impl CatalogApi {
             claims: Claims::new(gateway.sealer()),
             self_contained: SelfContained::default(),
             conversions: Semaphore::new(CONVERSIONS_AT_ONCE),
-            reader,
+            reader: Arc::clone(rewriter.reader()),
+            rewriter,
             engine,
             gateway,
         });

@@ -41,4 +41,5 @@ pub use crate::table_files::{
 
 // Periodic cleanup.
 pub use crate::shares::ConvertedCleanup;
+pub use crate::shares::published::Published;
 pub use crate::tables::{Delay, DelayedPurge, delayed_purges, finish_purges};

@@ -3,6 +3,7 @@
 mod asterisk;
 mod copies;
 mod options;
+mod preview;
 
 use crate::Task;
 use crate::admin::audit::activity;
@@ -52,6 +53,14 @@ enum Verb {
         before_help = "Examples:\n  lakeport table share sync here/analytics-share"
     )]
     Sync(ShareArg),
+    /// Show recipients the latest version of every table of a share with --publish manual, all at once
+    #[command(
+        override_usage = "lakeport table share publish ALIAS/SHARE",
+        before_help = "Examples:\n  lakeport table share publish here/analytics-share"
+    )]
+    Publish(ShareArg),
+    /// Print the schema and the first rows that a recipient gets
+    Preview(preview::PreviewArgs),
     /// Show a share with its schemas and tables
     #[command(
         visible_alias = "show",
@@ -98,6 +107,10 @@ struct CreateArgs {
     /// Share, schema and table
     #[arg(required = true, num_args = 1..=4, value_name = "ALIAS/SHARE SCHEMA TABLE-SPEC")]
     words: Vec<String>,
+    /// When recipients see commits: immediate (default), manual (at `share publish`), delay:DURATION, or ref:NAME for an
+    /// Iceberg branch or tag
+    #[arg(long, value_name = "MODE")]
+    publish: Option<String>,
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -125,6 +138,13 @@ struct UpdateArgs {
     /// Tables or volumes to remove, as SCHEMA/NAME[,SCHEMA/NAME...]; SCHEMA/* removes a namespace or prefix (repeatable)
     #[arg(long, value_name = "SCHEMA/TABLE")]
     remove: Vec<String>,
+    /// When recipients see commits: immediate, manual (at `share publish`), delay:DURATION, or ref:NAME for an
+    /// Iceberg branch or tag
+    #[arg(long, value_name = "MODE")]
+    publish: Option<String>,
+    /// Become the share's owner, whose loss of access `share list` and `share info` report
+    #[arg(long)]
+    adopt: bool,
     /// A new description; "" clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -152,6 +172,15 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 let share = store.call(&api::SYNC_SHARE, [&name.share], &()).await?;
                 done(&share, &format!("has {} tables", n_tables(&share)), context)
             }
+            Verb::Publish(args) => {
+                let name = args.parse("table share publish ALIAS/SHARE")?;
+                let share = context
+                    .api(&name.alias)?
+                    .call(&api::PUBLISH_SHARE, [&name.share], &())
+                    .await?;
+                done(&share, "published", context)
+            }
+            Verb::Preview(args) => preview::run(args, context).await,
             Verb::Info(args) => {
                 let name = args.parse("table share info ALIAS/SHARE")?;
                 let store = context.api(&name.alias)?;
@@ -226,13 +255,16 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         name: name.share,
         description: args.description.unwrap_or_default(),
         schemas: vec![schema],
+        publish: args.publish.filter(|mode| mode != "immediate"),
         ..ShareView::default()
     };
     let share = store.call(&api::CREATE_SHARE, [], &request).await?;
     // An older server ignores the new fields, and sends no notes. The share has no recipient yet.
-    if !is_known_to_all && share.notes.is_empty() {
+    if (!is_known_to_all && share.notes.is_empty())
+        || (request.publish.is_some() && share.publish.is_none())
+    {
         store.call(&api::DELETE_SHARE, [&share.name], &()).await?;
-        let message = "the server is too old for table options, volumes, namespaces and prefixes";
+        let message = "the server is too old for --publish, or for table options, volumes, namespaces and prefixes";
         let remedy = "upgrade every node first; the share was not created";
         return Err(ClientError::refused(501, "NotImplemented", message).with_remedy(remedy));
     }
@@ -261,6 +293,8 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
     }
     let mut change = ShareChange {
         description: args.description,
+        publish: args.publish,
+        adopt: args.adopt,
         ..ShareChange::default()
     };
     for name in parse_names("--remove", &args.remove)? {
@@ -366,6 +400,9 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
             ]
         })?;
     for share in &list.shares {
+        for warning in &share.warnings {
+            context.out.warning(warning);
+        }
         let mut tables = share.schemas.iter().flat_map(|schema| &schema.tables);
         if tables.any(|table| table.removed) {
             context.out.warning(&format!(

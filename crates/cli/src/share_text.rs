@@ -14,6 +14,7 @@ pub(crate) fn info_text(share: &ShareView) -> String {
     if !share.description.is_empty() {
         lines.push(format!("Description: {}", share.description));
     }
+    lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
     lines.push(format!("Created: {}", share.created_at));
     lines.push(format!("Updated: {}", share.updated_at));
     lines.push(
@@ -30,7 +31,7 @@ pub(crate) fn info_text(share: &ShareView) -> String {
             schema.name,
             schema.tables.len()
         ));
-        for (twig, stem, (title, fields)) in branches(&entries(schema)) {
+        for (twig, stem, (title, fields)) in branches(&entries(share, schema)) {
             lines.push(format!("{trunk}{twig}{title}"));
             lines.extend(fields.iter().map(|(k, v)| format!("{trunk}{stem}{k}: {v}")));
         }
@@ -41,7 +42,7 @@ pub(crate) fn info_text(share: &ShareView) -> String {
 type Fields = Vec<(&'static str, String)>;
 
 /// The source, tables and volumes of a schema, each with a title.
-fn entries(schema: &SchemaView) -> Vec<(String, Fields)> {
+fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
     let mut entries = Vec::new();
     if let Some(source) = &schema.source {
         let mut fields = Fields::new();
@@ -68,6 +69,10 @@ fn entries(schema: &SchemaView) -> Vec<(String, Fields)> {
         if !is_plain(table) {
             fields.extend(option_fields(&table.options));
         }
+        let published = share
+            .published_versions
+            .get(&format!("{}.{}", schema.name, table.name));
+        fields.extend(published.map(|version| ("Published version", version.to_string())));
         if table.discovered {
             fields.push(("Discovered", "yes".to_owned()));
         }
@@ -117,6 +122,14 @@ fn option_fields(options: &TableOptionsView) -> Fields {
         ("Rewrite", switch(options.rewrite)),
         ("Self-contained", switch(options.self_contained)),
         ("Columns", list(&options.columns)),
+        (
+            "Masks",
+            list(&options.masks.as_ref().map(|all| {
+                all.iter()
+                    .map(|(column, mask)| format!("{column}={mask}"))
+                    .collect()
+            })),
+        ),
         ("Row filter", options.row_filter.clone()),
         ("Partition filter", options.partition_filter.clone()),
         ("Allowed locations", list(&options.allowed_locations)),

@@ -3,6 +3,7 @@
 use crate::error::ClientError;
 use clap::Args;
 use lakeport_types::parse_duration;
+use std::collections::BTreeMap;
 
 /// The argument of a command that names only a store.
 #[derive(Args)]
@@ -99,6 +100,22 @@ pub(crate) fn check_word(what: &str, word: &str) -> Result<(), ClientError> {
         ));
     }
     Ok(())
+}
+
+/// `NAME=VALUE`
+pub(crate) fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or("expected a name, = and a value")
+}
+
+/// The values of each name.
+pub(crate) fn grouped(pairs: Vec<(String, String)>) -> BTreeMap<String, Vec<String>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (name, value) in pairs {
+        all.entry(name).or_default().push(value);
+    }
+    all
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub use authn::openid::{
     ProviderFound, SignIn, WebIdentity, WebIdentityError, check_jwks, role_arn,
 };
 pub use authn::principal::{Principal, RecipientInfo, ServiceAccount, Session};
-pub use authn::recipients::{OAUTH_TOKEN_PATH, SecretKind, expires_soon};
+pub use authn::recipients::{Attributes, OAUTH_TOKEN_PATH, SecretKind, expires_soon};
 pub use authn::sealing::{SealError, Sealer};
 pub use authn::sessions::{
     SESSION_POLICY_MAX, SESSION_TTL, SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError,
@@ -54,7 +54,7 @@ pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};
 pub use files::converted_files::{CONVERTED_FOLDER, FileNames};
 pub use files::current_files::{
-    CurrentFiles, GENERATED_FOLDER, is_generated_metadata, split_generated,
+    CurrentFiles, GENERATED_FOLDER, GeneratedFile, is_generated_metadata, split_generated,
 };
 pub use files::data_files::DataFiles;
 pub use files::directories::{Directory, SharedAsset};

@@ -45,7 +45,7 @@ pub(crate) fn sharing(
 pub(crate) fn catalog(
     gateway: &Arc<Gateway>,
     engine: &Engine,
-    tables: &Arc<TableReader>,
+    tables: &Arc<Rewriter>,
     duties: Arc<dyn Duties>,
     (links, node): (Option<&Links>, &Arc<ClusterNode>),
     budgets: &Budgets,

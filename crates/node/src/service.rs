@@ -181,7 +181,7 @@ impl Service {
         );
         let cluster = (links.as_deref(), &store.node);
         let (maintenance, catalog, catalog_api) =
-            super::apis::catalog(&gateway, &engine, &tables, led, cluster, &budgets);
+            super::apis::catalog(&gateway, &engine, &rewriter, led, cluster, &budgets);
         let lifecycle =
             crate::lifecycle::lifecycle(catalog_api, audit.clone(), setup.args.lifecycle_day);
         let voters = Arc::clone(&store.node);

@@ -45,6 +45,13 @@ settings! {
         parse: |text| parse::duration(text, "1s", "1d"),
     }
 
+    SHARING_MAX_TOKEN_LIFETIME: Option<Duration> {
+        name: "delta_sharing.max_token_lifetime",
+        default: "off",
+        help: "Longest and default lifetime of new bearer tokens and OAuth2 client secrets of recipients, 1h to 3650d, or off",
+        parse: |text| parse::duration_or_off(text, "1h", "3650d"),
+    }
+
     // Clients renew an access token ten minutes before it expires, so with less they fetch one for each request.
     SHARING_OAUTH_TOKEN_EXPIRY: Duration {
         name: "delta_sharing.oauth_token_expiry",

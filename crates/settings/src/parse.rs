@@ -236,6 +236,16 @@ pub fn default_encryption(text: &str) -> Result<DefaultEncryption, String> {
     }
 }
 
+/// Seconds in the largest unit that is exact, as [`duration_or_off`] reads them.
+pub fn interval_text(secs: u64) -> String {
+    let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
+    match units.iter().find(|(unit, _)| secs.is_multiple_of(*unit)) {
+        _ if secs == 0 => "off".to_owned(),
+        Some((unit, letter)) => format!("{}{letter}", secs / unit),
+        None => format!("{secs}s"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

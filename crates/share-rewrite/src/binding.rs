@@ -8,6 +8,7 @@ use crate::filter::{fields_on, name_of};
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
+use crate::rules::Rules;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
@@ -39,6 +40,7 @@ struct Binding {
 /// Whether the options name any column.
 pub(crate) fn is_needed(options: &TableOptions) -> bool {
     !(options.columns.is_empty()
+        && options.masks.is_empty()
         && options.row_filter.is_empty()
         && options.partition_filter.is_empty())
 }
@@ -52,17 +54,17 @@ pub(crate) fn create(plan: &Plan, options: &TableOptions) -> Result<String, Erro
         format: FORMAT,
         table: plan.table_id().to_owned(),
         version: plan.version,
-        columns: digests(plan, options),
+        columns: digests(plan),
     };
     serde_json::to_string(&binding).map_err(internal)
 }
 
 /// The columns that the options name, by dotted name. A column `a.b` and a field b of a struct a have the same one.
-fn named_columns(plan: &Plan, options: &TableOptions) -> BTreeMap<String, Vec<Vec<usize>>> {
-    let listed = plan.shared.iter().filter(|_| !options.columns.is_empty());
+fn named_columns(plan: &Plan) -> BTreeMap<String, Vec<Vec<usize>>> {
+    let listed = plan.projection.named.iter().cloned();
     let filtered = plan.conditions.iter().flat_map(|c| c.columns.clone());
     let mut named: BTreeMap<String, Vec<Vec<usize>>> = BTreeMap::new();
-    for path in listed.map(|at| vec![*at]).chain(filtered) {
+    for path in listed.chain(filtered) {
         let paths = named.entry(name_of(&plan.fields, &path)).or_default();
         if !paths.contains(&path) {
             paths.push(path);
@@ -71,9 +73,9 @@ fn named_columns(plan: &Plan, options: &TableOptions) -> BTreeMap<String, Vec<Ve
     named
 }
 
-fn digests(plan: &Plan, options: &TableOptions) -> BTreeMap<String, String> {
+fn digests(plan: &Plan) -> BTreeMap<String, String> {
     let digest = |path: &Vec<usize>| digest(plan, path, plan.partitions.contains(&path[0]));
-    let named = named_columns(plan, options).into_iter();
+    let named = named_columns(plan).into_iter();
     named
         .map(|(name, paths)| (name, paths.iter().map(digest).collect()))
         .collect()
@@ -115,7 +117,7 @@ fn closed(version: u64, why: &str) -> Error {
         what: format!(
             "the table is closed to recipients at version {version}: {why}. To open it, check its columns and filters \
              and set them again with `lakeport table share update ALIAS/SHARE --table SCHEMA/TABLE` and --columns, \
-             --row-filter or --partition-filter"
+             --mask, --row-filter or --partition-filter"
         ),
     }
 }
@@ -140,7 +142,7 @@ pub(crate) fn verify(
         other => other,
     })?;
     let binding = parse(&options.schema_binding, version)?;
-    match compare(&plan, options, &binding)? {
+    match compare(&plan, &binding)? {
         Some(name) => Err(changed(version, &name)),
         None => Ok(plan),
     }
@@ -153,15 +155,11 @@ fn changed(version: u64, column: &str) -> Error {
 
 /// Refuses another table, and a change of a column that both the options and the binding name. Returns a column that
 /// only one of them names.
-fn compare(
-    plan: &Plan,
-    options: &TableOptions,
-    binding: &Binding,
-) -> Result<Option<String>, Error> {
+fn compare(plan: &Plan, binding: &Binding) -> Result<Option<String>, Error> {
     if binding.table != plan.table_id() {
         return Err(closed(plan.version, "another table has replaced it"));
     }
-    let (now, mut unmatched) = (named_columns(plan, options), None);
+    let (now, mut unmatched) = (named_columns(plan), None);
     for name in binding.columns.keys().chain(now.keys()) {
         match binding.columns.get(name).zip(now.get(name)) {
             Some((bound, paths)) if is_same(plan, paths, bound) => {}
@@ -192,19 +190,15 @@ impl Rewriter {
             if !is_needed(options) {
                 return Ok(String::new());
             }
-            let options = TableOptions {
-                schema_binding: earlier.to_owned(),
-                ..options.clone()
-            };
+            let mut options = self.rules_of_owner(options)?;
+            earlier.clone_into(&mut options.options.schema_binding);
             let (context, snapshot) = self.open_source((source, &options), At::Latest).await?;
             let plan = Plan::unbound(&snapshot, &options)?;
-            if earlier.is_empty()
-                || compare(&plan, &options, &parse(earlier, plan.version)?)?.is_some()
-            {
+            if earlier.is_empty() || compare(&plan, &parse(earlier, plan.version)?)?.is_some() {
                 return create(&plan, &options);
             }
             context.plan(&snapshot).await?;
-            Ok(options.schema_binding)
+            Ok(earlier.to_owned())
         })
     }
 
@@ -218,7 +212,8 @@ impl Rewriter {
         options: &'a TableOptions,
     ) -> BoxFuture<'a, Result<(String, u64), Error>> {
         Box::pin(async move {
-            let (_, snapshot) = self.open_source((source, options), At::Latest).await?;
+            let rules = self.rules_of_owner(options)?;
+            let (_, snapshot) = self.open_source((source, &rules), At::Latest).await?;
             Ok((snapshot.metadata.id.clone(), snapshot.version))
         })
     }
@@ -244,7 +239,7 @@ impl History {
         reader: &Arc<TableReader>,
         source: &TableSnapshot,
         plan: &Plan,
-        options: &TableOptions,
+        options: &Rules,
     ) -> Result<(), Error> {
         if !plan.is_plain && plan.iceberg.is_none() && plan.check_partition_filter().is_err() {
             return Err(Error::InvalidView {

@@ -1,6 +1,7 @@
 //! The cache's objects in its hidden bucket. Format: `docs/formats/rewrite-cache.md`.
 
 use crate::eviction::Usage;
+use crate::filter::Arguments;
 use crate::internal;
 use crate::source::SourceFile;
 use futures::{StreamExt, TryStreamExt};
@@ -48,6 +49,9 @@ pub(crate) struct Entry {
     /// Absent in entries of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) object: Option<SourceObject>,
+    /// Values of the filters' parameters that give this file.
+    #[serde(default, skip_serializing_if = "Arguments::is_empty")]
+    pub(crate) arguments: Arguments,
 }
 
 /// The object that a file was rewritten from.

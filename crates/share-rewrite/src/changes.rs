@@ -3,9 +3,9 @@
 
 use crate::plan::Plan;
 use crate::rewriter::Context;
+use crate::rules::Rules;
 use crate::source::Vector;
 use crate::view::ChangesView;
-use lakeport_metadata::control::TableOptions;
 use lakeport_table_read::{
     Changed, ChangesOf, Commits, Error, Feature, FileAction, FileBatch, TableReader,
 };
@@ -134,7 +134,7 @@ pub(crate) async fn plans_of(
     reader: &Arc<TableReader>,
     commits: &Arc<Commits>,
     client: Uuid,
-    options: &TableOptions,
+    options: &Rules,
 ) -> Result<BTreeMap<u64, Arc<Plan>>, Error> {
     let Some(mut states) = reader.states_for(commits, client).await? else {
         return Ok(BTreeMap::new());

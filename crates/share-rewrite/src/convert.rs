@@ -92,7 +92,7 @@ fn convert(field: &Field, target: &DataType, stored: &ArrayRef) -> Result<ArrayR
     with_children(stored, target, converted?)
 }
 
-fn cast(values: &ArrayRef, target: &DataType) -> Option<ArrayRef> {
+pub(crate) fn cast(values: &ArrayRef, target: &DataType) -> Option<ArrayRef> {
     let strict = CastOptions {
         safe: false,
         ..CastOptions::default()

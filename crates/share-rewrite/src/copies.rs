@@ -4,9 +4,9 @@ use crate::cache::{ENTRY_REFRESH, Entry, FILES, LEASES, SourceObject, unavailabl
 use crate::internal;
 use crate::output::{self, Selection};
 use crate::plan::Plan;
-use crate::preview::Rows;
 use crate::rewriter::Context;
 use crate::source::{Located, SourceFile, Vector};
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -164,7 +164,7 @@ impl Job {
         let described = (&file.partition_values, &file.origin, file.is_change_data);
         let only = selection.only.as_ref().map(DeletedRows::to_blob);
         let id = context.hash(&[
-            plan.fingerprint.as_bytes(),
+            plan.fingerprint_of(&file)?.as_bytes(),
             &serde_json::to_vec(&(object, described)).map_err(internal)?,
             &selection.deleted.to_blob(),
             &only.unwrap_or_default(),
@@ -187,8 +187,13 @@ impl Job {
         }))
     }
 
-    /// Adds the file's first rows to a preview.
-    pub(crate) async fn preview(self: Arc<Self>, mut rows: Rows) -> Result<Rows, Error> {
+    /// Passes the rows of the copy to `add` for as long as that returns true. Nothing is written.
+    pub(crate) async fn fold<T: Send + 'static>(
+        self: Arc<Self>,
+        deadline: Duration,
+        mut state: T,
+        add: impl Fn(&mut T, &RecordBatch) -> Result<bool, Error> + Send + 'static,
+    ) -> Result<T, Error> {
         let reader = Arc::clone(&self.context.reader);
         let files = reader.files_in(TableRef::new(&*self.bucket, ""));
         let read = move |cancel: &Cancel| {
@@ -198,21 +203,18 @@ impl Job {
                 files: files.until(cancel),
                 object: self.object.clone(),
             };
+            let mut wants_more = true;
             let read = output::read(&source, &self.selection, &mut |batch| {
-                rows.add(&batch)?;
-                if rows.is_full() {
-                    Err(Error::Cancelled)
-                } else {
-                    Ok(())
-                }
+                wants_more = add(&mut state, &batch)?;
+                wants_more.then_some(()).ok_or(Error::Cancelled)
             });
-            if rows.is_full() {
-                Ok(rows)
+            if wants_more {
+                read.map(|()| state)
             } else {
-                read.map(|()| rows)
+                Ok(state)
             }
         };
-        reader.run_blocking(FOOTER_DEADLINE, read).await
+        reader.run_blocking(deadline, read).await
     }
 
     /// Its entry, and whether the cache has that for the life of a URL.
@@ -235,6 +237,7 @@ impl Job {
         Ok(Entry {
             version: self.plan.version,
             source: self.file.clone(),
+            arguments: self.context.options.arguments.clone(),
             object: Some(self.source_object().await?),
             size,
             etag,

@@ -6,6 +6,7 @@ use crate::copies::Job;
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
+use crate::rules::Rules;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +15,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_table_read::{
     At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector,
     rewrites_files,
@@ -23,11 +24,21 @@ use lakeport_types::{ByteRange, ErrorClass, HasClass};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// How often a download rewrites a file that others evict before it can be read.
 const ATTEMPTS_MAX: usize = 4;
 /// The longest entry in a URL, before base64. Proxies take request lines of 8 KiB.
 const SEALED_BYTES_MAX: usize = 5 * 1_024;
+
+/// The table that a URL or credentials are for.
+#[derive(Clone)]
+pub(crate) struct Granted {
+    pub(crate) view: ControlView,
+    pub(crate) share: Uuid,
+    pub(crate) table: SharedTable,
+    pub(crate) is_for_iceberg: bool,
+}
 
 struct Downloads(Arc<Rewriter>);
 
@@ -35,7 +46,8 @@ struct Downloads(Arc<Rewriter>);
 impl VirtualFiles for Downloads {
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass> {
         let vector = VirtualVector::parse(path).ok_or(ErrorClass::NotFound)?;
-        let (table, reader) = (self.0.granted_table(grant).await?, &self.0.reader);
+        let (Granted { view, table, .. }, reader) =
+            (self.0.granted_table(grant).await?, &self.0.reader);
         let at = match &vector {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),
@@ -46,7 +58,17 @@ impl VirtualFiles for Downloads {
             }
             TableSource::Delta { .. } => reader.open_delta_vector(&vector).await,
             source @ TableSource::Uniform(_) => {
-                let state = |found: CatalogTable<'_>| found.for_view(&table.options).state(at);
+                let head = self
+                    .0
+                    .head(&view, &table)
+                    .await
+                    .map_err(|error| error.class())?;
+                let state = |found: CatalogTable<'_>| {
+                    found
+                        .for_view(&table.options)
+                        .with_head(head.as_ref())
+                        .state(at)
+                };
                 match self.0.in_catalog(source, state).await {
                     Ok(state) => reader.open_vector(&state, &vector).await,
                     Err(error) => Err(error),
@@ -106,11 +128,13 @@ impl Rewriter {
     /// Finds the file behind a [`lakeport_table_read::FileRow::rewritten_path`] that was listed for this table.
     pub(crate) async fn download(
         self: &Arc<Self>,
-        table: SharedTable,
+        granted: Granted,
         path: &str,
     ) -> Result<Box<dyn VirtualFile>, Error> {
+        let table = &granted.table;
+        let has_copies = granted.is_for_iceberg || rewrites_files(&table.options);
         // A Delta log could name such a path itself.
-        if matches!(table.source, TableSource::Delta { .. }) && !rewrites_files(&table.options) {
+        if matches!(table.source, TableSource::Delta { .. }) && !has_copies {
             return Err(gone(path));
         }
         let (file, sealed) = match path.split_once('/') {
@@ -136,7 +160,7 @@ impl Rewriter {
             rewriter: Arc::clone(self),
             id: id.to_owned(),
             name,
-            table,
+            granted,
         };
         let source = match copy.entry.object.clone() {
             Some(source) => source,
@@ -182,7 +206,7 @@ impl Rewriter {
     }
 
     /// The table behind a URL. The grant itself is checked already.
-    async fn granted_table(&self, grant: &Grant) -> Result<SharedTable, ErrorClass> {
+    async fn granted_table(&self, grant: &Grant) -> Result<Granted, ErrorClass> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.cache.gateway.metadata().control(freshness).await;
             let view = view.map_err(|error| error.class())?;
@@ -192,14 +216,19 @@ impl Rewriter {
             };
             let table = view.table(place.share, &place.schema, &place.name);
             if let Some(table) = table.map_err(|error| error.class())? {
-                return Ok(table);
+                return Ok(Granted {
+                    view,
+                    share: place.share,
+                    table,
+                    is_for_iceberg: false,
+                });
             }
         }
         Err(ErrorClass::NotFound)
     }
 }
 
-fn gone(name: &str) -> Error {
+pub(crate) fn gone(name: &str) -> Error {
     let key = name.to_owned();
     StoreError::NotFound { key }.into()
 }
@@ -218,7 +247,7 @@ fn is_final(error: &Error) -> bool {
 /// A rewritten file that a URL names.
 struct Listed {
     rewriter: Arc<Rewriter>,
-    table: SharedTable,
+    granted: Granted,
     id: String,
     /// In the cache.
     name: String,
@@ -232,13 +261,31 @@ struct Download {
 }
 
 impl Listed {
+    async fn rules(&self) -> Result<Rules, Error> {
+        let Granted {
+            view,
+            share,
+            table,
+            is_for_iceberg,
+        } = &self.granted;
+        let rules = self
+            .rewriter
+            .rules(view, (*share, table), self.entry.arguments.clone())
+            .await?;
+        Ok(if *is_for_iceberg {
+            rules.for_iceberg()
+        } else {
+            rules
+        })
+    }
+
     async fn job_at(&self, at: At) -> Result<Arc<Job>, Error> {
-        let table = (&self.table.source, &self.table.options);
+        let mut options = self.rules().await?;
+        let table = (&self.granted.table.source, &options);
         let (context, snapshot) = self.rewriter.open_source(table, at).await?;
-        let mut options = self.table.options.clone();
         // Some clients get self-contained files without the option. Both forms share the same columns and rows.
         for is_self_contained in [options.self_contained, true] {
-            options.self_contained = is_self_contained;
+            options.options.self_contained = is_self_contained;
             let plan = Arc::new(Plan::of(&snapshot, &options)?);
             let job = Job::new(&context, &plan, self.entry.source.clone()).await?;
             if job.id == self.id {
@@ -250,7 +297,7 @@ impl Listed {
 
     /// For an entry of an earlier release, which has only the source's path.
     async fn find_source(&self) -> Result<SourceObject, Error> {
-        let table = (&self.table.source, &self.table.options);
+        let table = (&self.granted.table.source, &self.rules().await?);
         let (context, _) = self.rewriter.open_source(table, At::Latest).await?;
         let (bucket, key) = self.entry.source.locate(&context.table)?;
         let store = context.reader.table_store();

@@ -108,6 +108,7 @@ impl Rewriter {
     ) -> BoxFuture<'a, Result<Erased, Error>> {
         Box::pin(async move {
             self.unstored.clear();
+            self.listings.clear();
             let unknown = self.cache.erase("").await?;
             let own = self.cache.erase(&folder_of(source)).await?;
             Ok(Erased {

@@ -1,6 +1,7 @@
-//! Column lists, filters and plain Parquet for shared tables, and the cache of rewritten files.
+//! Column lists, masks, filters and plain Parquet for shared tables, and the cache of rewritten files.
 //!
-//! [`Rewriter::open`] gives a [`SourceTable`], whose metadata and files can be read only through its [`TableView`]. For
+//! [`Rewriter::resolve`] binds a table to a recipient and to its published version (`rules`).
+//! [`Rewriter::open`] then gives a [`SourceTable`], whose metadata and files can be read only through its [`TableView`]. For
 //! one version of a table the view has a plan (`plan`): which columns and rows recipients get. Each source file is then
 //! listed as it is, left out, or replaced by a rewritten copy (`copies`). Copies are objects of a hidden bucket (`cache`),
 //! named by a keyed hash of all that determines their bytes. They end with their source (`erasure`). While the cache can't
@@ -19,24 +20,33 @@ mod erasure;
 mod eviction;
 mod files;
 mod filter;
+mod iceberg;
+mod mask;
 mod numbering;
 mod output;
 mod plan;
 mod preview;
+mod projection;
 mod rewriter;
+mod rules;
 mod schema;
 mod source;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 mod unstored;
 mod view;
 
 pub use binding::bound_table;
 pub use erasure::Erased;
 pub use files::{SourceBatch, SourceFiles, SourceItem};
+pub use filter::parameters;
+pub use iceberg::IcebergCopies;
+pub use mask::Mask;
 pub use preview::Preview;
 pub use rewriter::Rewriter;
+pub use rules::{ResolvedTable, has_hash_mask};
 pub use table::SourceTable;
 pub use view::{ChangesView, TableView};
 

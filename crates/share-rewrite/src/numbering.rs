@@ -104,7 +104,12 @@ impl Rewriter {
                     (latest.version, is_renumbered)
                 }
                 TableSource::Uniform(_) if start == 0 => return None,
-                TableSource::Uniform(_) => (self.latest_version(table).await.ok()?, false),
+                TableSource::Uniform(_) => (
+                    self.in_catalog(&table.source, |t| Ok(t.latest()))
+                        .await
+                        .ok()?,
+                    false,
+                ),
             };
             let why = if is_renumbered {
                 "it was deleted and written again, and its version numbers have started over, so recipients can read only \

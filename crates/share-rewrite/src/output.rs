@@ -72,7 +72,7 @@ fn change_type(source: &Located<'_>) -> Option<Field> {
 
 fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
     let (plan, change_type) = (source.plan, change_type(source));
-    let written = plan.written.iter().map(|at| &plan.fields[*at]);
+    let written = plan.written.iter().map(|at| &plan.projection.fields[*at]);
     let columns = written.chain(&change_type);
     let columns = columns.map(|field| field.to_arrow(plan.times));
     Ok(Arc::new(Schema::new(
@@ -134,7 +134,10 @@ pub(crate) fn rewrite(
     };
     let stats = writer.finish().map_err(|error| failed(sink, error))?;
     check_size(source, &writer, limit)?;
-    Ok(Some(source.plan.spec.delta_stats(&stats)))
+    Ok(Some(match &source.plan.layout {
+        Some(layout) => layout.metrics(&stats),
+        None => source.plan.spec.delta_stats(&stats),
+    }))
 }
 
 fn failed(sink: &mpsc::Sender<Bytes>, error: impl std::fmt::Display) -> Error {
@@ -163,7 +166,9 @@ fn begin(
     sink: &mpsc::Sender<Bytes>,
 ) -> Result<Writer, Error> {
     let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()));
-    let mut writer = FileWriter::new(&source.plan.spec, schema, None, pipe).map_err(internal)?;
+    let descriptor = source.plan.layout.as_ref().map(|layout| &layout.descriptor);
+    let mut writer =
+        FileWriter::new(&source.plan.spec, schema, descriptor, pipe).map_err(internal)?;
     for note in ParquetReader::open(&source.files, &source.object)?.notes() {
         if CALENDAR_NOTES.contains(&note.key.as_str()) {
             writer.add_metadata(note);
@@ -206,7 +211,20 @@ impl Output<'_> {
                     .map_err(unfit)?,
             );
         }
-        let rows = RecordBatch::try_new(Arc::clone(&self.schema), written).map_err(unfit)?;
-        filter_record_batch(&rows, &BooleanArray::from(passes)).map_err(unfit)
+        let rows = RecordBatch::try_from_iter(written.into_iter().map(|column| ("", column)));
+        let rows = rows.and_then(|rows| filter_record_batch(&rows, &BooleanArray::from(passes)));
+        // Filters see the stored values, and masks only the rows that pass.
+        let (_, mut written, _) = rows.map_err(unfit)?.into_parts();
+        let key = plan.mask_key.as_ref().map(|key| key.expose());
+        for ((column, at), field) in written
+            .iter_mut()
+            .zip(&plan.written)
+            .zip(self.schema.fields())
+        {
+            *column = plan.projection.shapes[*at]
+                .apply(column, field.data_type(), key)
+                .map_err(unfit)?;
+        }
+        RecordBatch::try_new(Arc::clone(&self.schema), written).map_err(unfit)
     }
 }

@@ -2,12 +2,13 @@
 
 use crate::convert;
 use crate::filter::{self, Condition};
+use crate::projection::Projection;
+use crate::rules::Rules;
 use crate::schema;
 use crate::source::SourceFile;
 use crate::{binding, internal};
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
-use lakeport_metadata::control::TableOptions;
 use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
@@ -15,9 +16,11 @@ use lakeport_table_read::{
     ColumnMapping, Error, Pruning, TableMetadata, TableProtocol, TableSchema, TableSnapshot,
     rewrites_files,
 };
-use lakeport_table_write::{IcebergReader, WriteSpec};
+use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec};
+use lakeport_types::Secret;
 use serde_json::{Value, json};
 use std::collections::HashSet;
+use std::sync::Arc;
 
 /// Part of every cache key. Raise it when the same input must give other rows, types or bytes.
 const FORMAT: u32 = 1;
@@ -37,7 +40,10 @@ pub(crate) struct Plan {
     /// The source's top-level columns. The lists below have positions in it.
     pub(crate) fields: Vec<Field>,
     /// The columns that recipients get.
-    pub(crate) shared: Vec<usize>,
+    pub(crate) projection: Projection,
+    pub(crate) mask_key: Option<Arc<Secret<[u8; 32]>>>,
+    /// If the copies are for Iceberg clients.
+    pub(crate) layout: Option<CopyLayout>,
     /// The partition columns of a Delta table.
     pub(crate) partitions: Vec<usize>,
     /// The shared columns that are in rewritten files. The others are listed as partition values.
@@ -77,13 +83,13 @@ fn invalid(what: String) -> Error {
 
 impl Plan {
     /// The plan for a snapshot, whether or not its schema is the one that the options were set for.
-    pub(crate) fn unbound(snapshot: &TableSnapshot, options: &TableOptions) -> Result<Self, Error> {
+    pub(crate) fn unbound(snapshot: &TableSnapshot, options: &Rules) -> Result<Self, Error> {
         let facts = snapshot.iceberg_facts()?;
         Self::new(snapshot.version, &snapshot.metadata, facts, options)
     }
 
     /// The plan for a snapshot, unless a schema change has closed it.
-    pub(crate) fn of(snapshot: &TableSnapshot, options: &TableOptions) -> Result<Self, Error> {
+    pub(crate) fn of(snapshot: &TableSnapshot, options: &Rules) -> Result<Self, Error> {
         let plan = Self::unbound(snapshot, options);
         binding::verify(plan, snapshot.version, options)
     }
@@ -92,7 +98,7 @@ impl Plan {
     pub(crate) fn of_delta(
         version: u64,
         metadata: &TableMetadata,
-        options: &TableOptions,
+        options: &Rules,
     ) -> Result<Self, Error> {
         binding::verify(
             Self::new(version, metadata, None, options),
@@ -105,7 +111,7 @@ impl Plan {
         version: u64,
         metadata: &TableMetadata,
         facts: Option<&IcebergFacts>,
-        options: &TableOptions,
+        options: &Rules,
     ) -> Result<Self, Error> {
         let source = TableSchema::parse(metadata)?;
         // The files of an Iceberg table are read by its own field ids.
@@ -120,9 +126,15 @@ impl Plan {
             }
             None => partitions = positions(&fields, &metadata.partition_columns)?,
         }
-        let shared = shared_columns(&fields, &options.columns)?;
+        let mut projection = Projection::new(&fields, options).map_err(invalid)?;
+        projection
+            .shared
+            .retain(|at| !(options.is_for_iceberg && fields[*at].is("void")));
         let parse = |name: &str, text: &str| {
-            filter::parse(text, &fields).map_err(|why| invalid(format!("invalid {name}: {why}")))
+            filter::parse(text, &fields, &options.arguments).map_err(|error| match error {
+                Error::InvalidView { what } => invalid(format!("invalid {name}: {what}")),
+                other => other,
+            })
         };
         let mut conditions = parse("partition filter", &options.partition_filter)?;
         let n_partition_conditions = conditions.len();
@@ -130,16 +142,18 @@ impl Plan {
         let predicates = conditions.iter().map(|c| c.predicate.clone());
         let mut plan = Self {
             version,
-            written: written_columns(&fields, &shared, &partitions, options.self_contained),
+            written: written_columns(&projection, &partitions, options.self_contained),
             is_self_contained: options.self_contained,
             is_plain: rewrites_files(options) || facts.is_some_and(|facts| facts.is_for_rewrite),
-            rewrites_all: shared.len() < fields.len(),
+            rewrites_all: projection.shared.len() < fields.len(),
+            mask_key: options.mask_key.clone(),
+            layout: None,
             checks_layout: facts.is_some()
                 || is_mapped
                 || source.is_widened
                 || source.has_type("timestamp_ntz")
                 || source.has_type("variant"),
-            times: match rewrites_files(options) {
+            times: match rewrites_files(options) && !options.is_for_iceberg {
                 true => LocalTimes::AsUtc,
                 false => LocalTimes::Kept,
             },
@@ -150,7 +164,7 @@ impl Plan {
             pruning: Pruning::of_predicates(&source, predicates),
             fingerprint: blake3::hash(&[]),
             fields,
-            shared,
+            projection,
             partitions,
             conditions,
             n_partition_conditions,
@@ -160,11 +174,7 @@ impl Plan {
         Ok(plan)
     }
 
-    fn finish(
-        &mut self,
-        facts: Option<&IcebergFacts>,
-        options: &TableOptions,
-    ) -> Result<(), Error> {
+    fn finish(&mut self, facts: Option<&IcebergFacts>, options: &Rules) -> Result<(), Error> {
         self.rewrites_all |= self.written.iter().any(|at| self.partitions.contains(at));
         // A column list may have another order than the files.
         self.checks_layout |= !options.columns.is_empty() || self.is_self_contained;
@@ -202,13 +212,69 @@ impl Plan {
         let unshredded = if has_variant { "unshredded" } else { "" };
         self.fingerprint = blake3::hash(format!("{all}{properties}{typed}{unshredded}").as_bytes());
         self.read = read;
+        self.add_rules(facts, options)
+    }
+
+    /// What only some tables have. The others keep the fingerprint that URLs of earlier releases depend on.
+    fn add_rules(&mut self, facts: Option<&IcebergFacts>, rules: &Rules) -> Result<(), Error> {
+        let is_projected = !(0..self.fields.len()).all(|at| self.projection.is_whole(at));
+        // Entries name versions, which a branch or tag numbers differently.
+        let is_reference = rules.head.as_ref().is_some_and(|head| head.is_reference);
+        // Partition columns in the files need statistics, or nothing could be pruned by them.
+        if (is_projected || rules.is_for_iceberg)
+            && self.written.iter().any(|at| self.partitions.contains(at))
+        {
+            let unpartitioned = TableMetadata {
+                partition_columns: Vec::new(),
+                ..self.source_metadata.clone()
+            };
+            self.spec = WriteSpec::shared_copy(&unpartitioned, &self.fields, facts);
+        }
+        if rules.is_for_iceberg {
+            self.layout = Some(CopyLayout::new(&self.metadata(rules)?, &self.spec)?);
+        }
+        self.rewrites_all |= is_projected || rules.is_for_iceberg;
+        if is_projected || is_reference || rules.is_for_iceberg {
+            let more = json!([
+                rules.columns,
+                rules.masks,
+                is_reference,
+                rules.is_for_iceberg
+            ]);
+            let mut hasher = blake3::Hasher::new();
+            hasher
+                .update(self.fingerprint.as_bytes())
+                .update(more.to_string().as_bytes());
+            hasher.update(self.mask_key.as_ref().map_or(&[], |key| &key.expose()[..]));
+            self.fingerprint = hasher.finalize();
+        }
         Ok(())
     }
 
-    /// The same with the partition columns among the written ones, and local times as they are stored.
+    /// The same for the copy of a file that may have passing rows. A parameter that its partition satisfies changes no
+    /// row, so recipients and days share that copy.
+    pub(crate) fn fingerprint_of(&self, file: &SourceFile) -> Result<blake3::Hash, Error> {
+        if self.conditions.iter().all(|c| c.arguments.is_empty()) {
+            return Ok(self.fingerprint);
+        }
+        let constants = self.constants(file)?;
+        let arguments = self.conditions.iter().map(|condition| {
+            let is_decided = condition
+                .columns
+                .iter()
+                .all(|path| constants[path[0]].is_some());
+            json!((!is_decided).then_some(&condition.arguments))
+        });
+        let arguments = arguments.collect::<Value>().to_string();
+        Ok(blake3::keyed_hash(
+            self.fingerprint.as_bytes(),
+            arguments.as_bytes(),
+        ))
+    }
+
+    /// The same with the partition columns among the written ones.
     pub(crate) fn for_preview(mut self) -> Self {
-        self.written.clone_from(&self.shared);
-        self.times = LocalTimes::Kept;
+        self.written.clone_from(&self.projection.shared);
         self.read = self.read_columns();
         self
     }
@@ -316,7 +382,8 @@ impl Plan {
     /// The columns that plain files are listed with as partition values.
     pub(crate) fn listed_partitions(&self) -> impl Iterator<Item = &Field> {
         let partitions = self.partitions.iter();
-        let listed = partitions.filter(|at| self.shared.contains(at) && !self.written.contains(at));
+        let listed = partitions
+            .filter(|at| self.projection.shared.contains(at) && !self.written.contains(at));
         listed.map(|at| &self.fields[*at])
     }
 
@@ -324,6 +391,7 @@ impl Plan {
     pub(crate) fn protocol(&self, of_source: &TableProtocol) -> TableProtocol {
         let mut has_local_times = false;
         for at in self
+            .projection
             .shared
             .iter()
             .filter(|_| self.times == LocalTimes::Kept)
@@ -349,7 +417,7 @@ impl Plan {
     }
 
     /// The metadata for recipients: only what they need to read their files.
-    pub(crate) fn metadata(&self, options: &TableOptions) -> Result<TableMetadata, Error> {
+    pub(crate) fn metadata(&self, options: &Rules) -> Result<TableMetadata, Error> {
         let source = &self.source_metadata;
         let mut configuration = source.configuration.clone();
         configuration.retain(|name, _| match self.is_plain {
@@ -358,7 +426,11 @@ impl Plan {
         });
         let (schema_string, partition_columns) = match self.is_plain {
             true => {
-                let shared = self.shared.iter().map(|at| &self.fields[*at]);
+                let shared = self
+                    .projection
+                    .shared
+                    .iter()
+                    .map(|at| &self.projection.fields[*at]);
                 let partitions = self.listed_partitions().map(|field| field.name.clone());
                 (
                     schema::to_json(shared, self.times).to_string(),
@@ -400,47 +472,26 @@ fn positions(fields: &[Field], names: &[String]) -> Result<Vec<usize>, Error> {
     names.iter().map(position).collect()
 }
 
-/// In the order of the list; all columns if it is empty.
-fn shared_columns(fields: &[Field], names: &[String]) -> Result<Vec<usize>, Error> {
-    if names.is_empty() {
-        return Ok((0..fields.len()).collect());
-    }
-    let mut shared = Vec::new();
-    for name in names {
-        let problem = match find(fields, name) {
-            Some(at) if !shared.contains(&at) => {
-                shared.push(at);
-                continue;
-            }
-            Some(_) => format!("column '{name}' is named twice"),
-            None if name.contains('.') => format!(
-                "the table has no top-level column '{name}'; a struct is shared whole or not at all"
-            ),
-            None => format!("the table has no column '{name}' that recipients can read"),
-        };
-        return Err(invalid(format!("invalid column list: {problem}")));
-    }
-    Ok(shared)
-}
-
 fn has_variant(column: &Field) -> bool {
     column.is("variant") || column.children().iter().any(has_variant)
 }
 
 /// Partition columns stay partition values, unless files are self-contained, a file would be left without a column, or one
-/// is a `timestamp_ntz`, whose text Spark would read in its session's time zone.
+/// is masked or a `timestamp_ntz`, whose text Spark would read in its session's time zone.
 fn written_columns(
-    fields: &[Field],
-    shared: &[usize],
+    projection: &Projection,
     partitions: &[usize],
     is_self_contained: bool,
 ) -> Vec<usize> {
+    let Projection { fields, shared, .. } = projection;
     let stored = shared.iter().copied().filter(|at| !fields[*at].is("void"));
     let (constant, data): (Vec<usize>, Vec<usize>) =
         stored.clone().partition(|at| partitions.contains(at));
     match is_self_contained
         || data.is_empty()
-        || constant.iter().any(|at| fields[*at].is("timestamp_ntz"))
+        || constant
+            .iter()
+            .any(|at| fields[*at].is("timestamp_ntz") || !projection.is_whole(*at))
     {
         true => stored.collect(),
         false => data,

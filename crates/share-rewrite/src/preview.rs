@@ -3,19 +3,23 @@
 use crate::copies::Job;
 use crate::internal;
 use crate::plan::Plan;
-use crate::rewriter::Rewriter;
+use crate::rewriter::{Context, Rewriter};
+use crate::rules::ResolvedTable;
 use crate::source::SourceFile;
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use futures::future::BoxFuture;
 use lakeport_metadata::control::{TableOptions, TableSource};
-use lakeport_table_read::{At, Error};
+use lakeport_table_read::delta_schema::LocalTimes;
+use lakeport_table_read::{At, Error, TableSnapshot, rewrites_files};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A filter that few rows pass would otherwise read the whole table.
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// Time limit for the first rows of one file.
+const FILE_DEADLINE: Duration = Duration::from_secs(60);
 /// Longer values are cut.
 const VALUE_BYTES_MAX: usize = 1_000;
 /// Text of all values. Rows of thousands of columns reach it early.
@@ -28,6 +32,8 @@ pub struct Preview {
     pub version: u64,
     /// Column names.
     pub columns: Vec<String>,
+    /// Their types, such as `long` or `struct<city: string>`.
+    pub types: Vec<String>,
     /// `None` is null.
     pub rows: Vec<Vec<Option<String>>>,
     /// Whether these are all rows.
@@ -47,7 +53,8 @@ impl Rows {
         self.rows.len() >= self.limit || self.bytes >= BYTES_MAX || Instant::now() >= self.deadline
     }
 
-    pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<(), Error> {
+    /// Returns whether there is room for more.
+    fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
         let options = FormatOptions::new().with_null("null");
         let formats = batch
             .columns()
@@ -68,7 +75,7 @@ impl Rows {
             self.bytes += values.iter().flatten().map(String::len).sum::<usize>();
             self.rows.push(values);
         }
-        Ok(())
+        Ok(!self.is_full())
     }
 }
 
@@ -91,40 +98,100 @@ impl Rewriter {
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
-            let options = TableOptions {
+            let rules = self.rules_of_owner(&TableOptions {
                 rewrite: true,
                 ..options
-            };
-            let (context, snapshot) = self.open_source((source, &options), At::Latest).await?;
-            let plan = Arc::new(Plan::unbound(&snapshot, &options)?.for_preview());
-            let mut rows = Rows {
-                rows: Vec::new(),
-                bytes: 0,
-                limit,
-                deadline: Instant::now() + TIME_MAX,
-            };
-            let mut files = self.reader.files(&snapshot).await?;
-            while !rows.is_full()
-                && let Some(batch) = files.next().await.transpose()?
-            {
-                let batch: Vec<SourceFile> =
-                    batch.rows().map(|row| SourceFile::of(&row, None)).collect();
-                for file in batch {
-                    if !rows.is_full() && plan.decide(&file)? != Some(false) {
-                        rows = Job::new(&context, &plan, file).await?.preview(rows).await?;
-                    }
+            })?;
+            let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
+            let mut plan = Plan::unbound(&snapshot, &rules)?;
+            if rules.arguments.lacks_recipient {
+                let what = "its rows depend on the recipient: see them with `lakeport share preview ALIAS/SHARE --as RECIPIENT`";
+                return Err(Error::InvalidView {
+                    what: what.to_owned(),
+                });
+            }
+            plan.times = LocalTimes::Kept;
+            self.first_rows(&context, &snapshot, plan, limit).await
+        })
+    }
+
+    /// Up to `limit` rows that a recipient gets now.
+    ///
+    /// # Errors
+    /// As its query.
+    pub fn preview_as<'a>(
+        self: &'a Arc<Self>,
+        table: &'a ResolvedTable,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Preview, Error>> {
+        Box::pin(async move {
+            let version = self
+                .open(table, At::Latest)
+                .await?
+                .view(None)
+                .await?
+                .snapshot()
+                .version;
+            // Where the recipient's client would apply deletes and column mapping, the server has to.
+            let mut rules = table.rules.clone();
+            rules.options.rewrite = true;
+            let (context, snapshot) = self
+                .open_source((&table.source, &rules), At::Version(version))
+                .await?;
+            let mut plan = context.plan(&snapshot).await?;
+            if !rewrites_files(&table.options) {
+                plan.times = LocalTimes::Kept;
+            }
+            self.first_rows(&context, &snapshot, plan, limit).await
+        })
+    }
+
+    async fn first_rows(
+        &self,
+        context: &Arc<Context>,
+        snapshot: &Arc<TableSnapshot>,
+        plan: Plan,
+        limit: usize,
+    ) -> Result<Preview, Error> {
+        let plan = Arc::new(plan.for_preview());
+        let mut rows = Rows {
+            rows: Vec::new(),
+            bytes: 0,
+            limit,
+            deadline: Instant::now() + TIME_MAX,
+        };
+        let mut files = self.reader.files(snapshot).await?;
+        while !rows.is_full()
+            && let Some(batch) = files.next().await.transpose()?
+        {
+            let batch: Vec<SourceFile> = batch
+                .rows()
+                .filter(|row| plan.pruning.keeps(row))
+                .map(|row| SourceFile::of(&row, None))
+                .collect();
+            for file in batch {
+                if !rows.is_full() && plan.decide(&file)? != Some(false) {
+                    rows = Job::new(context, &plan, file)
+                        .await?
+                        .fold(FILE_DEADLINE, rows, Rows::add)
+                        .await?;
                 }
             }
-            Ok(Preview {
-                version: plan.version,
-                columns: plan
-                    .written
-                    .iter()
-                    .map(|at| plan.fields[*at].name.clone())
-                    .collect(),
-                is_complete: !rows.is_full(),
-                rows: rows.rows,
-            })
+        }
+        Ok(Preview {
+            version: plan.version,
+            columns: plan
+                .written
+                .iter()
+                .map(|at| plan.fields[*at].name.clone())
+                .collect(),
+            types: plan
+                .written
+                .iter()
+                .map(|at| crate::schema::type_text(&plan.projection.fields[*at], plan.times))
+                .collect(),
+            is_complete: !rows.is_full(),
+            rows: rows.rows,
         })
     }
 }

@@ -3,9 +3,12 @@
 use crate::binding::{self, History};
 use crate::cache::Cache;
 use crate::eviction::Usage;
+use crate::iceberg::Listings;
 use crate::plan::Plan;
+use crate::rules::Rules;
 use crate::source::SourceFile;
 use crate::table::delta_place;
+use crate::unchanged::Digest;
 use crate::unstored::Unstored;
 use futures::future::BoxFuture;
 use lakeport_gateway::Gateway;
@@ -14,7 +17,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{PROTECTION, TableOptions, TableSource};
 use lakeport_object::Engine;
 use lakeport_table_read::{
-    At, CatalogTable, Error, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
+    At, CatalogTable, Error, Head, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
     needs_view,
 };
 use lakeport_types::BucketName;
@@ -30,6 +33,8 @@ const REWRITES: (usize, usize) = (2, 4);
 const FOOTERS_AT_ONCE: usize = 4;
 /// Files of which a node remembers whether they are plain, with about 100 bytes each.
 const FOOTERS_REMEMBERED: usize = 200_000;
+/// Each has at most about 150 KB.
+const REFERENCES_REMEMBERED: usize = 256;
 /// How soon a smaller cache size takes effect.
 const SETTING_EVERY: Duration = Duration::from_secs(1);
 /// How often the cache is checked for objects that are too old, or have lost their source.
@@ -51,7 +56,7 @@ struct Progress {
 }
 
 /// A table and the options that it is shared with.
-pub(crate) type Shared<'a> = (&'a TableSource, &'a TableOptions);
+pub(crate) type Shared<'a> = (&'a TableSource, &'a Rules);
 
 /// Opens, filters and rewrites shared tables. One per process.
 pub struct Rewriter {
@@ -61,6 +66,11 @@ pub struct Rewriter {
     pub(crate) rewrites: Arc<Semaphore>,
     pub(crate) footers: Semaphore,
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
+    /// Of the rows of copies, by their ids.
+    pub(crate) digests: quick_cache::sync::Cache<String, Digest>,
+    /// Branches and tags, by the table's latest state and their names.
+    pub(crate) references: quick_cache::sync::Cache<(IcebergState, String), Option<Arc<Head>>>,
+    pub(crate) listings: Listings,
     history: History,
 }
 
@@ -69,7 +79,7 @@ pub(crate) struct Context {
     pub(crate) rewriter: Arc<Rewriter>,
     pub(crate) reader: Arc<TableReader>,
     pub(crate) source: TableSource,
-    pub(crate) options: TableOptions,
+    pub(crate) options: Rules,
     /// Where its files may be.
     pub(crate) table: TableRef,
 }
@@ -90,8 +100,16 @@ impl Rewriter {
             rewrites: Arc::new(Semaphore::new((cores / 2).clamp(REWRITES.0, REWRITES.1))),
             footers: Semaphore::new(FOOTERS_AT_ONCE),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
+            digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
+            references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
+            listings: Listings::new(),
             history: History::new(),
         })
+    }
+
+    /// The reader of its tables.
+    pub fn reader(&self) -> &Arc<TableReader> {
+        &self.reader
     }
 
     /// Starts the job that evicts what is too old, has lost its source or exceeds a lowered or shrunk size, while `is_leader` holds.
@@ -176,6 +194,7 @@ impl Rewriter {
         Box::pin(async move {
             let (reader, mut binding) = (&self.reader, options.schema_binding.clone());
             let report = if needs_view(options) {
+                let options = &self.rules_of_owner(options)?;
                 let (context, snapshot) = self.open_source((source, options), At::Latest).await?;
                 let plan = if binding.is_empty() {
                     let plan = Plan::unbound(&snapshot, options)?;
@@ -226,13 +245,10 @@ impl Rewriter {
 }
 
 /// A table without such options is only planned when its files are rewritten.
-fn state_for_plan(
-    found: CatalogTable<'_>,
-    options: &TableOptions,
-    at: At,
-) -> Result<IcebergState, Error> {
+fn state_for_plan(found: CatalogTable<'_>, options: &Rules, at: At) -> Result<IcebergState, Error> {
+    let found = options.catalog(found);
     match needs_view(options) {
-        true => found.for_view(options).state(at),
+        true => found.state(at),
         false => found.for_rewrite().state(at),
     }
 }

@@ -47,6 +47,22 @@ fn type_json(field: &Field, times: LocalTimes) -> Value {
     }
 }
 
+/// The same for people.
+pub(crate) fn type_text(field: &Field, times: LocalTimes) -> String {
+    let inner = field.children().iter().map(|child| match field.kind {
+        Kind::Array(_) | Kind::Map(_) => type_text(child, times),
+        _ => format!("{}: {}", child.name, type_text(child, times)),
+    });
+    match type_json(field, times) {
+        Value::String(name) => name,
+        nested => format!(
+            "{}<{}>",
+            nested["type"].as_str().unwrap_or_default(),
+            inner.collect::<Vec<_>>().join(", ")
+        ),
+    }
+}
+
 /// What of a column determines a rewritten file. Issued URLs depend on this exact form.
 pub(crate) fn cache_key(field: &Field) -> Value {
     let children: Value = field.children().iter().map(cache_key).collect();

@@ -3,10 +3,11 @@
 use crate::files::SourceFiles;
 use crate::internal;
 use crate::rewriter::{Rewriter, Shared};
+use crate::rules::ResolvedTable;
 use crate::view::{ChangesView, TableView};
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{SharedTable, TableOptions, TableSource};
+use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::{
     At, CatalogTable, Changed, ChangesOf, Commits, Error, FileAction, IcebergState, ListingId,
     Position, StoreError, Subject, TableRef, TableSnapshot,
@@ -23,7 +24,7 @@ const READS_MAX: usize = 8;
 #[derive(Clone)]
 pub struct SourceTable {
     rewriter: Arc<Rewriter>,
-    table: Arc<SharedTable>,
+    table: Arc<ResolvedTable>,
     subject: Subject,
 }
 
@@ -39,18 +40,57 @@ impl Rewriter {
     /// As [`lakeport_table_read::TableReader::open`]. [`Error::NotATable`] also for a table that left the catalog.
     pub fn open<'a>(
         self: &'a Arc<Self>,
-        table: &'a SharedTable,
+        table: &'a ResolvedTable,
         at: At,
     ) -> BoxFuture<'a, Result<SourceTable, Error>> {
         Box::pin(async move {
-            let state = |found: CatalogTable<'_>| found.for_view(&table.options).state(at);
-            let snapshot = self.snapshot((&table.source, &table.options), at, state);
-            Ok(self.source_table(table, Subject::Snapshot(snapshot.await?)))
+            let snapshot = self.published_snapshot(table, at).await?;
+            Ok(self.source_table(table, Subject::Snapshot(snapshot)))
         })
     }
 
+    /// For recipients, versions after the published one don't exist.
+    pub(crate) async fn published_snapshot(
+        &self,
+        table: &ResolvedTable,
+        at: At,
+    ) -> Result<Arc<TableSnapshot>, Error> {
+        let open = |at| {
+            let state = move |found: CatalogTable<'_>| table.rules.catalog(found).state(at);
+            Box::pin(self.snapshot((&table.source, &table.rules), at, state))
+        };
+        // A branch or tag has no history, so only a signed token names one of its versions.
+        if table
+            .rules
+            .head
+            .as_ref()
+            .is_none_or(|head| head.is_reference)
+        {
+            return open(at).await;
+        }
+        let head = open(At::Latest).await?;
+        let published = table.published.as_ref().filter(|p| !p.table_id.is_empty());
+        if published.is_some_and(|published| published.table_id != head.metadata.id) {
+            return Err(Error::NotPublished {
+                why: "it was replaced since its share was published",
+            });
+        }
+        let latest = head.version;
+        match at {
+            At::Version(version) if version > latest => {
+                Err(Error::NoSuchVersion { version, latest })
+            }
+            At::Version(version) if version < latest => open(at).await,
+            At::Timestamp(time) if head.timestamp.is_none_or(|committed| time < committed) => {
+                let found = open(at).await?;
+                Ok(if found.version < latest { found } else { head })
+            }
+            _ => Ok(head),
+        }
+    }
+
     /// What a cached listing of this table lists, so that a page need not open it again.
-    pub fn listed(self: &Arc<Self>, table: &SharedTable, id: ListingId) -> Option<SourceTable> {
+    pub fn listed(self: &Arc<Self>, table: &ResolvedTable, id: ListingId) -> Option<SourceTable> {
         Some(self.source_table(table, self.reader.listed(id)?))
     }
 
@@ -60,14 +100,17 @@ impl Rewriter {
     /// As [`Self::open`].
     pub fn latest_version<'a>(
         &'a self,
-        table: &'a SharedTable,
+        table: &'a ResolvedTable,
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
+            let published = table.rules.head.as_ref().map(|head| head.version);
             let TableSource::Delta { bucket, location } = &table.source else {
-                return self.in_catalog(&table.source, |t| Ok(t.latest())).await;
+                return self
+                    .in_catalog(&table.source, |t| Ok(published.unwrap_or(t.latest())))
+                    .await;
             };
             let place = delta_place(bucket, location, &table.options);
-            Ok(self.reader.open(&place, At::Latest).await?.version)
+            Ok(published.unwrap_or(self.reader.open(&place, At::Latest).await?.version))
         })
     }
 
@@ -77,20 +120,34 @@ impl Rewriter {
     /// [`Error::NoSuchTimestamp`], or as [`Self::open`].
     pub fn version_from<'a>(
         &'a self,
-        table: &'a SharedTable,
+        table: &'a ResolvedTable,
         timestamp: i64,
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
-            let TableSource::Delta { bucket, location } = &table.source else {
-                let find = |found: CatalogTable<'_>| found.version_from(timestamp);
-                return self.in_catalog(&table.source, find).await;
+            let found = match &table.source {
+                TableSource::Delta { bucket, location } => {
+                    self.reader
+                        .version_from(&delta_place(bucket, location, &table.options), timestamp)
+                        .await
+                }
+                source @ TableSource::Uniform(_) => {
+                    self.in_catalog(source, |found| found.version_from(timestamp))
+                        .await
+                }
             };
-            let place = delta_place(bucket, location, &table.options);
-            self.reader.version_from(&place, timestamp).await
+            match (found, &table.rules.head) {
+                (Ok(version), Some(head)) if version <= head.version => Ok(version),
+                // The same whether or not there are unpublished commits.
+                (Ok(_) | Err(Error::NoSuchTimestamp { .. }), Some(_)) => {
+                    let reason = "it is after the latest version".to_owned();
+                    Err(Error::NoSuchTimestamp { timestamp, reason })
+                }
+                (found, _) => found,
+            }
         })
     }
 
-    fn source_table(self: &Arc<Self>, table: &SharedTable, subject: Subject) -> SourceTable {
+    fn source_table(self: &Arc<Self>, table: &ResolvedTable, subject: Subject) -> SourceTable {
         SourceTable {
             rewriter: Arc::clone(self),
             table: Arc::new(table.clone()),
@@ -107,7 +164,11 @@ impl Rewriter {
     ) -> Result<Arc<TableSnapshot>, Error> {
         if let TableSource::Delta { bucket, location } = source {
             let place = delta_place(bucket, location, options);
-            return self.reader.open(&place, at).await;
+            let head = options.head.as_ref().filter(|_| at == At::Latest);
+            return self
+                .reader
+                .open(&place, head.map_or(at, |head| At::Version(head.version)))
+                .await;
         }
         let find = |found: CatalogTable<'_>| Ok((state(found)?, ()));
         let read = |state: IcebergState, ()| -> BoxFuture<'_, _> {
@@ -117,7 +178,7 @@ impl Rewriter {
     }
 
     /// Finds a state of an Iceberg table and reads it; again if that fails and the table has changed meanwhile.
-    async fn read_iceberg<'a, More, T>(
+    pub(crate) async fn read_iceberg<'a, More, T>(
         &self,
         source: &TableSource,
         find: impl Fn(CatalogTable<'_>) -> Result<(IcebergState, More), Error> + Copy,
@@ -176,6 +237,11 @@ impl SourceTable {
     /// The version that was opened. For commits, the latest when they were first requested.
     pub fn version(&self) -> u64 {
         self.snapshot().version
+    }
+
+    /// As [`ResolvedTable::day`].
+    pub fn day(&self) -> Option<i32> {
+        self.table.day()
     }
 
     /// The id in the table's metadata.
@@ -249,7 +315,7 @@ impl SourceTable {
             return commits.await;
         }
         let find = |found: CatalogTable<'_>| {
-            let found = found.for_view(&table.options);
+            let found = table.rules.catalog(found);
             let state = |version| found.state(At::Version(version));
             let versions = (start..=end).map(state).collect::<Result<Vec<_>, _>>()?;
             let before = start.checked_sub(1).map(state).transpose();
@@ -261,7 +327,8 @@ impl SourceTable {
         match self.rewriter.read_iceberg(&table.source, find, read).await {
             Err(Error::Expired { .. }) => {
                 let later = |found: CatalogTable<'_>| found.states_from(start.saturating_sub(1));
-                let states = self.rewriter.in_catalog(&table.source, later).await?;
+                let mut states = self.rewriter.in_catalog(&table.source, later).await?;
+                states.retain(|state| !table.is_held_back() || state.version <= latest.version);
                 Err(reader.explain_expired_changes(start, states).await)
             }
             read => read,

@@ -5,11 +5,12 @@ use crate::copies::Job;
 use crate::files::SourceBatch;
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
+use crate::rules::ResolvedTable;
 use crate::source::SourceFile;
+use crate::unchanged::Unchanged;
 use crate::{binding, internal};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use lakeport_metadata::control::SharedTable;
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
 use lakeport_table_read::{
@@ -55,13 +56,13 @@ impl TableView {
     /// `head` is the snapshot whose metadata begins the response.
     pub(crate) async fn open(
         rewriter: &Arc<Rewriter>,
-        table: &SharedTable,
+        table: &ResolvedTable,
         head: &Arc<TableSnapshot>,
         changes: Option<(&Arc<Commits>, ChangesView)>,
     ) -> Result<Self, Error> {
         let mut mapping = None;
         if needs_view(&table.options) || head.is_for_rewrite() {
-            let context = rewriter.context((&table.source, &table.options), head);
+            let context = rewriter.context((&table.source, &table.rules), head);
             mapping = Some(TableMapping::open(context, head, changes).await?);
         }
         Ok(Self {
@@ -215,6 +216,7 @@ struct TableMapping {
     /// For changes that are read with the schema of their own version.
     plans: BTreeMap<u64, Arc<Plan>>,
     pairs: Pairs,
+    unchanged: Unchanged,
     /// Whether the client reads the rows of removed files.
     reads_removed: bool,
 }
@@ -236,7 +238,8 @@ impl TableMapping {
         }
         let (protocol, options) = (head.protocol(&source.protocol), &context.options);
         let snapshot = source.as_view(protocol, head.metadata(options)?, uses_vectors)?;
-        Ok(Arc::new(Self {
+        let mut mapping = Self {
+            unchanged: Unchanged::default(),
             reads_removed: changes.is_none_or(|(_, request)| request.wanted == ChangesOf::Rows),
             source: Arc::clone(source),
             snapshot: Arc::new(snapshot),
@@ -244,7 +247,16 @@ impl TableMapping {
             context,
             plans,
             pairs,
-        }))
+        };
+        if let Some((commits, request)) =
+            changes.filter(|_| mapping.head.is_plain && !mapping.head.conditions.is_empty())
+        {
+            let candidate =
+                |version, action, row: &FileRow<'_>| mapping.candidate(version, Some(action), row);
+            mapping.unchanged =
+                Unchanged::survey(&mapping.context, commits, request.client, &candidate).await?;
+        }
+        Ok(Arc::new(mapping))
     }
 
     fn plan_of(&self, version: u64) -> &Arc<Plan> {
@@ -321,6 +333,13 @@ impl TableMapping {
         if !plan.is_plain {
             return self.as_it_is(file, &row).map(Some);
         }
+        if self
+            .unchanged
+            .contains((&self.context, plan), (version, action), &file)
+            .await?
+        {
+            return Ok(None);
+        }
         let value = |field| file.partition_value(field).map(str::to_owned);
         let partitions = plan.listed_partitions();
         let mut listed = ViewFile {
@@ -374,7 +393,12 @@ impl TableMapping {
             || self.source.may_have_deletion_vectors();
         let uses_stats = !(hides_rows && rewrites_files(options));
         schema.columns.retain(|column| {
-            let mut shared = plan.shared.iter().map(|at| &plan.fields[*at].name);
+            let whole = plan
+                .projection
+                .shared
+                .iter()
+                .filter(|at| plan.projection.is_whole(**at));
+            let mut shared = whole.map(|at| &plan.fields[*at].name);
             let is_retyped = column.type_name == "timestamp_ntz" && plan.times == LocalTimes::AsUtc;
             shared.any(|name| *name == column.path[0])
                 && (uses_stats || column.is_partition)

@@ -1,16 +1,17 @@
 use crate::directories::forbidden;
 use crate::error::Error;
-use crate::query::Submitted;
+use crate::query::{Submitted, recipient_of};
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Lineage, Share, SharedTable, TableSource, Volume};
 use lakeport_object::Engine;
-use lakeport_share_rewrite::{Rewriter, SourceTable};
+use lakeport_share_rewrite::{ResolvedTable, Rewriter, SourceTable};
 use lakeport_table_read::{At, Error as TableError};
 use lakeport_types::NodeId;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// Asynchronous queries that are remembered by their idempotency keys. Each has at most a few kilobytes.
 const SUBMISSIONS_MAX: usize = 1_024;
@@ -54,7 +55,7 @@ pub(crate) struct FoundShare {
 pub(crate) struct FoundTable {
     pub(crate) view: ControlView,
     pub(crate) share: Share,
-    pub(crate) table: SharedTable,
+    pub(crate) table: ResolvedTable,
 }
 
 impl SharingApi {
@@ -115,6 +116,27 @@ impl SharingApi {
         Ok(found)
     }
 
+    /// All nodes switch to newly published versions at one moment, so that no reader sees them mixed with earlier ones.
+    async fn find_table(
+        &self,
+        share: Uuid,
+        schema: &str,
+        name: &str,
+    ) -> Result<Option<(ControlView, SharedTable)>, Error> {
+        let view = self.view(Freshness::Confirmed).await?;
+        if let Some(table) = view
+            .table(share, schema, name)?
+            .filter(|table| !table.is_held_back())
+        {
+            return Ok(Some((view, table)));
+        }
+        let view = self.view(Freshness::Linearizable).await?;
+        let table = view
+            .table(share, schema, name)?
+            .filter(|table| !table.awaits_publishing());
+        Ok(table.map(|table| (view, table)))
+    }
+
     /// The table, if its share is granted.
     pub(crate) async fn table(
         &self,
@@ -126,16 +148,16 @@ impl SharingApi {
         let share = self.share(caller, share).await?.share;
         let name = || format!("{}.{schema}.{table}", share.name);
         for _ in 0..SUCCESSOR_CHECKS_MAX {
-            let found = self.find(|view| Ok(view.table(share.id, schema, table)?));
+            let found = self.find_table(share.id, schema, table);
             let absent = || Error::absent(format!("table '{}' does not exist", name()));
             let (view, table) = found.await?.ok_or_else(absent)?;
-            if view.is_ahead_of_data(table.generation) {
+            if view.is_ahead_of_data(table.data_revision()) {
                 let now = self
                     .gateway
                     .metadata()
                     .control(Freshness::Linearizable)
                     .await?;
-                if !now.is_ahead_of_data(table.generation) {
+                if !now.is_ahead_of_data(table.data_revision()) {
                     continue;
                 }
                 return Err(lakeport_gateway::AuthError::StaleStandby.into());
@@ -153,8 +175,20 @@ impl SharingApi {
             }
             match &table.source {
                 TableSource::Uniform(source)
-                    if table.options.by_name && view.successor(source)?.is_some() => {}
-                _ => return Ok(FoundTable { view, share, table }),
+                    if table.options.by_name
+                        && table.published.is_none()
+                        && view.successor(source)?.is_some() => {}
+                _ => {
+                    let resolved = self.tables.resolve(
+                        &view,
+                        (share.id, table.clone()),
+                        &recipient_of(caller)?.attributes,
+                    );
+                    let table = resolved
+                        .await
+                        .map_err(|error| Error::of_table(&table, error))?;
+                    return Ok(FoundTable { view, share, table });
+                }
             }
             drop(view);
             tokio::time::sleep(SUCCESSOR_CHECK_EVERY).await;
@@ -180,7 +214,7 @@ impl SharingApi {
     }
 
     /// A table at one of its states. Recipients are given its view.
-    pub(crate) async fn open(&self, table: &SharedTable, at: At) -> Result<SourceTable, Error> {
+    pub(crate) async fn open(&self, table: &ResolvedTable, at: At) -> Result<SourceTable, Error> {
         let opened = self.tables.open(table, at).await;
         let opened = opened.map_err(|error| Error::of_table(table, error))?;
         // A Delta table is found by its path, so its successor is there before the share has taken it over.
@@ -188,7 +222,7 @@ impl SharingApi {
         let is_other = |lineage: &Lineage| lineage.table_id != opened.table_id();
         let options = &table.options;
         let is_replaced = is_delta && options.lineage.as_ref().is_some_and(is_other);
-        match options.by_name && at == At::Latest && is_replaced {
+        match options.by_name && at == At::Latest && is_replaced && !table.is_held_back() {
             true => Err(Error::being_replaced()),
             false => Ok(opened),
         }
@@ -223,7 +257,7 @@ impl SharingApi {
     }
 
     /// The last version of a table.
-    pub(crate) async fn latest_version(&self, table: &SharedTable) -> Result<u64, Error> {
+    pub(crate) async fn latest_version(&self, table: &ResolvedTable) -> Result<u64, Error> {
         let version = self.tables.latest_version(table).await;
         version.map_err(|error| Error::of_table(table, error))
     }
@@ -231,7 +265,7 @@ impl SharingApi {
     /// The first version of a table at or after a time, in milliseconds since the epoch.
     pub(crate) async fn version_from(
         &self,
-        table: &SharedTable,
+        table: &ResolvedTable,
         timestamp: i64,
     ) -> Result<u64, Error> {
         let version = self.tables.version_from(table, timestamp).await;
@@ -250,6 +284,16 @@ impl FoundShare {
 }
 
 impl FoundTable {
+    /// The table for a read that began on a day, which its rolling window keeps.
+    pub(crate) fn on_day(&self, day: Option<i32>) -> Result<ResolvedTable, Error> {
+        let moved = || {
+            Error::parameter(
+                "the table's date window has moved since the query began: query it again",
+            )
+        };
+        self.table.on_day(day).ok_or_else(moved)
+    }
+
     /// An error of the table, without what is withheld from the recipient.
     pub(crate) fn explain(&self, error: TableError) -> Error {
         Error::of_table(&self.table, error)

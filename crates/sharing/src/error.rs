@@ -258,6 +258,8 @@ impl From<lakeport_table_read::Error> for Error {
             | Table::Expired { .. }
             | Table::ChangesUnavailable { .. }
             | Table::NoSuchTimestamp { .. } => Self::parameter(error.to_string()),
+            Table::Parameter { .. } => crate::directories::forbidden(error.to_string()),
+            Table::NotPublished { .. } => Self::absent(error.to_string()),
             Table::NotATable { .. } | Table::Store(StoreError::NotFound { .. }) => {
                 tracing::warn!(%error, "a shared table was not found in storage");
                 Self::absent("the shared table has no data")

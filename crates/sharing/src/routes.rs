@@ -153,7 +153,7 @@ async fn serve(
         Endpoint::Schemas => lists::schemas(api, caller, share, &parts).await,
         Endpoint::Tables => lists::tables(api, caller, share, schema, &parts).await,
         Endpoint::AllTables => lists::all_tables(api, caller, share, &parts).await,
-        Endpoint::Table => Ok(lists::table(table().await?)),
+        Endpoint::Table => Ok(lists::table(&table().await?)),
         Endpoint::Version => table_routes::version(api, &table().await?, query).await,
         Endpoint::Metadata => table_routes::metadata(api, &table().await?, headers, query).await,
         Endpoint::Files(route) => {

@@ -1,6 +1,6 @@
 use crate::config::Config;
 use crate::{exemption, reading_time};
-use lakeport_catalog::extension::{CatalogApi, Error, Warehouse};
+use lakeport_catalog::extension::{CatalogApi, Error, Published, Warehouse};
 use lakeport_iceberg_format::{Retention, TableMetadata, TableUpdate};
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Number;
@@ -27,13 +27,14 @@ pub(crate) async fn expire(
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let now_ms = ms(now.0);
     let reading_ms = i64::try_from(reading.as_millis()).unwrap_or(i64::MAX);
+    let published = Published::of(&api.view().await?, (warehouse.name(), table), reading)?;
     let n_expired = AtomicUsize::new(0);
     let updates = |table: &TableMetadata| {
         if exemption(table).is_some() {
             return Vec::new();
         }
         let max_ref_age_ms = table.properties().get("history.expire.max-ref-age-ms");
-        let updates = table.expiry(&Retention {
+        let mut updates = table.expiry(&Retention {
             now_ms,
             max_age_ms: ms(max_age_hours.saturating_mul(HOUR_MS)),
             min_to_keep: usize::try_from(min_to_keep).unwrap_or(usize::MAX),
@@ -42,6 +43,7 @@ pub(crate) async fn expire(
                 .unwrap_or(i64::MAX),
             read_since_ms: now_ms.saturating_sub(reading_ms),
         });
+        published.spare(table, &mut updates);
         let of_update = |update: &TableUpdate| match update {
             TableUpdate::RemoveSnapshots(ids) => ids.len(),
             _ => 0,

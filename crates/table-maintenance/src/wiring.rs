@@ -7,7 +7,7 @@ use axum::Router;
 use lakeport_catalog::{CatalogApi, Neighbours, Settings};
 use lakeport_gateway::Gateway;
 use lakeport_object::Engine;
-use lakeport_table_read::TableReader;
+use lakeport_share_rewrite::Rewriter;
 use std::sync::Arc;
 
 /// A catalog with table maintenance. They are built together, because the catalog's commits, the maintenance routes and
@@ -22,12 +22,19 @@ impl MaintainedCatalog {
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
-        reader: Arc<TableReader>,
+        rewriter: Arc<Rewriter>,
         settings: Settings,
         neighbours: Option<Neighbours>,
     ) -> Self {
         let board = Arc::new(Board::new(neighbours.as_ref()));
-        let api = CatalogApi::new(gateway, engine, reader, settings, neighbours, board.clone());
+        let api = CatalogApi::new(
+            gateway,
+            engine,
+            rewriter,
+            settings,
+            neighbours,
+            board.clone(),
+        );
         Self { api, board }
     }
 

@@ -84,6 +84,22 @@ pub enum Error {
         /// The cause and the remedy.
         what: String,
     },
+    /// A filter needs a property or claim that the recipient lacks, or whose value does not fit. The text names no column.
+    #[error(
+        "the table's filter needs the recipient's {name}, which {problem}: ask the table's provider"
+    )]
+    Parameter {
+        /// Such as `property 'tenant'`.
+        name: String,
+        /// What is wrong with it.
+        problem: &'static str,
+    },
+    /// Its share publishes no version of it.
+    #[error("the table is not published yet: {why}")]
+    NotPublished {
+        /// For recipients.
+        why: &'static str,
+    },
     /// The log breaks the rules of its format.
     #[error("the table's log is invalid: {what}")]
     InvalidLog {
@@ -132,7 +148,7 @@ impl Error {
 impl HasClass for Error {
     fn class(&self) -> ErrorClass {
         match self {
-            Self::NotATable { .. } => ErrorClass::NotFound,
+            Self::NotATable { .. } | Self::NotPublished { .. } => ErrorClass::NotFound,
             Self::NoSuchVersion { .. }
             | Self::CleanedUp { .. }
             | Self::NoChangeData { .. }
@@ -143,6 +159,7 @@ impl HasClass for Error {
             | Self::Unsupported { .. }
             | Self::UnreadableColumns { .. }
             | Self::InvalidView { .. }
+            | Self::Parameter { .. }
             | Self::InvalidLog { .. }
             | Self::InvalidMetadata { .. }
             | Self::OutsidePath { .. } => ErrorClass::InvalidInput,

@@ -24,6 +24,7 @@ pub fn rewrites_files(options: &TableOptions) -> bool {
     options.rewrite
         || options.self_contained
         || !options.columns.is_empty()
+        || !options.masks.is_empty()
         || !options.row_filter.is_empty()
 }
 
@@ -326,6 +327,10 @@ mod tests {
         assert_eq!(open(|o| o.row_filter = "a".into()), None);
         assert_eq!(open(|o| o.partition_filter = "a".into()), None);
         assert_eq!(open(|o| o.rewrite = true), None);
+        assert_eq!(
+            open(|o| o.masks = [("a".into(), "null".into())].into()),
+            None
+        );
     }
 
     #[test]

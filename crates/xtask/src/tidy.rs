@@ -35,7 +35,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("object", 10),
     ("rpc", 4),
     ("shard", 1),
-    ("share-rewrite", 3),
+    ("share-rewrite", 4),
     ("table-read", 4),
     ("table-write", 2),
     ("uring", 2),

@@ -56,6 +56,20 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
             (format!("{share}.{name}"), lines)
         }
         (Object::Recipient, Some(old)) => (format!("recipient {name}"), wider_recipient(old, new)),
+        (
+            Object::Share,
+            Some(Access {
+                publish: Some(old), ..
+            }),
+        ) if new.publish.as_ref() != Some(old) => {
+            let new = new.publish.as_deref().unwrap_or("immediate");
+            (
+                holder,
+                vec![format!(
+                    "publishing changes from {old} to {new}, so versions that were held back may be shared"
+                )],
+            )
+        }
         (Object::Grant, None) => (holder, vec![format!("can now read share {name}")]),
         (Object::Token, _) => {
             let end = new.expires_at.as_ref();
@@ -111,6 +125,7 @@ fn newly_shared(object: &Object, new: &Access) -> String {
             false => "all rows".to_owned(),
         },
     ];
+    terms.extend(new.masks.keys().map(|column| format!("{column} masked")));
     if new.history == Some(true) {
         terms.push(format!(
             "history from version {}",
@@ -166,8 +181,17 @@ pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
             _ => {}
         }
     }
+    lines.extend(wider_masks(old, new));
+    if let Some((was, now)) = old
+        .published_version
+        .zip(new.published_version)
+        .filter(|(was, now)| was != now)
+    {
+        lines.push(format!("now publishes version {now}, after {was}"));
+    }
     let filters = |of: &Access| {
         (
+            of.masks.clone(),
             of.columns.clone(),
             of.row_filter.clone(),
             of.partition_filter.clone(),
@@ -207,11 +231,32 @@ pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
     lines
 }
 
+fn wider_masks(old: &Access, new: &Access) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (column, mask) in &old.masks {
+        match new.masks.get(column) {
+            None => lines.push(format!("column {column} is no longer masked")),
+            Some(other) if other != mask && other != "null" => lines.push(format!(
+                "column {column} is now masked with {other}, not {mask}"
+            )),
+            Some(_) => {}
+        }
+    }
+    lines
+}
+
 fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {
     let mut lines = Vec::new();
     if old.enabled == Some(false) && new.enabled == Some(true) {
         lines.push("is no longer suspended".to_owned());
     }
+    let changed = new
+        .properties
+        .iter()
+        .filter(|(name, digest)| old.properties.get(*name) != Some(digest));
+    lines.extend(changed.map(|(name, _)| {
+        format!("property {name} has a new value, so filters may pass other rows")
+    }));
     let (old, new) = (&old.allowed_addresses, &new.allowed_addresses);
     let further = new
         .iter()

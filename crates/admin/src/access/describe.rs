@@ -10,7 +10,8 @@ use aws_lc_rs::digest::{self, SHA256};
 use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec};
 use lakeport_audit::Source;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, SchemaSource, SharedTable, TableOptions, Token, Volume, fold_name,
+    AccessKey, ControlView, Properties, SchemaSource, SharedTable, TableOptions, Token, Volume,
+    fold_name,
 };
 use lakeport_proto::control::{IssueToken, command::Kind};
 use std::collections::BTreeMap;
@@ -121,6 +122,7 @@ fn digest_of(text: impl AsRef<[u8]>) -> Option<String> {
 fn terms(history: bool, start_version: u64, options: &TableOptions) -> Access {
     Access {
         columns: options.columns.clone(),
+        masks: options.masks.clone(),
         row_filter: digest_of(&options.row_filter),
         partition_filter: digest_of(&options.partition_filter),
         binding: digest_of(&options.schema_binding),
@@ -145,6 +147,7 @@ pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Ac
         source_id: source.id,
         bucket_id: bucket.map(|bucket| bucket.bucket_id),
         closed: source.location.is_none() || view.lost_bucket(table)?.is_some(),
+        published_version: table.published.as_ref().map(|published| published.version),
         ..terms(table.history, table.start_version, &table.options)
     })
 }
@@ -172,7 +175,12 @@ impl Description {
     /// A recipient as it is configured, without IDs and tokens.
     pub(super) fn of_spec(spec: &RecipientSpec) -> Self {
         let mut all = Self::default();
-        all.add_settings((None, &spec.name), spec.suspended, &spec.allowed_addresses);
+        all.add_settings(
+            (None, &spec.name),
+            spec.suspended,
+            &spec.allowed_addresses,
+            &spec.properties,
+        );
         for share in &spec.shares {
             all.add_grant((None, share), &spec.name);
         }
@@ -199,7 +207,12 @@ impl Description {
         let Some(share) = view.share_by_id(id)? else {
             return Ok(());
         };
-        self.add(Object::Share, (Some(id), &share.name), Access::default());
+        let access = Access {
+            publish: share.publishing.text(),
+            user: Some(share.owner).filter(|owner| !owner.is_empty()),
+            ..Access::default()
+        };
+        self.add(Object::Share, (Some(id), &share.name), access);
         self.share = Some((id, share.name));
         for schema in view.schemas(id, None, usize::MAX)? {
             if let Some(source) = &schema.source {
@@ -245,7 +258,12 @@ impl Description {
             recipient.name.unwrap_or_default(),
             recipient.allowed_addresses,
         );
-        self.add_settings((Some(id), &name), recipient.is_suspended, &addresses);
+        self.add_settings(
+            (Some(id), &name),
+            recipient.is_suspended,
+            &addresses,
+            &recipient.properties,
+        );
         for share in granted_shares(view, id)? {
             self.add_grant((Some(share.id), &share.name), &name);
         }
@@ -261,8 +279,16 @@ impl Description {
         recipient: (Option<Uuid>, &str),
         is_suspended: bool,
         addresses: &[String],
+        properties: &Properties,
     ) {
+        let digests = properties.iter().filter_map(|(name, values)| {
+            Some((
+                name.clone(),
+                digest_of(serde_json::json!(values).to_string())?,
+            ))
+        });
         let access = Access {
+            properties: digests.collect(),
             enabled: Some(!is_suspended),
             allowed_addresses: addresses.to_vec(),
             ..Access::default()

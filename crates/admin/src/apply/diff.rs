@@ -39,7 +39,7 @@ impl Diff {
         self.push("update", object, name, details.collect());
     }
 
-    /// Records a share or schema that is new, or whose description changes.
+    /// Records a schema that is new, or whose description changes.
     pub(super) fn describe(&mut self, object: &str, name: &str, old: Option<&str>, new: &str) {
         let described = |text: &str| json!({ "description": text });
         match old {

@@ -78,6 +78,7 @@ async fn spec_of(
         name: rendered.name,
         description: rendered.description,
         shares: rendered.shares,
+        properties: rendered.properties,
         allowed_addresses: rendered.allowed_addresses,
         endpoint: rendered.endpoint,
         suspended: rendered.suspended,
@@ -201,7 +202,9 @@ impl Plan<'_> {
                 .await?;
             self.diff
                 .update("recipient", &name, &settings(&old), &settings(&new));
+            let removed = old.properties.keys().map(|name| (name.clone(), Vec::new()));
             let change = RecipientChange {
+                properties: removed.chain(new.properties).collect(),
                 description: Some(new.description),
                 allowed_addresses: Some(new.allowed_addresses),
                 endpoint: Some(new.endpoint.unwrap_or_default()),

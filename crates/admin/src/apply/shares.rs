@@ -17,6 +17,7 @@ use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{SchemaSource, Share, SharedTable, fold_name};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 pub(super) fn export(share: ShareView) -> ShareConfig {
@@ -37,6 +38,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
     ShareConfig {
         name: share.name,
         description: share.description,
+        publish: share.publish,
         schemas: schemas.collect(),
     }
 }
@@ -104,8 +106,18 @@ pub(super) async fn plan(
     path: &str,
 ) -> Result<(), AdminError> {
     check_sizes(wanted).map_err(|error| error.about(path))?;
-    let old = existing.map(|share| share.description.as_str());
-    diff.describe("share", &wanted.name, old, &wanted.description);
+    let publishing = edit
+        .set_publishing(wanted.publish.as_deref())
+        .await
+        .map_err(|error| error.about(path))?;
+    let new = json!({ "description": wanted.description, "publish": publishing.text() });
+    match existing
+        .map(|old| json!({ "description": old.description, "publish": old.publishing.text() }))
+    {
+        None => diff.create("share", &wanted.name, &new),
+        Some(old) if old != new => diff.update("share", &wanted.name, &old, &new),
+        Some(_) => {}
+    }
     edit.describe(&wanted.description)
         .map_err(|error| error.about(path))?;
     let mut names = Names::default();
@@ -286,7 +298,7 @@ impl SchemaPlan<'_, '_> {
                 ));
             }
             let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
-            let mut change = terms.all().without(&Terms::of_table(old).all());
+            let mut change = terms.change_from(&Terms::of_table(old));
             if wanted.options.start_version == Some(StartVersion::Current) {
                 change.start_version =
                     (!old.options.start_was_current).then_some(StartVersion::Current);
@@ -355,9 +367,7 @@ impl SchemaPlan<'_, '_> {
         if source::place(old) != source::place(&new) {
             return self.edit.add_source(schema, new).await;
         }
-        let change = Terms::of_source(&new)
-            .all()
-            .without(&Terms::of_source(old).all());
+        let change = Terms::of_source(&new).change_from(&Terms::of_source(old));
         let new = SchemaSource {
             bucket_id: old.bucket_id,
             ..new

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod activation;
+mod properties;
 mod tokens;
 pub(crate) mod views;
 
@@ -23,7 +24,9 @@ use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::{Action, Network};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::{ADDRESSES_PER_RECIPIENT_MAX, GRANTS_PER_RECIPIENT_MAX};
-use lakeport_metadata::control::{ControlView, Recipient, basis_revision, check_share_name};
+use lakeport_metadata::control::{
+    ControlView, Properties, Recipient, basis_revision, check_share_name, properties_row,
+};
 use lakeport_proto::control::{PutRecipient, RecipientSettings, RemoveRecipient, command};
 use lakeport_settings::parse;
 use uuid::Uuid;
@@ -107,7 +110,12 @@ async fn update(
     let resource = Resource::NamedRecipient(name.clone());
     caller.authorize(&resource).await?;
     let change = body.parse()?;
-    let detail = serde_json::to_string(&change).unwrap_or_default();
+    // Like filters, their values may be data.
+    let recorded = RecipientChange {
+        properties: Properties::new(),
+        ..change.clone()
+    };
+    let detail = serde_json::to_string(&recorded).unwrap_or_default();
     audit::detail(&format_args!("recipient={name} change={detail}"));
     let widens = admin
         .edit_recipient(&caller, &name, &Edit::Change(&change))
@@ -207,6 +215,7 @@ pub(crate) fn checked_spec(spec: RecipientSpec) -> Result<RecipientSpec, AdminEr
     let endpoint = endpoint(spec.endpoint.as_deref().unwrap_or_default())?;
     Ok(RecipientSpec {
         allowed_addresses: address_ranges(&spec.allowed_addresses)?,
+        properties: properties::changed(Properties::new(), &spec.properties)?,
         endpoint: (!endpoint.is_empty()).then_some(endpoint),
         ..spec
     })
@@ -231,12 +240,14 @@ impl Admin {
         }
         let view = self.control(Freshness::Linearizable).await?;
         require_level(&view)?;
+        properties::require_level(&view, &spec.properties)?;
         let command = command::Kind::PutRecipient(PutRecipient {
             recipient_id: bytes_of(self.new_uuid()),
             name: spec.name.clone(),
             description: spec.description,
             settings: Some(RecipientSettings {
                 suspended: spec.suspended,
+                properties: properties_row(spec.properties),
                 allowed_addresses: spec.allowed_addresses,
                 endpoint: spec.endpoint.unwrap_or_default(),
                 limits: Some(limits_row(spec.limits)),
@@ -288,6 +299,7 @@ async fn command_for(
 ) -> Result<command::Kind, AdminError> {
     let mut settings = RecipientSettings {
         suspended: recipient.is_suspended,
+        properties: properties_row(recipient.properties.clone()),
         allowed_addresses: recipient.allowed_addresses,
         endpoint: recipient.endpoint.unwrap_or_default(),
         limits: Some(recipient.limits.into()),
@@ -323,6 +335,18 @@ async fn command_for(
             if let Some(text) = &change.endpoint {
                 settings.endpoint = endpoint(text)?;
             }
+            let new = properties::changed(recipient.properties.clone(), &change.properties)?;
+            properties::require_level(view, &new)?;
+            // A new value opens other rows.
+            if new
+                .iter()
+                .any(|(name, values)| recipient.properties.get(name) != Some(values))
+            {
+                for share in granted_shares(view, recipient.id)? {
+                    may_read_share(caller, view, &share).await?;
+                }
+            }
+            settings.properties = properties_row(new);
             settings.suspended = change.suspended.unwrap_or(settings.suspended);
             settings.limits = change.limits.map(limits_row).or(settings.limits);
         }
@@ -366,7 +390,7 @@ fn named_shares(recipient: &str, body: &Body<ShareNames>) -> Result<Vec<String>,
     Ok(shares)
 }
 
-fn find(view: &ControlView, name: &str) -> Result<Recipient, AdminError> {
+pub(crate) fn find(view: &ControlView, name: &str) -> Result<Recipient, AdminError> {
     view.recipient_by_name(name)?.ok_or_else(|| {
         AdminError::no_such("NoSuchRecipient", "recipient", name)
             .with_remedy("`lakeport recipient list ALIAS` lists the recipients")

@@ -95,7 +95,11 @@ async fn create(
     let wanted = Wanted {
         kind,
         description: request.description,
-        ttl,
+        ttl: if kind == TokenKind::Oidc {
+            ttl
+        } else {
+            crate::tokens::within_maximum(&view, ttl, None)?
+        },
         link_ttl,
         limits: limits_row(request.limits),
         federation,
@@ -132,7 +136,11 @@ async fn rotate(
     let wanted = Wanted {
         kind: old.kind,
         description: old.description,
-        ttl: lifetime("expires", request.expires.as_deref())?.or(old_ttl),
+        ttl: crate::tokens::within_maximum(
+            &view,
+            lifetime("expires", request.expires.as_deref())?,
+            old_ttl,
+        )?,
         link_ttl: link_ttl(request.activation_link, request.link_expires.as_deref())?,
         limits: old.limits.into(),
         federation: None,

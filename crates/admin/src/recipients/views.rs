@@ -12,6 +12,9 @@ use lakeport_metadata::control::{ControlView, RateLimits, Recipient, Token, Toke
 use lakeport_proto::control as row;
 use lakeport_types::TimestampMs;
 
+/// Another node's clock may have dated a token.
+const CLOCK_SLACK: std::time::Duration = std::time::Duration::from_secs(60);
+
 impl Admin {
     pub(crate) async fn recipient_view(
         &self,
@@ -49,6 +52,7 @@ impl Admin {
             shares,
             allowed_addresses: recipient.allowed_addresses,
             endpoint: recipient.endpoint,
+            properties: recipient.properties,
             suspended: recipient.is_suspended,
             limits: limits_view(recipient.limits),
             token_count: recipient.n_tokens,
@@ -113,6 +117,18 @@ fn warning(view: &ControlView, token: &Token, now: TimestampMs) -> Option<String
         Some(format!("token {id} has expired"))
     } else if is_over(token, now) {
         Some(format!("the activation link of token {id} expired unused"))
+    } else if token.kind != TokenKind::Oidc
+        && lakeport_settings::SHARING_MAX_TOKEN_LIFETIME
+            .get(view)
+            .is_some_and(|max| {
+                token
+                    .expires
+                    .is_none_or(|end| end > now.plus(max + CLOCK_SLACK))
+            })
+    {
+        Some(format!(
+            "token {id} outlives delta_sharing.max_token_lifetime: rotate it"
+        ))
     } else {
         let end = token.expires.filter(|_| expires_soon(view, token, now))?;
         Some(format!("token {id} expires at {}", print_time(end)))

@@ -22,6 +22,12 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     if let Some(description) = &change.description {
         edit.describe(description)?;
     }
+    if change.publish.is_some() {
+        edit.set_publishing(change.publish.as_deref()).await?;
+    }
+    if change.adopt {
+        edit.adopt().await?;
+    }
     let exclusions = remove(edit, &change.remove)?;
     let default_history = SHARING_DEFAULT_HISTORY.try_get(view)?;
     for added in &change.add {

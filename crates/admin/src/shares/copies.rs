@@ -1,6 +1,6 @@
 //! Erases the rewritten copies of a shared table.
 
-use super::find;
+use super::{find, find_table};
 use crate::error::AdminError;
 use crate::router::Admin;
 use crate::share_access::authorize_on_share;
@@ -18,11 +18,7 @@ pub(super) async fn erase(
     authorize_on_share(&caller, &share).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let name = format!("{schema}.{table}");
-    let found = view.table(find(&view, &share)?.id, &schema, &table)?;
-    let found = found.ok_or_else(|| {
-        AdminError::no_such("NoSuchTable", "table", &name)
-            .with_remedy("`lakeport table share info ALIAS/SHARE` lists the share's tables")
-    })?;
+    let found = find_table(&view, &find(&view, &share)?, &schema, &table)?;
     let erased = admin.rewriter.erase_copies(&found.source).await;
     let erased = erased.map_err(|error| {
         AdminError::unavailable(format!("copies of '{name}' may remain: {error}"))

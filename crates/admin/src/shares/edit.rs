@@ -2,11 +2,12 @@
 //! concerns; nothing changes before [`Edit::commit`].
 
 mod rebinding;
+mod rules;
 
 use super::source::{self, is_excluded, name_in, place};
 use super::terms::{Terms, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
-use super::{exposure, lineage};
+use super::{exposure, lineage, owner, publishing};
 use crate::error::AdminError;
 use crate::recipients::bytes_of;
 use crate::router::Admin;
@@ -22,8 +23,8 @@ use lakeport_metadata::control::limits::{
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, SchemaSource, Share, SharedTable, TableOptions, TableSource, basis_revision,
-    check_share_name, check_shared_name, fold_name, level_of,
+    ControlView, SHARING_RULES, SchemaSource, Share, SharedTable, TableOptions, TableSource,
+    basis_revision, check_share_name, check_shared_name, fold_name, level_of,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, SetSchemaSource, TableName, UpdateShare, VolumeRow, command,
@@ -83,7 +84,11 @@ impl<'a> Edit<'a> {
     ) -> Result<Self, AdminError> {
         check_share_name(name)
             .map_err(|e| AdminError::invalid(format!("share name '{name}': {e}")))?;
-        Ok(Self::new(admin, caller, view, name, None))
+        let mut edit = Self::new(admin, caller, view, name, None);
+        if view.has_level(SHARING_RULES)? {
+            edit.command.owner = owner::name_of(caller).unwrap_or_default();
+        }
+        Ok(edit)
     }
 
     pub(crate) fn update(
@@ -586,6 +591,8 @@ impl<'a> Edit<'a> {
                 tables: update.add_tables,
                 volumes: update.add_volumes,
                 sources: update.set_sources,
+                publishing: update.publishing,
+                owner: update.owner,
             }),
         }
     }
@@ -624,7 +631,11 @@ impl<'a> Edit<'a> {
                 return Err(error.with_remedy("split it into several changes or shares"));
             }
         }
-        let needed = level_of(&self.command(None));
+        let has_parameters = self
+            .options()
+            .any(|options| !lakeport_share_rewrite::parameters(options).is_empty());
+        let needed =
+            level_of(&self.command(None)).max(if has_parameters { SHARING_RULES } else { 0 });
         let level = self
             .view
             .cluster()?
@@ -638,6 +649,7 @@ impl<'a> Edit<'a> {
         let Some(after) = self.preview()? else {
             return Ok(());
         };
+        publishing::validate(&after, self.id)?;
         let overlaps = exposure::new_overlaps((self.view, &after), self.id)?;
         overlaps
             .first()
@@ -663,13 +675,14 @@ impl<'a> Edit<'a> {
     pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
         self.remember_removed()?;
         self.validate()?;
+        Box::pin(self.prepare_rules()).await?;
         self.admin
             .propose(self.command(based_on), &self.name)
             .await?;
         let mut report = self.report();
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
-            let _ = Box::pin(self.admin.discovery.follow(self.id)).await;
+            let _ = Box::pin(self.admin.discovery.follow(self.id, false)).await;
         }
         for set in self
             .command
@@ -690,15 +703,18 @@ impl<'a> Edit<'a> {
                     }),
             );
         }
+        if self.existing.is_none() && self.pins() {
+            Box::pin(self.admin.publish(self.caller, &self.name)).await?;
+        }
         if self.protects_files() && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
             tokio::time::sleep(STALENESS_MAX).await;
         }
         Ok(report)
     }
 
-    /// Whether it sets delete protection, which every node must enforce by the time the caller relies on it.
+    /// Whether it sets delete protection or publishing, which every node must enforce by the time the caller relies on it.
     fn protects_files(&self) -> bool {
-        self.options().any(|options| options.delete_protection)
+        self.command.publishing.is_some() || self.options().any(|options| options.delete_protection)
     }
 
     /// The options that it sets.

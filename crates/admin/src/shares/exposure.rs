@@ -118,7 +118,7 @@ impl Folders {
             let list = match table.shares_everything() {
                 true if table.options.directory_access => &mut folders.opened,
                 true => continue,
-                false if table.is_filtered() => &mut folders.filtered,
+                false if table.is_filtered() || table.is_held_back() => &mut folders.filtered,
                 false => &mut folders.current,
             };
             if view.lost_bucket(table)?.is_none() {
@@ -130,7 +130,11 @@ impl Folders {
         // warehouse, which its empty prefix stands for.
         for (schema, source) in sources(view, share)? {
             let options = Terms::of_source(&source).options;
-            if needs_view(&options) {
+            if needs_view(&options)
+                || view
+                    .share_by_id(share)?
+                    .is_some_and(|share| share.publishing.text().is_some())
+            {
                 let own = folder_url(&source.bucket, &source.prefix);
                 let urls = [&own].into_iter().chain(&options.allowed_locations);
                 let of = |url: &String| Folder::new(Kind::Source, (&schema, "*"), url);

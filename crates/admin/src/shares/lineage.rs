@@ -196,6 +196,10 @@ fn filters_more(own: &TableOptions, whole: &TableOptions) -> bool {
     let has_more_columns =
         whole.columns.is_empty() || whole.columns.iter().any(|c| !own.columns.contains(c));
     (!own.columns.is_empty() && has_more_columns)
+        || own
+            .masks
+            .iter()
+            .any(|(column, mask)| whole.masks.get(column) != Some(mask))
         || has_other(&own.row_filter, &whole.row_filter)
         || has_other(&own.partition_filter, &whole.partition_filter)
         || ((own.rewrite || own.self_contained) && !lakeport_table_read::rewrites_files(whole))

@@ -7,6 +7,9 @@ pub(crate) mod edit;
 mod exposure;
 mod history;
 pub(crate) mod lineage;
+mod owner;
+mod preview;
+mod publishing;
 pub(crate) mod source;
 pub(crate) mod terms;
 pub(crate) mod view;
@@ -26,7 +29,7 @@ use http::StatusCode;
 use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Share, fold_name};
+use lakeport_metadata::control::{ControlView, Share, SharedTable, fold_name};
 use lakeport_proto::control::{RemoveShare, command};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
 use std::collections::BTreeSet;
@@ -42,6 +45,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::GET_SHARE, get)
         .on(&api::UPDATE_SHARE, update)
         .on(&api::SYNC_SHARE, sync)
+        .on(&api::PUBLISH_SHARE, publishing::publish)
+        .on(&api::PREVIEW_SHARED_TABLE, preview::preview)
         .on(&api::DELETE_SHARE, remove)
         .on(&api::ERASE_COPIES, copies::erase)
 }
@@ -63,6 +68,7 @@ async fn create(
     let default_history = SHARING_DEFAULT_HISTORY.try_get(&view)?;
     let mut edit = Edit::create(&admin, &caller, &view, &requested.name)?;
     edit.describe(&requested.description)?;
+    edit.set_publishing(requested.publish.as_deref()).await?;
     let mut with_source = BTreeSet::new();
     for schema in &requested.schemas {
         let name = schema.name.as_str();
@@ -106,7 +112,14 @@ async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareLi
     let view = admin.control(Freshness::Linearizable).await?;
     let mut shares = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        shares.push(share_view(&view, &share)?);
+        let warnings = owner::warning(&caller, &view, &share)
+            .await?
+            .into_iter()
+            .collect();
+        shares.push(ShareView {
+            warnings,
+            ..share_view(&view, &share)?
+        });
     }
     Ok(Json(ShareList { shares }))
 }
@@ -123,6 +136,15 @@ async fn get(
     rendered.warnings = exposure::warnings(&view, share.id)?;
     let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
     rendered.warnings.extend(of_history);
+    rendered
+        .warnings
+        .extend(owner::warning(&caller, &view, &share).await?);
+    rendered
+        .warnings
+        .extend(preview::missing_properties(&caller, &view, &share).await?);
+    admin
+        .describe_published(&view, &share, &mut rendered)
+        .await?;
     mark_closed(&admin.rewriter, &view, &share, &mut rendered).await?;
     Ok(Json(rendered))
 }
@@ -145,8 +167,11 @@ async fn update(
             .schemas(share.id, None, usize::MAX)?
             .iter()
             .any(|schema| schema.source.is_some());
-        let depends_on_share =
-            has_source || !change.alter.is_empty() || !change.add_sources.is_empty();
+        let depends_on_share = has_source
+            || change.publish.is_some()
+            || share.publishing.text().is_some()
+            || !change.alter.is_empty()
+            || !change.add_sources.is_empty();
         let revision = depends_on_share.then_some(share.revision);
         let report = edit.commit(change.based_on.or(revision)).await?;
         Ok((view, report))
@@ -164,22 +189,7 @@ async fn sync(
     authorize_on_share(&caller, &name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let share = find(&view, &name)?;
-    let mut report = Report::default();
-    for _ in 0..ATTEMPTS_MAX {
-        match Box::pin(admin.discovery.follow(share.id)).await {
-            Ok(false) => continue,
-            Ok(true) => {}
-            Err(error) => report.warnings.push(error.body().message.clone()),
-        }
-        break;
-    }
-    for schema in view.schemas(share.id, None, usize::MAX)? {
-        if schema.source.is_some() {
-            report
-                .notes
-                .extend(admin.discover(share.id, &schema.name).await?);
-        }
-    }
+    let report = admin.sync_share(&view, &share, false).await?;
     admin.changed_share(&view, &name, report).await
 }
 
@@ -200,6 +210,18 @@ pub(crate) fn find(view: &ControlView, name: &str) -> Result<Share, AdminError> 
     })
 }
 
+fn find_table(
+    view: &ControlView,
+    share: &Share,
+    schema: &str,
+    name: &str,
+) -> Result<SharedTable, AdminError> {
+    view.table(share.id, schema, name)?.ok_or_else(|| {
+        AdminError::no_such("NoSuchTable", "table", &format!("{schema}.{name}"))
+            .with_remedy("`lakeport table share info ALIAS/SHARE` lists the share's tables")
+    })
+}
+
 impl Admin {
     /// A share by name, read at its source.
     pub(crate) async fn share(&self, name: &str) -> Result<Share, AdminError> {
@@ -214,6 +236,32 @@ impl Admin {
         self.propose(command, &share.name).await.map(drop)
     }
 
+    /// Takes over successors and new tables of sources now.
+    async fn sync_share(
+        &self,
+        view: &ControlView,
+        share: &Share,
+        is_publishing: bool,
+    ) -> Result<Report, AdminError> {
+        let mut report = Report::default();
+        for _ in 0..ATTEMPTS_MAX {
+            match Box::pin(self.discovery.follow(share.id, is_publishing)).await {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(error) => report.warnings.push(error.body().message.clone()),
+            }
+            break;
+        }
+        for schema in view.schemas(share.id, None, usize::MAX)? {
+            if schema.source.is_some() {
+                report
+                    .notes
+                    .extend(self.discover(share.id, &schema.name).await?);
+            }
+        }
+        Ok(report)
+    }
+
     /// The response to a change.
     async fn changed_share(
         &self,
@@ -224,13 +272,16 @@ impl Admin {
         let view = self.control(Freshness::Linearizable).await?;
         let share = find(&view, name)?;
         let scope = Scope::Share(share.id);
-        Ok(Json(ShareView {
+        let mut rendered = ShareView {
             widens: Difference::between(before, &view, &scope)?.widens(),
             checks: report.checks,
             notes: report.notes,
             warnings: [report.warnings, exposure::warnings(&view, share.id)?].concat(),
             ..share_view(&view, &share)?
-        }))
+        };
+        self.describe_published(&view, &share, &mut rendered)
+            .await?;
+        Ok(Json(rendered))
     }
 
     /// Brings a schema in step with its source. Returns a note if that is not finished.

@@ -3,17 +3,21 @@
 use crate::error::AdminError;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_metadata::control::{SchemaSource, SharedTable, TableOptions, limits};
-use lakeport_settings::parse::duration_or_off;
+use lakeport_settings::parse::{duration_or_off, interval_text};
+use lakeport_share_rewrite::Mask;
 use lakeport_types::BucketName;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Allowed locations of a table. Each file of a query is compared with them.
 const ALLOWED_LOCATIONS_MAX: usize = 32;
 /// Bytes of a filter, and of a column list. With the schema binding they must fit the table's row.
 const TEXT_BYTES_MAX: usize = 32 * 1024;
 
+/// In a change, it removes the mask of a column.
+const NO_MASK: &str = "off";
+
 /// The history and options of a shared table, or of all tables of a source.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Terms {
     pub(crate) history: bool,
     pub(crate) start_version: u64,
@@ -92,6 +96,9 @@ impl Terms {
         if let Some(columns) = &change.columns {
             options.columns = column_list(columns)?;
         }
+        if let Some(masks) = &change.masks {
+            change_masks(&mut options.masks, masks)?;
+        }
         if let Some(text) = &change.row_filter {
             options.row_filter = filter("the row filter", text)?;
         }
@@ -150,7 +157,7 @@ impl Terms {
         }
         if options.directory_access && !self.shares_everything() {
             let message = "directory access opens every file of the table, so it needs history on, and no start \
-                           version, column list, filter or rewrite";
+                           version, column list, mask, filter or rewrite";
             return Err(AdminError::invalid(message).with_remedy(
                 "pass `--directory-access off`, or share the whole table with `--history on --start-version 0 \
                  --rewrite off --self-contained off --all-columns --row-filter \"\" --partition-filter \"\"`",
@@ -174,6 +181,7 @@ impl Terms {
             rewrite: Some(options.rewrite),
             self_contained: Some(options.self_contained),
             columns: Some(options.columns),
+            masks: Some(options.masks),
             row_filter: Some(options.row_filter),
             partition_filter: Some(options.partition_filter),
             allowed_locations: Some(options.allowed_locations),
@@ -181,6 +189,19 @@ impl Terms {
             delete_protection: Some(options.delete_protection),
             maintenance: Some(interval_text(options.maintenance_interval_secs)),
         }
+    }
+
+    /// The change that leads from other terms to these.
+    pub(crate) fn change_from(&self, old: &Self) -> TableOptionsView {
+        let mut change = self.all().without(&old.all());
+        if let Some(masks) = &mut change.masks {
+            for column in old.options.masks.keys() {
+                masks
+                    .entry(column.clone())
+                    .or_insert_with(|| NO_MASK.to_owned());
+            }
+        }
+        change
     }
 
     /// History, and the other options that are in use.
@@ -222,7 +243,10 @@ impl Terms {
 
 /// Whether a change names columns or filters, which are then bound to the table's current schema.
 pub(crate) fn sets_filters(change: &TableOptionsView) -> bool {
-    change.columns.is_some() || change.row_filter.is_some() || change.partition_filter.is_some()
+    change.columns.is_some()
+        || change.masks.is_some()
+        || change.row_filter.is_some()
+        || change.partition_filter.is_some()
 }
 
 /// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
@@ -248,7 +272,18 @@ pub(crate) fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError>
 
 /// The flags of the column list and filters that `old` has and `change` leaves as they are.
 pub(crate) fn kept_filters(old: &TableOptions, change: &TableOptionsView) -> Vec<&'static str> {
+    let sets_mask = |column| {
+        change
+            .masks
+            .as_ref()
+            .is_some_and(|masks| masks.contains_key(column))
+    };
     let flags = [
+        (
+            "--mask",
+            old.masks.is_empty(),
+            old.masks.keys().all(sets_mask),
+        ),
         (
             "--columns",
             old.columns.is_empty(),
@@ -285,6 +320,29 @@ fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
         }
     }
     Ok(columns.to_vec())
+}
+
+fn change_masks(
+    masks: &mut BTreeMap<String, String>,
+    change: &BTreeMap<String, String>,
+) -> Result<(), AdminError> {
+    for (column, mask) in change {
+        if mask == NO_MASK {
+            masks.remove(column);
+            continue;
+        }
+        let invalid =
+            |why| AdminError::invalid(format!("invalid mask of column '{column}': {why}"));
+        mask.parse::<Mask>().map_err(invalid)?;
+        masks.insert(column.clone(), mask.clone());
+    }
+    at_most(
+        "the list of masks",
+        masks
+            .iter()
+            .map(|(column, mask)| column.len() + mask.len())
+            .sum(),
+    )
 }
 
 fn filter(what: &str, text: &str) -> Result<String, AdminError> {
@@ -347,15 +405,6 @@ pub(crate) fn folder_url(bucket: &str, prefix: &str) -> String {
     match prefix {
         "" => format!("s3://{bucket}"),
         prefix => format!("s3://{bucket}/{prefix}"),
-    }
-}
-
-fn interval_text(secs: u64) -> String {
-    let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
-    match units.iter().find(|(unit, _)| secs.is_multiple_of(*unit)) {
-        _ if secs == 0 => "off".to_owned(),
-        Some((unit, letter)) => format!("{}{letter}", secs / unit),
-        None => format!("{secs}s"),
     }
 }
 

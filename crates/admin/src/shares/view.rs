@@ -31,6 +31,8 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
         created_at: print_time(share.created),
         updated_at: print_time(share.updated),
         revision: share.revision,
+        publish: share.publishing.text(),
+        owner: share.owner.clone(),
         ..ShareView::default()
     })
 }

@@ -34,7 +34,13 @@ fn conform(document: &Value, schema: &Value, value: &Value, at: &str) {
     }
     for (name, field) in value.as_object().into_iter().flatten() {
         let at = format!("{at}.{name}");
-        conform(document, &schema["properties"][name], field, &at);
+        let own = schema["properties"].get(name);
+        conform(
+            document,
+            own.unwrap_or(&schema["additionalProperties"]),
+            field,
+            &at,
+        );
     }
     for name in schema["required"].as_array().into_iter().flatten() {
         let name = name.as_str().unwrap();
@@ -198,7 +204,8 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
     added["schema"] = json!("s");
     let schema = json!({"name": "s", "description": "x", "tables": [orders("orders")]});
     let share = json!({"name": "sales", "description": "x", "schemas": [schema]});
-    let change = json!({"description": "y", "add": [added], "remove": ["s/orders"]});
+    let change =
+        json!({"description": "y", "add": [added], "remove": ["s/orders"], "publish": "manual"});
     let user = json!({"policies": ["readonly"], "description": "x", "enabled": true});
     let key = json!({"accessKey": "alicekey", "secretKey": secret_of("alicekey"),
         "description": "x", "expires": "90d"});

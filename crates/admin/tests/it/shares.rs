@@ -174,6 +174,12 @@ pub(crate) fn requests() -> Vec<(&'static str, &'static str, String, serde_json:
     let apply = json!({"config": {"shares": [share]}, "dryRun": true, "prune": true});
     let requests = [
         ("POST", "/shares/{share}/sync", json!(null)),
+        (
+            "POST",
+            "/shares/{share}/schemas/{schema}/tables/{table}/preview",
+            json!({"rows": 1, "claims": {"groups": ["a"]}}),
+        ),
+        ("POST", "/shares/{share}/publish", json!(null)),
         ("POST", "/sharing/apply", apply),
         ("GET", "/sharing/config", json!(null)),
         (

@@ -16,7 +16,8 @@ use crate::table_files::{MANIFESTS_MAX, Site, fingerprint, if_readable, name_of,
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_gateway::{
-    CurrentFiles, GENERATED_FOLDER, SESSION_TTL, is_generated_metadata, split_generated,
+    CurrentFiles, GENERATED_FOLDER, GeneratedFile, Grant, SESSION_TTL, is_generated_metadata,
+    split_generated,
 };
 use lakeport_iceberg_format::{
     Entry, EntryStatus, FileError, Json, ListedManifest, ManifestFile, ManifestHead, ManifestList,
@@ -27,7 +28,8 @@ use lakeport_object::{
     BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, SourceEncryption,
     body_of,
 };
-use lakeport_types::{ErrorClass, ObjectKey};
+use lakeport_table_read::At;
+use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde_json::Value;
@@ -470,7 +472,16 @@ impl CatalogApi {
                     Some(format!("{folder}/{}", rest.split_once('/')?.1))
                 });
                 let key = stored.as_deref().unwrap_or(key);
-                for list in lists_since(&loaded.metadata, pin.cast_signed()) {
+                let (metadata, pin) = (&loaded.metadata, pin.cast_signed());
+                let lists = match super::published::state(self, view, table, At::Latest).await? {
+                    Some(state) => {
+                        let ids = [pin].into_iter().chain(state.snapshot_id);
+                        ids.filter_map(|id| metadata.snapshot(id)?.manifest_list())
+                            .collect()
+                    }
+                    None => lists_since(metadata, pin),
+                };
+                for list in lists {
                     if has_file(self, site(self, &bucket, &place), list, key).await? {
                         return Ok(true);
                     }
@@ -496,7 +507,13 @@ impl CatalogApi {
         key: &str,
     ) -> Result<bool, Error> {
         let later = (pin.saturating_add(1)..=state.version()).rev();
-        let mut versions = std::iter::once(pin).chain(later.take(RECENT_SNAPSHOTS));
+        // The versions between two published ones were never the latest.
+        let n_later = if state.is_held_back {
+            1
+        } else {
+            RECENT_SNAPSHOTS
+        };
+        let mut versions = std::iter::once(pin).chain(later.take(n_later));
         if let Some(generated) = generated_version(key) {
             return Ok(versions.any(|version| version == generated));
         }
@@ -582,10 +599,24 @@ impl CurrentFiles for CatalogApi {
     async fn generate(
         &self,
         view: &ControlView,
-        table: &SharedTable,
+        (grant, table): (&Grant, &SharedTable),
         key: &str,
         user_agent: &str,
-    ) -> Result<Bytes, ErrorClass> {
+    ) -> Result<GeneratedFile, ErrorClass> {
+        if table.is_filtered() {
+            let found = self
+                .rewriter
+                .iceberg_file(view, (grant, table), key)
+                .await
+                .map_err(|error| {
+                    tracing::warn!(%error, "a file of a restricted table can't be served");
+                    match error.class() {
+                        ErrorClass::InvalidInput => ErrorClass::NotFound,
+                        class => class,
+                    }
+                });
+            return found?.ok_or(ErrorClass::Forbidden);
+        }
         let bytes = match is_generated_metadata(key) {
             true => Box::pin(metadata_file::generate(self, view, table, key)).await,
             false => Box::pin(self.generated_file(view, table, key)).await,
@@ -597,10 +628,12 @@ impl CurrentFiles for CatalogApi {
             return Err(ErrorClass::InvalidInput);
         }
         let bytes = bytes.and_then(|bytes| self.generated.response(bytes));
-        bytes.map_err(|error| match error.kind {
-            Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
-            _ => ErrorClass::NotFound,
-        })
+        bytes
+            .map(GeneratedFile::Metadata)
+            .map_err(|error| match error.kind {
+                Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
+                _ => ErrorClass::NotFound,
+            })
     }
 }
 

@@ -96,6 +96,7 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
         Box::new(move |after, n_max| {
             // Tables that can't be loaded here are left out: engines load all that they list.
             let (mut tables, mut after) = (Vec::new(), after.map(str::to_owned));
+            let has_copies = view.has_level(lakeport_metadata::control::SHARING_RULES)?;
             while tables.len() < n_max {
                 let wanted = n_max - tables.len();
                 let found =
@@ -104,11 +105,9 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
                     break;
                 };
                 after = Some(last.name.clone());
-                tables.extend(
-                    found
-                        .into_iter()
-                        .filter(|table| !needs_view(&table.options)),
-                );
+                tables.extend(found.into_iter().filter(|table| {
+                    !table.awaits_publishing() && (has_copies || !needs_view(&table.options))
+                }));
             }
             let named = tables.into_iter().map(|table| {
                 let item = object!({"namespace": [table.schema], "name": table.name});
@@ -138,6 +137,8 @@ mod tests {
             n_schemas: 0,
             n_tables: 0,
             n_grants: 0,
+            publishing: Default::default(),
+            owner: String::new(),
         };
         for plain in ["Sales", "sales-2026.q1_x", "1"] {
             assert_eq!(name_in_paths(&share(plain)), plain);

@@ -3,6 +3,7 @@
 use super::delta::{DeltaTable, State, is_duckdb};
 use super::lookup::{FoundTable, Source, has_history};
 use super::metadata_file::{MetadataFile, for_recipients};
+use super::{published, restricted};
 use crate::access::{Access, config, mark_with_credentials, renewal};
 use crate::error::{Error, Kind};
 use crate::files::again_if_gone;
@@ -12,9 +13,10 @@ use crate::tables::judged::file_of;
 use crate::tables::{count_report, unchanged, wanted_snapshots};
 use axum::response::Response;
 use http::StatusCode;
-use lakeport_gateway::{Principal, audit};
-use lakeport_metadata::control::ControlView;
+use lakeport_gateway::audit;
+use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::EntryRow;
+use lakeport_table_read::{At, IcebergState};
 
 /// `GET …/tables/{table}`
 pub(super) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
@@ -29,12 +31,21 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let found = req.shared_table(&view).await?;
     let snapshots = wanted_snapshots(req)?;
+    if found.table.is_filtered() {
+        return load_copies(req, &view, &found).await;
+    }
     let (warehouse, row) = match &found.source {
         Source::Iceberg { warehouse, row } => (warehouse, row),
         Source::Delta(table) => return load_delta(req, &view, &found, table).await,
     };
-    audit::version(row.delta_version);
-    let file = file_of(row);
+    let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
+    let version = state
+        .as_ref()
+        .map_or(row.delta_version, |state| state.version);
+    audit::version(version);
+    let file = &state
+        .as_ref()
+        .map_or_else(|| file_of(row).to_owned(), published::identity);
     // Another generation may show more or less of the same file.
     let (id, generation) = (found.table.id, found.table.generation);
     let mark = format!("{id} {generation} {}", mark_with_credentials(req));
@@ -42,21 +53,56 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
-    let access = access(req, &view, &found, pin_of(row)).await?;
+    let access = access(
+        req,
+        &view,
+        &found,
+        (pin_of(row, state.as_ref()), found.locations()?),
+    )
+    .await?;
     let loaded = req.api.table(warehouse, row).await;
-    let loaded = loaded.map_err(unnamed)?;
+    let mut loaded = loaded.map_err(unnamed)?;
+    if let Some(state) = &state {
+        loaded = published::metadata(&loaded, state)?;
+    }
     let (history, only_refs) = (has_history(&found.table), snapshots == "refs");
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
     let generated = MetadataFile {
         api: &req.api,
         shared: &found.table,
-        version: row.delta_version,
+        version,
     };
     Ok(answer::table(&TableResponse {
         file: Some(&generated.url(loaded.metadata.location(), file)),
         json: json.as_bytes(),
         access,
         tag: Some(tag),
+    }))
+}
+
+async fn load_copies(
+    req: &CatalogRequest,
+    view: &ControlView,
+    found: &FoundTable,
+) -> Result<Response, Error> {
+    let copies = restricted::open(req, view, found).await?;
+    audit::version(copies.version());
+    let access = access(
+        req,
+        view,
+        found,
+        (copies.pin(), TableLocations::single(copies.location())),
+    )
+    .await?;
+    let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
+    let tag = tag(&file, "all", &mark_with_credentials(req));
+    Ok(unchanged(req, &tag).unwrap_or_else(|| {
+        answer::table(&TableResponse {
+            file: Some(&file),
+            json: &json,
+            access,
+            tag: Some(tag),
+        })
     }))
 }
 
@@ -77,7 +123,7 @@ async fn load_delta(
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
-    let access = access(req, view, found, state.version()).await?;
+    let access = access(req, view, found, (state.version(), found.locations()?)).await?;
     let generated = MetadataFile {
         api: &req.api,
         shared: &found.table,
@@ -105,12 +151,24 @@ pub(super) async fn table_exists(req: CatalogRequest) -> Result<Response, Error>
 pub(super) async fn load_credentials(req: CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let found = req.shared_table(&view).await?;
+    let mut locations = None;
     let pin = match &found.source {
+        _ if found.table.is_filtered() => {
+            let copies = restricted::open(&req, &view, &found).await?;
+            locations = Some(TableLocations::single(copies.location()));
+            copies.pin()
+        }
         _ if has_history(&found.table) => 0,
-        Source::Iceberg { row, .. } => pin_of(row),
+        Source::Iceberg { row, .. } => pin_of(
+            row,
+            published::state(&req.api, &view, &found.table, At::Latest)
+                .await?
+                .as_ref(),
+        ),
         Source::Delta(table) => State::of(&req.api, table, &found.table).await?.version(),
     };
-    let access = access(&req, &view, &found, pin).await?;
+    let locations = locations.map_or_else(|| found.locations(), Ok)?;
+    let access = access(&req, &view, &found, (pin, locations)).await?;
     Ok(answer::json(&access.alone()))
 }
 
@@ -127,29 +185,29 @@ async fn access(
     req: &CatalogRequest,
     view: &ControlView,
     found: &FoundTable,
-    pin: u64,
+    (pin, locations): (u64, TableLocations),
 ) -> Result<Access, Error> {
-    let Principal::Recipient(recipient) = &req.caller.principal else {
-        let message = "a share can only be read with a recipient's bearer token";
-        return Err(Error::new(Kind::Forbidden, message));
-    };
+    let recipient = req.recipient()?;
     let gateway = &req.api.gateway;
     let context = req.caller.context();
-    let made = match has_history(&found.table) {
+    let made = match found.table.shares_everything() {
         true => gateway.vend_shared(recipient, &context, found.share, &found.table),
         false => gateway.vend_pinned(recipient, &context, found.share, &found.table, pin),
     };
     let renewal = renewal(req, "shares/", req.param("table"));
     let config = config(req, view, &made.await?, &renewal);
-    Ok(Access::with(req, config, &found.locations()?))
+    Ok(Access::with(req, config, &locations))
 }
 
-fn pin_of(row: &EntryRow) -> u64 {
+fn pin_of(row: &EntryRow, published: Option<&IcebergState>) -> u64 {
     let current = row
         .facts
         .as_ref()
         .and_then(|facts| facts.current_snapshot_id);
-    current.unwrap_or_default().cast_unsigned()
+    published
+        .map_or(current, |state| state.snapshot_id)
+        .unwrap_or_default()
+        .cast_unsigned()
 }
 
 /// Why a table can't be read, without what it is called and where it lies. The log has it.

@@ -5,9 +5,9 @@ use crate::api::Warehouse;
 use crate::error::{Error, Kind};
 use crate::names::no_such_namespace;
 use crate::request::CatalogRequest;
-use lakeport_gateway::Resource;
+use lakeport_gateway::{Principal, RecipientInfo, Resource};
 use lakeport_metadata::control::{
-    ControlView, Schema, Share, SharedTable, TableLocations, TableSource,
+    ControlView, SHARING_RULES, Schema, Share, SharedTable, TableLocations, TableSource,
 };
 use lakeport_proto::control::EntryRow;
 use uuid::Uuid;
@@ -32,6 +32,15 @@ pub(super) enum Source {
 }
 
 impl CatalogRequest {
+    /// Who asks.
+    pub(super) fn recipient(&self) -> Result<&RecipientInfo, Error> {
+        let Principal::Recipient(recipient) = &self.caller.principal else {
+            let message = "a share can only be read with a recipient's bearer token";
+            return Err(Error::new(Kind::Forbidden, message));
+        };
+        Ok(recipient)
+    }
+
     /// The share of this name or id, if the caller may do there what the route is for.
     ///
     /// # Errors
@@ -72,11 +81,14 @@ impl CatalogRequest {
     pub(super) async fn shared_table(&self, view: &ControlView) -> Result<FoundTable, Error> {
         let share = self.share(view, self.param("prefix")).await?.id;
         let (schema, name) = (self.param("namespace"), self.param("table"));
-        let Some(table) = view.table(share, schema, name)? else {
+        let Some(table) = view
+            .table(share, schema, name)?
+            .filter(|table| !table.awaits_publishing())
+        else {
             let message = format!("Table does not exist: {schema}.{name}");
             return Err(Error::new(Kind::NoSuchTable, message));
         };
-        if view.is_ahead_of_data(table.generation) {
+        if view.is_ahead_of_data(table.data_revision()) {
             return Err(Error::new(
                 Kind::NotNow,
                 "this standby has not received the table yet, try again",
@@ -88,10 +100,10 @@ impl CatalogRequest {
             );
             return Err(Error::new(Kind::NoSuchTable, message));
         }
-        if lakeport_table_read::needs_view(&table.options) {
+        if table.is_filtered() && !view.has_level(SHARING_RULES)? {
             let message = format!(
                 "Table {schema}.{name} is shared with a column list, a filter or rewritten files, which the Iceberg endpoint \
-                 cannot enforce. Read it with a Delta Sharing client"
+                 enforces only once its provider's upgrade is complete. Read it with a Delta Sharing client"
             );
             return Err(Error::new(Kind::Forbidden, message));
         }
@@ -139,5 +151,5 @@ impl FoundTable {
 /// Whether all that the table was before is shared too. Of a table that is shared from some version on
 /// only the present is shown: snapshots don't say which versions they were.
 pub(super) fn has_history(table: &SharedTable) -> bool {
-    table.history && table.start_version == 0
+    table.has_all_versions()
 }

@@ -4,10 +4,10 @@
 //! generation and that source, so a recipient can read only what the catalog has returned under the current terms of the share.
 //! Format: `docs/formats/current-snapshots.md`.
 
-use super::current;
 use super::delta::{DeltaTable, Record, State};
 use super::generated::no_such_file;
 use super::lookup::has_history;
+use super::{current, published};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use lakeport_gateway::{GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_table_read::At;
 use serde_json::Value;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -65,7 +66,12 @@ impl MetadataFile<'_> {
         let (warehouse, row) = view.shared_entry(source)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
         let mut loaded = api.table(&warehouse, &row).await?;
-        if self.name(file_of(&row)) != name {
+        if let Some(state) = published::state(api, view, shared, At::Version(self.version)).await? {
+            if self.name(&published::identity(&state)) != name {
+                return Err(no_such_file());
+            }
+            loaded = published::metadata(&loaded, &state)?;
+        } else if self.name(file_of(&row)) != name {
             // There was a commit since the client loaded the table.
             let mut earlier = loaded.metadata.metadata_log().iter().rev();
             let entry = earlier.find(|entry| self.name(&entry.file) == name);

@@ -17,6 +17,8 @@ mod lists;
 mod load;
 mod lookup;
 mod metadata_file;
+pub(crate) mod published;
+mod restricted;
 mod routes;
 
 pub use routes::SHARES_BASE;

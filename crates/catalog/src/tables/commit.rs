@@ -11,6 +11,7 @@ use crate::owned_places::OwnedPlaces;
 use crate::place::Place;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
+use crate::shares::published::Published;
 use crate::table_files::Target;
 use async_trait::async_trait;
 use axum::response::Response;
@@ -247,6 +248,7 @@ impl Commits<'_> {
         let api = &self.req.api;
         let base = api.table(self.warehouse, &row).await?;
         let updates = &named.commit.updates;
+        Published::check(view, (self.warehouse.name(), &row), &base.metadata, updates)?;
         let (places, table) = (OwnedPlaces::after(&row, updates)?, Arc::clone(&base));
         let mut step = Self::judge_existing(api, &named.commit, row.clone(), base).await?;
         if let Step::Changed { files, judged, .. } = &mut step

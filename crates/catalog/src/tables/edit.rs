@@ -3,6 +3,7 @@
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, OnceKey, Plan, Request};
 use crate::error::{Error, Kind};
+use crate::shares::published::Published;
 use crate::tables::judged::{Judged, file_of};
 use crate::tables::{Commits, Step};
 use async_trait::async_trait;
@@ -93,6 +94,12 @@ impl<U: Updates> Request for Edit<'_, U> {
             requirements: vec![TableRequirement::Uuid(self.table)],
             updates: self.updates.of(&base.metadata).await?,
         });
+        Published::check(
+            view,
+            (self.warehouse.name(), &row),
+            &base.metadata,
+            &commit.updates,
+        )?;
         let step = Commits::judge_existing(self.api, &commit, row, base).await?;
         Ok(match step {
             Step::Unchanged { .. } => Plan {

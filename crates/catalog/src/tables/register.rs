@@ -323,6 +323,7 @@ impl Registration<'_> {
 pub(super) fn history(table: &TableMetadata, file: &str) -> Vec<DeltaVersionRow> {
     let current = table.current_schema().id();
     let version = |snapshot_id, schema_id, timestamp_ms: i64| DeltaVersionRow {
+        committed_ms: 0,
         snapshot_id,
         schema_id,
         timestamp_ms: u64::try_from(timestamp_ms).unwrap_or(0),

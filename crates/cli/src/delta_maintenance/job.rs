@@ -218,6 +218,12 @@ impl Job {
             .await;
         drop(progress);
         let (n_files, bytes) = gone.map_err(|error| self.explain(&error))?;
+        if n_files < garbage.n_files {
+            let n_kept = garbage.n_files - n_files;
+            self.out.note(&format!(
+                "{n_kept} files are kept: a new version needs them, or one that a share publishes"
+            ));
+        }
         let object = json!({ "deletedFiles": n_files, "deletedBytes": bytes });
         let size = human_bytes(bytes);
         let text = format!("Table '{}': {n_files} files ({size}) deleted.", self.name);

@@ -6,7 +6,7 @@ pub(crate) mod token;
 
 use crate::Task;
 use crate::api::Api;
-use crate::target::{AliasArg, check_word};
+use crate::target::{AliasArg, check_word, grouped, parse_pair};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{
@@ -84,6 +84,10 @@ struct SettingArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Value of current_recipient('NAME') in filters; repeat a name to give it a list (other properties stay)
+    #[allow(clippy::doc_markdown)] // help text
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
+    property: Vec<(String, String)>,
     /// IP address or CIDR range that the recipient may connect from; repeat it to give the whole list (default: any)
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     allow_address: Vec<String>,
@@ -110,6 +114,9 @@ struct CreateArgs {
 struct UpdateArgs {
     #[command(flatten)]
     named: Named,
+    /// Remove a property (repeatable)
+    #[arg(long, value_name = "NAME")]
+    remove_property: Vec<String>,
     /// Remove the address ranges
     #[arg(long, conflicts_with = "allow_address")]
     allow_any_address: bool,
@@ -207,6 +214,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         endpoint: args.settings.endpoint(),
         description: args.settings.description.unwrap_or_default(),
         shares: args.share,
+        properties: grouped(args.settings.property),
         allowed_addresses: args.settings.allow_address,
         suspended: false,
         limits: args.settings.limits.over(Limits::default()),
@@ -226,9 +234,14 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
     let (api, name) = args.named.open(context)?;
     let settings = args.settings;
     let sets_addresses = args.allow_any_address || !settings.allow_address.is_empty();
+    let removed = args
+        .remove_property
+        .into_iter()
+        .map(|name| (name, Vec::new()));
     let mut change = RecipientChange {
         endpoint: settings.endpoint(),
         description: settings.description,
+        properties: removed.chain(grouped(settings.property)).collect(),
         allowed_addresses: sets_addresses.then_some(settings.allow_address),
         ..RecipientChange::default()
     };

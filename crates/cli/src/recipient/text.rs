@@ -90,6 +90,12 @@ pub(super) fn info(recipient: &RecipientView) -> String {
     if !recipient.description.is_empty() {
         lines.push(format!("Description: {}", recipient.description));
     }
+    lines.extend(
+        recipient
+            .properties
+            .iter()
+            .map(|(name, values)| format!("Property {name}: {}", serde_json::json!(values))),
+    );
     lines.push(format!("Tokens: {}", recipient.token_count));
     if !recipient.tokens.is_empty() {
         lines.push(table(

@@ -139,7 +139,12 @@ impl Deletion {
             true => 403,
             false => 500,
         };
-        let first = errors.into_iter().next();
+        // A vacuum passes over that refusal, so it must not hide another one.
+        let first = errors.into_iter().min_by_key(|error| {
+            error
+                .message
+                .starts_with(lakeport_table_read::KEPT_FOR_PUBLISHING)
+        });
         first.map_or(Ok(()), |error| Err(error.with_status(status)))
     }
 }

@@ -51,7 +51,7 @@ pub(crate) struct Request {
 pub(super) struct S3Error {
     pub(super) code: String,
     #[serde(default)]
-    message: String,
+    pub(super) message: String,
 }
 
 /// Carries our own error through `object_store`, which only lends its causes.

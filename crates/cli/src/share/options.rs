@@ -25,13 +25,19 @@ pub(crate) struct OptionArgs {
     /// bare Parquet (default: off)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     self_contained: Option<bool>,
-    /// Share only these columns
+    /// Share only these columns; address.city names a field of a struct
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     columns: Vec<String>,
     /// Remove the column list
     #[arg(long, conflicts_with = "columns")]
     all_columns: bool,
-    /// Share only the rows that match this condition; "" removes it
+    /// Mask a column with null, constant:VALUE, redact, first:N, last:N, hash, month or year; off removes its mask
+    /// (repeatable; other columns keep theirs)
+    #[arg(long, value_name = "COLUMN=MASK", value_parser = crate::target::parse_pair)]
+    mask: Vec<(String, String)>,
+    /// Share only the rows that match this condition, which can use current_recipient('PROPERTY') and current_date;
+    /// "" removes it
+    #[allow(clippy::doc_markdown)] // help text
     #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
     row_filter: Option<String>,
     /// Share only the partitions that match this condition, without rewriting files; "" removes it
@@ -84,6 +90,7 @@ impl OptionArgs {
             rewrite: self.rewrite,
             self_contained: self.self_contained,
             columns: (self.all_columns || !self.columns.is_empty()).then(|| columns.collect()),
+            masks: (!self.mask.is_empty()).then(|| self.mask.iter().cloned().collect()),
             row_filter: self.row_filter.clone(),
             partition_filter: self.partition_filter.clone(),
             allowed_locations: (!self.allowed_location.is_empty())

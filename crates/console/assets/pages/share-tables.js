@@ -37,7 +37,7 @@ function optionFields(chosen, options = {}) {
   const preview = async () => {
     const [table] = chosen();
     if (!table) throw new ApiError("no table is selected");
-    const given = { ...optionsOf(new FormData(filters.closest("form")), options), allowedLocations: options.allowedLocations };
+    const given = { ...optionsOf(new FormData(filters.closest("form")), options), allowedLocations: options.allowedLocations, masks: options.masks };
     show(`What recipients get of ${table.name}`, await previewGrid(table, given), { isWide: true });
   };
   const filters = h("details", { open: Boolean(options.columns || options.rowFilter || options.partitionFilter) },
@@ -138,6 +138,7 @@ export function editOptions(share, schema, table) {
     // Only what was changed is sent: setting a filter again would open a table that a schema change has closed.
     const isSent = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? unset[name]) || (data.has("reopen") && /columns|Filter/.test(name));
     const options = Object.fromEntries(Object.entries(wanted).map(([name, value]) => [name, value ?? unset[name]]).filter(isSent));
+    if (data.has("reopen") && old.masks) options.masks = old.masks;
     if (Object.keys(options).length) await admin("PATCH", path`/shares/${share}`, { alter: [{ schema, name: table.name, options }] });
     go();
   }, { isWide: true });

@@ -1,6 +1,7 @@
 //! Who is asking.
 
 use crate::authn::openid::WebIdentity;
+use crate::authn::recipients::Attributes;
 use crate::authz::decision::{Policies, StagedTable};
 use crate::files::grant::Grant;
 use lakeport_iam::Policy;
@@ -82,6 +83,8 @@ pub struct RecipientInfo {
     pub address: IpAddr,
     /// Its own endpoint, if it has one.
     pub endpoint: Option<String>,
+    /// What filters refer to.
+    pub attributes: Box<Attributes>,
 }
 
 impl Principal {

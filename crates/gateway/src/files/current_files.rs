@@ -2,6 +2,7 @@
 
 use crate::files::grant::Grant;
 use crate::files::shared_files::table_of;
+use crate::files::virtual_files::VirtualFile;
 use crate::gateway::Gateway;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -25,6 +26,19 @@ pub fn is_generated_metadata(key: &str) -> bool {
     split_generated(key).is_some_and(|(_, name)| name.ends_with(".metadata.json"))
 }
 
+/// A file in a [`GENERATED_FOLDER`].
+pub enum GeneratedFile {
+    /// Metadata, a manifest or a manifest list.
+    Metadata(Bytes),
+    /// The rewritten copy of a data file.
+    Copy {
+        /// Its content.
+        file: Box<dyn VirtualFile>,
+        /// The MD5 of that.
+        etag: String,
+    },
+}
+
 /// Knows the files of a table's snapshots. The catalog implements it, because it takes reading manifests.
 #[async_trait]
 pub trait CurrentFiles: Send + Sync {
@@ -45,10 +59,10 @@ pub trait CurrentFiles: Send + Sync {
     async fn generate(
         &self,
         view: &ControlView,
-        table: &SharedTable,
+        granted: (&Grant, &SharedTable),
         key: &str,
         user_agent: &str,
-    ) -> Result<Bytes, ErrorClass>;
+    ) -> Result<GeneratedFile, ErrorClass>;
 }
 
 impl Gateway {
@@ -66,14 +80,23 @@ impl Gateway {
         grant: &'a Grant,
         key: &'a str,
         user_agent: &'a str,
-    ) -> BoxFuture<'a, Result<Bytes, ErrorClass>> {
+    ) -> BoxFuture<'a, Result<GeneratedFile, ErrorClass>> {
         Box::pin(async move {
             let view = self.metadata.control(Freshness::Linearizable).await;
             let view = view.map_err(|error| error.class())?;
             let table = table_of(&view, grant).map_err(|error| error.class())?;
             let files = self.current_files.read().as_ref().and_then(Weak::upgrade);
             let (files, table) = files.zip(table).ok_or(ErrorClass::NotFound)?;
-            files.generate(&view, &table, key, user_agent).await
+            let file = files
+                .generate(&view, (grant, &table), key, user_agent)
+                .await?;
+            if let GeneratedFile::Copy { file, .. } = &file {
+                let (bucket, key) = file.source();
+                self.check_location(grant, bucket, key)
+                    .await
+                    .map_err(|error| error.class())?;
+            }
+            Ok(file)
         })
     }
 
@@ -85,7 +108,7 @@ impl Gateway {
         pin: u64,
         key: &str,
     ) -> Option<bool> {
-        if (table.history && table.start_version == 0) || is_generated_metadata(key) {
+        if table.has_all_versions() || table.is_filtered() || is_generated_metadata(key) {
             return Some(true);
         }
         let files = self.current_files.read().as_ref().and_then(Weak::upgrade);

@@ -147,6 +147,7 @@ impl Gateway {
                 table_generation: asset.generation,
                 commit_order: 0,
                 query_id: self.query_id(None),
+                properties_epoch: recipient.attributes.epoch,
                 client: Some(recipient.address),
             };
             counted(self.vend_for(&grant, recipient, context, false).await)

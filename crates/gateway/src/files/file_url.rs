@@ -224,8 +224,8 @@ impl Gateway {
         if token.is_expired(view.now(self.clock.wall())) {
             return Err(AuthError::Expired);
         }
-        if token.share.is_none() {
-            self.admit(view, &token, grant.client)?;
+        if self.admit(view, &token, grant.client)?.attributes.epoch != grant.properties_epoch {
+            return Ok(false);
         }
         if !view.is_granted(token.recipient, grant.share_id)? {
             return Ok(false);

@@ -11,7 +11,7 @@
 //! | 49 | 8 | generation of the shared table |
 //! | 57 | 8 | last commit order of the bucket's group at the query; 0: not bound |
 //! | 65 | 16 | query id |
-//! | 81 | 4 | reserved, 0 |
+//! | 81 | 4 | epoch of the recipient's properties; 0 below feature level 13 |
 //!
 //! It is authenticated by the signature of the URL it is a signed parameter of, so it carries no
 //! code of its own.
@@ -41,6 +41,8 @@ pub struct Grant {
     pub commit_order: u64,
     /// The query that made the URL: ties downloads to it.
     pub query_id: Uuid,
+    /// Of the recipient: a change of its properties ends the URL.
+    pub properties_epoch: u32,
     /// The client that presents it, for the recipient's address ranges. It is not encoded: any allowed address may use a URL.
     pub client: Option<IpAddr>,
 }
@@ -56,14 +58,14 @@ impl Grant {
         out.extend_from_slice(&self.table_generation.to_be_bytes());
         out.extend_from_slice(&self.commit_order.to_be_bytes());
         out.extend_from_slice(self.query_id.as_bytes());
-        out.extend_from_slice(&[0; 4]);
+        out.extend_from_slice(&self.properties_epoch.to_be_bytes());
         URL_SAFE_NO_PAD.encode(out)
     }
 
     /// Reads the parameter; `None` unless it is exactly what [`Self::encode`] writes.
     pub fn decode(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        if bytes.len() != LEN || bytes[0] != VERSION || bytes[81..] != [0; 4] {
+        if bytes.len() != LEN || bytes[0] != VERSION {
             return None;
         }
         let uuid = |at: usize| Uuid::from_slice(&bytes[at..at + 16]).ok();
@@ -75,6 +77,7 @@ impl Grant {
             table_generation: number(49)?,
             commit_order: number(57)?,
             query_id: uuid(65)?,
+            properties_epoch: u32::from_be_bytes(*bytes.last_chunk()?),
             client: None,
         })
     }
@@ -87,10 +90,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn survives_the_trip(ids in any::<[u128; 4]>(), table_generation: u64, commit_order: u64) {
+        fn survives_the_trip(ids in any::<[u128; 4]>(), table_generation: u64, commit_order: u64, properties_epoch: u32) {
             let [token_id, share_id, table_id, query_id] = ids.map(Uuid::from_u128);
             let grant =
-                Grant { token_id, share_id, table_id, table_generation, commit_order, query_id, client: None };
+                Grant { token_id, share_id, table_id, table_generation, commit_order, query_id, properties_epoch, client: None };
             prop_assert_eq!(Grant::decode(&grant.encode()), Some(grant));
         }
 

@@ -124,7 +124,7 @@ mod tests {
                 token_id: Uuid::from_u128(1),
                 share_id: Uuid::from_u128(2),
                 table_id: Uuid::from_u128(3),
-                table_generation: 4,
+                table_generation: 4,properties_epoch: 0,
                 commit_order: 5,
                 query_id: Uuid::from_u128(6),
                 client: None,

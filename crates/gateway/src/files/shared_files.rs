@@ -16,7 +16,7 @@ use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::authz::vending::{VendError, counted};
 use crate::files::converted_files::{FileNames, converted_part};
-use crate::files::current_files::is_generated_metadata;
+use crate::files::current_files::{is_generated_metadata, split_generated};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
@@ -61,9 +61,6 @@ impl Gateway {
         pin: u64,
     ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
         Box::pin(async move {
-            if table.is_filtered() {
-                return counted(Err(VendError::Denied));
-            }
             let grant = Grant {
                 token_id: recipient.token_id,
                 share_id: share,
@@ -72,6 +69,7 @@ impl Gateway {
                 // They are for what is written to the table later, too, so the field is free for the pin.
                 commit_order: pin,
                 query_id: self.query_id(None),
+                properties_epoch: recipient.attributes.epoch,
                 client: Some(recipient.address),
             };
             let is_delta = matches!(table.source, TableSource::Delta { .. });
@@ -179,7 +177,11 @@ fn is_file_of(
     key: &str,
     names: &FileNames,
 ) -> Result<bool, ReadError> {
-    let table = table_of(view, grant)?.filter(|table| !table.is_filtered());
+    let table = table_of(view, grant)?;
+    if let Some(table) = table.as_ref().filter(|table| table.is_filtered()) {
+        // No object is read for such a key. The name of a copy is verified when it is served.
+        return Ok(bucket == table.source.bucket() && split_generated(key).is_some());
+    }
     let source = match table.map(|table| table.source) {
         Some(TableSource::Uniform(source)) => source,
         Some(TableSource::Delta {

@@ -68,6 +68,22 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// The same request as if another identity had made it, to find out what that may do.
+    ///
+    /// # Errors
+    /// Its policies can't be read.
+    pub fn simulating(
+        &self,
+        view: &lakeport_metadata::control::ControlView,
+        other: &crate::Requester,
+    ) -> Result<Self, AuthError> {
+        let (principal, _) = self.gateway.with_named_policies(view, other)?;
+        Ok(Self {
+            principal,
+            ..self.clone()
+        })
+    }
+
     /// Asks whether this caller may perform this route's action on `resource`.
     ///
     /// # Errors

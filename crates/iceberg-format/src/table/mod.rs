@@ -1,5 +1,6 @@
 //! Table metadata.
 
+mod as_of;
 mod check;
 mod create;
 mod for_readers;

@@ -2,12 +2,12 @@
 
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
-    AlterTable, DriveState, EntryChange, NewTable, SetDriveState, SetSchemaSource, UpdateShare,
-    entry_change, new_table,
+    AlterTable, DriveState, EntryChange, NewTable, SetDriveState, SetSchemaSource, TableOptions,
+    UpdateShare, entry_change, new_table,
 };
 
 /// The feature level of this version: what its nodes understand.
-pub const FEATURE_LEVEL: u32 = 12;
+pub const FEATURE_LEVEL: u32 = 13;
 /// From this level on shares know the tables of the catalog by their UUIDs, and no longer by their names.
 pub const SHARED_BY_UUID: u32 = 4;
 /// From this level on the positions of closed placement groups may stand closer than s, so that their drives can be
@@ -44,6 +44,8 @@ pub const BUCKET_GOVERNANCE: u32 = 10;
 pub const PROTECTION: u32 = 11;
 /// From this level on there are change logs, standbys, imported versions, counted buckets and policies of access keys.
 pub const REPLICATION: u32 = 12;
+/// From this level on there are masks, recipient properties, owners and publishing of shares, and copies for Iceberg clients.
+pub const SHARING_RULES: u32 = 13;
 
 /// The level that a cluster must have before anybody proposes `command`: a node of an older version
 /// would stop at it, or read past a part of it.
@@ -67,6 +69,7 @@ pub fn level_of(command: &Kind) -> u32 {
         {
             REPLICATION
         }
+        _ if has_sharing_rules(command) => SHARING_RULES,
         Kind::PutMasterKey(_) => PROTECTION,
         Kind::SetClock(_) => PROTECTION,
         Kind::Site(_) => REPLICATION,
@@ -122,6 +125,22 @@ pub fn level_of(command: &Kind) -> u32 {
     }
 }
 
+fn has_sharing_rules(command: &Kind) -> bool {
+    match command {
+        Kind::PutRecipient(put) => put.settings.iter().any(|s| !s.properties.is_empty()),
+        Kind::CreateShare(c) => {
+            c.publishing.is_some() || !c.owner.is_empty() || has_masks(&c.tables, &[], &c.sources)
+        }
+        Kind::UpdateShare(u) => {
+            u.publishing.is_some()
+                || u.publish.is_some()
+                || !u.owner.is_empty()
+                || has_masks(&u.add_tables, &u.alter_tables, &u.set_sources)
+        }
+        _ => false,
+    }
+}
+
 fn level_of_entries(changes: &[EntryChange]) -> u32 {
     let levels = changes.iter().map(|change| match &change.change {
         Some(entry_change::Change::Locations(_)) => TABLE_LOCATIONS,
@@ -134,13 +153,26 @@ fn level_of_entries(changes: &[EntryChange]) -> u32 {
     levels.max().unwrap_or(3)
 }
 
-fn has_lineage(added: &[NewTable], altered: &[AlterTable], sources: &[SetSchemaSource]) -> bool {
-    let sources = || sources.iter().flat_map(|set| &set.source);
+fn options_in<'a>(
+    added: &'a [NewTable],
+    altered: &'a [AlterTable],
+    sources: &'a [SetSchemaSource],
+) -> impl Iterator<Item = &'a TableOptions> {
+    let sources = sources.iter().flat_map(|set| &set.source);
     let options = added.iter().map(|table| &table.options);
     let options = options.chain(altered.iter().map(|table| &table.options));
-    let mut options = options.chain(sources().map(|s| &s.options)).flatten();
+    options.chain(sources.map(|s| &s.options)).flatten()
+}
+
+fn has_masks(added: &[NewTable], altered: &[AlterTable], sources: &[SetSchemaSource]) -> bool {
+    options_in(added, altered, sources).any(|options| !options.masks.is_empty())
+}
+
+fn has_lineage(added: &[NewTable], altered: &[AlterTable], sources: &[SetSchemaSource]) -> bool {
+    let mut options = options_in(added, altered, sources);
+    let mut sources = sources.iter().flat_map(|set| &set.source);
     options.any(|o| o.by_name || o.self_contained || o.lineage.is_some() || o.numbering.is_some())
-        || sources().any(|source| !source.former.is_empty())
+        || sources.any(|source| !source.former.is_empty())
 }
 
 fn needs_sharing_options(update: &UpdateShare) -> bool {

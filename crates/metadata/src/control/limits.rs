@@ -179,3 +179,5 @@ pub const STAGED_TABLE_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Staged tables that are remembered at once. Beyond it the oldest is forgotten. Each `StageTable` reads them all.
 pub const STAGED_TABLES_MAX: usize = 10_000;
+/// Bytes of the names and values of a recipient's properties. Every request of it reads them.
+pub const PROPERTIES_OF_RECIPIENT_BYTES_MAX: usize = 16 * 1024;

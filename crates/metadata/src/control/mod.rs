@@ -32,8 +32,8 @@ pub use lakeport_proto::control::{Lineage, SchemaSource, TableOptions, VersionNu
 pub use level::{
     BUCKET_GOVERNANCE, CLOSED_STAND_CLOSER, FEATURE_LEVEL, INDEX_GROUPS_ADDED, MOST_READ_FILLS,
     NODES_REJOIN, OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, RECIPIENT_SETTINGS, REPLICATION,
-    SEALING_KEY_ROTATED, SHARED_BY_UUID, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SMALL_CELLS,
-    TABLE_LOCATIONS, level_of,
+    SEALING_KEY_ROTATED, SHARED_BY_UUID, SHARES_END_WITH_TABLE, SHARING_OPTIONS, SHARING_RULES,
+    SMALL_CELLS, TABLE_LOCATIONS, level_of,
 };
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::ControlMachine;
@@ -41,9 +41,9 @@ pub use model::GIVEN_UP_AUTOMATICALLY;
 pub use model::{
     AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Federation, Group, IcebergSource,
     IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
-    Pool, Position, RateLimits, Recipient, RemovedToken, RowShapeError, Schema, SealedSecret,
-    Setting, SettingEntry, Share, SharedTable, SigningKey, TablePlace, TableSource, Token,
-    TokenKind, User, Volume,
+    Pool, Position, Properties, Publishing, RateLimits, Recipient, RemovedToken, RowShapeError,
+    Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SigningKey, TablePlace,
+    TableSource, Token, TokenKind, User, Volume, properties_row,
 };
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,

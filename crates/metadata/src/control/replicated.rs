@@ -13,6 +13,8 @@ use uuid::Uuid;
 
 /// Sealed secrets with this prefix describe event targets, which a promoted standby delivers to.
 pub const EVENT_TARGET_PREFIX: &str = "event-target.";
+/// The sealed secret from which the keys of hash masks are derived. It outlives rotations of the sealing key.
+pub const MASK_KEY: &str = "mask-key";
 
 /// A promotion skips this many revisions, bucket ids and commit orders for each epoch: a former primary may have used
 /// some that never arrived.
@@ -40,7 +42,10 @@ pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
     match *tag {
         key::SETTING => (SETTINGS.iter().any(begins) && !SITE_SETTINGS.iter().any(begins))
             .then_some(Lane::Access),
-        key::SEALED_SECRET => begins(&EVENT_TARGET_PREFIX).then_some(Lane::Access),
+        key::SEALED_SECRET => [EVENT_TARGET_PREFIX, MASK_KEY]
+            .iter()
+            .any(begins)
+            .then_some(Lane::Access),
         key::SIGNING_KEY
         | key::USER..=key::IDENTITY_PROVIDER
         | key::BUCKET_ACCESS

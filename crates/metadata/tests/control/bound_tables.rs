@@ -10,7 +10,7 @@ use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{NewTable, Reason, UniformSource, UpdateShare, new_table};
 
 /// The table `a.NAME`, shared as `s.NAME`.
-fn shared(number: u128, name: &str, table_uuid: Bytes) -> NewTable {
+pub(crate) fn shared(number: u128, name: &str, table_uuid: Bytes) -> NewTable {
     let source = UniformSource {
         warehouse: "lake".to_owned(),
         namespace: levels("a"),
@@ -24,7 +24,7 @@ fn shared(number: u128, name: &str, table_uuid: Bytes) -> NewTable {
     }
 }
 
-fn add(tables: Vec<NewTable>) -> Kind {
+pub(crate) fn add(tables: Vec<NewTable>) -> Kind {
     Kind::UpdateShare(UpdateShare {
         share_id: id(1),
         add_tables: tables,
@@ -32,7 +32,7 @@ fn add(tables: Vec<NewTable>) -> Kind {
     })
 }
 
-fn row(world: &World, name: &str) -> SharedTable {
+pub(crate) fn row(world: &World, name: &str) -> SharedTable {
     let found = world.view().table(uuid(1), "s", name);
     found.unwrap().unwrap()
 }

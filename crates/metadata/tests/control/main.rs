@@ -23,6 +23,7 @@ mod limits;
 mod map;
 mod namespaces;
 mod once;
+mod publishing;
 mod recipients;
 mod removed_tokens;
 mod sealing;

@@ -25,6 +25,7 @@ fn create(recipient: u128, name: &str) -> PutRecipient {
             allowed_addresses: vec!["192.0.2.0/24".to_owned()],
             endpoint: "https://share.example.com".to_owned(),
             limits: Some(limits()),
+            ..RecipientSettings::default()
         }),
         grant: vec![id(1)],
         ..PutRecipient::default()

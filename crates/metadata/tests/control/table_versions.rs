@@ -49,6 +49,7 @@ fn version(timestamp_ms: u64) -> DeltaVersionRow {
         snapshot_id: Some(7),
         schema_id: 0,
         timestamp_ms,
+        committed_ms: 0,
         metadata_location: pointer("t", 0),
     }
 }

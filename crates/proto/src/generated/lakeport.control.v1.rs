@@ -10,7 +10,7 @@ pub struct RateLimits {
     pub bytes_per_second: ::core::option::Option<u64>,
 }
 /// What applies to all tokens of a named recipient.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecipientSettings {
     #[prost(bool, tag = "1")]
     pub suspended: bool,
@@ -22,6 +22,17 @@ pub struct RecipientSettings {
     pub endpoint: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
     pub limits: ::core::option::Option<RateLimits>,
+    /// feature level 13: what filters refer to
+    #[prost(btree_map = "string, message", tag = "340")]
+    pub properties: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        PropertyValues,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PropertyValues {
+    #[prost(string, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Which JWTs of a recipient's identity provider are accepted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -97,7 +108,7 @@ pub struct TokenUse {
     pub last_use: ::core::option::Option<LastUse>,
 }
 /// Creates or changes a named recipient: all of it, or nothing.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutRecipient {
     #[prost(bytes = "bytes", tag = "1")]
     pub recipient_id: ::prost::bytes::Bytes,
@@ -850,6 +861,56 @@ pub struct ShareRow {
     /// feature level 9
     #[prost(uint32, tag = "10")]
     pub n_volumes: u32,
+    /// Feature level 13:
+    ///
+    /// absent: every commit at once
+    #[prost(message, optional, tag = "340")]
+    pub publishing: ::core::option::Option<Publishing>,
+    /// the user who created or adopted it; empty: not recorded
+    #[prost(string, tag = "341")]
+    pub owner: ::prost::alloc::string::String,
+}
+/// When the recipients of a share see commits. Feature level 13.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Publishing {
+    /// none: at once
+    #[prost(oneof = "publishing::Mode", tags = "1, 2, 3")]
+    pub mode: ::core::option::Option<publishing::Mode>,
+}
+/// Nested message and enum types in `Publishing`.
+pub mod publishing {
+    /// none: at once
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Mode {
+        #[prost(bool, tag = "1")]
+        Manual(bool),
+        #[prost(uint64, tag = "2")]
+        DelaySecs(u64),
+        /// an Iceberg branch or tag
+        #[prost(string, tag = "3")]
+        Reference(::prost::alloc::string::String),
+    }
+}
+/// The version of a table that was last published by hand. Feature level 13.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishedVersion {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Delta: the id in the table's metadata
+    #[prost(string, tag = "2")]
+    pub table_id: ::prost::alloc::string::String,
+    /// Filled in by apply:
+    ///
+    /// Iceberg: a copy, because the catalog forgets old versions
+    #[prost(message, optional, tag = "3")]
+    pub state: ::core::option::Option<DeltaVersionRow>,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    #[prost(uint64, tag = "5")]
+    pub published_ms: u64,
+    /// which recipients may still be reading
+    #[prost(uint64, tag = "6")]
+    pub previous_version: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SchemaRow {
@@ -908,7 +969,7 @@ pub struct SkippedTable {
     pub reason: ::prost::alloc::string::String,
 }
 /// How a table is shared, besides its history. Feature level 9.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TableOptions {
     /// files that a client can't read are served as plain Parquet
     #[prost(bool, tag = "1")]
@@ -953,6 +1014,12 @@ pub struct TableOptions {
     /// as rewrite, and every file has all shared columns, partition columns included
     #[prost(bool, tag = "175")]
     pub self_contained: bool,
+    /// feature level 13: by column, such as last:4
+    #[prost(btree_map = "string, string", tag = "340")]
+    pub masks: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// What a share remembers of a table's renames and replacements. Feature level 11.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1077,6 +1144,13 @@ pub struct TableRow {
     /// missing here, it means the one that existed at added_ms.
     #[prost(message, repeated, tag = "100")]
     pub buckets: ::prost::alloc::vec::Vec<BoundBucket>,
+    /// Feature level 13, filled in by apply:
+    ///
+    /// that of its share
+    #[prost(message, optional, tag = "340")]
+    pub publishing: ::core::option::Option<Publishing>,
+    #[prost(message, optional, tag = "341")]
+    pub published: ::core::option::Option<PublishedVersion>,
     #[prost(oneof = "table_row::Source", tags = "4, 5")]
     pub source: ::core::option::Option<table_row::Source>,
 }
@@ -1103,7 +1177,7 @@ pub struct TableIdRow {
     #[prost(uint64, tag = "4")]
     pub generation: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecipientRow {
     /// UUID
     #[prost(bytes = "bytes", tag = "1")]
@@ -1127,6 +1201,9 @@ pub struct RecipientRow {
     /// feature level 9
     #[prost(message, optional, tag = "9")]
     pub last_use: ::core::option::Option<LastUse>,
+    /// feature level 13: how often its properties have changed; URLs carry it
+    #[prost(uint32, tag = "340")]
+    pub properties_epoch: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrantRow {
@@ -1325,6 +1402,9 @@ pub struct DeltaVersionRow {
     pub timestamp_ms: u64,
     #[prost(string, tag = "4")]
     pub metadata_location: ::prost::alloc::string::String,
+    /// feature level 13: by the store's clock, the same for a whole transaction; 0: unknown
+    #[prost(uint64, tag = "340")]
+    pub committed_ms: u64,
 }
 /// The last versions of a dropped table, so that it continues them if it is registered again. Feature level 11.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2022,7 +2102,7 @@ pub struct NewSchema {
     #[prost(string, tag = "2")]
     pub description: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewTable {
     /// UUID, new
     #[prost(bytes = "bytes", tag = "1")]
@@ -2063,7 +2143,7 @@ pub struct TableName {
     pub table: ::prost::alloc::string::String,
 }
 /// Changes what is shared of a table; its id stays, its generation changes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlterTable {
     #[prost(string, tag = "1")]
     pub schema: ::prost::alloc::string::String,
@@ -2105,6 +2185,11 @@ pub struct CreateShare {
     pub volumes: ::prost::alloc::vec::Vec<VolumeRow>,
     #[prost(message, repeated, tag = "7")]
     pub sources: ::prost::alloc::vec::Vec<SetSchemaSource>,
+    /// Feature level 13:
+    #[prost(message, optional, tag = "340")]
+    pub publishing: ::core::option::Option<Publishing>,
+    #[prost(string, tag = "341")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2136,6 +2221,26 @@ pub struct UpdateShare {
     pub add_volumes: ::prost::alloc::vec::Vec<VolumeRow>,
     #[prost(message, repeated, tag = "12")]
     pub set_sources: ::prost::alloc::vec::Vec<SetSchemaSource>,
+    /// Feature level 13:
+    ///
+    /// absent: it stays
+    #[prost(message, optional, tag = "340")]
+    pub publishing: ::core::option::Option<Publishing>,
+    /// empty: it stays
+    #[prost(string, tag = "341")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "342")]
+    pub publish: ::core::option::Option<Publish>,
+}
+/// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Publish {
+    /// by the shared table's id, as 32 hexadecimal digits
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub delta: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        PublishedVersion,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveShare {

@@ -1,23 +1,24 @@
-//! GetObject and HeadObject of a shared table's metadata file and manifests that are no objects.
+//! GetObject and HeadObject of a shared table's files that are no objects: metadata, manifests and copies.
 
 use crate::access::S3Caller;
 use crate::api::Operations;
 use crate::convert::body::Exclusive;
 use crate::convert::{etag, signed, timestamp};
 use crate::error::from_engine;
-use bytes::Bytes;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use lakeport_checksum::s3::Md5;
-use lakeport_gateway::{Principal, split_generated};
+use lakeport_gateway::{GeneratedFile, Grant, Principal, split_generated};
 use lakeport_object::{Error, RangeSpec};
-use lakeport_types::{ErrorClass, TimestampMs};
+use lakeport_types::{ByteRange, ErrorClass, TimestampMs};
 use s3s::dto::{GetObjectOutput, HeadObjectOutput, StreamingBlob};
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 
 /// The requested part of a generated file.
 pub(super) struct Generated {
-    bytes: Bytes,
+    file: GeneratedFile,
+    range: ByteRange,
+    grant: Grant,
     head: HeadObjectOutput,
 }
 
@@ -40,7 +41,30 @@ pub(super) async fn find(
         .gateway
         .generated_file(grant, key, agent.unwrap_or_default())
         .await;
-    let mut bytes = generated.map_err(|class| match class {
+    let file = generated.map_err(refusal)?;
+    let (size, tag) = match &file {
+        GeneratedFile::Metadata(bytes) => (bytes.len() as u64, etag(&Md5::digest(bytes).to_hex())),
+        GeneratedFile::Copy { file, etag: tag } => (file.size(), etag(tag)),
+    };
+    let mut head = HeadObjectOutput {
+        accept_ranges: Some("bytes".to_owned()),
+        content_type: Some("binary/octet-stream".to_owned()),
+        e_tag: Some(tag),
+        // The same on every node.
+        last_modified: Some(timestamp(TimestampMs(0))),
+        ..HeadObjectOutput::default()
+    };
+    let range = range.map(|range| range.resolve(size)).transpose().map_err(from_engine)?;
+    head.content_range = range.map(|range| format!("bytes {}-{}/{size}", range.start, range.end - 1));
+    let range = range.unwrap_or(ByteRange::all(size));
+    head.content_length = Some(signed(range.len()));
+    let grant = Grant { client: s3_caller.context.source_ip, ..*grant };
+    Ok(Some(Generated { file, range, grant, head }))
+}
+
+fn refusal(class: ErrorClass) -> S3Error {
+    match class {
+        ErrorClass::Forbidden | ErrorClass::Unauthenticated => s3_error!(AccessDenied, "The file is not part of the shared table."),
         ErrorClass::NotFound => s3_error!(
             NoSuchKey,
             "This file of the shared table can no longer be generated. Load the table again."
@@ -53,24 +77,7 @@ pub(super) async fn find(
         _ => from_engine(Error::Unavailable {
             what: "the shared table can't be read now".to_owned(),
         }),
-    })?;
-    let mut head = HeadObjectOutput {
-        accept_ranges: Some("bytes".to_owned()),
-        content_type: Some("binary/octet-stream".to_owned()),
-        e_tag: Some(etag(&Md5::digest(&bytes).to_hex())),
-        // The same on every node.
-        last_modified: Some(timestamp(TimestampMs(0))),
-        ..HeadObjectOutput::default()
-    };
-    if let Some(range) = range {
-        let size = bytes.len() as u64;
-        let range = range.resolve(size).map_err(from_engine)?;
-        let at = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-        bytes = bytes.slice(at(range.start)..at(range.end));
-        head.content_range = Some(format!("bytes {}-{}/{size}", range.start, range.end - 1));
     }
-    head.content_length = Some(signed(bytes.len() as u64));
-    Ok(Some(Generated { bytes, head }))
 }
 
 impl Generated {
@@ -78,13 +85,27 @@ impl Generated {
         self.head
     }
 
-    pub(super) fn into_get(self) -> GetObjectOutput {
-        let Self { bytes, head } = self;
+    pub(super) async fn into_get(self, api: &Operations) -> S3Result<GetObjectOutput> {
+        let Self { file, range, grant, head } = self;
         metrics::counter!("lakeport_s3_bytes_total", "direction" => "out")
-            .increment(bytes.len() as u64);
-        let body = futures::stream::iter([Ok::<_, std::io::Error>(bytes)]);
-        GetObjectOutput {
-            body: Some(StreamingBlob::wrap(Exclusive::new(body))),
+            .increment(range.len());
+        let body = match file {
+            GeneratedFile::Metadata(bytes) => {
+                let at = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+                let part = Ok::<_, std::io::Error>(bytes.slice(at(range.start)..at(range.end)));
+                StreamingBlob::wrap(Exclusive::new(futures::stream::iter([part])))
+            }
+            GeneratedFile::Copy { file, .. } => {
+                let body = file.read(range).await.map_err(|class| match class {
+                    ErrorClass::InvalidInput => refusal(ErrorClass::NotFound),
+                    class => refusal(class),
+                })?;
+                let (bucket, key) = file.source();
+                StreamingBlob::wrap(Exclusive::new(api.gateway.watch_shared_file(body, grant, bucket, key)))
+            }
+        };
+        Ok(GetObjectOutput {
+            body: Some(body),
             accept_ranges: head.accept_ranges,
             content_length: head.content_length,
             content_range: head.content_range,
@@ -92,6 +113,6 @@ impl Generated {
             e_tag: head.e_tag,
             last_modified: head.last_modified,
             ..GetObjectOutput::default()
-        }
+        })
     }
 }

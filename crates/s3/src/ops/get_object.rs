@@ -92,7 +92,7 @@ pub(crate) async fn get(
     if let Some(file) =
         generated::find(api, &s3_caller, &input.key, request.range, &req.headers).await?
     {
-        return Ok(S3Response::new(file.into_get()));
+        return Ok(S3Response::new(Box::pin(file.into_get(api)).await?));
     }
     let answer = match joined(&req.headers, "if-range").filter(|_| request.range.is_some()) {
         Some(validator) => Box::pin(get_if_range(api, request, &validator)).await,

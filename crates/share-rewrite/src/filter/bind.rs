@@ -81,7 +81,10 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
     })
 }
 
-fn resolve<'a>(column: &ColumnRef, fields: &'a [Field]) -> Result<(ColumnPath, &'a Field), String> {
+pub(super) fn resolve<'a>(
+    column: &ColumnRef,
+    fields: &'a [Field],
+) -> Result<(ColumnPath, &'a Field), String> {
     let ColumnRef::Sql(names) = column else {
         return Err(NOT_A_FILTER.to_owned());
     };

@@ -3,6 +3,7 @@
 //! Unlike a client's hints, a filter decides what is withheld. Whatever is not understood, or means different things in
 //! different SQL dialects, is an error. The parser is that of hints, in `lakeport-table-read`.
 
+mod arguments;
 mod bind;
 mod eval;
 mod literal;
@@ -10,6 +11,9 @@ mod source_type;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use arguments::Arguments;
+pub use arguments::parameters;
+use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Comparison, Predicate, parse_filter};
 use literal::Literal;
@@ -29,6 +33,8 @@ pub(crate) struct Condition {
     pub(crate) columns: Vec<ColumnPath>,
     /// Whether one of them is a string only for recipients.
     pub(crate) has_source_type: bool,
+    /// The values of each of its parameters.
+    pub(crate) arguments: Vec<Vec<String>>,
 }
 
 /// A predicate whose columns are resolved and whose literals have their column's type.
@@ -48,18 +54,25 @@ enum Expr {
     Like(ColumnPath, Vec<char>),
 }
 
-/// Parses a filter on these columns. A row passes if all conditions are true. The error is for the table's owner.
-pub(crate) fn parse(text: &str, fields: &[Field]) -> Result<Vec<Condition>, String> {
+/// Parses a filter on these columns. A row passes if all conditions are true.
+pub(crate) fn parse(
+    text: &str,
+    fields: &[Field],
+    values: &Arguments,
+) -> Result<Vec<Condition>, Error> {
+    let invalid = |what| Error::InvalidView { what };
     let (mut conditions, mut pending) = (Vec::new(), Vec::new());
     if !text.is_empty() {
-        pending.push(parse_filter(text)?);
+        pending.push(parse_filter(text).map_err(invalid)?);
     }
-    while let Some(predicate) = pending.pop() {
+    while let Some(mut predicate) = pending.pop() {
         if let Predicate::And(all) = predicate {
             pending.extend(all.into_iter().rev());
             continue;
         }
-        let (expr, mut columns) = (bind::bind(&predicate, fields)?, Vec::new());
+        let mut arguments = Vec::new();
+        values.substitute(&mut predicate, fields, &mut arguments)?;
+        let (expr, mut columns) = (bind::bind(&predicate, fields).map_err(invalid)?, Vec::new());
         expr.collect_columns(&mut columns);
         let mut read = columns.iter().flat_map(|path| fields_on(fields, path));
         let has_source_type = read.any(|field| SourceType::of(field).is_some());
@@ -72,9 +85,17 @@ pub(crate) fn parse(text: &str, fields: &[Field]) -> Result<Vec<Condition>, Stri
             },
             columns,
             has_source_type,
+            arguments,
         });
     }
     Ok(conditions)
+}
+
+/// Whether a column can hold the value of this text exactly.
+pub(crate) fn is_value_of(text: &str, field: &Field) -> bool {
+    let typed = literal::comparable(field)
+        .and_then(|kind| Literal::new(&arguments::written(text, &kind), field));
+    matches!(typed, Ok(Some(literal)) if !literal.has_remainder)
 }
 
 /// The columns on a path, from the top level down.

@@ -1,7 +1,10 @@
 //! Filters against hand-checked rows. The comparison with DuckDB is in `crates/interop`.
 
-use super::parse;
+use super::{Arguments, Condition};
 use arrow::array::{ArrayRef, Float64Array, Int64Array, StringArray};
+use lakeport_gateway::Attributes;
+use lakeport_metadata::control::TableOptions;
+use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -18,6 +21,29 @@ fn fields() -> Vec<Field> {
     columns
         .map(|(name, kind)| Field::primitive(name, kind))
         .into()
+}
+
+/// For a recipient, on 1970-04-11.
+fn parse(filter: &str, fields: &[Field]) -> Result<Vec<Condition>, Error> {
+    let json = serde_json::json!([
+        {"one": ["2"], "two": ["3", "-3"], "quote": ["o'é"], "sql": ["' OR s <> '"]},
+        {"org": {"ids": [2, 3]}, "none": [], "empty": "", "float": 2.0, "null": null},
+    ]);
+    let (properties, claims) = serde_json::from_value(json).unwrap();
+    let recipient = Attributes {
+        properties,
+        claims,
+        epoch: 0,
+    };
+    let options = TableOptions {
+        row_filter: filter.to_owned(),
+        ..TableOptions::default()
+    };
+    super::parse(
+        filter,
+        fields,
+        &Arguments::new(&options, Some(&recipient), 100)?,
+    )
 }
 
 fn passing(filter: &str) -> Vec<usize> {
@@ -57,6 +83,46 @@ fn numbers_are_compared_exactly() {
     assert_eq!(passing("n BETWEEN 2.0 AND 99999999999999999999"), [1, 2]);
     assert_eq!(passing("x > 1e0"), [0, 3]);
     assert_eq!(passing("x IN (0, 0.1)"), [1, 2]);
+}
+
+#[test]
+fn parameters_are_values_of_their_column() {
+    assert_eq!(passing("current_recipient('one') <= n"), [1, 2]);
+    assert_eq!(passing("n NOT IN (current_recipient('two'), 7)"), [1]);
+    assert_eq!(passing("n IN (current_recipient_claim('org.ids'))"), [1, 2]);
+    assert_eq!(passing("s = current_recipient('quote')"), [0]);
+    assert_eq!(passing("s = current_recipient('sql')"), [0; 0]);
+    let window = parse(
+        "d BETWEEN current_date - 90 AND current_date + INTERVAL 1 DAY",
+        &[Field::primitive("d", "date")],
+    );
+    let days: Vec<String> = window
+        .unwrap()
+        .iter()
+        .flat_map(|c| c.arguments.concat())
+        .collect();
+    assert_eq!(days, ["1970-01-11", "1970-04-12"]);
+}
+
+#[test]
+fn a_parameter_without_a_valid_value_refuses_the_recipient() {
+    for filter in [
+        "n > 0 OR n = current_recipient('other')",
+        "n <> current_recipient('two')",
+        "n <> current_recipient('sql')",
+        "n IN (current_recipient('org.ids'))",
+        "n = current_recipient_claim('one')",
+        "n NOT IN (current_recipient_claim('none'))",
+        "s >= current_recipient_claim('empty')",
+        "n = current_recipient_claim('float')",
+        "s <> current_recipient_claim('null')",
+        "s <> current_recipient_claim('org')",
+    ] {
+        assert!(
+            matches!(parse(filter, &fields()), Err(Error::Parameter { .. })),
+            "{filter}"
+        );
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-fn refuse_writes(world: &World) {
+pub(super) fn refuse_writes(world: &World) {
     let for_an_hour = Instant::now() + Duration::from_secs(3_600);
     *world.rewriter.cache.write_failed.lock() = Some(for_an_hour);
 }
@@ -43,7 +43,11 @@ async fn filtered(
 async fn n_served(world: &World, shared: &SharedTable, files: &[ListedFile]) -> usize {
     let mut n_served = 0;
     for name in files.iter().filter_map(|file| file.rewritten.as_ref()) {
-        match world.rewriter.download(shared.clone(), name).await {
+        match world
+            .rewriter
+            .download(world.granted(shared).await, name)
+            .await
+        {
             Ok(_) => n_served += 1,
             Err(error) => assert_eq!(error.class(), ErrorClass::NotFound, "{error}"),
         }
@@ -101,10 +105,9 @@ async fn a_streamed_range_completes_only_with_the_listed_bytes() {
     let name = cache.name(&shared.source, id).await.unwrap();
     let (entry, _) = cache.entry(&name).await.unwrap().unwrap();
     let (snapshot, _) = world.source(&table).await;
-    let plan = Arc::new(Plan::of(&snapshot, &shared.options).unwrap());
-    let context = world
-        .rewriter
-        .context((&shared.source, &shared.options), &snapshot);
+    let rules = world.rules(&shared.options);
+    let plan = Arc::new(Plan::of(&snapshot, &rules).unwrap());
+    let context = world.rewriter.context((&shared.source, &rules), &snapshot);
     let job = Job::new(&context, &plan, entry.source).await.unwrap();
     for (start, end) in [(0, whole.len()), (3, 9), (whole.len() - 8, whole.len())] {
         let range = start as u64..end as u64;

@@ -3,6 +3,7 @@
 
 mod lifetime;
 mod oracle;
+mod rules;
 mod self_contained;
 mod tables;
 mod types;
@@ -257,7 +258,7 @@ async fn a_filter_keeps_exactly_the_rows_of_the_oracle() {
             let filter = Filter::random(&dice, &table.columns);
             let case = format!("seed {seed}: {}", filter.sql);
             let mut passes = vec![true; rows.len()];
-            for condition in &Plan::unbound(&snapshot, &with_row_filter(&filter))
+            for condition in &Plan::unbound(&snapshot, &world.rules(&with_row_filter(&filter)))
                 .expect(&case)
                 .conditions
             {
@@ -286,7 +287,7 @@ async fn pruning_keeps_every_file_with_a_matching_row() {
         let (snapshot, batches) = world.source(&table).await;
         for _ in 0..40 {
             let filter = Filter::random(&dice, &table.columns);
-            let as_filter = Plan::unbound(&snapshot, &with_row_filter(&filter))
+            let as_filter = Plan::unbound(&snapshot, &world.rules(&with_row_filter(&filter)))
                 .unwrap()
                 .pruning;
             let hints = std::slice::from_ref(&filter.sql);
@@ -395,7 +396,7 @@ async fn different_restrictions_have_different_cache_keys() {
                 ..parts[n / 9].clone()
             };
             let shared = world.share(&table, options).await;
-            let (source, options) = (&shared.source, &shared.options);
+            let (source, options) = (&shared.source, &world.rules(&shared.options));
             let plan = std::sync::Arc::new(Plan::of(&snapshot, options).unwrap());
             let context = world.rewriter.context((source, options), &snapshot);
             let job = crate::copies::Job::new(&context, &plan, file.clone())

@@ -1,13 +1,15 @@
 //! A rewriter over tables, metadata and drives in memory, and what a recipient gets from it.
 
 use super::tables::{DataFile, Table};
-use crate::{Rewriter, SourceItem};
+use crate::downloads::Granted;
+use crate::rules::Rules;
+use crate::{ResolvedTable, Rewriter, SourceItem};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use lakeport_env::{SeededRandom, SystemClock};
-use lakeport_gateway::{Gateway, GatewaySettings, RootCredentials, Sealer};
+use lakeport_gateway::{Attributes, Gateway, GatewaySettings, RootCredentials, Sealer};
 use lakeport_metadata::control::{FEATURE_LEVEL, SharedTable, TableOptions, TableSource};
-use lakeport_metadata::{MemoryMetadata, MetadataClient, WriteIds};
+use lakeport_metadata::{Freshness, MemoryMetadata, MetadataClient, WriteIds};
 use lakeport_object::Engine;
 use lakeport_proto::control::{
     DriveRow, IndexGroupRow, Initialize, NodeRow, PlacementGroupRow, PoolRow, Position, command,
@@ -29,6 +31,7 @@ pub(super) struct World {
     pub(super) store: Arc<MemoryTableStore>,
     pub(super) rewriter: Arc<Rewriter>,
     shards: Arc<MemShards>,
+    pub(super) recipient: Attributes,
 }
 
 /// The response to a query.
@@ -128,6 +131,7 @@ impl World {
             store,
             rewriter,
             shards,
+            recipient: Attributes::default(),
         }
     }
 
@@ -137,6 +141,7 @@ impl World {
         Self {
             store: Arc::clone(&self.store),
             shards: Arc::clone(&self.shards),
+            recipient: self.recipient.clone(),
             rewriter: Rewriter::new(reader, cache.engine.clone(), Arc::clone(&cache.gateway)),
         }
     }
@@ -230,14 +235,50 @@ impl World {
             description: String::new(),
             discovered: false,
             buckets: Vec::new(),
+            publishing: Default::default(),
+            published: None,
             source,
             options,
         }
     }
 
+    pub(super) fn rules(&self, options: &TableOptions) -> Rules {
+        self.rewriter.rules_of_owner(options).unwrap()
+    }
+
+    pub(super) async fn granted(&self, shared: &SharedTable) -> Granted {
+        let view = self
+            .rewriter
+            .cache
+            .gateway
+            .metadata()
+            .control(Freshness::Confirmed)
+            .await;
+        Granted {
+            view: view.unwrap(),
+            share: Uuid::nil(),
+            table: shared.clone(),
+            is_for_iceberg: false,
+        }
+    }
+
+    pub(super) async fn resolve(&self, shared: &SharedTable) -> ResolvedTable {
+        let Granted {
+            view, share, table, ..
+        } = self.granted(shared).await;
+        self.rewriter
+            .resolve(&view, (share, table), &self.recipient)
+            .await
+            .unwrap()
+    }
+
     /// Queries a version as the sharing API does.
     pub(super) async fn query(&self, shared: &SharedTable, at: At) -> Listing {
-        let source = self.rewriter.open(shared, at).await.unwrap();
+        let source = self
+            .rewriter
+            .open(&self.resolve(shared).await, at)
+            .await
+            .unwrap();
         let view = source.view(None).await.unwrap();
         let (mut files, mut listed) = (source.files(Uuid::nil(), false).await.unwrap(), Vec::new());
         while let Some(SourceItem::Files(batch, _)) = files.next(&view).await.unwrap() {
@@ -271,7 +312,11 @@ impl World {
         let Some(name) = &file.rewritten else {
             return self.get(table, &file.path);
         };
-        let file = self.rewriter.download(shared.clone(), name).await.unwrap();
+        let file = self
+            .rewriter
+            .download(self.granted(shared).await, name)
+            .await
+            .unwrap();
         let (start, end) = (0, file.size());
         let body = file.read(ByteRange { start, end }).await.unwrap();
         body.try_collect::<Vec<_>>().await.unwrap().concat().into()

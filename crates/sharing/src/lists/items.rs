@@ -104,7 +104,7 @@ pub(crate) async fn share(
 }
 
 /// One table. `format` names the APIs that serve it.
-pub(crate) fn table(found: FoundTable) -> Response {
+pub(crate) fn table(found: &FoundTable) -> Response {
     #[derive(Serialize)]
     struct One {
         #[serde(flatten)]
@@ -112,11 +112,18 @@ pub(crate) fn table(found: FoundTable) -> Response {
         format: &'static str,
     }
     let options = &found.table.options;
-    let format = match needs_view(options) || !options.allowed_locations.is_empty() {
-        true => "delta",
-        false => "delta,iceberg",
+    let is_for_iceberg = match needs_view(options) {
+        true => found
+            .view
+            .has_level(lakeport_metadata::control::SHARING_RULES)
+            .unwrap_or(false),
+        false => options.allowed_locations.is_empty(),
     };
-    let table = TableItem::of(&found.share, found.table);
+    let format = match is_for_iceberg {
+        false => "delta",
+        true => "delta,iceberg",
+    };
+    let table = TableItem::of(&found.share, SharedTable::clone(&found.table));
     json(StatusCode::OK, &One { table, format })
 }
 
@@ -138,17 +145,20 @@ pub(crate) async fn schemas(
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }
 
-/// Up to one item more than the page has. `read` gives the tables after an item. It is called for a few at a time, because
+/// Up to one item more than the page has. `read` gives the tables after one. It is called for a few at a time, because
 /// a table's options can be far larger than its item.
 fn read_tables(
     share: &Share,
     page: &Page,
-    read: impl Fn(Option<&TableItem>, usize) -> Result<Vec<SharedTable>, ReadError>,
+    read: impl Fn(Option<&SharedTable>, usize) -> Result<Vec<SharedTable>, ReadError>,
 ) -> Result<Vec<TableItem>, ReadError> {
     let (mut items, n_at_once) = (Vec::new(), page.max.min(PAGE_MAX) + 1);
+    let mut last = None;
     loop {
-        let tables = read(items.last(), n_at_once)?;
+        let mut tables = read(last.as_ref(), n_at_once)?;
         let is_last = tables.len() < n_at_once;
+        last = tables.last().cloned();
+        tables.retain(|table| !table.awaits_publishing());
         items.extend(tables.into_iter().map(|table| TableItem::of(share, table)));
         if is_last || items.len() > page.max {
             return Ok(items);

@@ -111,6 +111,7 @@ impl SharingApi {
             table_generation: found.table.generation,
             commit_order,
             query_id: self.gateway.query_id(Some(version)),
+            properties_epoch: recipient.attributes.epoch,
             client: Some(recipient.address),
         };
         let view = &found.view;

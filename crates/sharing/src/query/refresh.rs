@@ -20,6 +20,9 @@ pub(super) struct Pinned {
     pub(super) latest_at_ms: u64,
     /// Tells the table from another one that was later created at the same location.
     source: u128,
+    /// The value of `current_date`, if a filter uses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) day: Option<i32>,
 }
 
 impl Pinned {
@@ -39,16 +42,19 @@ impl Pinned {
         let mut bytes = self.version.to_be_bytes().to_vec();
         bytes.extend(self.latest_at_ms.to_be_bytes());
         bytes.extend(self.source.to_be_bytes());
+        bytes.extend(self.day.into_iter().flat_map(i32::to_be_bytes));
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;
-        let (latest_at_ms, source) = rest.split_first_chunk()?;
+        let (latest_at_ms, rest) = rest.split_first_chunk()?;
+        let (source, day) = rest.split_first_chunk()?;
         Some(Self {
             version: u64::from_be_bytes(*version),
             latest_at_ms: u64::from_be_bytes(*latest_at_ms),
-            source: u128::from_be_bytes(source.try_into().ok()?),
+            source: u128::from_be_bytes(*source),
+            day: day.try_into().ok().map(i32::from_be_bytes),
         })
     }
 }
@@ -58,6 +64,7 @@ impl SharingApi {
     pub(super) fn pin(&self, snapshot: &SourceTable) -> Pinned {
         Pinned {
             version: snapshot.version(),
+            day: snapshot.day(),
             latest_at_ms: self.gateway.clock().wall().0,
             source: digest(snapshot.table_id().as_bytes()),
         }
@@ -102,7 +109,9 @@ impl SharingApi {
                 "has expired, because the table has changed and is shared without its history",
             ));
         }
-        let snapshot = self.open(&found.table, At::Version(pinned.version)).await?;
+        let snapshot = self
+            .open(&found.on_day(pinned.day)?, At::Version(pinned.version))
+            .await?;
         if !pinned.is_of(&snapshot) {
             return Err(refused(
                 "was issued for a table that has since been replaced",
@@ -123,6 +132,7 @@ mod tests {
         let (hour, day) = (Duration::from_secs(3_600), QUERY_TTL_MS);
         let pinned = Pinned {
             version: 7,
+            day: None,
             latest_at_ms: day,
             source: 0,
         };
@@ -136,6 +146,7 @@ mod tests {
         let signer = Signer::new(Secret::new([1; 32]), vec![2; 40]);
         let pinned = Pinned {
             version: 7,
+            day: None,
             latest_at_ms: 1_700_000_000_000,
             source: u128::from_be_bytes([3; 16]),
         };

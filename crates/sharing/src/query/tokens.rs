@@ -27,6 +27,7 @@ pub(super) fn scope_of(found: &FoundTable, recipient: Uuid) -> Vec<u8> {
     scope.extend(found.table.id.as_bytes());
     scope.extend(found.table.generation.to_be_bytes());
     scope.extend(recipient.as_bytes());
+    scope.extend(found.table.token_scope());
     scope
 }
 

@@ -71,6 +71,7 @@ async fn register(world: &World, table: &Value) {
             snapshot_id: version["snapshot"].as_i64(),
             schema_id: i32::try_from(version["schema"].as_i64().unwrap()).unwrap(),
             timestamp_ms: EPOCH + n * 60_000,
+            committed_ms: 0,
             metadata_location: text(&version["metadata"]),
         });
     let uuid: Uuid = text(&table["uuid"]).parse().unwrap();

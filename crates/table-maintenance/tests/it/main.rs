@@ -8,6 +8,7 @@ mod jobs;
 mod maintenance;
 mod obstacles;
 mod overview;
+mod published;
 mod wiring;
 
 #[allow(dead_code, reason = "shared with the tests of the catalog")]

@@ -40,7 +40,7 @@ impl Kept {
         self.world.log_in().await;
     }
 
-    async fn say(&self, path: &str, settings: Value) {
+    pub(crate) async fn say(&self, path: &str, settings: Value) {
         let job = path.rsplit('/').next().unwrap();
         let body = json!({"value": {"settings": {job: settings}}}).to_string();
         self.world.ask("PUT", path, &[], body).await.done();

@@ -15,7 +15,9 @@ pub(crate) fn build(
     engine: Engine,
     reader: Arc<TableReader>,
 ) -> (Catalog, Router) {
-    let catalog = MaintainedCatalog::new(gateway, engine, reader, Settings::default(), None);
+    let rewriter =
+        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway));
+    let catalog = MaintainedCatalog::new(gateway, engine, rewriter, Settings::default(), None);
     let router = catalog.routes();
     (catalog, router)
 }

@@ -4,6 +4,7 @@ use super::for_view::IcebergUse;
 use super::state::IcebergState;
 use crate::error::Error;
 use crate::limits::COMMITS_MAX;
+use crate::published::Head;
 use crate::reader::At;
 use crate::table_ref::{needs_view, rewrites_files};
 use lakeport_metadata::control::{
@@ -11,6 +12,7 @@ use lakeport_metadata::control::{
     table_path,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// A table of the catalog, as it was in one state of control.
@@ -22,6 +24,7 @@ pub struct CatalogTable<'a> {
     leaves_out_columns: bool,
     used: IcebergUse,
     has_column_list: bool,
+    head: Option<Arc<Head>>,
 }
 
 impl<'a> CatalogTable<'a> {
@@ -41,6 +44,7 @@ impl<'a> CatalogTable<'a> {
             leaves_out_columns: shared.leave_out_columns,
             used: IcebergUse::AsItIs,
             has_column_list: false,
+            head: None,
         }))
     }
 
@@ -68,6 +72,34 @@ impl<'a> CatalogTable<'a> {
         self
     }
 
+    /// Makes a published version the one that [`At::Latest`] means.
+    #[must_use]
+    pub fn with_head(mut self, head: Option<&Arc<Head>>) -> Self {
+        self.head = head.cloned();
+        self
+    }
+
+    /// The last version that the store had committed by a time, whatever its writer's clock said.
+    ///
+    /// # Errors
+    /// The catalog can't be read.
+    pub fn committed_by(&self, time: i64) -> Result<Option<u64>, Error> {
+        let later = self.first_later(time, |row| match row.committed_ms {
+            0 => row.timestamp_ms,
+            known => known,
+        })?;
+        Ok((later > self.entry.first_delta_version).then(|| later - 1))
+    }
+
+    /// The snapshots and schemas of the retained versions from one on.
+    ///
+    /// # Errors
+    /// The catalog can't be read.
+    pub fn versions_from(&self, version: u64) -> Result<Vec<DeltaVersionRow>, Error> {
+        let versions = version.max(self.entry.first_delta_version)..=self.latest();
+        versions.map(|version| self.row(version)).collect()
+    }
+
     /// The last version.
     pub fn latest(&self) -> u64 {
         self.entry.delta_version
@@ -79,7 +111,10 @@ impl<'a> CatalogTable<'a> {
     /// [`Error::NoSuchVersion`], [`Error::Expired`] or [`Error::NoSuchTimestamp`].
     pub fn state(&self, at: At) -> Result<IcebergState, Error> {
         let version = match at {
-            At::Latest => self.latest(),
+            At::Latest => self
+                .head
+                .as_ref()
+                .map_or(self.latest(), |head| head.version),
             At::Version(version) => version,
             At::Timestamp(timestamp) => {
                 let later = self.first_after(timestamp)?;
@@ -152,10 +187,18 @@ impl<'a> CatalogTable<'a> {
     /// The first version that is younger than a time, or the one that comes next. Times rise with
     /// versions.
     fn first_after(&self, timestamp: i64) -> Result<u64, Error> {
+        self.first_later(timestamp, |row| row.timestamp_ms)
+    }
+
+    fn first_later(
+        &self,
+        timestamp: i64,
+        time_of: fn(&DeltaVersionRow) -> u64,
+    ) -> Result<u64, Error> {
         let (mut from, mut to) = (self.entry.first_delta_version, self.latest() + 1);
         while from < to {
             let middle = from + (to - from) / 2;
-            let made = i64::try_from(self.row(middle)?.timestamp_ms).unwrap_or(i64::MAX);
+            let made = i64::try_from(time_of(&self.row(middle)?)).unwrap_or(i64::MAX);
             match made > timestamp {
                 true => to = middle,
                 false => from = middle + 1,
@@ -165,6 +208,15 @@ impl<'a> CatalogTable<'a> {
     }
 
     fn row(&self, version: u64) -> Result<DeltaVersionRow, Error> {
+        if let Some(head) = &self.head
+            && (head.is_reference || head.states.contains_key(&version))
+        {
+            return head
+                .states
+                .get(&version)
+                .cloned()
+                .ok_or(Error::Expired { version });
+        }
         let latest = self.latest();
         if version > latest {
             return Err(Error::NoSuchVersion { version, latest });

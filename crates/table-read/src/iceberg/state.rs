@@ -302,7 +302,7 @@ pub(super) fn shared_names(
     }
 }
 
-pub(super) fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
+pub(crate) fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
     let outside = || Error::OutsidePath {
         path: location.to_owned(),
     };

@@ -1,15 +1,16 @@
-//! The objects without which the latest version of a Delta table can't be read: its data files, their deletion vectors,
+//! The objects without which a version of a Delta table can't be read: its data files, their deletion vectors,
 //! and the log from the last checkpoint on.
 
-use super::columns::strings;
-use super::commits::{part, structure, text};
+use super::columns::{DeletionVector, strings};
+use super::commits::{file_column, part, read_commits, structure, text};
 use super::error::explain;
 use super::{Cancel, KernelSnapshot, load, scan_files};
 use crate::error::Error;
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::reader::{At, TableReader};
+use crate::snapshot::Log;
 use crate::table_ref::{TableRef, VectorPlace};
-use arrow::array::StructArray;
+use arrow::array::{Array, StructArray};
 use delta_kernel::Engine;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
 use delta_kernel::schema::StructField;
@@ -24,10 +25,14 @@ const SIDECARS: &str = "_sidecars/";
 const VERSION_DIGITS: usize = 20;
 
 /// What one version of a Delta table needs. It takes eight bytes for each file.
+#[derive(Clone)]
 pub struct NeededFiles {
     table: TableRef,
+    /// The last one whose files it has.
     version: u64,
     head: Option<u64>,
+    /// The published version that it begins with, and how often the log had been overwritten.
+    published: Option<(u64, u64)>,
     /// Of the last checkpoint, or 0.
     first_version: u64,
     /// Sorted hashes of keys. A collision only keeps an object that could go.
@@ -76,6 +81,8 @@ impl NeededFiles {
         match kind_of(&self.table, key) {
             Kind::Log(version) => version >= self.first_version,
             Kind::Optional => false,
+            // Later checkpoints may name any of them.
+            Kind::Sidecar if self.published.is_some() => true,
             Kind::Sidecar | Kind::Data => {
                 let hash = self.hasher.hash_one(key);
                 self.keys.binary_search(&hash).is_ok()
@@ -92,51 +99,94 @@ impl NeededFiles {
         }
     }
 
+    fn add(&mut self, key: &str) {
+        self.keys.push(self.hasher.hash_one(key));
+    }
+
+    fn add_file(&mut self, path: &str, vector: Option<DeletionVector<'_>>) -> Result<(), Error> {
+        // Files outside the table's folder are not its own.
+        if let Ok(key) = self.table.resolve(path) {
+            self.add(&key);
+        }
+        // Some writers don't escape paths, and then the path is the key.
+        if path.contains('%') {
+            self.add(&self.table.key(path));
+        }
+        match vector.map(|vector| self.table.resolve_vector(&vector)) {
+            Some(Ok(VectorPlace::Object(key))) => self.add(&key),
+            None | Some(Ok(_) | Err(Error::OutsidePath { .. })) => {}
+            Some(Err(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn sorted(mut self) -> Self {
+        self.keys.sort_unstable();
+        self.keys.shrink_to_fit();
+        self
+    }
+
+    /// Of a version, or of the latest.
     fn read(
-        engine: &dyn Engine,
+        log: &Log,
         table: TableRef,
-        head: Option<u64>,
+        version: Option<u64>,
         cancel: &Cancel,
     ) -> Result<Self, Error> {
-        let kernel = load(engine, None, cancel)?.kernel;
-        let (hasher, mut keys) = (RandomState::new(), Vec::new());
-        let mut add = |key: &str| keys.push(hasher.hash_one(key));
-        for name in sidecars(engine, &kernel)? {
-            add(&table.key(&format!("{LOG}{SIDECARS}{name}")));
-        }
-        let mut failure = None;
-        scan_files(engine, Arc::clone(&kernel), cancel, |batch| {
-            for row in batch.rows() {
-                // Files outside the table's folder are not its own.
-                table.resolve(row.path()).iter().for_each(|key| add(key));
-                // Some writers don't escape paths, and then the path is the key.
-                if row.path().contains('%') {
-                    add(&table.key(row.path()));
-                }
-                match row
-                    .deletion_vector()
-                    .map(|vector| table.resolve_vector(&vector))
-                {
-                    Some(Ok(VectorPlace::Object(key))) => add(&key),
-                    None | Some(Ok(_) | Err(Error::OutsidePath { .. })) => {}
-                    Some(Err(error)) => failure = Some(error),
-                }
-            }
-            failure.is_none()
-        })?;
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        keys.sort_unstable();
-        keys.shrink_to_fit();
-        Ok(Self {
+        let engine = &*log.engine;
+        let kernel = load(engine, version, cancel)?.kernel;
+        let mut needed = Self {
             version: kernel.version(),
             first_version: kernel.log_segment().checkpoint_version.unwrap_or(0),
+            head: log.head,
+            published: version.map(|version| (version, log.overwrites())),
+            keys: Vec::new(),
+            hasher: RandomState::new(),
             table,
-            head,
-            keys,
-            hasher,
-        })
+        };
+        for name in sidecars(engine, &kernel)? {
+            needed.add(&needed.table.key(&format!("{LOG}{SIDECARS}{name}")));
+        }
+        let mut added = Ok(());
+        scan_files(engine, kernel, cancel, |batch| {
+            added = batch
+                .rows()
+                .try_for_each(|row| needed.add_file(row.path(), row.deletion_vector()));
+            added.is_ok()
+        })?;
+        added.map(|()| needed.sorted())
+    }
+
+    /// The same with all that the commits up to a later version have added.
+    fn extended(mut self, engine: &dyn Engine, last: u64, cancel: &Cancel) -> Result<Self, Error> {
+        let vector = structure([text("storageType"), text("pathOrInlineDv")])?;
+        let add = structure([
+            text("path"),
+            StructField::nullable("deletionVector", vector),
+        ])?;
+        let cdc = StructField::nullable("cdc", structure([text("path")])?);
+        let schema = structure([file_column(), StructField::nullable("add", add), cdc])?;
+        let versions: Vec<u64> = (self.version + 1..=last).collect();
+        read_commits(engine, &versions, Arc::new(schema), cancel, |_, actions| {
+            for path in strings(part(actions, "cdc")?, "path")?.iter().flatten() {
+                self.add_file(path, None)?;
+            }
+            let added = part(actions, "add")?;
+            let (paths, vectors) = (strings(added, "path")?, part(added, "deletionVector")?);
+            let (kinds, places) = (
+                strings(vectors, "storageType")?,
+                strings(vectors, "pathOrInlineDv")?,
+            );
+            for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
+                let vector = kinds
+                    .is_valid(row)
+                    .then(|| DeletionVector::at(kinds.value(row), places.value(row)));
+                self.add_file(paths.value(row), vector)?;
+            }
+            Ok(true)
+        })?;
+        self.version = self.version.max(last);
+        Ok(self.sorted())
     }
 }
 
@@ -170,6 +220,36 @@ fn sidecars(engine: &dyn Engine, kernel: &KernelSnapshot) -> Result<Vec<String>,
 }
 
 impl TableReader {
+    /// What a published version of a Delta table needs, and `with_later` all versions after it. `known` is an earlier
+    /// result with the same `with_later`.
+    ///
+    /// # Errors
+    /// As [`TableReader::open`].
+    pub fn published_files<'a>(
+        &'a self,
+        table: &'a TableRef,
+        known: Option<Arc<NeededFiles>>,
+        (version, with_later): (u64, bool),
+    ) -> BoxFuture<'a, Result<Arc<NeededFiles>, Error>> {
+        Box::pin(async move {
+            let latest = self.open(table, At::Latest).await?;
+            let (log, table) = (latest.log()?.clone(), table.clone());
+            let last = if with_later { latest.version } else { version };
+            let known = known.filter(|known| known.published == Some((version, log.overwrites())));
+            if let Some(known) = known.as_ref().filter(|known| known.version == last) {
+                return Ok(Arc::clone(known));
+            }
+            let read = move |cancel: &_| {
+                let first = match known {
+                    Some(known) => Arc::unwrap_or_clone(known),
+                    None => NeededFiles::read(&log, table, Some(version), cancel)?,
+                };
+                first.extended(&*log.engine, last, cancel)
+            };
+            self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
+        })
+    }
+
     /// What the latest version of a Delta table needs. `known` is an earlier result, which is returned again if it is
     /// still right for all of `keys`.
     ///
@@ -194,7 +274,7 @@ impl TableReader {
             }
             // The cached snapshot may be older than the last checkpoint, so the log is listed again.
             let table = table.clone();
-            let read = move |cancel: &_| NeededFiles::read(&*log.engine, table, log.head, cancel);
+            let read = move |cancel: &_| NeededFiles::read(&log, table, None, cancel);
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
         })
     }

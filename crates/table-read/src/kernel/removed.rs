@@ -20,6 +20,20 @@ pub struct RemovedFile<'a> {
     pub removed_ms: Option<i64>,
 }
 
+impl<'a> DeletionVector<'a> {
+    /// One of which only the place is known.
+    pub(super) fn at(storage_type: &'a str, path_or_inline: &'a str) -> Self {
+        Self {
+            is_virtual: false,
+            storage_type,
+            path_or_inline,
+            offset: None,
+            size_in_bytes: 0,
+            cardinality: 0,
+        }
+    }
+}
+
 /// Hands every file that the log has as removed to `give`, some of them more than once.
 pub(crate) fn scan_removed(
     engine: &dyn Engine,
@@ -44,14 +58,7 @@ pub(crate) fn scan_removed(
             let has_vector = vectors.is_valid(row) && kinds.is_valid(row) && places.is_valid(row);
             give(&RemovedFile {
                 path: paths.value(row),
-                vector: has_vector.then(|| DeletionVector {
-                    is_virtual: false,
-                    storage_type: kinds.value(row),
-                    path_or_inline: places.value(row),
-                    offset: None,
-                    size_in_bytes: 0,
-                    cardinality: 0,
-                }),
+                vector: has_vector.then(|| DeletionVector::at(kinds.value(row), places.value(row))),
                 removed_ms: times.is_valid(row).then(|| times.value(row)),
             })?;
         }

@@ -31,6 +31,12 @@ pub enum LiteralType {
     Timestamp,
     /// Of a JSON hint, whose column is cast to the same type.
     Json(ValueType),
+    /// `current_recipient('NAME')` in a filter. The text is the name.
+    Property,
+    /// `current_recipient_claim('NAME')` in a filter.
+    Claim,
+    /// `current_date` in a filter. The text is the number of days to add.
+    CurrentDate,
 }
 
 /// A closed range that contains the value the client compares with.

@@ -7,7 +7,7 @@ use super::properties::{MIB, Properties, compression, flag};
 use super::stats::FileStats;
 use super::transform::murmur3;
 use arrow::array::RecordBatch;
-use lakeport_iceberg_format::{IdentityField, NewDataFile, SortOrder, TableMetadata};
+use lakeport_iceberg_format::{IdentityField, NewDataFile, SimpleType, SortOrder, TableMetadata};
 use lakeport_table_read::delta_schema::{self, Field};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::{TableMetadata as DeltaMetadata, TableSchema};
@@ -207,6 +207,18 @@ impl WriteSpec {
         // Copies have Delta's types, and no field ids.
         spec.columns.iter_mut().for_each(|c| c.field = None);
         spec
+    }
+
+    /// The same with metrics only for the columns whose path has an Iceberg field id and type.
+    pub(crate) fn with_field_ids(
+        mut self,
+        of_path: impl Fn(&[String]) -> Option<(i32, SimpleType)>,
+    ) -> Self {
+        self.columns.retain_mut(|column| {
+            column.field = of_path(&column.path);
+            column.field.is_some()
+        });
+        self
     }
 
     /// For temporary files, which are written fast and read side by side, page by page.

@@ -10,7 +10,7 @@ use lakeport_table_read::low_level::{Files, MANIFESTS_MAX, explain, explain_stor
 
 /// Bytes after which another manifest is begun, as other writers do it. One of them is in memory at a time for each
 /// kind of files.
-const MANIFEST_BYTES: usize = 8 * 1024 * 1024;
+pub(super) const MANIFEST_BYTES: usize = 8 * 1024 * 1024;
 /// There is one snapshot, and nothing is older than others.
 pub(super) const SEQUENCE_NUMBER: i64 = 1;
 /// How names of manifests end whose files have vague times: the next version that takes them over has to know it.
@@ -34,6 +34,31 @@ pub(super) struct Totals {
     pub(super) rows: u64,
     pub(super) bytes: u64,
     pub(super) has_vague_times: bool,
+}
+
+impl ConvertedTable {
+    pub(super) fn manifest(&self, sync: [u8; 16]) -> Result<ManifestWriter, Error> {
+        let head = ManifestHead {
+            format_version: 2,
+            has_deletes: false,
+            schema: &self.schema,
+            schema_id: 0,
+            spec_fields: &self.spec_fields,
+            spec_id: 0,
+            partition_type: &self.partition_type,
+            snapshot_id: self.snapshot_id,
+        };
+        ManifestWriter::new(&head, sync).map_err(|error| explain("a new manifest", error))
+    }
+
+    pub(super) fn manifest_list(&self) -> ManifestList {
+        ManifestList {
+            format_version: 2,
+            snapshot_id: self.snapshot_id,
+            parent_id: None,
+            sequence_number: SEQUENCE_NUMBER,
+        }
+    }
 }
 
 impl<'a> Manifests<'a> {
@@ -97,20 +122,8 @@ impl<'a> Manifests<'a> {
     }
 
     fn begin(&self, is_vague: bool) -> Result<ManifestWriter, Error> {
-        let table = self.table;
-        let head = ManifestHead {
-            format_version: 2,
-            has_deletes: false,
-            schema: &table.schema,
-            schema_id: 0,
-            spec_fields: &table.spec_fields,
-            spec_id: 0,
-            partition_type: &table.partition_type,
-            snapshot_id: table.snapshot_id,
-        };
         let number = 2 * self.done.len() + usize::from(is_vague);
-        let writer = ManifestWriter::new(&head, self.options.random(number));
-        writer.map_err(|error| explain("a new manifest", error))
+        self.table.manifest(self.options.random(number))
     }
 
     fn end(&mut self, writer: ManifestWriter, is_vague: bool) -> Result<(), Error> {
@@ -129,12 +142,7 @@ impl<'a> Manifests<'a> {
                 self.end(writer, is_vague)?;
             }
         }
-        let list = ManifestList {
-            format_version: 2,
-            snapshot_id: self.table.snapshot_id,
-            parent_id: None,
-            sequence_number: SEQUENCE_NUMBER,
-        };
+        let list = self.table.manifest_list();
         let uri = self.uri("list.avro");
         let bytes = list.write(&self.done, self.options.random(usize::MAX));
         self.write(&uri, bytes.map_err(|error| explain(&uri, error))?)?;

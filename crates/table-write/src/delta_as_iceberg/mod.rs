@@ -9,6 +9,7 @@
 //! of 16 bytes, two manifests, and the ends of some files.
 
 mod columns;
+mod copies;
 mod fit;
 mod footer;
 mod manifests;
@@ -18,6 +19,7 @@ mod write;
 
 use crate::FileIo;
 use columns::{columns_of, field_json, mapping_json};
+pub use copies::{CopiedTable, CopyLayout};
 use futures::future::BoxFuture;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Cancel, SHOW_DEADLINE};
@@ -85,6 +87,14 @@ impl ConvertedTable {
     /// # Errors
     /// [`Error::Unsupported`] for what Iceberg can't say.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
+        // A table that was made again may have the same version again.
+        Self::with_identity(
+            snapshot,
+            &snapshot.log()?.head().unwrap_or_default().to_string(),
+        )
+    }
+
+    fn with_identity(snapshot: &TableSnapshot, identity: &str) -> Result<Self, Error> {
         let (columns, last_column_id) = columns_of(&snapshot.metadata)?;
         let partitions = Partitions::of(snapshot, &columns)?;
         let fields: Vec<Value> = columns.iter().map(field_json).collect();
@@ -101,9 +111,7 @@ impl ConvertedTable {
             &spec_fields,
             &format!("{mapping:?}"),
         ]);
-        // A table that was made again may have the same version again.
-        let head = snapshot.log()?.head().unwrap_or_default();
-        let head = digest(&[id, &snapshot.version.to_string(), &head.to_string()]);
+        let head = digest(&[id, &snapshot.version.to_string(), identity]);
         let uuid = Uuid::parse_str(id).unwrap_or_else(|_| Uuid::from_u64_pair(number(&layout), 0));
         Ok(Self {
             version: snapshot.version,

@@ -4,8 +4,8 @@ use super::needed::Needed;
 use super::refusals::check_sweepable;
 use super::{DeltaMaintenance, MaintenanceError, now_ms, temporary_file};
 use lakeport_table_read::{
-    At, DELETE_KEYS_MAX, ListFrom, LocalFile, ObjectFacts, TableKind, TableSnapshot,
-    table_of_marker,
+    At, DELETE_KEYS_MAX, KEPT_FOR_PUBLISHING, ListFrom, LocalFile, ObjectFacts, StoreError,
+    TableKind, TableSnapshot, table_of_marker,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -219,7 +219,12 @@ impl DeltaMaintenance {
             part.retain(|file| !needed.has(&file.key));
             let keys: Vec<String> = part.iter().map(|file| file.key.clone()).collect();
             if !keys.is_empty() {
-                self.store.delete_all(&self.table.bucket, &keys).await?;
+                match self.store.delete_all(&self.table.bucket, &keys).await {
+                    Err(error) if error.to_string().contains(KEPT_FOR_PUBLISHING) => {
+                        part = self.deleted_among(part).await?
+                    }
+                    deleted => deleted?,
+                }
             }
             let gone: u64 = part.iter().map(|file| file.size).sum();
             seen(gone);
@@ -227,6 +232,17 @@ impl DeltaMaintenance {
             bytes += gone;
         }
         Ok((n_files, bytes))
+    }
+
+    async fn deleted_among(&self, files: Vec<GarbageFile>) -> Result<Vec<GarbageFile>, StoreError> {
+        let mut deleted = Vec::new();
+        for file in files {
+            match self.store.head(&self.table.bucket, &file.key).await {
+                Err(StoreError::NotFound { .. }) => deleted.push(file),
+                found => drop(found?),
+            }
+        }
+        Ok(deleted)
     }
 }
 

@@ -104,7 +104,7 @@ impl ShareDiscovery {
             if !has_changed && (!watched.has_delta || began < watched.due) {
                 continue;
             }
-            let outcome = self.follow(*share).await;
+            let outcome = self.follow(*share, false).await;
             watched.rest = next_rest(watched.rest, began.elapsed());
             let mut rest = watched.rest;
             if let Err(error) = &outcome {
@@ -119,8 +119,13 @@ impl ShareDiscovery {
         Ok(())
     }
 
-    /// Replaces the tables of a share that have a successor. `false` if another round has more to do.
-    pub(crate) async fn follow(&self, share: Uuid) -> Result<bool, AdminError> {
+    /// Replaces the tables of a share that have a successor. `false` if another round has more to do. A table that
+    /// was published by hand stays until its share is published again.
+    pub(crate) async fn follow(
+        &self,
+        share: Uuid,
+        is_publishing: bool,
+    ) -> Result<bool, AdminError> {
         let metadata = self.gateway.metadata();
         let view = metadata.control(Freshness::Linearizable).await?;
         let Some(share) = view.share_by_id(share)? else {
@@ -129,7 +134,10 @@ impl ShareDiscovery {
         let (mut command, mut is_done) = (UpdateShare::default(), true);
         let (began, mut failure) = (Instant::now(), None);
         let tables = view.tables(share.id, None, usize::MAX)?;
-        for table in tables.into_iter().filter(is_followed) {
+        for table in tables
+            .into_iter()
+            .filter(|table| is_followed(table) && (is_publishing || table.published.is_none()))
+        {
             let n_replaced = command.add_tables.len();
             if n_replaced >= REMOVALS_MAX
                 || command.encoded_len() > COMMAND_BYTES_MAX / 4

@@ -29,8 +29,17 @@ impl Addressed {
         change: &TableOptionsView,
     ) -> Self {
         let (old, new) = (Terms::of_source(old).options, Terms::of_source(new).options);
-        let is_same = (&old.columns, &old.row_filter, &old.partition_filter)
-            == (&new.columns, &new.row_filter, &new.partition_filter);
+        let is_same = (
+            &old.columns,
+            &old.masks,
+            &old.row_filter,
+            &old.partition_filter,
+        ) == (
+            &new.columns,
+            &new.masks,
+            &new.row_filter,
+            &new.partition_filter,
+        );
         match is_same && sets_filters(change) && kept_filters(&old, change).is_empty() {
             true => Self::Confirmed,
             false => Self::Implicitly,

@@ -5,7 +5,8 @@ use crate::manifest::print_time;
 use bytes::Bytes;
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::control::{
-    ControlView, ReadError, Recipient, SchemaSource, Share, SharedTable, TableOptions, fold_name,
+    ControlView, Publishing, ReadError, Recipient, SchemaSource, Share, SharedTable, TableOptions,
+    fold_name, properties_row,
 };
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
@@ -88,6 +89,10 @@ fn withholds_more(options: &TableOptions, last: &Access) -> bool {
     let has_fewer_columns =
         options.columns.is_empty() || !except(&options.columns, &last.columns).is_empty();
     (!last.columns.is_empty() && has_fewer_columns)
+        || last
+            .masks
+            .iter()
+            .any(|(column, mask)| options.masks.get(column) != Some(mask))
         || differs(&last.row_filter, &options.row_filter)
         || differs(&last.partition_filter, &options.partition_filter)
 }
@@ -114,6 +119,7 @@ fn narrow(history: &mut bool, options: &mut TableOptions, last: &Access) -> Vec<
         && !options.rewrite
         && !options.self_contained
         && options.columns.is_empty()
+        && options.masks.is_empty()
         && options.row_filter.is_empty()
     {
         options.rewrite = true;
@@ -129,9 +135,30 @@ fn narrow(history: &mut bool, options: &mut TableOptions, last: &Access) -> Vec<
 impl Work<'_> {
     pub(super) fn share(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let share = find_share(&self.view()?, subject.id.as_deref(), &subject.name)?;
-        let (Some(share), None) = (share, last) else {
+        let Some(share) = share else {
             return Ok(());
         };
+        if let Some(last) = last {
+            // A mode that this release does not know publishes nothing.
+            let wanted = last
+                .publish
+                .as_ref()
+                .map(|text| text.parse().unwrap_or(Publishing::Manual));
+            let Some(wanted) = wanted.filter(|wanted| *wanted != share.publishing) else {
+                return Ok(());
+            };
+            let change = format!("publishing set to {wanted}");
+            let set = UpdateShare {
+                publishing: Some(wanted.into()),
+                ..update(&share)
+            };
+            return self.apply(
+                &subject.object,
+                &share.name,
+                &change,
+                Kind::UpdateShare(set),
+            );
+        }
         let remove = Kind::RemoveShare(RemoveShare {
             share_id: bytes_of(share.id),
             based_on: None,
@@ -160,11 +187,20 @@ impl Work<'_> {
     fn restrict_recipient(&mut self, subject: &Subject, old: Recipient, last: &Access) -> Step {
         let mut settings = RecipientSettings {
             suspended: old.is_suspended,
+            properties: properties_row(old.properties),
             allowed_addresses: old.allowed_addresses,
             endpoint: old.endpoint.unwrap_or_default(),
             limits: Some(old.limits.into()),
         };
         let mut done = Vec::new();
+        settings.properties.retain(|name, stored| {
+            let digest = digest_of(serde_json::json!(stored.values).to_string().as_bytes());
+            let is_same = last.properties.get(name) == digest.as_ref();
+            done.extend(
+                (!is_same).then(|| format!("property {name} removed, because it was changed")),
+            );
+            is_same
+        });
         if last.enabled == Some(false) && !settings.suspended {
             settings.suspended = true;
             done.push("suspended".to_owned());

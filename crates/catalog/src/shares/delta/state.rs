@@ -39,6 +39,8 @@ pub(in crate::shares) struct State {
     place: Place,
     /// Where the record of it is.
     file: Place,
+    /// Whether it is the published version. That is converted in memory: stored manifests end when a later version has some.
+    pub(in crate::shares) is_held_back: bool,
 }
 
 async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
@@ -68,8 +70,27 @@ impl State {
         let (place, start_version) = (table.place()?, shared.start_version);
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
         let source = source.map_err(|error| unreadable(&error))?;
-        let snapshot = api.reader.open(&source, At::Latest).await;
+        let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+        let head = api
+            .rewriter
+            .head(&view, shared)
+            .await
+            .map_err(|error| unreadable(&error))?;
+        let snapshot = api
+            .reader
+            .open(
+                &source,
+                head.map_or(At::Latest, |head| At::Version(head.version)),
+            )
+            .await;
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
+        if shared
+            .published
+            .as_ref()
+            .is_some_and(|published| published.table_id != snapshot.metadata.id)
+        {
+            return Err(refused("it was replaced since its share was published"));
+        }
         let is_renumbered = || api.reader.is_renumbered(&snapshot, &shared.options);
         if snapshot.version < start_version
             && !is_renumbered().await.map_err(|error| unreadable(&error))?
@@ -84,6 +105,7 @@ impl State {
         Ok(Self {
             table: table.clone(),
             file: file.map_err(|_| odd_folder())?,
+            is_held_back: shared.is_held_back(),
             snapshot,
             converted,
             place,
@@ -157,7 +179,9 @@ impl State {
     /// The table can't be read now.
     pub(in crate::shares) async fn record(self, api: &Arc<CatalogApi>) -> Result<Record, Error> {
         let bucket = self.table.handle(api).await?;
-        if let Ok(Some(record)) = Record::read(api, &bucket, &self.file).await {
+        if !self.is_held_back
+            && let Ok(Some(record)) = Record::read(api, &bucket, &self.file).await
+        {
             return Ok(record);
         }
         // It goes on when the client is gone: the next one finds it done.
@@ -182,7 +206,7 @@ impl State {
         bucket: BucketHandle,
     ) -> Result<Record, Error> {
         let mut failure = None;
-        if !api.generated.is_paused(&self.place) {
+        if !self.is_held_back && !api.generated.is_paused(&self.place) {
             match Box::pin(self.write(api, bucket)).await {
                 Ok(record) => return Ok(record),
                 Err(error) => failure = Some(error),

@@ -159,6 +159,10 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
         match access.columns.is_empty() {
             true => "all".to_owned(),
             false => access.columns.join(","),
+        } + if access.masks.is_empty() {
+            ""
+        } else {
+            " (with masks)"
         },
         match access.row_filter.is_some() || access.partition_filter.is_some() {
             true => "filtered".to_owned(),

@@ -9,6 +9,7 @@ use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::{ControlView, Token};
 use quick_cache::sync::Cache;
+use serde_json::{Map, Value};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -74,12 +75,12 @@ impl Gateway {
         })
     }
 
-    /// The oldest unexpired policy that accepts a JWT, and the JWT's subject. A later policy can't take over its callers.
+    /// The oldest unexpired policy that accepts a JWT, and the JWT's subject and claims. A later policy can't take over its callers.
     pub(crate) async fn federated(
         &self,
         view: &ControlView,
         text: &str,
-    ) -> Result<(Token, String), AuthError> {
+    ) -> Result<(Token, String, Map<String, Value>), AuthError> {
         let jwt = Jwt::read(text).map_err(rejected)?;
         let issuer = jwt.issuer().map_err(rejected)?;
         let tokens = self.federations.of(view, issuer)?;
@@ -112,7 +113,7 @@ impl Gateway {
                 Some(_) if token.is_expired(now) => refusal = AuthError::Expired,
                 Some(value) => {
                     let subject = jwt.subject().unwrap_or(value);
-                    return Ok((token.clone(), subject.to_owned()));
+                    return Ok((token.clone(), subject.to_owned(), jwt.claims.clone()));
                 }
                 None if matches!(refusal, AuthError::Expired) => {}
                 None => refusal = AuthError::Rejected("its subject is not accepted"),

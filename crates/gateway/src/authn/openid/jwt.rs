@@ -28,7 +28,7 @@ pub(super) struct Jwt<'a> {
     /// Of the whole token: no other one has it.
     pub(super) hash: [u8; 32],
     pub(super) signed: Signed<'a>,
-    claims: Map<String, Value>,
+    pub(super) claims: Map<String, Value>,
 }
 
 #[derive(Deserialize)]
@@ -178,7 +178,7 @@ fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
 }
 
 /// The value at a dotted path whose names may have dots themselves. The longest name is tried first.
-fn find<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+pub(crate) fn find<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     object.get(path).or_else(|| {
         path.rmatch_indices('.')
             .find_map(|(at, _)| find(object.get(&path[..at])?.as_object()?, &path[at + 1..]))

@@ -27,6 +27,7 @@ pub use browser::SignIn;
 pub use error::WebIdentityError;
 pub use fuzz::fuzz_jwt;
 pub use identity::{WebIdentity, role_arn};
+pub(crate) use jwt::find as find_claim;
 
 pub(crate) use federation::Federations;
 pub(crate) use identity::ClaimedIdentity;

@@ -4,10 +4,12 @@
 //! name the same row, so removal, expiry, suspension and address ranges apply to all of them alike.
 
 mod access_token;
+mod attributes;
 mod expiry;
 mod last_use;
 mod secret;
 
+pub use attributes::Attributes;
 pub use expiry::expires_soon;
 pub use secret::SecretKind;
 
@@ -86,12 +88,11 @@ impl Gateway {
     ) -> Result<RecipientInfo, AuthError> {
         // Only JWTs have dots.
         if text.contains('.') {
-            let (token, subject) = self.federated(view, text).await?;
+            let (token, subject, claims) = self.federated(view, text).await?;
             audit::detail(&format_args!("subject={subject}"));
-            return Ok(RecipientInfo {
-                subject: Some(subject),
-                ..self.admit(view, &token, Some(address))?
-            });
+            let mut info = self.admit(view, &token, Some(address))?;
+            (info.subject, info.attributes.claims) = (Some(subject), claims);
+            return Ok(info);
         }
         let (token, kind) = match text.starts_with(access_token::PREFIX) {
             true => (self.token_behind(view, text)?, TokenKind::Oauth),
@@ -130,6 +131,7 @@ impl Gateway {
             subject: None,
             address: address.unwrap_or(UNKNOWN_ADDRESS),
             endpoint: None,
+            attributes: Box::default(),
         };
         // The recipient of a single share's token has no name and no settings.
         if token.share.is_some() {
@@ -146,6 +148,8 @@ impl Gateway {
         };
         info.recipient_name = recipient.name;
         info.endpoint = recipient.endpoint;
+        info.attributes.properties = recipient.properties;
+        info.attributes.epoch = recipient.properties_epoch;
         match restriction {
             None => Ok(info),
             Some(why) => Err(AuthError::Restricted {

@@ -146,7 +146,7 @@ impl Gateway {
         })
     }
 
-    fn with_named_policies(
+    pub(crate) fn with_named_policies(
         &self,
         view: &ControlView,
         requester: &Requester,

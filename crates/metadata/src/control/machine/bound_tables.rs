@@ -96,3 +96,25 @@ fn called_so(change: &Change<'_>, source: &UniformSource) -> Result<Bytes, Stop>
     let table: Option<EntryRow> = change.lookup("table", &table_key)?;
     Ok(table.map_or_else(nobody, |table| table.uuid))
 }
+
+/// The table behind a shared one, and the id of its warehouse.
+pub(super) fn find(
+    change: &Change<'_>,
+    source: &UniformSource,
+) -> Result<Option<(Uuid, EntryRow)>, Stop> {
+    let name_key = key::name(key::WAREHOUSE_NAME, &source.warehouse);
+    let warehouse = lookup_uuid(change.rows(), "warehouse name", &name_key)?;
+    let Some((warehouse, uuid)) = warehouse.zip(Uuid::from_slice(&source.table_uuid).ok()) else {
+        return Ok(None);
+    };
+    let place = change
+        .rows()
+        .get(&key::uuid_pair(key::ENTRY_UUID, warehouse, uuid));
+    let Some(place) = place.map_err(ReadError::from)? else {
+        return Ok(None);
+    };
+    let entry: Option<EntryRow> =
+        change.lookup("table", &key::entry_at_place(warehouse, &place))?;
+    let entry = entry.filter(|entry| entry.created_revision <= source.shared_revision);
+    Ok(entry.map(|entry| (warehouse, entry)))
+}

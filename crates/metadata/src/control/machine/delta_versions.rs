@@ -6,7 +6,7 @@ use super::check;
 use super::entry_edit::check_place;
 use super::nodes::feature_level;
 use crate::control::keys as key;
-use crate::control::level::PROTECTION;
+use crate::control::level::{PROTECTION, SHARING_RULES};
 use crate::control::limits::{
     DELTA_TIMESTAMP_MS_MAX, DELTA_VERSIONS_DROPPED_MAX, DELTA_VERSIONS_MAX,
     DELTA_VERSIONS_PER_TABLE_MAX, DELTA_VERSIONS_PER_TABLE_MIN, DROPPED_TABLE_BYTES_MAX,
@@ -35,7 +35,7 @@ pub(super) fn begin(
     let mut first = change.counters.first_unused_version;
     if history.is_empty() {
         first = 0;
-        history.push(version_of(facts));
+        history.push(version_of(change, facts)?);
     }
     let n = u64::try_from(history.len()).unwrap_or(u64::MAX);
     if n > DELTA_VERSIONS_PER_TABLE_MAX {
@@ -55,7 +55,9 @@ pub(super) fn begin(
     }
     let mut before_ms = None;
     match take_dropped(change, &key::dropped_table(name, uuid))? {
-        Some(dropped) => (first, before_ms, history) = resume(dropped, &history, facts),
+        Some(dropped) => {
+            (first, before_ms, history) = resume(dropped, &history, version_of(change, facts)?)
+        }
         // Numbers that its shares have given out can't be continued, so it does not return to them.
         None if feature_level(change)? >= PROTECTION => {
             table.created_revision = change.revise_no_area();
@@ -82,9 +84,9 @@ pub(super) fn begin(
 fn resume(
     dropped: DroppedTableRow,
     history: &[DeltaVersionRow],
-    facts: &EntryFacts,
+    now: DeltaVersionRow,
 ) -> (u64, Option<u64>, Vec<DeltaVersionRow>) {
-    let (now, mut versions) = (version_of(facts), dropped.versions);
+    let mut versions = dropped.versions;
     let (next, last) = (
         dropped.delta_version + 1,
         versions.last().cloned().unwrap_or_default(),
@@ -116,7 +118,7 @@ pub(super) fn next(
     let last_key = key::delta_version(warehouse, uuid, table.delta_version);
     let last: Option<DeltaVersionRow> = change.lookup("table version", &last_key)?;
     let last = last.ok_or_else(|| corrupt("table version", &last_key))?;
-    let mut row = version_of(facts);
+    let mut row = version_of(change, facts)?;
     row.timestamp_ms = after(Some(last.timestamp_ms), row.timestamp_ms);
     table.delta_version += 1;
     put(change, warehouse, uuid, table.delta_version, &row);
@@ -206,13 +208,15 @@ fn n_kept(change: &Change<'_>) -> u64 {
     }
 }
 
-fn version_of(facts: &EntryFacts) -> DeltaVersionRow {
-    DeltaVersionRow {
+fn version_of(change: &Change<'_>, facts: &EntryFacts) -> Result<DeltaVersionRow, Stop> {
+    let is_stamped = feature_level(change)? >= SHARING_RULES;
+    Ok(DeltaVersionRow {
+        committed_ms: if is_stamped { change.now_ms() } else { 0 },
         snapshot_id: facts.current_snapshot_id,
         schema_id: facts.current_schema_id,
         timestamp_ms: u64::try_from(facts.data_ms).unwrap_or(0),
         metadata_location: facts.metadata_location.clone(),
-    }
+    })
 }
 
 /// The time of a version: the one given, but later than that of the version before it. Iceberg lets

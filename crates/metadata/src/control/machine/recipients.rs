@@ -69,6 +69,9 @@ pub(super) fn put_recipient(change: &mut Change<'_>, command: PutRecipient) -> A
     let basis = basis_revision(command.based_on_revision);
     check_basis(basis.as_ref(), Some(row.revision), "the recipient")?;
     row.description = command.description;
+    if row.settings.take().unwrap_or_default().properties != settings.properties {
+        row.properties_epoch = row.properties_epoch.wrapping_add(1);
+    }
     row.settings = Some(settings);
     row.revision = change.revise(Area::Sharing);
     change.put(&row_key, &row);

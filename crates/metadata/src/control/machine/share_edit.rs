@@ -1,5 +1,7 @@
 //! The schemas, tables and volumes of one share while a command edits them.
 
+mod publishing;
+
 use super::change::{Change, Stop, refuse};
 use super::nodes::feature_level;
 use super::{bound_tables, check};
@@ -13,13 +15,13 @@ use crate::control::names::{check_shared_name, fold_name};
 use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource,
-    ShareRow, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow, new_table,
-    table_row,
+    AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, PublishedVersion, Reason, SchemaRow,
+    SetSchemaSource, ShareRow, TableIdRow, TableName, TableOptions, TableRow, UniformSource,
+    VolumeRow, new_table, table_row,
 };
 use lakeport_types::BucketName;
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 pub(super) struct ShareEdit<'c, 'a> {
@@ -29,6 +31,8 @@ pub(super) struct ShareEdit<'c, 'a> {
     revision: u64,
     /// Folded names of schemas that lost a table and may have to go.
     lost_tables: BTreeSet<String>,
+    /// Of removed tables, by id. One that this command adds again stays published.
+    published: BTreeMap<Bytes, PublishedVersion>,
 }
 
 impl<'c, 'a> ShareEdit<'c, 'a> {
@@ -44,6 +48,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             share,
             revision,
             lost_tables: BTreeSet::new(),
+            published: BTreeMap::new(),
         }
     }
 
@@ -219,6 +224,8 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             description: new.description,
             options: new.options,
             discovered: new.discovered,
+            publishing: self.share.publishing.clone(),
+            published: self.published.remove(&new.table_id),
         };
         self.put_table(&table_key, &row);
         Ok(())
@@ -334,6 +341,10 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
     }
 
     fn delete_table(&mut self, table_key: &[u8], row: &TableRow) {
+        if let Some(published) = &row.published {
+            self.published
+                .insert(row.table_id.clone(), published.clone());
+        }
         self.change.shrink(|c| &mut c.n_shared_tables);
         self.share.n_tables -= 1;
         self.change.delete(&key::hash(key::TABLE_ID, &row.table_id));

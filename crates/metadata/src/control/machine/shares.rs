@@ -44,6 +44,8 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
         name,
         description: command.description,
         created_ms: change.now_ms(),
+        publishing: command.publishing.filter(|p| p.mode.is_some()),
+        owner: command.owner,
         ..ShareRow::default()
     };
     change.put_raw(&name_key, id.as_bytes());
@@ -76,7 +78,10 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.alter_tables.is_empty()
         && command.remove_volumes.is_empty()
         && command.add_volumes.is_empty()
-        && command.set_sources.is_empty();
+        && command.set_sources.is_empty()
+        && command.publishing.is_none()
+        && command.publish.is_none()
+        && command.owner.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
     }
@@ -84,6 +89,9 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     if command.set_description {
         check::description(&command.description)?;
         share.description = command.description;
+    }
+    if !command.owner.is_empty() {
+        share.owner = command.owner;
     }
     let mut edit = ShareEdit::new(change, id, &mut share, revision);
     for table in &command.remove_tables {
@@ -109,6 +117,12 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     }
     for table in command.alter_tables {
         edit.alter_table(table)?;
+    }
+    if let Some(publishing) = command.publishing {
+        edit.set_publishing(publishing)?;
+    }
+    if let Some(publish) = command.publish {
+        edit.publish(publish)?;
     }
     edit.finish()?;
     Ok(put_share(change, id, share))

@@ -5,6 +5,7 @@ mod given_up;
 mod identity;
 mod identity_provider;
 mod map;
+mod publishing;
 mod secrets;
 mod shape;
 mod share;
@@ -18,7 +19,9 @@ pub use map::{
     ClusterInfo, ClusterMap, Drive, IndexGroup, MetadataCopies, Node, PlacementGroup, Pool,
     Position,
 };
+pub use publishing::Publishing;
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
 pub use share::{IcebergSource, Schema, Share, SharedTable, TablePlace, TableSource, Volume};
 pub use token::{Federation, LastUse, RateLimits, Recipient, RemovedToken, Token, TokenKind};
+pub use token::{Properties, properties_row};

@@ -1,8 +1,9 @@
+use super::Publishing;
 use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    BoundBucket, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions, TableRow,
-    UniformSource, VolumeRow, table_row,
+    BoundBucket, PublishedVersion, SchemaRow, SchemaSource, ShareRow, TableIdRow, TableOptions,
+    TableRow, UniformSource, VolumeRow, table_row,
 };
 use lakeport_types::TimestampMs;
 use std::fmt;
@@ -29,6 +30,10 @@ pub struct Share {
     pub n_tables: u32,
     /// Recipients that may read it.
     pub n_grants: u32,
+    /// When recipients see commits.
+    pub publishing: Publishing,
+    /// The user who created or adopted it; empty if that is not recorded.
+    pub owner: String,
 }
 
 /// A schema of a share.
@@ -93,7 +98,7 @@ impl fmt::Display for IcebergSource {
 }
 
 /// A table as it is shared.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct SharedTable {
     /// Its id in this share; another one when it was removed and added again.
     pub id: Uuid,
@@ -119,6 +124,10 @@ pub struct SharedTable {
     pub discovered: bool,
     /// The buckets that it was shared from: see [`crate::control::ControlView::lost_bucket`].
     pub buckets: Vec<BoundBucket>,
+    /// That of its share.
+    pub publishing: Publishing,
+    /// With [`Publishing::Manual`], the version that recipients see.
+    pub published: Option<PublishedVersion>,
 }
 
 impl SharedTable {
@@ -126,6 +135,7 @@ impl SharedTable {
     pub fn is_restricted(&self) -> bool {
         let options = &self.options;
         !options.columns.is_empty()
+            || !options.masks.is_empty()
             || !options.row_filter.is_empty()
             || !options.partition_filter.is_empty()
     }
@@ -137,7 +147,33 @@ impl SharedTable {
 
     /// Whether recipients may read every version, row and column as stored, and so every file in its location.
     pub fn shares_everything(&self) -> bool {
-        self.history && self.start_version == 0 && !self.is_filtered()
+        self.has_all_versions() && !self.is_filtered()
+    }
+
+    /// Whether recipients may read every retained version.
+    pub fn has_all_versions(&self) -> bool {
+        self.history && self.start_version == 0 && !self.is_held_back()
+    }
+
+    /// Whether it may have commits that recipients must not see yet.
+    pub fn is_held_back(&self) -> bool {
+        self.publishing != Publishing::Immediate
+    }
+
+    /// Whether it was added after its share was last published, so that recipients don't see it.
+    pub fn awaits_publishing(&self) -> bool {
+        self.publishing == Publishing::Manual && self.published.is_none()
+    }
+
+    /// Whether recipients will read the versions between the published and the latest one.
+    pub fn needs_later_versions(&self) -> bool {
+        self.history || matches!(self.publishing, Publishing::Delayed(_))
+    }
+
+    /// The revision whose data a standby must have before it serves the table.
+    pub fn data_revision(&self) -> u64 {
+        let published = self.published.as_ref().map_or(0, |p| p.revision);
+        self.generation.max(published)
     }
 }
 
@@ -208,6 +244,8 @@ impl TryFrom<ShareRow> for Share {
             n_schemas: row.n_schemas,
             n_tables: row.n_tables,
             n_grants: row.n_grants,
+            publishing: row.publishing.into(),
+            owner: row.owner,
         })
     }
 }
@@ -256,6 +294,8 @@ impl TryFrom<TableRow> for SharedTable {
             options: row.options.unwrap_or_default(),
             discovered: row.discovered,
             buckets: row.buckets,
+            publishing: row.publishing.into(),
+            published: row.published,
         })
     }
 }

@@ -3,10 +3,20 @@
 use super::identity_provider::fits_any;
 use super::shape::{RowShapeError, time_or_none, uuid, uuid_or_none};
 use lakeport_iam::Network;
+use lakeport_proto::control::PropertyValues;
 use lakeport_proto::control::{self as row, RecipientRow, TokenRow};
 use lakeport_types::TimestampMs;
 use std::net::IpAddr;
 use uuid::Uuid;
+
+/// The values that filters refer to, by name. Each name has at least one.
+pub type Properties = std::collections::BTreeMap<String, Vec<String>>;
+
+/// Properties as they are stored.
+pub fn properties_row<Row: FromIterator<(String, PropertyValues)>>(properties: Properties) -> Row {
+    let stored = |(name, values)| (name, PropertyValues { values });
+    properties.into_iter().map(stored).collect()
+}
 
 /// Who may read shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +41,10 @@ pub struct Recipient {
     pub allowed_addresses: Vec<String>,
     /// `scheme://host[:port]` in its profiles and file URLs; `None`: the store's.
     pub endpoint: Option<String>,
+    /// What filters refer to.
+    pub properties: Properties,
+    /// How often those have changed. URLs carry it.
+    pub properties_epoch: u32,
     /// Limits of all its tokens together.
     pub limits: RateLimits,
     /// The last recorded use of any of its tokens, removed ones included.
@@ -223,6 +237,12 @@ impl TryFrom<RecipientRow> for Recipient {
             n_tokens: row.n_tokens,
             is_suspended: settings.suspended,
             allowed_addresses: settings.allowed_addresses,
+            properties: settings
+                .properties
+                .into_iter()
+                .map(|(name, stored)| (name, stored.values))
+                .collect(),
+            properties_epoch: row.properties_epoch,
             endpoint: (!settings.endpoint.is_empty()).then_some(settings.endpoint),
             limits: limits(settings.limits),
             last_use: last_use(row.last_use),

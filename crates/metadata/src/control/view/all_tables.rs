@@ -1,7 +1,8 @@
 //! The tables of all shares.
 
 use super::ControlView;
-use crate::control::{ReadError, Share, SharedTable};
+use crate::control::{Publishing, ReadError, Share, SharedTable};
+use std::time::Duration;
 
 /// Rows that are read at a time.
 const PAGE: usize = 1_000;
@@ -13,11 +14,37 @@ impl ControlView {
     /// The rows can't be read.
     pub fn for_each_shared_table(
         &self,
+        visit: impl FnMut(&Share, SharedTable),
+    ) -> Result<(), ReadError> {
+        self.for_each_table_of(|_| true, visit)
+    }
+
+    /// The same for the shares that don't publish every commit at once.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn for_each_held_back_table(
+        &self,
+        visit: impl FnMut(&Share, SharedTable),
+    ) -> Result<(), ReadError> {
+        self.for_each_table_of(|share| share.publishing != Publishing::Immediate, visit)
+    }
+
+    /// The time of the last commit that a share with this delay publishes, in milliseconds since the epoch. A clock
+    /// that jumps ahead does not advance it.
+    pub fn delayed_until(&self, delay: Duration) -> i64 {
+        let now_ms = self.clock().running_time().0;
+        now_ms.saturating_sub(delay.as_secs() * 1_000).cast_signed()
+    }
+
+    fn for_each_table_of(
+        &self,
+        is_wanted: fn(&Share) -> bool,
         mut visit: impl FnMut(&Share, SharedTable),
     ) -> Result<(), ReadError> {
         let mut shares = self.shares(None, PAGE)?;
         while let Some(last) = shares.last() {
-            for share in &shares {
+            for share in shares.iter().filter(|share| is_wanted(share)) {
                 let mut tables = self.tables(share.id, None, PAGE)?;
                 while let Some(last) = tables.last() {
                     let next = self.tables(share.id, Some((&last.schema, &last.name)), PAGE)?;

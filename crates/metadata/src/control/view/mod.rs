@@ -91,6 +91,16 @@ impl ControlView {
         self
     }
 
+    /// Whether every node understands a feature level.
+    ///
+    /// # Errors
+    /// The rows can't be read.
+    pub fn has_level(&self, level: u32) -> Result<bool, ReadError> {
+        Ok(self
+            .cluster()?
+            .is_some_and(|cluster| cluster.feature_level >= level))
+    }
+
     /// The guard of the cluster time.
     ///
     /// # Panics

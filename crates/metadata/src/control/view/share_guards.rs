@@ -130,7 +130,10 @@ impl ControlView {
         opened: &[String],
     ) -> Result<Option<SharedTable>, ReadError> {
         let tables = self.tables(share, None, usize::MAX)?;
-        for table in tables.into_iter().filter(SharedTable::is_filtered) {
+        for table in tables
+            .into_iter()
+            .filter(|t| t.is_filtered() || t.is_held_back())
+        {
             let is_opened = |own: &String| opened.iter().any(|one| folders_overlap(one, own));
             if self.folders_of(&table)?.iter().any(is_opened) && self.lost_bucket(&table)?.is_none()
             {

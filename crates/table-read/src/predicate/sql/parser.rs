@@ -7,6 +7,8 @@ use crate::predicate::{ColumnRef, Comparison, Literal, LiteralType, Predicate};
 
 /// Levels of parentheses and `NOT` in a filter.
 const FILTER_DEPTH_MAX: usize = 50;
+/// Days that a filter adds to or subtracts from the current date.
+const ADDED_DAYS_MAX: i64 = 100_000;
 /// Words that are never a column, unless they are quoted.
 const RESERVED: [&str; 4] = ["and", "or", "not", "case"];
 /// Further ones of filters.
@@ -244,6 +246,11 @@ impl Parser<'_> {
     }
 
     fn operand(&mut self) -> Parsed<Operand> {
+        if self.dialect == Dialect::Filter
+            && let Some(parameter) = self.parameter()?
+        {
+            return Ok(Operand::Literal(parameter));
+        }
         let [token, rest @ ..] = self.rest else {
             return Err(self.unexpected());
         };
@@ -274,6 +281,57 @@ impl Parser<'_> {
         };
         self.rest = rest;
         Ok(operand)
+    }
+
+    /// A value that depends on the request, if one is next.
+    fn parameter(&mut self) -> Parsed<Option<Literal>> {
+        if self.take("current_date") {
+            if self.take("(") {
+                self.expect(")")?;
+            }
+            let days = self
+                .added_days()
+                .filter(|days| days.abs() <= ADDED_DAYS_MAX);
+            let days = days.ok_or("current_date takes whole days, as in current_date - 90")?;
+            return Ok(Some(Literal::new(
+                days.to_string(),
+                LiteralType::CurrentDate,
+            )));
+        }
+        let (function, kind) = match self.rest {
+            [name, open, ..] if open.is("(") && name.is("current_recipient") => {
+                (name.text, LiteralType::Property)
+            }
+            [name, open, ..] if open.is("(") && name.is("current_recipient_claim") => {
+                (name.text, LiteralType::Claim)
+            }
+            _ => return Ok(None),
+        };
+        match self.rest.get(2).map(|token| &token.kind) {
+            Some(TokenKind::String(name)) if !name.is_empty() => {
+                self.rest = &self.rest[3..];
+                self.expect(")").map(|()| Some(Literal::new(name, kind)))
+            }
+            _ => Err(format!("{function}() takes a name in single quotes")),
+        }
+    }
+
+    /// Nothing, or a sign and `90` or `INTERVAL 90 DAYS`. The lexer joins a sign to a number that follows directly.
+    fn added_days(&mut self) -> Option<i64> {
+        let sign = match self.rest.first() {
+            Some(token) if token.text.starts_with('-') => -1,
+            Some(token) if token.text.starts_with('+') => 1,
+            _ => return Some(0),
+        };
+        let is_joined = !(self.take("-") || self.take("+"));
+        let is_interval = self.take("interval");
+        let (number, rest) = self.rest.split_first()?;
+        self.rest = rest;
+        let days: u32 = match &number.kind {
+            TokenKind::String(text) if is_interval => text.parse().ok()?,
+            _ => number.text[usize::from(is_joined)..].parse().ok()?,
+        };
+        (!is_interval || self.take("day") || self.take("days")).then_some(sign * i64::from(days))
     }
 
     fn is_reserved(&self, name: &Token<'_>) -> bool {

@@ -1,0 +1,48 @@
+//! Validates the properties of a recipient.
+
+use crate::error::AdminError;
+use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
+use lakeport_metadata::control::{ControlView, Properties, SHARING_RULES};
+
+const NAME_BYTES_MAX: usize = 128;
+
+/// Properties after a change, in which an empty list removes one. Values are sorted, so that their order changes nothing.
+pub(super) fn changed(mut all: Properties, change: &Properties) -> Result<Properties, AdminError> {
+    for (name, values) in change {
+        let is_allowed = |c: char| c.is_alphanumeric() || "_-.".contains(c);
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
+            return Err(AdminError::invalid(format!(
+                "property {name:?}: a name has 1 to {NAME_BYTES_MAX} letters, digits, '_', '-' and '.'"
+            )));
+        }
+        if values.iter().any(String::is_empty) {
+            let error = AdminError::invalid(format!("property '{name}' has an empty value"));
+            return Err(error.with_remedy("give it a value, or remove the property"));
+        }
+        let mut values = values.clone();
+        values.sort_unstable();
+        values.dedup();
+        all.insert(name.clone(), values);
+    }
+    all.retain(|_, values| !values.is_empty());
+    let bytes: usize = all
+        .keys()
+        .chain(all.values().flatten())
+        .map(String::len)
+        .sum();
+    if bytes > BYTES_MAX {
+        return Err(AdminError::invalid(format!(
+            "the properties have {bytes} bytes; the limit is {BYTES_MAX}"
+        )));
+    }
+    Ok(all)
+}
+
+pub(super) fn require_level(view: &ControlView, properties: &Properties) -> Result<(), AdminError> {
+    match properties.is_empty() || view.has_level(SHARING_RULES)? {
+        true => Ok(()),
+        false => Err(AdminError::needs_upgrade(format!(
+            "properties need feature level {SHARING_RULES}"
+        ))),
+    }
+}

@@ -1,0 +1,117 @@
+//! The steps of an edit that concern the whole share: its publishing, its owner, and the key of its masks.
+
+use super::Edit;
+use crate::error::AdminError;
+use crate::share_access::{may_read_share, may_retain};
+use crate::shares::owner;
+use crate::shares::terms::folder_url;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::replicated::MASK_KEY;
+use lakeport_metadata::control::{ControlView, Publishing, basis_absent, fold_name};
+use lakeport_proto::control::{PutSealedSecret, command};
+use lakeport_share_rewrite::has_hash_mask;
+
+impl Edit<'_> {
+    /// Sets when recipients see commits, and returns that.
+    pub(crate) async fn set_publishing(
+        &mut self,
+        text: Option<&str>,
+    ) -> Result<Publishing, AdminError> {
+        let new = text.map_or(Ok(Publishing::Immediate), str::parse);
+        let new = new.map_err(|why| AdminError::invalid(format!("publish: {why}")))?;
+        if new
+            != self
+                .existing
+                .clone()
+                .map(|share| share.publishing)
+                .unwrap_or_default()
+        {
+            self.may_read_all().await?;
+            self.command.publishing = Some(new.clone().into());
+        }
+        Ok(new)
+    }
+
+    /// Makes the caller the share's owner.
+    pub(crate) async fn adopt(&mut self) -> Result<(), AdminError> {
+        let foreign = || AdminError::invalid("only root or a user of the store can own a share");
+        self.command.owner = owner::name_of(self.caller).ok_or_else(foreign)?;
+        self.may_read_all().await
+    }
+
+    async fn may_read_all(&self) -> Result<(), AdminError> {
+        match &self.existing {
+            Some(share) => may_read_share(self.caller, self.view, share).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether it turns manual publishing on, which publishes the present versions.
+    pub(super) fn pins(&self) -> bool {
+        Publishing::from(self.command.publishing.clone()) == Publishing::Manual
+    }
+
+    /// What a valid command needs before it is proposed.
+    pub(super) async fn prepare_rules(&mut self) -> Result<(), AdminError> {
+        let Some(after) = self.preview()? else {
+            return Ok(());
+        };
+        if after
+            .share_by_id(self.id)?
+            .is_some_and(|share| share.publishing != Publishing::Immediate)
+        {
+            self.authorize_retention(&after).await?;
+        }
+        if self.pins() && self.existing.is_some() {
+            self.command.publish = Some(self.admin.latest_versions(&after, self.id).await?);
+        }
+        if self.options().any(has_hash_mask) && self.view.sealed_secret(MASK_KEY)?.is_none() {
+            self.create_mask_key().await?;
+        }
+        Ok(())
+    }
+
+    /// For the tables and sources whose versions are newly held back.
+    async fn authorize_retention(&self, after: &ControlView) -> Result<(), AdminError> {
+        let is_new = self.command.publishing.is_some();
+        for table in after.tables(self.id, None, usize::MAX)? {
+            if (is_new || self.view.table_by_id(table.id)?.is_none())
+                && let Some(folder) = after.folders_of(&table)?.first()
+            {
+                may_retain(self.caller, folder).await?;
+            }
+        }
+        for schema in after.schemas(self.id, None, usize::MAX)? {
+            let is_set = self
+                .command
+                .set_sources
+                .iter()
+                .any(|set| fold_name(&set.schema) == fold_name(&schema.name));
+            if let Some(whole) = schema.source.filter(|_| is_new || is_set) {
+                may_retain(self.caller, &folder_url(&whole.bucket, &whole.prefix)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create_mask_key(&self) -> Result<(), AdminError> {
+        let (gateway, mut key) = (&self.admin.gateway, [0; 32]);
+        gateway.random().fill(&mut key);
+        let put = command::Kind::PutSealedSecret(PutSealedSecret {
+            name: MASK_KEY.to_owned(),
+            secret: Some(gateway.sealer().sealed(MASK_KEY, &key)),
+            based_on: basis_absent(),
+        });
+        let created = self.admin.propose(put, "the key of hash masks").await;
+        // Another request may have created it first.
+        match self
+            .admin
+            .control(Freshness::Linearizable)
+            .await?
+            .sealed_secret(MASK_KEY)?
+        {
+            Some(_) => Ok(()),
+            None => created.map(drop),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! A share as its recipients get it.
+
+use super::view::some_of;
+use super::{find, find_table};
+use crate::error::{AdminError, of_storage};
+use crate::json::Body;
+use crate::recipients;
+use crate::router::Admin;
+use crate::share_access::{authorize_on_share, may_read_allowed, may_read_table};
+use crate::tables::{PREVIEW_ROWS, preview_view};
+use axum::Json;
+use axum::extract::{Path, State};
+use lakeport_admin_api::{PreviewRequest, TablePreview};
+use lakeport_gateway::{Attributes, Caller, Resource, audit};
+use lakeport_iam::Action;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, Share};
+use lakeport_share_rewrite::parameters;
+use lakeport_table_read::Error as TableError;
+use lakeport_table_read::low_level::LiteralType;
+use std::collections::BTreeMap;
+
+const DEFAULT_ROWS: usize = 10;
+
+pub(super) async fn preview(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path((share, schema, name)): Path<(String, String, String)>,
+    body: Body<PreviewRequest>,
+) -> Result<Json<TablePreview>, AdminError> {
+    authorize_on_share(&caller, &share).await?;
+    let (request, full_name) = (body.parse_or_default()?, format!("{schema}.{name}"));
+    let n_rows = request.rows.unwrap_or(DEFAULT_ROWS);
+    if n_rows > PREVIEW_ROWS {
+        return Err(AdminError::invalid(format!(
+            "a preview has at most {PREVIEW_ROWS} rows"
+        )));
+    }
+    audit::detail(&format_args!(
+        "preview={full_name} recipient={}",
+        request.recipient.as_deref().unwrap_or("-")
+    ));
+    let view = admin.control(Freshness::Linearizable).await?;
+    let share = find(&view, &share)?;
+    let table = find_table(&view, &share, &schema, &name)?;
+    may_read_table(&caller, &view, &full_name, &table.source).await?;
+    may_read_allowed(&caller, &full_name, &table.options).await?;
+    if let Some(bucket) = view.lost_bucket(&table)? {
+        return Err(AdminError::invalid(super::view::lost_bucket_message(
+            &bucket,
+            (&schema, &name),
+        )));
+    }
+    let attributes = attributes_of(&caller, &view, &share, request).await?;
+    let read = async {
+        let table = admin
+            .rewriter
+            .resolve(&view, (share.id, table), &attributes)
+            .await?;
+        admin.rewriter.preview_as(&table, n_rows).await
+    };
+    let rows = read.await.map_err(|error| match error {
+        TableError::Parameter { name, problem } => {
+            AdminError::invalid(format!("the recipient is refused, because its {name} {problem}")).with_remedy(
+                "name it with --as, and set properties with `lakeport recipient update ALIAS/RECIPIENT --property \
+                 NAME=VALUE`; give a preview its claims with --claim",
+            )
+        }
+        error => of_storage(error),
+    });
+    Ok(Json(preview_view(rows.map_err(|error| {
+        error.about(&format!("table '{full_name}'"))
+    })?)))
+}
+
+async fn attributes_of(
+    caller: &Caller,
+    view: &ControlView,
+    share: &Share,
+    request: PreviewRequest,
+) -> Result<Attributes, AdminError> {
+    let claims = request
+        .claims
+        .into_iter()
+        .map(|(name, values)| (name, values.into()));
+    let mut attributes = Attributes {
+        claims: claims.collect(),
+        ..Attributes::default()
+    };
+    if let Some(name) = request.recipient {
+        caller
+            .authorize_also(
+                Action::DeltaSharingGetRecipient,
+                &Resource::NamedRecipient(name.clone()),
+            )
+            .await?;
+        let recipient = recipients::find(view, &name)?;
+        if !view.is_granted(recipient.id, share.id)? {
+            let error = AdminError::invalid(format!(
+                "recipient '{name}' can't read share '{}'",
+                share.name
+            ));
+            return Err(error.with_remedy(format!(
+                "`lakeport recipient grant ALIAS/{name} {}` allows it",
+                share.name
+            )));
+        }
+        attributes.properties = recipient.properties;
+    }
+    Ok(attributes)
+}
+
+/// Names the recipients that lack a property which a filter of the share needs, as far as the caller may see them.
+pub(super) async fn missing_properties(
+    caller: &Caller,
+    view: &ControlView,
+    share: &Share,
+) -> Result<Vec<String>, AdminError> {
+    let tables = view.tables(share.id, None, usize::MAX)?;
+    let needed = tables.iter().flat_map(|table| parameters(&table.options));
+    let needed = needed.filter(|parameter| parameter.written_as == LiteralType::Property);
+    let mut lacking: BTreeMap<String, Vec<String>> = needed
+        .map(|parameter| (parameter.text, Vec::new()))
+        .collect();
+    if lacking.is_empty() {
+        return Ok(Vec::new());
+    }
+    for id in view.recipients_of_share(share.id, None, usize::MAX)? {
+        let Some(recipient) = view.recipient(id)? else {
+            continue;
+        };
+        let name = match recipient.name {
+            None => "a token of the share".to_owned(),
+            Some(name)
+                if caller
+                    .allows_also(
+                        Action::DeltaSharingGetRecipient,
+                        &Resource::NamedRecipient(name.clone()),
+                    )
+                    .await? =>
+            {
+                name
+            }
+            Some(_) => "another recipient".to_owned(),
+        };
+        for (_, names) in lacking
+            .iter_mut()
+            .filter(|(property, _)| !recipient.properties.contains_key(*property))
+        {
+            names.push(name.clone());
+        }
+    }
+    lacking.retain(|_, names| !names.is_empty());
+    let warnings = lacking.iter().map(|(property, names)| {
+        format!(
+            "{}: refused by filters that need the property '{property}'. Set it with `lakeport recipient update \
+             ALIAS/RECIPIENT --property {property}=VALUE`",
+            some_of(names)
+        )
+    });
+    Ok(warnings.collect())
+}

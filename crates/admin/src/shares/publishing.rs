@@ -1,0 +1,196 @@
+//! Shares that don't publish every commit at once.
+
+use super::view::some_of;
+use super::{ATTEMPTS_MAX, find, source};
+use crate::condition::retry_if_stale;
+use crate::error::{AdminError, of_storage};
+use crate::recipients::bytes_of;
+use crate::router::Admin;
+use crate::share_access::{authorize_on_share, may_read_share};
+use axum::Json;
+use axum::extract::{Path, State};
+use lakeport_admin_api::ShareView;
+use lakeport_gateway::Caller;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, Publishing, Share, TableSource, basis_revision};
+use lakeport_proto::control::{Publish, PublishedVersion, UpdateShare, command};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+/// Time for finding the published versions of one share.
+const READING_MAX: Duration = Duration::from_secs(3);
+
+pub(super) async fn publish(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<ShareView>, AdminError> {
+    authorize_on_share(&caller, &name).await?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let share = find(&view, &name)?;
+    if share.publishing != Publishing::Manual {
+        let message = format!("share '{name}' publishes by itself ({})", share.publishing);
+        return Err(AdminError::invalid(message).with_remedy(format!(
+            "pin it with `lakeport share update ALIAS/{name} --publish manual`"
+        )));
+    }
+    may_read_share(&caller, &view, &share).await?;
+    let report = admin.sync_share(&view, &share, true).await?;
+    admin.publish(&caller, &name).await?;
+    admin.changed_share(&view, &name, report).await
+}
+
+/// Refuses what a share's publishing can't be enforced for.
+pub(super) fn validate(view: &ControlView, share: Uuid) -> Result<(), AdminError> {
+    let publishing = view
+        .share_by_id(share)?
+        .map(|share| share.publishing)
+        .unwrap_or_default();
+    if publishing == Publishing::Immediate {
+        return Ok(());
+    }
+    let tables = view.tables(share, None, usize::MAX)?.into_iter();
+    let tables = tables.map(|t| {
+        (
+            format!("{}.{}", t.schema, t.name),
+            matches!(t.source, TableSource::Delta { .. }),
+            t.options,
+        )
+    });
+    let sources = view
+        .schemas(share, None, usize::MAX)?
+        .into_iter()
+        .filter_map(|schema| {
+            let whole = schema.source?;
+            Some((
+                format!("{}.*", schema.name),
+                source::is_delta(&whole),
+                whole.options.unwrap_or_default(),
+            ))
+        });
+    for (name, is_delta, options) in tables.chain(sources) {
+        let (message, remedy) = if options.directory_access {
+            (
+                "directory access would open its unpublished versions",
+                "pass `--directory-access off`",
+            )
+        } else if is_delta && matches!(publishing, Publishing::Reference(_)) {
+            (
+                "a Delta table has no branches or tags",
+                "put it into another share, or use `--publish manual`",
+            )
+        } else {
+            continue;
+        };
+        return Err(AdminError::invalid(message)
+            .about(&format!("table '{name}'"))
+            .with_remedy(remedy));
+    }
+    Ok(())
+}
+
+impl Admin {
+    pub(super) async fn publish(&self, caller: &Caller, name: &str) -> Result<(), AdminError> {
+        let attempt = || async {
+            let view = self.control(Freshness::Linearizable).await?;
+            let share = find(&view, name)?;
+            may_read_share(caller, &view, &share).await?;
+            let update = UpdateShare {
+                share_id: bytes_of(share.id),
+                based_on: basis_revision(share.revision),
+                publish: Some(self.latest_versions(&view, share.id).await?),
+                ..UpdateShare::default()
+            };
+            self.propose(command::Kind::UpdateShare(update), name)
+                .await
+                .map(drop)
+        };
+        retry_if_stale(ATTEMPTS_MAX, attempt).await
+    }
+
+    /// A table that recipients could not read at its latest version keeps the whole share from being published.
+    pub(super) async fn latest_versions(
+        &self,
+        view: &ControlView,
+        share: Uuid,
+    ) -> Result<Publish, AdminError> {
+        let mut publish = Publish::default();
+        for table in view.tables(share, None, usize::MAX)? {
+            let (schema, name) = (&table.schema, &table.name);
+            let refuse = |error| {
+                let error = of_storage(error)
+                    .about(&format!("nothing was published: table '{schema}.{name}'"));
+                error.with_remedy(format!(
+                    "repair it, or pass `--remove {schema}/{name}` to `lakeport share update`"
+                ))
+            };
+            if view.lost_bucket(&table)?.is_some() {
+                continue;
+            }
+            if table.is_restricted() {
+                self.rewriter
+                    .check(&table.source, &table.options)
+                    .await
+                    .map_err(refuse)?;
+            }
+            if let TableSource::Delta { .. } = table.source {
+                let (table_id, version) = self
+                    .rewriter
+                    .identify(&table.source, &table.options)
+                    .await
+                    .map_err(refuse)?;
+                let published = PublishedVersion {
+                    version,
+                    table_id,
+                    ..PublishedVersion::default()
+                };
+                publish
+                    .delta
+                    .insert(table.id.simple().to_string(), published);
+            }
+        }
+        Ok(publish)
+    }
+
+    /// Adds the published versions, and a warning for the tables that have none.
+    pub(super) async fn describe_published(
+        &self,
+        view: &ControlView,
+        share: &Share,
+        rendered: &mut ShareView,
+    ) -> Result<(), AdminError> {
+        if share.publishing == Publishing::Immediate {
+            return Ok(());
+        }
+        let (deadline, mut missing) = (
+            Instant::now() + READING_MAX,
+            BTreeMap::<String, Vec<String>>::new(),
+        );
+        for table in view.tables(share.id, None, usize::MAX)? {
+            let name = format!("{}.{}", table.schema, table.name);
+            let why = match timeout_at(deadline, self.rewriter.head(view, &table)).await {
+                Ok(Ok(head)) => {
+                    rendered
+                        .published_versions
+                        .extend(head.map(|head| (name, head.version)));
+                    continue;
+                }
+                _ if table.awaits_publishing() => format!(
+                    "hidden from recipients until `lakeport share publish ALIAS/{}`",
+                    share.name
+                ),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => break,
+            };
+            missing.entry(why).or_default().push(name);
+        }
+        rendered.warnings.extend(
+            missing
+                .iter()
+                .map(|(why, names)| format!("{}: {why}", some_of(names))),
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Sets which versions of a share's tables recipients see.
+
+use super::ShareEdit;
+use crate::control::keys as key;
+use crate::control::machine::change::{Stop, refuse};
+use crate::control::machine::{bound_tables, check};
+use crate::control::rows::{decode, scan};
+use lakeport_proto::control::publishing::Mode;
+use lakeport_proto::control::{
+    DeltaVersionRow, Publish, PublishedVersion, Publishing, Reason, TableRow, UniformSource,
+    table_row,
+};
+
+impl ShareEdit<'_, '_> {
+    /// Another mode ends all URLs and credentials, which may open what is no longer published.
+    pub(in crate::control::machine) fn set_publishing(
+        &mut self,
+        publishing: Publishing,
+    ) -> Result<(), Stop> {
+        let publishing = Some(publishing).filter(|p| p.mode.is_some());
+        if publishing == self.share.publishing {
+            return Ok(());
+        }
+        self.share.publishing = publishing;
+        self.change_tables(|edit, row| {
+            row.publishing.clone_from(&edit.share.publishing);
+            (row.published, row.generation) = (None, edit.revision);
+            Ok(())
+        })
+    }
+
+    /// Iceberg versions are read here, between two commits, so a transaction is published whole or not at all.
+    pub(in crate::control::machine) fn publish(
+        &mut self,
+        mut publish: Publish,
+    ) -> Result<(), Stop> {
+        let mode = self.share.publishing.as_ref().and_then(|p| p.mode.as_ref());
+        if !matches!(mode, Some(Mode::Manual(_))) {
+            return Err(refuse(
+                Reason::WrongState,
+                "the share is not published manually",
+            ));
+        }
+        self.change_tables(|edit, row| {
+            let id = check::id("table", &row.table_id)?.simple().to_string();
+            let version = match &row.source {
+                Some(table_row::Source::Uniform(source)) => edit.latest_of(source)?,
+                _ => publish.delta.remove(&id),
+            };
+            row.published = version.map(|version| PublishedVersion {
+                revision: edit.revision,
+                previous_version: row.published.as_ref().unwrap_or(&version).version,
+                published_ms: edit.change.now_ms(),
+                ..version
+            });
+            Ok(())
+        })
+    }
+
+    fn latest_of(&self, source: &UniformSource) -> Result<Option<PublishedVersion>, Stop> {
+        let Some((warehouse, entry)) = bound_tables::find(self.change, source)? else {
+            return Ok(None);
+        };
+        let (uuid, version) = (check::id("table", &entry.uuid)?, entry.delta_version);
+        let state_key = key::delta_version(warehouse, uuid, version);
+        let state: Option<DeltaVersionRow> = self.change.lookup("table version", &state_key)?;
+        Ok(Some(PublishedVersion {
+            version,
+            state,
+            ..PublishedVersion::default()
+        }))
+    }
+
+    fn change_tables(
+        &mut self,
+        mut change: impl FnMut(&Self, &mut TableRow) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let prefix = key::uuid(key::TABLE, self.share_id);
+        for (table_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {
+            let mut row: TableRow = decode("shared table", &table_key, value)?;
+            change(self, &mut row)?;
+            self.put_table(&table_key, &row);
+        }
+        Ok(())
+    }
+}

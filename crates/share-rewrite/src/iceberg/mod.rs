@@ -1,0 +1,333 @@
+//! A restricted table for Iceberg clients: one snapshot of the recipient's copies.
+//!
+//! Its manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
+
+mod names;
+
+use crate::downloads::{Granted, gone};
+use crate::files::SourceItem;
+use crate::internal;
+use crate::rewriter::Rewriter;
+use crate::rules::ResolvedTable;
+use crate::table::SourceTable;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_gateway::{Attributes, GeneratedFile, Grant};
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_table_read::{At, Error, ListingId, StoreError};
+use lakeport_table_write::CopiedTable;
+use names::{Load, Names};
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+/// Bytes of the names and metrics of one recipient's files: about 50,000 of 15 columns.
+const LISTING_BYTES_MAX: usize = 64 << 20;
+const CACHE_BYTES: u64 = 256 << 20;
+/// Listings that are being generated, and requests that wait for one.
+const LISTINGS_AT_ONCE: usize = 4;
+const WAITING_MAX: usize = 1_024;
+/// Then the entries are read again, which fails if their key was withdrawn.
+const KEPT: Duration = Duration::from_secs(600);
+/// How long a request waits. The work goes on for its next attempt.
+const PATIENCE: Duration = Duration::from_secs(50);
+/// What is left of a key's 1,024 bytes.
+const LOAD_BYTES_MAX: usize = 720;
+
+struct Listing {
+    /// The metadata file and the manifests, by name.
+    generated: HashMap<String, Bytes>,
+    metadata_name: String,
+    /// The path of each copy, by its name. It has the entry if the cache lacks that.
+    copies: HashMap<String, String>,
+    made: Instant,
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<ListingId, Arc<Listing>> for ByBytes {
+    fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
+        let copies = listing.copies.values().map(|path| 200 + path.len());
+        copies
+            .chain(listing.generated.values().map(Bytes::len))
+            .sum::<usize>() as u64
+    }
+}
+
+pub(crate) struct Listings {
+    cache: Cache<ListingId, Arc<Listing>, ByBytes>,
+    running: Semaphore,
+    waiting: Arc<Semaphore>,
+}
+
+impl Listings {
+    pub(crate) fn new() -> Self {
+        Self {
+            // Few expected items give a single shard, which has room for the largest.
+            cache: Cache::with_weighter(32, CACHE_BYTES, ByBytes),
+            running: Semaphore::new(LISTINGS_AT_ONCE),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+        }
+    }
+
+    pub(crate) fn clear(&self) {
+        self.cache.clear();
+    }
+}
+
+/// One version of a restricted table for one recipient.
+#[derive(Clone)]
+pub struct IcebergCopies {
+    rewriter: Arc<Rewriter>,
+    source: SourceTable,
+    recipient: Uuid,
+    names: Names,
+    load: Load,
+}
+
+impl IcebergCopies {
+    /// The version of the source.
+    pub fn version(&self) -> u64 {
+        self.load.0
+    }
+
+    /// The table's location for clients.
+    pub fn location(&self) -> &str {
+        &self.names.location
+    }
+
+    /// What its credentials must carry.
+    pub fn pin(&self) -> u64 {
+        self.names.pin(&self.load)
+    }
+
+    /// The URI and the content of its metadata file, after rewriting the files that have no copy yet.
+    ///
+    /// # Errors
+    /// [`Error::Deadline`] while that goes on, or why the table can't be read.
+    pub fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
+        Box::pin(async move {
+            let listing = self.listing(KEPT).await?;
+            let name = &listing.metadata_name;
+            Ok((
+                self.names.uri(&self.load, name),
+                listing.generated[name].clone(),
+            ))
+        })
+    }
+
+    async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
+        let (listings, id) = (
+            &self.rewriter.listings,
+            self.source.listing_id(&self.names.uri(&self.load, "")),
+        );
+        match listings.cache.get(&id) {
+            Some(known) if known.made.elapsed() < age_max => return Ok(known),
+            Some(_) => drop(listings.cache.remove(&id)),
+            None => {}
+        }
+        let waiting = Arc::clone(&listings.waiting).try_acquire_owned();
+        let (this, waiting) = (self.clone(), waiting.map_err(|_| Error::Busy)?);
+        let task = tokio::spawn(async move {
+            let (_waiting, cache) = (waiting, &this.rewriter.listings.cache);
+            cache.get_or_insert_async(&id, Box::pin(this.list())).await
+        });
+        timeout(PATIENCE, task)
+            .await
+            .map_err(|_| Error::Deadline)?
+            .map_err(internal)?
+    }
+
+    async fn list(&self) -> Result<Arc<Listing>, Error> {
+        let _permit = self
+            .rewriter
+            .listings
+            .running
+            .acquire()
+            .await
+            .map_err(internal)?;
+        let view = self.source.view(None).await?;
+        let mut sources = self.source.files(self.recipient, false).await?;
+        let (mut files, mut copies, mut bytes) = (Vec::new(), HashMap::new(), 0);
+        while let Some(SourceItem::Files(batch, _)) = sources.next(&view).await? {
+            let all = (0..batch.n_files()).collect();
+            for row in view.files(*batch, all).await?.0.rows() {
+                let path = row
+                    .rewritten_path()
+                    .ok_or_else(|| internal("a file was not copied"))?;
+                let name = path.split('/').next().unwrap_or(path);
+                let (uri, metrics) = (
+                    self.names.uri(&self.load, name),
+                    row.stats().unwrap_or_default(),
+                );
+                bytes += uri.len() + path.len() + metrics.len();
+                files.push((uri, row.size(), metrics.to_owned()));
+                copies.insert(name.to_owned(), path.to_owned());
+            }
+            if bytes > LISTING_BYTES_MAX {
+                let what =
+                    "it has too many files for Iceberg clients; compact it, or use Delta Sharing"
+                        .to_owned();
+                return Err(Error::Unsupported { what });
+            }
+        }
+        let (names, load) = (self.names.clone(), self.load.clone());
+        let write = move |_: &_| {
+            CopiedTable::new(view.snapshot(), files, &names.location, |name| {
+                names.uri(&load, name)
+            })
+        };
+        let CopiedTable {
+            metadata,
+            manifests: mut generated,
+        } = self.rewriter.reader.run_blocking(PATIENCE, write).await?;
+        let id = Uuid::from_slice(&blake3::hash(metadata.as_bytes()).as_bytes()[..16])
+            .map_err(internal)?;
+        // Engines parse this name.
+        let metadata_name = format!("00000-{id}.metadata.json");
+        generated.insert(metadata_name.clone(), metadata.into());
+        Ok(Arc::new(Listing {
+            generated,
+            metadata_name,
+            copies,
+            made: Instant::now(),
+        }))
+    }
+}
+
+impl Rewriter {
+    /// Opens a version of a restricted table for Iceberg clients.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_for_iceberg(
+        self: &Arc<Self>,
+        mut table: ResolvedTable,
+        recipient: Uuid,
+        at: At,
+    ) -> BoxFuture<'_, Result<IcebergCopies, Error>> {
+        Box::pin(async move {
+            table.rules = table.rules.for_iceberg();
+            let source = self.open(&table, at).await?;
+            if source.version() < table.start_version && !source.is_renumbered().await? {
+                return Err(Error::NotPublished {
+                    why: "it is shared from a later version",
+                });
+            }
+            let load = Load(
+                source.version(),
+                table.day(),
+                table.rules.arguments.claims.clone(),
+            );
+            if load.encode().len() > LOAD_BYTES_MAX {
+                let problem = "are too long for Iceberg clients, though not for Delta Sharing";
+                return Err(Error::Parameter {
+                    name: "claims".to_owned(),
+                    problem,
+                });
+            }
+            let names = Names::new(
+                self.cache.gateway.sealer(),
+                &table,
+                (recipient, table.epoch),
+            );
+            Ok(IcebergCopies {
+                rewriter: Arc::clone(self),
+                source,
+                recipient,
+                names,
+                load,
+            })
+        })
+    }
+
+    /// A file of such a table, for credentials whose grant holds. `None` if they don't open it.
+    ///
+    /// # Errors
+    /// It can no longer be generated, or not now.
+    pub fn iceberg_file<'a>(
+        self: &'a Arc<Self>,
+        view: &'a ControlView,
+        (grant, table): (&'a Grant, &'a SharedTable),
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<Option<GeneratedFile>, Error>> {
+        Box::pin(async move {
+            let recipient = view
+                .token(grant.token_id)?
+                .map(|token| view.recipient(token.recipient));
+            let recipient = recipient.transpose()?.flatten().ok_or_else(|| gone(key))?;
+            let (id, epoch) = (recipient.id, recipient.properties_epoch);
+            let names = Names::new(self.cache.gateway.sealer(), table, (id, epoch));
+            let parsed = names
+                .parse(key)
+                .filter(|(load, _)| load.1.is_none_or(|day| day.abs_diff(self.today()) <= 1));
+            let pinned = parsed
+                .as_ref()
+                .and_then(|(load, _)| names.pinned_version(grant.commit_order, load));
+            let Some(((Load(version, day, claims), name), pinned)) = parsed.zip(pinned) else {
+                return Ok(None);
+            };
+            let claims = claims
+                .into_iter()
+                .map(|(name, values)| (name, values.into()))
+                .collect();
+            let attributes = &Attributes {
+                properties: recipient.properties,
+                epoch,
+                claims,
+            };
+            // Without history, credentials open an earlier version's files only as far as their own has them too.
+            let is_shared = version >= pinned || table.has_all_versions();
+            let at = At::Version(if is_shared { version } else { pinned });
+            let listing = |age_max| async move {
+                let table = self
+                    .resolve(view, (grant.share_id, table.clone()), attributes)
+                    .await?;
+                let table = table.on_day(day).ok_or_else(|| gone(key))?;
+                self.open_for_iceberg(table, id, at)
+                    .await?
+                    .listing(age_max)
+                    .await
+            };
+            let Some((_, etag)) = name
+                .strip_suffix(".parquet")
+                .and_then(|name| name.split_once('-'))
+            else {
+                let found = listing(KEPT).await?.generated.get(name).cloned();
+                return match found {
+                    None if is_shared => Err(gone(key)),
+                    found => Ok(found.map(GeneratedFile::Metadata)),
+                };
+            };
+            if !is_shared && !listing(KEPT).await?.copies.contains_key(name) {
+                return Ok(None);
+            }
+            let granted = Granted {
+                view: view.clone(),
+                share: grant.share_id,
+                table: table.clone(),
+                is_for_iceberg: true,
+            };
+            let mut file = self.download(granted.clone(), name).await;
+            // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.
+            for age_max in [KEPT, Duration::ZERO] {
+                if let Err(Error::Store(StoreError::NotFound { .. })) = file {
+                    let path = listing(age_max).await?.copies.get(name).cloned();
+                    file = self
+                        .download(granted.clone(), &path.ok_or_else(|| gone(key))?)
+                        .await;
+                }
+            }
+            Ok(Some(GeneratedFile::Copy {
+                file: file?,
+                etag: etag.to_owned(),
+            }))
+        })
+    }
+}

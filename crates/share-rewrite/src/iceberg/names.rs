@@ -1,0 +1,133 @@
+//! The keys under which Iceberg clients read a restricted table. Format: `docs/formats/rewrite-cache.md`.
+//!
+//! A key says what it is generated from, so any node can serve it. Its check binds it to one recipient and to the table as
+//! it is shared now.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use lakeport_gateway::{CONVERTED_FOLDER, GENERATED_FOLDER, Sealer, split_generated};
+use lakeport_metadata::control::{Properties, SharedTable};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The bits of a pin that hold its version. A time in milliseconds fits.
+const VERSION_BITS: u32 = 42;
+
+/// What differs between two loads of a table by one recipient: the version, the day and the claims.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Load(
+    pub(super) u64,
+    pub(super) Option<i32>,
+    pub(super) Properties,
+);
+
+impl Load {
+    pub(super) fn encode(&self) -> String {
+        URL_SAFE_NO_PAD.encode(serde_json::json!(self).to_string())
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Names {
+    key: blake3::Hash,
+    /// Of the table, as clients see it. No object is there.
+    pub(super) location: String,
+}
+
+impl Names {
+    pub(super) fn new(
+        sealer: &Sealer,
+        table: &SharedTable,
+        (recipient, epoch): (Uuid, u32),
+    ) -> Self {
+        let scope = format!("{} {} {recipient} {epoch}", table.id, table.generation);
+        Self {
+            key: blake3::keyed_hash(
+                sealer
+                    .derive("names of copies for Iceberg clients")
+                    .expose(),
+                scope.as_bytes(),
+            ),
+            location: format!(
+                "s3://{}/{CONVERTED_FOLDER}/{}",
+                table.source.bucket(),
+                table.id
+            ),
+        }
+    }
+
+    fn check(&self, load: &str, name: &str) -> blake3::Hash {
+        blake3::keyed_hash(self.key.as_bytes(), format!("{load}/{name}").as_bytes())
+    }
+
+    pub(super) fn uri(&self, load: &Load, name: &str) -> String {
+        let load = load.encode();
+        format!(
+            "{}/{GENERATED_FOLDER}/{load}/{}/{name}",
+            self.location,
+            self.check(&load, name)
+        )
+    }
+
+    /// The parts of a key that [`Self::uri`] has made.
+    pub(super) fn parse<'k>(&self, key: &'k str) -> Option<(Load, &'k str)> {
+        let (load, rest) = split_generated(key)?.1.split_once('/')?;
+        let (check, name) = rest.split_once('/')?;
+        // Hashes are compared in constant time.
+        blake3::Hash::from_hex(check)
+            .ok()
+            .filter(|check| *check == self.check(load, name))?;
+        Some((
+            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(load).ok()?).ok()?,
+            name,
+        ))
+    }
+
+    /// What credentials record of a load: its version, and enough of its claims to tell a recipient's users apart.
+    pub(super) fn pin(&self, Load(version, _, claims): &Load) -> u64 {
+        let hash = self.check("", &serde_json::json!(claims).to_string());
+        let claims = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
+        (claims << VERSION_BITS) ^ version
+    }
+
+    /// The version of a pin, if it has the claims of this load.
+    pub(super) fn pinned_version(&self, pin: u64, load: &Load) -> Option<u64> {
+        Some(pin ^ self.pin(load) ^ load.0).filter(|version| version >> VERSION_BITS == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_pins_belong_to_one_recipient_and_its_claims() {
+        let names = |key: &[u8]| Names {
+            key: blake3::hash(key),
+            location: "s3://lake/t".to_owned(),
+        };
+        let load = |version, tenant: &str| {
+            Load(
+                version,
+                Some(9),
+                [("tenant".into(), vec![tenant.into()])].into(),
+            )
+        };
+        let (own, uri) = (names(b"a"), names(b"a").uri(&load(3, "x"), "1.parquet"));
+        assert_eq!(own.parse(&uri), Some((load(3, "x"), "1.parquet")));
+        assert_eq!(names(b"b").parse(&uri), None);
+        assert_eq!(own.parse(&uri.replace("1.parquet", "2.parquet")), None);
+        assert_eq!(
+            own.parse(&uri.replace(&load(3, "x").encode(), &load(3, "y").encode())),
+            None
+        );
+        assert_eq!(
+            own.pinned_version(own.pin(&load(5, "x")), &load(3, "x")),
+            Some(5)
+        );
+        assert_eq!(
+            own.pinned_version(own.pin(&load(3, "y")), &load(3, "x")),
+            None
+        );
+    }
+}

@@ -1,0 +1,249 @@
+//! A shared table for one recipient at one time: the values of its filters, the key of its masks, and its published version.
+
+use crate::filter::Arguments;
+use crate::internal;
+use crate::mask::Mask;
+use crate::rewriter::Rewriter;
+use crate::table::delta_place;
+use futures::future::BoxFuture;
+use lakeport_gateway::Attributes;
+use lakeport_metadata::control::replicated::MASK_KEY;
+use lakeport_metadata::control::{ControlView, Publishing, SharedTable, TableOptions, TableSource};
+use lakeport_table_read::{At, CatalogTable, Error, Head, IcebergState, rewrites_files};
+use lakeport_types::Secret;
+use std::ops::Deref;
+use std::sync::Arc;
+use uuid::Uuid;
+
+const DAY_SECS: u64 = 86_400;
+
+/// The options of a table, and all else that decides what a request gets of it.
+#[derive(Clone, Default)]
+pub(crate) struct Rules {
+    pub(crate) options: TableOptions,
+    pub(crate) arguments: Arguments,
+    /// Only if a mask is a hash.
+    pub(crate) mask_key: Option<Arc<Secret<[u8; 32]>>>,
+    /// `None` if recipients see every commit.
+    pub(crate) head: Option<Arc<Head>>,
+    /// Whether every file is copied, with Iceberg's field ids.
+    pub(crate) is_for_iceberg: bool,
+}
+
+impl Deref for Rules {
+    type Target = TableOptions;
+
+    fn deref(&self) -> &TableOptions {
+        &self.options
+    }
+}
+
+impl Rules {
+    /// An Iceberg table as these rules read it.
+    pub(crate) fn catalog<'a>(&self, table: CatalogTable<'a>) -> CatalogTable<'a> {
+        table.for_view(self).with_head(self.head.as_ref())
+    }
+
+    pub(crate) fn for_iceberg(mut self) -> Self {
+        (self.is_for_iceberg, self.options.self_contained) = (true, true);
+        self
+    }
+}
+
+/// Whether the options need the key of hash masks.
+pub fn has_hash_mask(options: &TableOptions) -> bool {
+    options
+        .masks
+        .values()
+        .any(|mask| mask.parse() == Ok(Mask::Hash))
+}
+
+/// A shared table as one request may read it. Only such a table can be opened.
+#[derive(Clone)]
+pub struct ResolvedTable {
+    pub(crate) table: SharedTable,
+    pub(crate) rules: Rules,
+    /// Of the recipient's properties.
+    pub(crate) epoch: u32,
+}
+
+impl Deref for ResolvedTable {
+    type Target = SharedTable;
+
+    fn deref(&self) -> &SharedTable {
+        &self.table
+    }
+}
+
+impl ResolvedTable {
+    /// Gives self-contained files, if the owner has agreed to rewriting. They share nothing more.
+    pub fn prefer_self_contained(&mut self) {
+        self.rules.options.self_contained |= rewrites_files(&self.rules);
+    }
+
+    /// What a token must be bound to besides the table and the recipient; empty without properties and claims.
+    pub fn token_scope(&self) -> Vec<u8> {
+        let claims = &self.rules.arguments.claims;
+        match self.epoch == 0 && claims.is_empty() {
+            true => Vec::new(),
+            false => serde_json::json!([self.epoch, claims])
+                .to_string()
+                .into_bytes(),
+        }
+    }
+
+    /// The value of `current_date` in days since the epoch, if a filter uses it.
+    pub fn day(&self) -> Option<i32> {
+        self.rules.arguments.day
+    }
+
+    /// The same table for a read that began on [`Self::day`]. It can go on past one midnight, and is `None` after that.
+    pub fn on_day(&self, day: Option<i32>) -> Option<Self> {
+        let mut table = self.clone();
+        if let Some(today) = self.day() {
+            table.rules.arguments.day = Some(day.filter(|day| day.abs_diff(today) <= 1)?);
+        }
+        Some(table)
+    }
+}
+
+impl Rewriter {
+    /// Binds a table of a share to a recipient, and finds its published version.
+    ///
+    /// # Errors
+    /// [`Error::Parameter`], [`Error::NotPublished`], or why the table can't be read.
+    pub fn resolve<'a>(
+        &'a self,
+        view: &'a ControlView,
+        (share, mut table): (Uuid, SharedTable),
+        recipient: &'a Attributes,
+    ) -> BoxFuture<'a, Result<ResolvedTable, Error>> {
+        Box::pin(async move {
+            let arguments = Arguments::new(&table.options, Some(recipient), self.today())?;
+            let rules = self.rules(view, (share, &table), arguments).await?;
+            if matches!(table.publishing, Publishing::Reference(_)) {
+                (table.history, table.start_version) = (false, 0);
+            }
+            Ok(ResolvedTable {
+                table,
+                rules,
+                epoch: recipient.epoch,
+            })
+        })
+    }
+
+    pub(crate) async fn rules(
+        &self,
+        view: &ControlView,
+        (share, table): (Uuid, &SharedTable),
+        arguments: Arguments,
+    ) -> Result<Rules, Error> {
+        Ok(Rules {
+            mask_key: has_hash_mask(&table.options)
+                .then(|| self.mask_key(view, share))
+                .transpose()?,
+            head: self.head(view, table).await?,
+            options: table.options.clone(),
+            is_for_iceberg: false,
+            arguments,
+        })
+    }
+
+    /// For validating and previewing options, at the table's own latest version. Hashes are those of no share.
+    pub(crate) fn rules_of_owner(&self, options: &TableOptions) -> Result<Rules, Error> {
+        let key = || Arc::new(self.cache.gateway.sealer().derive("previews of hash masks"));
+        Ok(Rules {
+            arguments: Arguments::new(options, None, self.today())?,
+            mask_key: has_hash_mask(options).then(key),
+            options: options.clone(),
+            ..Rules::default()
+        })
+    }
+
+    pub(crate) fn today(&self) -> i32 {
+        i32::try_from(self.cache.gateway.clock().wall().secs() / DAY_SECS).unwrap_or_default()
+    }
+
+    fn mask_key(&self, view: &ControlView, share: Uuid) -> Result<Arc<Secret<[u8; 32]>>, Error> {
+        let row = view.sealed_secret(MASK_KEY)?;
+        let row = row.ok_or_else(|| internal("the store has no key for hash masks"))?;
+        let root = self
+            .cache
+            .gateway
+            .sealer()
+            .open(MASK_KEY, &row.sealed_secret)
+            .map_err(internal)?;
+        let root = root.expose()[..].try_into().map_err(internal)?;
+        Ok(Arc::new(Secret::new(
+            blake3::keyed_hash(root, share.as_bytes()).into(),
+        )))
+    }
+
+    /// The version of a table that is the latest for recipients; `None` if they see every commit.
+    ///
+    /// # Errors
+    /// [`Error::NotPublished`], or why the table can't be read.
+    pub fn head<'a>(
+        &'a self,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<Option<Arc<Head>>, Error>> {
+        Box::pin(async move {
+            let (head, why) = match &table.publishing {
+                Publishing::Immediate => return Ok(None),
+                Publishing::Manual => (
+                    table.published.as_ref().map(Head::pinned).map(Arc::new),
+                    "its provider has not published the share since it was added",
+                ),
+                Publishing::Delayed(delay) => (
+                    self.committed_by(table, view.delayed_until(*delay))
+                        .await?
+                        .map(Head::at)
+                        .map(Arc::new),
+                    "its share is delayed, and no retained version is old enough",
+                ),
+                Publishing::Reference(name) => (
+                    self.reference(&table.source, name).await?,
+                    "it lacks the Iceberg branch or tag that its share follows",
+                ),
+            };
+            head.map(Some).ok_or(Error::NotPublished { why })
+        })
+    }
+
+    async fn committed_by(&self, table: &SharedTable, time: i64) -> Result<Option<u64>, Error> {
+        let TableSource::Delta { bucket, location } = &table.source else {
+            return self
+                .in_catalog(&table.source, |found| found.committed_by(time))
+                .await;
+        };
+        self.reader
+            .committed_by(&delta_place(bucket, location, &table.options), time)
+            .await
+    }
+
+    async fn reference(
+        &self,
+        source: &TableSource,
+        name: &str,
+    ) -> Result<Option<Arc<Head>>, Error> {
+        if let TableSource::Delta { .. } = source {
+            return Ok(None);
+        }
+        let find = |found: CatalogTable<'_>| Ok((found.state(At::Latest)?, ()));
+        let read = |state: IcebergState, ()| -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                let key = (state.clone(), name.to_owned());
+                let read = async {
+                    Ok(self
+                        .reader
+                        .reference(state, name.to_owned())
+                        .await?
+                        .map(Arc::new))
+                };
+                self.references.get_or_insert_async(&key, read).await
+            })
+        };
+        self.read_iceberg(source, find, read).await
+    }
+}

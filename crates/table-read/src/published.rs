@@ -1,0 +1,121 @@
+//! Finds the version of a table that its share publishes.
+
+use crate::error::Error;
+use crate::iceberg::IcebergState;
+use crate::iceberg::state::read_metadata;
+use crate::kernel::Cancel;
+use crate::limits::SNAPSHOT_DEADLINE;
+use crate::reader::{At, TableReader};
+use crate::table_ref::TableRef;
+use futures::future::BoxFuture;
+use lakeport_iceberg_format::{Snapshot, TableMetadata};
+use lakeport_proto::control::{DeltaVersionRow, PublishedVersion};
+use std::collections::BTreeMap;
+
+/// Begins the refusal to delete such a file, which a vacuum takes for no failure.
+pub const KEPT_FOR_PUBLISHING: &str = "This object is kept for the published version of table";
+/// Other snapshots at which a read can go on after a branch or tag has moved.
+const RECENT_SNAPSHOTS: usize = 1_000;
+
+/// The version that is the latest for recipients.
+#[derive(Clone, Debug, Default)]
+pub struct Head {
+    /// Its number.
+    pub version: u64,
+    /// Whether it is that of an Iceberg branch or tag. Versions are then snapshots, and the catalog's numbers don't apply.
+    pub is_reference: bool,
+    /// Versions of an Iceberg table that the catalog may not have.
+    pub(crate) states: BTreeMap<u64, DeltaVersionRow>,
+}
+
+impl Head {
+    /// One of the table's own versions.
+    pub fn at(version: u64) -> Self {
+        Self {
+            version,
+            ..Self::default()
+        }
+    }
+
+    /// The version that the owner published.
+    pub fn pinned(published: &PublishedVersion) -> Self {
+        let states = published
+            .state
+            .iter()
+            .map(|state| (published.version, state.clone()));
+        Self {
+            states: states.collect(),
+            ..Self::at(published.version)
+        }
+    }
+
+    /// As in engines, a branch has the table's current schema, and a tag that of its snapshot.
+    fn of_reference(table: &TableMetadata, name: &str) -> Option<Self> {
+        let reference = table.refs().get(name)?;
+        let state = |snapshot: &Snapshot| {
+            let schema_id = snapshot.schema_id.filter(|_| reference.is_tag);
+            let row = DeltaVersionRow {
+                snapshot_id: Some(snapshot.id),
+                schema_id: schema_id.unwrap_or(table.current_schema().id()),
+                timestamp_ms: snapshot.timestamp_ms.max(0).unsigned_abs(),
+                ..DeltaVersionRow::default()
+            };
+            // Format version 1 has no sequence numbers.
+            match snapshot.sequence_number.unsigned_abs() {
+                0 => (row.timestamp_ms, row),
+                number => (number, row),
+            }
+        };
+        let (version, own) = state(table.snapshot(reference.snapshot_id)?);
+        let recent = table.snapshots().iter().rev().take(RECENT_SNAPSHOTS);
+        let mut states: BTreeMap<_, _> = recent.map(state).collect();
+        states.insert(version, own);
+        Some(Self {
+            version,
+            is_reference: true,
+            states,
+        })
+    }
+}
+
+impl TableReader {
+    /// The branch or tag with this name, if the table has it.
+    ///
+    /// # Errors
+    /// The table's metadata can't be read.
+    pub fn reference(
+        &self,
+        latest: IcebergState,
+        name: String,
+    ) -> BoxFuture<'_, Result<Option<Head>, Error>> {
+        Box::pin(async move {
+            let files = self.files_in(latest.place()?);
+            let read = move |cancel: &Cancel| {
+                let table = read_metadata(&files.until(cancel), &latest.metadata_location)?;
+                Ok(Head::of_reference(&table, &name))
+            };
+            self.pool.run(SNAPSHOT_DEADLINE, read).await
+        })
+    }
+
+    /// The last version of a Delta table that was committed by a time, in milliseconds since the epoch.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn committed_by<'a>(
+        &'a self,
+        table: &'a TableRef,
+        time: i64,
+    ) -> BoxFuture<'a, Result<Option<u64>, Error>> {
+        Box::pin(async move {
+            let latest = self.open(table, At::Latest).await?;
+            if latest.timestamp.is_some_and(|committed| committed <= time) {
+                return Ok(Some(latest.version));
+            }
+            match self.open(table, At::Timestamp(time)).await {
+                Err(Error::NoSuchTimestamp { .. }) => Ok(None),
+                found => Ok(Some(found?.version)),
+            }
+        })
+    }
+}
