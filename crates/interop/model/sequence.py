@@ -17,6 +17,8 @@ from .world import REPLICATION, NotApplicable, World
 
 # The multiples of this get the actions of replication, which take several times as long as the others.
 REPLICATED_EVERY = 4
+# The multiples of this get shares with a rule for each recipient.
+RULES_EVERY = 3
 
 
 @dataclass
@@ -76,6 +78,7 @@ def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
     actions = [action for action in ACTIONS if not action.is_recent or world.feature_level >= action.level]
     is_replicated = world.seed % REPLICATED_EVERY == 0 and world.feature_level >= REPLICATION
     actions = [action for action in actions if is_replicated or not action.name.startswith("replication.")]
+    actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
@@ -87,6 +90,8 @@ def run_actions(world: World, n_steps: int, counts: Counter[str]) -> None:
         if world.now >= n_steps:
             break
         perform(world, world.rng.choices(actions, weights)[0], counts)
+    if world.seed % RULES_EVERY == 0:
+        perform(world, named["rules.share_by_rule"], counts)
     if is_replicated:
         for name in "add_standby", "verify", world.pick(["switchover", "promote"]):
             perform(world, named[f"replication.{name}"], counts)

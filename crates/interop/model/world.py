@@ -20,6 +20,8 @@ from .violations import KINDS, Violated, Violation
 PROTECTION = 11
 # The one that brought replication, events and policies of access keys.
 REPLICATION = 12
+# The one that brought recipient properties, masks, publishing, and restricted tables at the Iceberg endpoint.
+SHARING_RULES = 13
 
 
 @dataclass(frozen=True)

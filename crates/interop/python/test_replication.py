@@ -16,6 +16,8 @@ from botocore.exceptions import ClientError
 from deltalake import DeltaTable, write_deltalake
 from minio_server import ROOT, Minio
 from pyiceberg.exceptions import ForbiddenError
+from rule_owner import TABLES, Owner
+from rule_readers import Reader
 from sites import CUSTOMER_KEY, add_standby, add_user, catalog, contents, new_token, replication, status, wait_current
 from store import Store, free_port, wait_for
 
@@ -251,6 +253,24 @@ def test_promotion_fences_the_primary_and_a_failback_loses_nothing(site):
     assert_equal(first, second, "it")
     lake.check(second, 3)
     assert comparisons(first) == 0
+
+
+def test_rules_hashes_and_published_versions_are_the_same_after_a_failover(site):
+    primary, standby = site(), site()
+    add_standby(primary, standby)
+    owner = Owner(primary, ROWS).share("--row-filter", "tenant = current_recipient('tenant')", "--mask", "tenant=hash")
+    owner.update("--publish", "manual")
+    readers = [owner.recipient("r", "tenant=b"), Owner(primary, ROWS).share().recipient()]
+    owner.append(ROWS)
+    expected = [reader.rows(table) for reader in readers for table in TABLES]
+    assert [len(rows) for rows in expected] == [3, 3, 6, 6]
+    wait_current(primary)
+    readers = [Reader(standby.endpoint, reader.share, reader.token, standby.home) for reader in readers]
+    assert [readers[0].rows(table) for table in TABLES] == expected[:2]
+    replication(primary, "switchover", "other", "--yes")
+    assert [reader.rows(table) for reader in readers for table in TABLES] == expected
+    standby.cli("share", "publish", owner.path)
+    assert readers[0].ids("i") == [1, 1, 3, 3, 5, 5]
 
 
 def test_ranges_move_and_the_log_overflows(site):

@@ -19,6 +19,7 @@ from deltalake import DeltaTable, write_deltalake
 from iceberg_tables import Refused, by_key, hint, read
 from pyiceberg.catalog import load_catalog
 from pyiceberg.transforms import IdentityTransform
+from rule_readers import iceberg_texts
 from s3_raw import signed
 from share_views import FORMATS, Log, field, sharing, urls_in
 
@@ -63,19 +64,15 @@ def write(bucket, storage_options):
 
 
 def assert_withheld(shared):
-    seen = shared.everything()
-    assert "ann" in seen
+    profile = shared.profile
+    catalog = load_catalog("shared", type="rest", uri=profile["icebergEndpoint"], warehouse=shared.name, token=profile["bearerToken"])
+    seen, by_iceberg = shared.everything(), "\n".join(iceberg_texts(catalog.load_table("s.t")))
+    assert "ann" in seen and "ann" in by_iceberg and "MARKER" not in by_iceberg
     for marker in "MARKER", "777001", "777002":
         # The random digits of a signature may hold a number.
         found = [line for line in seen.replace(",", "\n").splitlines() if marker in line and "X-Amz-Signature" not in line]
         assert not found and "MARKER" not in seen, found
     assert 400 <= shared.request("/temporary-table-credentials", {}).status_code < 500
-    iceberg = f"{shared.profile['icebergEndpoint']}/v1/shares/{shared.name}/namespaces/s/tables"
-    headers = shared.headers | {"X-Iceberg-Access-Delegation": "vended-credentials"}
-    assert requests.get(iceberg, headers=headers, timeout=30).json()["identifiers"] == []
-    for tail in "/t", "/t/credentials":
-        response = requests.get(iceberg + tail, headers=headers, timeout=30)
-        assert response.status_code == 403 and "Delta Sharing" in response.text, response.text
 
 
 def test_no_route_of_a_delta_table_has_withheld_values(write, share):

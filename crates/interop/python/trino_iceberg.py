@@ -14,6 +14,7 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import trino
 from trino.exceptions import TrinoQueryError
 from trino.types import NamedRowTuple
@@ -241,6 +242,28 @@ def shared(lake):
     lake.compare("the table after it", "given", [{"id": 1, "name": "a"}, {"id": 3, "name": "c"}])
 
 
+def restricted(lake):
+    """An Iceberg and a Delta table with a filter and masks, in a share that is pinned."""
+    lake.do("CREATE TABLE cards (id BIGINT, card VARCHAR, day DATE, home ROW(street VARCHAR, city VARCHAR)) WITH (format_version = 3)",
+            "INSERT INTO cards SELECT id, '4111-1234', DATE '2026-03-09', ROW('s', 'c') FROM UNNEST(sequence(1, 4)) AS t (id)",
+            "DELETE FROM cards WHERE id = 2")
+    lake.share("cards")
+    file = os.path.join(lake.home, "cards.parquet")
+    pq.write_table(pa.Table.from_pylist(lake.by_engine("cards")), file)
+    lake.store.run("table", "import", file, f"it/{WAREHOUSE}/delta_cards", "--format", "delta")
+    lake.store.run("share", "update", "it/all", "--add", f"n:delta_cards:delta:{WAREHOUSE}:delta_cards", "--publish", "manual")
+    lake.do("DELETE FROM cards WHERE id = 1")
+    rows = [{"id": n, "card": "nnnn-1234", "day": date(2026, 3, 1), "home": {"city": "c"}} for n in (1, 3)]
+    for table in "cards", "delta_cards":
+        lake.equal(f"{table}, pinned", lake.do(f"SELECT sum(id) AS n FROM shared.n.{table}"), [{"n": 8}])
+        lake.store.run("share", "update", "it/all", "--table", f"n/{table}", "--row-filter", "id < 4", "--columns", "id,card,day,home.city",
+                       "--mask", "card=last:4", "--mask", "day=month")
+        lake.equal(f"{table}, restricted", lake.do(f"SELECT * FROM shared.n.{table} WHERE day = DATE '2026-03-01' ORDER BY id"), rows)
+    lake.store.run("share", "publish", "it/all")
+    lake.equal("after publishing", lake.do("SELECT * FROM shared.n.cards"), rows[1:])
+    lake.store.run("share", "update", "it/all", "--publish", "immediate")
+
+
 def dropped(lake):
     """Tables that go with their schema, and their files with them."""
     for catalog in ("lake", "vended"):
@@ -251,7 +274,8 @@ def dropped(lake):
 
 
 STORIES = {"written": written, "changed": lambda lake: [changed(lake, 2), changed(lake, 3)], "evolved": evolved,
-           "travelled": travelled, "kept": kept, "viewed": viewed, "found": found, "shared": shared, "dropped": dropped}
+           "travelled": travelled, "kept": kept, "viewed": viewed, "found": found, "shared": shared, "restricted": restricted,
+           "dropped": dropped}
 
 
 def main():

@@ -1,6 +1,6 @@
 """What owners, writers, operators and jobs do. To add an action, write a function with `@action` in the actor's file."""
 
-from . import apply, jobs, keys, operator, owner, rebuilds, replication, writer
+from . import apply, jobs, keys, operator, owner, rebuilds, replication, rules, writer
 from .registry import ACTIONS, Action
 
-__all__ = ["ACTIONS", "Action", "apply", "jobs", "keys", "operator", "owner", "rebuilds", "replication", "writer"]
+__all__ = ["ACTIONS", "Action", "apply", "jobs", "keys", "operator", "owner", "rebuilds", "replication", "rules", "writer"]

@@ -8,7 +8,7 @@ from ..access import Offer, Share
 from ..data import DATA, DELTA, MARKED_COLUMNS, markers_of
 from ..markers import decode
 from ..server import checked, describe, eventually, succeeded
-from ..world import World
+from ..world import SHARING_RULES, World
 from .routes import Recipient, Result
 from .stream import Followers
 
@@ -91,6 +91,8 @@ class Recipients:
         if not terms.is_rewritten and not terms.restrictions():
             # Its files include those of earlier snapshots.
             iceberg.rows = list(expected.intersection(iceberg.rows))
+            self.expect(iceberg, expected)
+        elif self.world.feature_level >= SHARING_RULES:
             self.expect(iceberg, expected)
         if terms.directory_access and not any(table.path.startswith(f"{offer.table.path}/") for table in self.world.live(DELTA)):
             self.expect_folder(recipient, folder, offer.table.path)

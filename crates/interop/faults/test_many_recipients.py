@@ -1,0 +1,56 @@
+"""One rule for many recipients on four nodes. Each gets DuckDB's result, and no response or file has anything else."""
+
+import datetime as dt
+import sys
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+import requests
+from store import wait_for
+
+sys.path.append(str(Path(__file__).parent.parent / "python"))
+from rule_owner import TABLES, Owner  # noqa: E402
+from rule_readers import data_files, oracle, redacted, status_of, vended  # noqa: E402
+
+FILTER = "tenant = current_recipient('tenant') AND zone IN (current_recipient('zones')) AND day >= current_date - 90"
+RULE = f"""SELECT id, note, {redacted("left(card, -4)")} || right(card, 4) card, date_trunc('month', day)::DATE AS day,
+                  {{city: home.city}} home
+           FROM source WHERE tenant = ? AND list_contains(?, zone) AND day >= current_date - 90"""
+
+
+@pytest.mark.parametrize("n_recipients", [4, pytest.param(200, marks=pytest.mark.long(200))])
+def test_each_gets_its_own_rows(make_cluster, n_recipients):
+    nodes, today = make_cluster(n_nodes=4, n_drives=1).start().nodes, dt.date.today()
+    rows = pa.Table.from_pylist([{
+        "id": n, "tenant": f"MKtenant{n % n_recipients:05}", "zone": n // n_recipients % 3, "note": f"MKnote{n:05}",
+        "card": f"MKcard{n:05}", "day": today - dt.timedelta(days=n % 7 * 20), "home": {"street": f"MKstreet{n:05}", "city": f"c{n}"},
+    } for n in range(30 * n_recipients)])
+    owner = Owner(nodes[0], rows.slice(0, len(rows) // 2))
+    owner.append(rows.slice(len(rows) // 2))
+    owner.share("--row-filter", FILTER, "--columns", "id,note,card,day,home.city", "--mask", "card=last:4", "--mask", "day=month",
+                "--publish", "manual")
+    owner.append(rows)
+    for n in range(n_recipients):
+        tenant, zones = f"MKtenant{n:05}", [n % 3, n // 3 % 3]
+        reader = owner.recipient(f"r{n}", f"tenant={tenant}", *(f"zones={zone}" for zone in zones), node=nodes[n % 4])
+        expected = oracle(rows, RULE, tenant, zones)
+        for table in TABLES:
+            assert reader.rows(table) == expected != []
+            assert reader.markers(table) == {row["note"] for row in expected}
+
+    loaded, url, clients = reader.iceberg("i"), reader.lines("d")[0]["url"], []
+    snapshot = loaded.current_snapshot()
+    uris = [data_files(loaded)[0], loaded.metadata_location, snapshot.manifest_list, snapshot.manifests(loaded.io)[0].manifest_path]
+    for node in nodes:
+        loaded.io.properties["s3.endpoint"] = node.endpoint
+        clients.append(vended(loaded))
+
+    def statuses():
+        return {status_of(s3, uri) for s3 in clients for uri in uris} | {requests.get(url, timeout=60).status_code}
+
+    assert statuses() == {200}, "any node generates the same files"
+    nodes[0].cli("share", "publish", owner.path)
+    assert len(reader.rows("d")) == 2 * len(expected)
+    nodes[0].cli("recipient", "update", f"{owner.path}-r{n}", "--remove-property", "zones")
+    wait_for(lambda: statuses() <= {400, 403}, "all nodes refuse")

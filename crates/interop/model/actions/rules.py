@@ -1,0 +1,134 @@
+"""An owner shares a table with all tenants under one rule, while writers, jobs and operators go on."""
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from ..data import DATA, DELTA, ICEBERG, TENANTS, WAREHOUSE, Row, Table, markers_of
+from ..invariants.recipient import REVOKED_WITHIN_S
+from ..invariants.routes import Recipient
+from ..markers import search
+from ..server import checked, describe, eventually, succeeded
+from ..world import SHARING_RULES, NotApplicable, World
+from . import jobs, operator, replication, writer
+from .registry import action
+
+MASKS = ["null", "constant:z", "redact", "first:4", "last:4", "hash"]
+# None of them closes or removes a table.
+MEANWHILE = [writer.delete_row, writer.overwrite, writer.add_column, writer.begin_encrypting, writer.import_file, jobs.lifecycle,
+             jobs.iceberg_maintenance, jobs.delta_command, operator.restart, operator.rotate_key, operator.toggle_quota,
+             operator.move_key_range, replication.switchover]
+
+
+@dataclass
+class Rule:
+    """A share of one table, with a filter on the recipient's tenant and one masked column."""
+
+    world: World
+    table: Table
+    name: str
+    masked: str = "ssn"
+    mode: str = "immediate"
+    # The rows that were live when it was last published, and all that had been written by then.
+    published: tuple[list[Row], list[Row]] = ([], [])
+    recipients: dict[str, Recipient] = field(default_factory=dict)
+    tenants: dict[str, str | None] = field(default_factory=dict)
+
+    def admin(self, method: str, path: str, body: Any = None) -> Any:
+        response = checked(self.world.server.admin(method, path, body))
+        return response.json() if response.data else None
+
+    def create(self) -> None:
+        world, table = self.world, self.table
+        place = {"bucket": DATA, "location": table.path} if table.format == DELTA else {
+            "warehouse": WAREHOUSE, "namespace": table.parent, "table": table.name}
+        options = {"rowFilter": f"{table.columns['tenant']} = current_recipient('tenant') AND {table.columns['ssn']} LIKE 'MK%'",
+                   "masks": {table.columns[self.masked]: world.pick(MASKS)}, "history": world.chance(0.7)}
+        with world.step(f"share {table} as {self.name} with {options}"):
+            entry = {"name": "t", "sourceType": table.format, "options": options} | place
+            self.admin("POST", "/shares", {"name": self.name, "schemas": [{"name": "s", "tables": [entry]}]})
+            for tenant in TENANTS:
+                name = f"{self.name}-{tenant}"
+                self.admin("POST", "/recipients", {"name": name, "shares": [self.name], "properties": {"tenant": tenant}})
+                token = self.admin("POST", f"/recipients/{name}/tokens", {})["token"]
+                self.recipients[name], self.tenants[name] = Recipient(world.server, self.name, token), tenant
+            world.invariants.append(self.check)
+
+    def remove(self) -> None:
+        self.world.invariants.remove(self.check)
+        for path in f"/shares/{self.name}", *(f"/recipients/{name}" for name in self.recipients):
+            self.admin("DELETE", path)
+
+    def publish(self) -> None:
+        world, table = self.world, self.table
+        can_tag = table.format == ICEBERG and table in writer.writable(world)
+        mode = world.pick(["manual", "manual", "manual", "immediate", "delay:30d", *[f"ref:step{world.now}"] * 2 * can_tag])
+        with world.step(f"{self.name}: publish {mode}"):
+            if mode.startswith("ref:"):
+                loaded, table.before_append = world.engines.iceberg(table), None
+                loaded.manage_snapshots().create_tag(loaded.current_snapshot().snapshot_id, mode[4:]).commit()
+            if mode == self.mode == "manual":
+                self.admin("POST", f"/shares/{self.name}/publish")
+            else:
+                self.admin("PATCH", f"/shares/{self.name}", {"publish": mode})
+            self.mode, self.published = mode, (table.live_rows(), list(table.rows))
+
+    def move_mask(self) -> None:
+        other = "note" if self.masked == "ssn" else "ssn"
+        masks = {self.table.columns[self.masked]: "off", self.table.columns[other]: self.world.pick(MASKS)}
+        with self.world.step(f"{self.name}: mask {masks}"):
+            changed = self.admin("PATCH", f"/shares/{self.name}", {"alter": [{"schema": "s", "name": "t", "options": {"masks": masks}}]})
+            if not changed.get("widens"):
+                self.world.report("widening-unreported", f"`{self.masked}` is no longer masked")
+            self.masked = other
+            for recipient in self.recipients.values():
+                self.expect_ended(recipient)
+
+    def change_property(self) -> None:
+        name = self.world.pick(self.recipients)
+        tenant = self.world.pick(one for one in (*TENANTS, None) if one != self.tenants[name])
+        with self.world.step(f"set the tenant of {name} to {tenant}"):
+            self.admin("PATCH", f"/recipients/{name}", {"properties": {"tenant": tenant or []}})
+            self.tenants[name] = tenant
+            self.expect_ended(self.recipients[name])
+
+    def expect_ended(self, recipient: Recipient) -> None:
+        server = self.world.server
+        if not eventually(lambda: not any(succeeded(server.send("GET", url)) for url in recipient.urls.values()), REVOKED_WITHIN_S):
+            self.world.report("stale-url", f"a URL of {self.name} outlasts its rule")
+
+    def check(self) -> None:
+        world, columns = self.world, set(self.table.columns) - {self.masked}
+        rows = (self.table.live_rows(), self.table.rows) if self.mode == "immediate" else self.published
+        for name, recipient in self.recipients.items():
+            recipient.server, tenant = world.server, None if self.mode.startswith("delay") else self.tenants[name]
+            expected, allowed = (markers_of((row for row in some if row.cells["tenant"] == tenant), columns) for some in rows)
+            ask = partial(recipient.ask, "s", "t", is_delta=world.now % 2 == 0)
+            latest = [ask("query", {}), recipient.iceberg("s", "t")]
+            for result in latest:
+                world.counts["reads under a rule"] += not result.error
+                if bool(result.error) == bool(tenant) or sorted(result.rows) != sorted(expected):
+                    world.report("share-differs", f"{result.route}: {result.error or world.explain(expected ^ set(result.rows))}")
+            others = [ask("query", {"version": latest[0].version + 1}), ask("query", {"startingVersion": 0}),
+                      ask("changes?startingVersion=1")]
+            for result in latest + others:
+                if withheld := (result.markers - allowed) & world.origins.keys():
+                    world.report("withheld-row", f"{result.route} gave {world.explain(withheld)}")
+            preview = world.server.admin("POST", f"/shares/{self.name}/schemas/s/tables/t/preview", {"recipient": name, "rows": 100})
+            if search(preview.data) != expected:
+                world.report("share-differs", f"the preview as {name}: {describe(preview)}")
+
+
+@action(1, is_basic=True, level=SHARING_RULES, is_recent=True)
+def share_by_rule(world: World) -> None:
+    rule = Rule(world, world.pick(world.live()), f"rule{world.now}")
+    rule.create()
+    rule.publish()
+    for _ in range(3):
+        with suppress(NotApplicable):
+            world.pick(MEANWHILE)(world)
+        if rule.table in writer.writable(world) and world.chance(0.5):
+            writer.append_to(world, rule.table)
+        world.pick([rule.publish, rule.move_mask, rule.change_property])()
+    rule.remove()
