@@ -229,6 +229,13 @@ fn unreadable_remedy(table: &Table, failure: &Failure) -> String {
             shell_word(&table.share),
             table.update("--columns A,B --row-filter SQL")
         ),
+        (Some(403), true) if failure.to_string().contains("filter needs") => {
+            "the provider checks the share with --recipient, and sets properties with `lakeport recipient update \
+             ALIAS/RECIPIENT --property NAME=VALUE`; a claim must be in the recipient's JWT".to_owned()
+        }
+        (Some(404), true) if failure.to_string().contains("not published") => {
+            "the provider publishes the share, creates its branch or tag, or waits for its delay".to_owned()
+        }
         (Some(400..429), true) => format!(
             "the provider repairs the table or its options (the server's log has the details), or stops sharing it: \
              {}",

@@ -149,6 +149,7 @@ def test_a_delay(store):
     owner = Owner(store, rows(1)).share("--publish", "delay:1h")
     reader = owner.recipient()
     assert [reader.ask(table).status_code for table in TABLES] == [404, 404]
+    assert "waits for its delay" in store.cli("share", "doctor", owner.path, check=False).stdout
     owner.update("--publish", "delay:1s")
     wait_for(lambda: owner.info().get("publishedVersions") == {"s.d": 0, "s.i": 1}, "the commits are a second old")
     assert reader.ids("d") == reader.ids("i") == [1]

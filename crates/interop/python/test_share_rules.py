@@ -59,6 +59,7 @@ def test_values_are_bound_and_a_missing_one_is_an_error(store):
             with pytest.raises(ForbiddenError, match=words):
                 reader.iceberg(table)
     assert f"{owner.name}-none: refused by filters that need the property 'not'" in owner.info()["warnings"][0]
+    assert "with --recipient" in store.cli("share", "doctor", owner.path, check=False).stdout
 
 
 @pytest.mark.parametrize("flag", ["--row-filter", "--partition-filter"])

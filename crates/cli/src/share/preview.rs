@@ -102,9 +102,9 @@ fn text(name: &str, preview: &TablePreview) -> String {
         .iter()
         .map(|row| row.iter().map(cell).collect());
     let rows = table(&headings, [preview.types.clone()].into_iter().chain(rows));
-    let which = if preview.complete { "all" } else { "the first" };
+    let which = if preview.complete { "all" } else { "first" };
     format!(
-        "{}, version {}, {which} {} rows:\n{rows}\n",
+        "{}, version {}, {which} rows ({}):\n{rows}\n",
         escaped(name, &[]),
         preview.version,
         preview.rows.len()
