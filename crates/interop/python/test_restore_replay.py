@@ -8,6 +8,7 @@ import pyarrow as pa
 import requests
 from deltalake import write_deltalake
 from governance import refusal
+from rule_owner import Owner
 
 PUBLIC = {"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::lake/open"}]}
 
@@ -86,6 +87,19 @@ def test_revocations_are_repeated_unless_that_is_turned_off(own_store):
     cli("share", "sync", "it/main")
     assert access() == ({"kept": ["main.a"], "removed": 401, "suspended": 403, "rotated": 401, "single": 401}, 403, [])
     assert refusal(store.s3((key["accessKey"], key["secretKey"])).list_buckets)[0] == 403
+
+
+def test_later_masks_properties_and_pins_are_not_undone(own_store):
+    store = own_store(n_drives=1)
+    owner = Owner(store, pa.table({"id": [1, 2]})).share("--row-filter", "id = current_recipient('id')", "--mask", "id=hash")
+    kept, changed = owner.recipient("kept", "id=1"), owner.recipient("changed", "id=1")
+    hashes, restore = kept.ids("d"), back_up(store)
+    store.cli("recipient", "update", f"{owner.path}-changed", "--property", "id=2")
+    owner.update("--table", "s/i", "--mask", "id=null", "--publish", "manual")
+    restore()
+    assert kept.ask("d").status_code == 404
+    store.cli("share", "publish", owner.path)
+    assert (kept.ids("d"), kept.ask("i").status_code, changed.ask("d").status_code) == (hashes, 404, 403)
 
 
 def test_holds_and_longer_retention_are_repeated(own_store):
