@@ -7,6 +7,7 @@ use crate::files::file_url::is_file_url;
 use crate::files::virtual_files::is_virtual;
 use crate::gateway::Gateway;
 use crate::http::bucket_hosts::BucketHosts;
+use crate::http::compression::{accepts_gzip, gzip};
 use crate::http::health::{Health, answer};
 use crate::http::listener::Dispatch;
 use crate::http::panics::{self, ErrorFormat};
@@ -112,8 +113,12 @@ impl Apis {
         if path == METRICS {
             return self.metrics(request).await;
         }
+        let is_compressed = Api::of_reserved(path) != Api::Admin
+            && request.method() != http::Method::HEAD
+            && accepts_gzip(request.headers());
         let request = request.map(Body::new);
         match self.routes.clone().oneshot(request).await {
+            Ok(response) if is_compressed => gzip(response),
             Ok(response) => response,
             Err(never) => match never {},
         }
