@@ -185,6 +185,13 @@ impl Budgets {
             ..lakeport_table_read::Settings::default()
         }
     }
+
+    /// Shared files that are rewritten at once: on half of the query threads, in about a fourteenth of the memory.
+    pub(crate) fn rewrites(&self) -> usize {
+        (self.query_threads / 2)
+            .min(self.memory_bytes / (2_048 * MIB))
+            .max(2)
+    }
 }
 
 #[cfg(test)]
@@ -209,6 +216,8 @@ mod tests {
         );
         assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 64 * MIB));
         assert_eq!((small.query_threads, large.query_threads), (8, 128));
+        assert_eq!(small.rewrites(), 2);
+        assert_eq!(large.rewrites(), 64);
         assert_eq!((small.connections, large.connections), (1_365, 262_144));
     }
 

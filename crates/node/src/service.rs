@@ -158,7 +158,12 @@ impl Service {
         let budgets = setup.args.budgets();
         let tables =
             super::apis::table_reader(&engine, &budgets).context("starting the table engine")?;
-        let rewriter = Rewriter::new(Arc::clone(&tables), engine.clone(), Arc::clone(&gateway));
+        let rewriter = Rewriter::new(
+            Arc::clone(&tables),
+            engine.clone(),
+            Arc::clone(&gateway),
+            budgets.rewrites(),
+        );
         let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
         let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();

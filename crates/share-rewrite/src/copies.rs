@@ -300,7 +300,7 @@ impl Job {
                     continue;
                 }
             }
-            let permit = Arc::clone(&rewriter.rewrites).acquire_owned().await;
+            let permit = Arc::clone(&rewriter.leases).acquire_owned().await;
             let (job, permit) = (Arc::clone(self), permit.map_err(internal)?);
             // It goes on when the client gives up, whose next attempt then finds the file.
             let task = tokio::spawn(async move {
@@ -373,7 +373,9 @@ impl Job {
 
     async fn run(self: &Arc<Self>) -> Result<Entry, Error> {
         let (rewriter, encryption) = (&self.context.rewriter, self.encryption().await?);
+        let permit = rewriter.rewrites.acquire().await.map_err(internal)?;
         let written = counted(Box::pin(self.write(encryption.clone()))).await?;
+        drop(permit);
         let (cache, entry) = (&rewriter.cache, self.entry_of(written).await?);
         cache.put_entry(&self.name, &entry, encryption).await?;
         rewriter.erase_if_dropped(&self.context.source).await?;

@@ -13,13 +13,15 @@ use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_write::arrays::repeat;
-use lakeport_table_write::{FileWriter, ParquetReader};
+use lakeport_table_write::{FileStats, FileWriter, ParquetReader};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Bytes that are handed to the store at a time.
 const PIECE_BYTES: usize = 1 << 20;
+/// A smaller file is always encoded again, which costs little and gives it a page index.
+const COPIED_BYTES_MIN: u64 = 1 << 20;
 /// What tells Spark the calendar of a file's early dates. Other notes may describe withheld columns.
 const CALENDAR_NOTES: [&str; 3] = [
     "org.apache.spark.version",
@@ -115,6 +117,71 @@ pub(crate) fn rewrite(
     selection: &Selection,
     (sink, limit): (&mpsc::Sender<Bytes>, u64),
 ) -> Result<Option<String>, Error> {
+    let stats = match copy_chunks(source, selection, (sink, limit))? {
+        None => encode(source, selection, (sink, limit))?,
+        copied => copied,
+    };
+    Ok(stats.map(|stats| match &source.plan.layout {
+        Some(layout) => layout.metrics(&stats),
+        None => source.plan.spec.delta_stats(&stats),
+    }))
+}
+
+/// For a file that only loses columns. `None` if it has to be encoded, and then nothing was sent.
+fn copy_chunks(
+    source: &Located<'_>,
+    selection: &Selection,
+    (sink, limit): (&mpsc::Sender<Bytes>, u64),
+) -> Result<Option<FileStats>, Error> {
+    let plan = source.plan;
+    // Also no partition filter: a dictionary may have values of other partitions.
+    let keeps_rows =
+        plan.conditions.is_empty() && selection.deleted.is_empty() && selection.only.is_none();
+    let keeps_values = plan
+        .written
+        .iter()
+        .all(|at| plan.projection.is_whole(*at) && !plan.partitions.contains(at));
+    if !keeps_rows
+        || !keeps_values
+        || source.file.is_change_data
+        || source.object.size < COPIED_BYTES_MIN
+    {
+        return Ok(None);
+    }
+    let (reader, schema) = (
+        ParquetReader::open(&source.files, &source.object)?,
+        schema_of(source)?,
+    );
+    let roots = convert::locate(
+        plan.written.iter().map(|at| &plan.fields[*at]),
+        reader.columns(),
+    );
+    let roots: Option<Vec<usize>> = roots.ok().and_then(|roots| roots.into_iter().collect());
+    let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
+    let chunks = roots.and_then(|roots| reader.chunks(&roots, &plan.spec, &schema, descriptor));
+    let is_as_recorded = |n_rows: i64| {
+        source
+            .file
+            .origin
+            .iter()
+            .all(|origin| origin.n_records == n_rows.unsigned_abs())
+    };
+    let Some(chunks) =
+        chunks.filter(|chunks| chunks.size() < limit / 2 && is_as_recorded(chunks.n_rows()))
+    else {
+        return Ok(None);
+    };
+    match reader.copy(chunks, begin(source, &schema, sink)?) {
+        Err(_) if sink.is_closed() => Err(Error::Cancelled),
+        copied => copied.map(Some),
+    }
+}
+
+fn encode(
+    source: &Located<'_>,
+    selection: &Selection,
+    (sink, limit): (&mpsc::Sender<Bytes>, u64),
+) -> Result<Option<FileStats>, Error> {
     let schema = schema_of(source)?;
     let mut writer = None;
     read(source, selection, &mut |rows| {
@@ -134,10 +201,7 @@ pub(crate) fn rewrite(
     };
     let stats = writer.finish().map_err(|error| failed(sink, error))?;
     check_size(source, &writer, limit)?;
-    Ok(Some(match &source.plan.layout {
-        Some(layout) => layout.metrics(&stats),
-        None => source.plan.spec.delta_stats(&stats),
-    }))
+    Ok(Some(stats))
 }
 
 fn failed(sink: &mpsc::Sender<Bytes>, error: impl std::fmt::Display) -> Error {
@@ -198,7 +262,10 @@ impl Output<'_> {
         let Selection { deleted, only } = self.selection;
         let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
         let end = self.position + n_rows as u64;
-        let mut passes: Vec<bool> = (self.position..end).map(counts).collect();
+        let mut passes: Vec<bool> = match deleted.is_empty() && only.is_none() {
+            true => vec![true; n_rows],
+            false => (self.position..end).map(counts).collect(),
+        };
         self.position = end;
         for condition in &plan.conditions {
             condition.apply(&columns, &mut passes)?;

@@ -26,9 +26,6 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Files that a node rewrites at once: half of its cores, within these bounds. Each takes a thread of the table reader,
-/// and up to about 150 MiB.
-const REWRITES: (usize, usize) = (2, 4);
 /// Footers that a node reads at once, each on a thread of the table reader.
 const FOOTERS_AT_ONCE: usize = 4;
 /// Files of which a node remembers whether they are plain, with about 100 bytes each.
@@ -64,6 +61,10 @@ pub struct Rewriter {
     pub(crate) cache: Cache,
     pub(crate) unstored: Unstored,
     pub(crate) rewrites: Arc<Semaphore>,
+    /// More than rewrites, so that those run while others wait for the commits of their leases and entries.
+    pub(crate) leases: Arc<Semaphore>,
+    /// Files of one request that are looked up or wait for their rewrite at once.
+    pub(crate) files_at_once: usize,
     pub(crate) footers: Semaphore,
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
     /// Of the rows of copies, by their ids.
@@ -85,9 +86,14 @@ pub(crate) struct Context {
 }
 
 impl Rewriter {
-    /// Reads tables with `reader`, and keeps rewritten files in `engine`.
-    pub fn new(reader: Arc<TableReader>, engine: Engine, gateway: Arc<Gateway>) -> Arc<Self> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    /// Reads tables with `reader`, and keeps rewritten files in `engine`. It rewrites `n_rewrites` files at once, each
+    /// with a thread of the reader and up to about 150 MiB.
+    pub fn new(
+        reader: Arc<TableReader>,
+        engine: Engine,
+        gateway: Arc<Gateway>,
+        n_rewrites: usize,
+    ) -> Arc<Self> {
         Arc::new(Self {
             reader,
             cache: Cache {
@@ -97,7 +103,9 @@ impl Rewriter {
                 write_failed: Default::default(),
             },
             unstored: Unstored::new(),
-            rewrites: Arc::new(Semaphore::new((cores / 2).clamp(REWRITES.0, REWRITES.1))),
+            rewrites: Arc::new(Semaphore::new(n_rewrites)),
+            leases: Arc::new(Semaphore::new(2 * n_rewrites)),
+            files_at_once: (2 * n_rewrites).max(16),
             footers: Semaphore::new(FOOTERS_AT_ONCE),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-/// Files of one request that are looked up or wait for their rewrite at once.
-const FILES_AT_ONCE: usize = 16;
+/// How many times the files that are rewritten at once are listed together. Cores idle while the last ones finish.
+const ROUNDS_PER_CHUNK: usize = 4;
 /// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
 const COUNTED_MAX: Totals = Totals {
     n_files: 64,
@@ -157,11 +157,14 @@ impl TableView {
         self.is_identity().then(|| batch.files.row(at).n_rows())?
     }
 
-    /// How many files to pass to [`Self::files`] at a time.
-    pub fn files_at_once(&self) -> usize {
-        match self.is_plain() {
-            true => FILES_AT_ONCE,
-            false => usize::MAX,
+    /// How many files to pass to [`Self::files`] at a time. A query with a limit names how many it has passed: it starts
+    /// with one and doubles, so that it rewrites little that it does not list.
+    pub fn files_at_once(&self, n_before: Option<usize>) -> usize {
+        match self.mapping.as_ref().filter(|_| self.is_plain()) {
+            Some(mapping) => n_before
+                .map_or(usize::MAX, |n| n + 1)
+                .min(ROUNDS_PER_CHUNK * mapping.context.rewriter.files_at_once),
+            None => usize::MAX,
         }
     }
 
@@ -414,11 +417,12 @@ impl TableMapping {
         batch: FileBatch,
     ) -> Result<FileBatch, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
+        let at_once = self.context.rewriter.files_at_once;
         let file = move |at| {
             let file = Arc::clone(&self).file((version, action), Arc::clone(&batch), at);
             file.boxed()
         };
-        let files = stream::iter(0..n_files).map(file).buffered(FILES_AT_ONCE);
+        let files = stream::iter(0..n_files).map(file).buffered(at_once);
         // In a task of its own: a client that stops reading must not keep a permit that others wait for.
         let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<Vec<_>>()));
         let files = task.await.map_err(internal)??;

@@ -194,7 +194,7 @@ impl World {
         );
         let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
         let tables = TableReader::new(Arc::new(orders()), threads, Handle::current()).unwrap();
-        let rewriter = Rewriter::new(Arc::clone(&tables), engine.clone(), Arc::clone(&gateway));
+        let rewriter = Rewriter::new(Arc::clone(&tables), engine.clone(), Arc::clone(&gateway), 2);
         let audit = lakeport_audit::Audit::new(lakeport_audit::Deps {
             gateway: Arc::clone(&gateway),
             node: NodeId(1),

@@ -31,7 +31,7 @@ pub(crate) fn build(
 ) -> (Catalog, Router) {
     let removal = Arc::new(NoRemoval);
     let rewriter =
-        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway));
+        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway), 2);
     let api = CatalogApi::new(
         gateway,
         engine,

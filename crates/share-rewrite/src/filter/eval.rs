@@ -3,8 +3,9 @@
 use super::literal::Cell;
 use super::{Condition, Expr};
 use crate::internal;
-use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray};
+use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray};
 use arrow::buffer::NullBuffer;
+use arrow::compute::kernels::cmp;
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
     Int64Type, TimeUnit, TimestampMicrosecondType,
@@ -29,6 +30,17 @@ impl Condition {
             columns,
             len: passes.len(),
         };
+        // The usual filter of a tenant, by Arrow's kernel.
+        if let Expr::Compare(path, Comparison::Equal, literal) = &self.expr
+            && let Some(text) = literal.exact_text()
+        {
+            let column = rows.column(path)?;
+            let equal = cmp::eq(column.values, &StringArray::new_scalar(text)).map_err(internal)?;
+            for (row, (passes, is_equal)) in passes.iter_mut().zip(equal.values()).enumerate() {
+                *passes &= is_equal & !column.is_null(row);
+            }
+            return Ok(());
+        }
         for (passes, truth) in passes.iter_mut().zip(rows.evaluate(&self.expr)?) {
             *passes &= truth == Some(true);
         }

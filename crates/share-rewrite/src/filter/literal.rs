@@ -67,6 +67,14 @@ pub(super) fn comparable(field: &Field) -> Result<DataType, String> {
 }
 
 impl Literal {
+    /// The only string that equals it, if there is just one.
+    pub(super) fn exact_text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Text(text) if !self.has_remainder => Some(text),
+            _ => None,
+        }
+    }
+
     /// `None` for NULL.
     pub(super) fn new(written: &Written, field: &Field) -> Result<Option<Self>, String> {
         use DataType as D;

@@ -126,7 +126,7 @@ impl World {
             tokio::runtime::Handle::current(),
         );
         let reader = TableReader::new(store.clone(), Default::default(), handle).unwrap();
-        let rewriter = Rewriter::new(reader, engine, gateway);
+        let rewriter = Rewriter::new(reader, engine, gateway, 2);
         Self {
             store,
             rewriter,
@@ -142,7 +142,7 @@ impl World {
             store: Arc::clone(&self.store),
             shards: Arc::clone(&self.shards),
             recipient: self.recipient.clone(),
-            rewriter: Rewriter::new(reader, cache.engine.clone(), Arc::clone(&cache.gateway)),
+            rewriter: Rewriter::new(reader, cache.engine.clone(), Arc::clone(&cache.gateway), 2),
         }
     }
 

@@ -71,6 +71,7 @@ pub(super) struct Selection {
     /// Of `limitHint`.
     rows_left: Option<u64>,
     page: Option<Page>,
+    n_chosen: usize,
     is_exhausted: bool,
     pub(super) n_pruned: u64,
 }
@@ -106,6 +107,7 @@ impl Selection {
             state: None,
             rewriting: None,
             is_exhausted: false,
+            n_chosen: 0,
             n_pruned: 0,
             files,
             view,
@@ -142,7 +144,11 @@ impl Selection {
                 if let Some(state) = self.state.take() {
                     return Ok(Selected::State(state));
                 }
-                let chosen = self.choose(n_files.min(self.view.files_at_once())).await?;
+                let at_once = self
+                    .view
+                    .files_at_once(self.rows_left.map(|_| self.n_chosen));
+                let chosen = self.choose(n_files.min(at_once)).await?;
+                self.n_chosen += chosen.iter().map(|(_, rows)| rows.len()).sum::<usize>();
                 let mapped = through_view(self.view.clone(), chosen);
                 if self.view.is_identity() {
                     return Ok(Selected::Files(mapped.await?));

@@ -137,7 +137,7 @@ impl World {
             ..Default::default()
         };
         let tables = TableReader::new(store.clone(), threads, handle).unwrap();
-        let tables = Rewriter::new(tables, engine.clone(), Arc::clone(&gateway));
+        let tables = Rewriter::new(tables, engine.clone(), Arc::clone(&gateway), 2);
         let api = SharingApi::new(
             Arc::clone(&gateway),
             Arc::clone(&tables),

@@ -16,7 +16,7 @@ pub(crate) fn build(
     reader: Arc<TableReader>,
 ) -> (Catalog, Router) {
     let rewriter =
-        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway));
+        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway), 2);
     let catalog = MaintainedCatalog::new(gateway, engine, rewriter, Settings::default(), None);
     let router = catalog.routes();
     (catalog, router)

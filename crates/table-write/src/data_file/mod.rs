@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** a write property is followed, or it is an error that names it.
 
+mod chunks;
 mod metrics;
 mod partition;
 mod properties;
@@ -17,6 +18,7 @@ mod transform;
 mod value;
 mod writer;
 
+pub(crate) use chunks::Chunks;
 pub(crate) use metrics::ColumnSpec;
 pub use partition::Partition;
 pub(crate) use partition::partition_folder;

@@ -250,6 +250,14 @@ impl WriteSpec {
         &self.properties
     }
 
+    /// The codec, unless the table says more about the encoding or the metrics of its files.
+    pub(super) fn codec_alone(&self) -> Option<Compression> {
+        let mut names = self.properties.keys();
+        names
+            .all(|name| name == ICEBERG_CODEC || name == DELTA_CODEC)
+            .then(|| self.parquet.compression(&"".into()))
+    }
+
     /// The size after which the next file is begun.
     pub(super) fn file_bytes(&self) -> usize {
         self.file_bytes.unwrap_or(FILE_BYTES)

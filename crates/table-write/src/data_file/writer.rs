@@ -1,6 +1,7 @@
 //! Writes rows as Parquet: into one file, or into files by partition and size.
 
 use super::WriteError;
+use super::chunks::Chunks;
 use super::partition::Partition;
 use super::spec::WriteSpec;
 use super::stats::FileStats;
@@ -8,7 +9,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::column::writer::ColumnCloseResult;
 use parquet::file::metadata::KeyValue;
+use parquet::file::reader::ChunkReader;
 use parquet::schema::types::SchemaDescriptor;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -93,6 +96,31 @@ impl<W: Write + Send> FileWriter<W> {
     /// Writes the footer, and flushes the sink.
     pub fn finish(&mut self) -> Result<FileStats, WriteError> {
         Ok(FileStats::of(&self.inner.finish()?))
+    }
+
+    /// Copies chunks of `source`, and finishes.
+    pub(crate) fn finish_with(
+        self,
+        source: &impl ChunkReader,
+        chunks: Chunks,
+    ) -> Result<FileStats, WriteError> {
+        let (mut file, _) = self.inner.into_serialized_writer()?;
+        for columns in chunks.0 {
+            let mut group = file.next_row_group()?;
+            for metadata in columns {
+                let chunk = ColumnCloseResult {
+                    bytes_written: metadata.compressed_size().unsigned_abs(),
+                    rows_written: metadata.num_values().unsigned_abs(),
+                    metadata,
+                    bloom_filter: None,
+                    column_index: None,
+                    offset_index: None,
+                };
+                group.append_column(source, chunk)?;
+            }
+            group.close()?;
+        }
+        Ok(FileStats::of(&file.finish()?))
     }
 
     pub(crate) fn sink(&mut self) -> &mut W {

@@ -7,17 +7,19 @@ use super::mode::RewriteMode;
 use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
+use crate::data_file::{Chunks, FileStats, FileWriter, WriteSpec};
 use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::Fields;
+use arrow::datatypes::{DataType, Fields, Schema};
 use lakeport_iceberg_format::{DeletedRows, TableMetadata};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
     DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING, NameMapping,
     is_int96, read_as_micros,
 };
-use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::{ArrowSchemaConverter, ProjectionMask, parquet_to_arrow_schema};
 use parquet::file::metadata::KeyValue;
+use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -70,6 +72,52 @@ impl<'a> ParquetReader<'a> {
     pub fn notes(&self) -> Vec<KeyValue> {
         let footer = self.metadata.metadata().file_metadata();
         footer.key_value_metadata().cloned().unwrap_or_default()
+    }
+
+    /// The top-level columns at these positions, if a [`FileWriter`] with these arguments can take them as they are encoded.
+    pub fn chunks(
+        &self,
+        roots: &[usize],
+        spec: &WriteSpec,
+        schema: &Schema,
+        descriptor: Option<&SchemaDescriptor>,
+    ) -> Option<Chunks> {
+        let footer = self.metadata.metadata();
+        let written = parquet_to_arrow_schema(
+            self.metadata.parquet_schema(),
+            footer.file_metadata().key_value_metadata(),
+        )
+        .ok()?;
+        for (root, field) in roots.iter().zip(schema.fields()) {
+            // Arrow writes a categorical column with its whole dictionary, which may have the values of deleted rows.
+            let is_categorical = matches!(
+                written.fields().get(*root)?.data_type(),
+                DataType::Dictionary(..)
+            );
+            if is_categorical || self.columns().get(*root)?.data_type() != field.data_type() {
+                return None;
+            }
+        }
+        let default = ArrowSchemaConverter::new().convert(schema).ok()?;
+        Chunks::of(footer, roots, descriptor.unwrap_or(&default), spec)
+    }
+
+    /// Completes a new file with them.
+    ///
+    /// # Errors
+    /// This file can't be read, or the new one can't be written.
+    pub fn copy(
+        self,
+        chunks: Chunks,
+        writer: FileWriter<impl std::io::Write + Send>,
+    ) -> Result<FileStats, Error> {
+        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        let parquet = self
+            .files
+            .parquet_in(&uri, size, file_windows(size, &self.metadata))?;
+        writer
+            .finish_with(&parquet, chunks)
+            .map_err(|error| parquet.explain(&error))
     }
 
     /// Passes on all rows, with the top-level columns at these positions.
