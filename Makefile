@@ -305,7 +305,7 @@ faults: build venv balancers clients ## The long form of all fault tests, or of 
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
 BENCH_MINIO := $(HOME)/.cache/lakeport-bench/minio
-BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective paging fairness audit cluster ranges replication transport catalog full-node
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered paging fairness audit cluster ranges replication transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 

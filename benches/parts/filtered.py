@@ -1,0 +1,74 @@
+"""The first query of a table with a filter or a column list, beside DuckDB writing the same rows from local files."""
+
+import time
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import boto3
+import duckdb
+from catalog.share import command
+from deltalake import write_deltalake
+from harness.context import Context, median
+from harness.results import short, table
+
+from parts.selective import ROOT, Shared
+
+SAYS = "the first query of a filtered table of 200 files beside DuckDB, and a listing's bytes on the wire (about 2 minutes)"
+ROWS = 100_000
+COLUMNS = "id,amount,note"
+
+
+def write_table(s3: Any, folder: Path, n_files: int) -> None:
+    """One file a day, with rows of twenty customers."""
+    for day in range(n_files):
+        rows = duckdb.sql(f"""SELECT range AS id, {day} AS day, concat('c', hash(id, 'c') % 20) AS customer, md5(concat(id)) AS note,
+                                     hash(id, 'a') % 100000 / 100 AS amount, (hash(id, 'p') % 1000)::BIGINT AS product
+                              FROM range({day * ROWS}, {day * ROWS + ROWS})""")
+        write_deltalake(folder, rows.to_arrow_table(), mode="append")
+    s3.create_bucket(Bucket="sales")
+    for file in (*folder.glob("*.parquet"), *folder.glob("_delta_log/*")):
+        s3.upload_file(str(file), "sales", f"t/{file.relative_to(folder)}")
+
+
+def listing_bytes(shared: Shared, encoding: str) -> int:
+    request = urllib.request.Request(f"{shared.url}/query", b"{}", shared.headers | {"Accept-Encoding": encoding})
+    with urllib.request.urlopen(request) as response:
+        return len(response.read())
+
+
+def run(context: Context) -> dict[str, Any]:
+    n_rounds, n_files = context.options.rounds or (1 if context.quick else 3), 20 if context.quick else 200
+    server, folder = context.server(), context.home / "table"
+    server.start()
+    duckdb.sql("SET enable_progress_bar = false")
+    write_table(boto3.client("s3", endpoint_url=f"http://{server.address}", aws_access_key_id=ROOT, aws_secret_access_key=ROOT,
+                             region_name="us-east-1"), folder, n_files)
+    plain, shared = (Shared(context, server, f"{name}:delta:sales:t", "day") for name in ("plain", "part"))
+
+    def first(options: list[str], n_listed: int, **body: Any) -> float:
+        command(context, [server.binary, "share", "update", "it/part", *options])
+        command(context, [server.binary, "share", "erase-copies", "it/part", "--table", "s/part"])
+        return shared.query(n_listed, body)
+
+    def peer(columns: str, where: str) -> float:
+        began = time.perf_counter()
+        duckdb.sql(f"COPY (SELECT {columns} FROM '{folder}/*.parquet' WHERE {where}) TO '{context.home}/peer' "
+                   "(FORMAT parquet, PER_THREAD_OUTPUT, OVERWRITE)")
+        return time.perf_counter() - began
+
+    def measure(where: str) -> dict[str, float]:
+        filtered = ["--all-columns", "--row-filter", where]
+        rows, columns = first(filtered, n_files), first(["--columns", COLUMNS, "--row-filter", ""], n_files)
+        return {
+            "row filter, s": rows, "row filter ÷ DuckDB": rows / peer("*", where),
+            "column list, s": columns, "column list ÷ DuckDB": columns / peer(COLUMNS, "true"),
+            "row filter with a hint for one file ÷ without": first(filtered, 1, predicateHints=["day = 7"]) / rows,
+            "row filter with a limit of 10 ÷ without": first(filtered, 1, limitHint=10) / rows,
+            "bytes of a listing with gzip ÷ without": listing_bytes(plain, "gzip") / listing_bytes(plain, "identity"),
+        }
+
+    rounds = [measure(f"customer = 'c{n % 20}'") for n in range(n_rounds)]
+    lines = [[figure, short(median([one[figure] for one in rounds]))] for figure in rounds[0]]
+    size = sum(file.stat().st_size for file in folder.glob("*.parquet"))
+    return {"rounds": rounds, "bytes": size, "markdown": table([f"{n_files} files, {size / 1e6:.0f} MB", f"median of {n_rounds}"], lines)}
