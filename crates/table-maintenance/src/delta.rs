@@ -32,6 +32,8 @@ pub(crate) struct DeltaSchedule {
 #[derive(Clone, Copy)]
 struct Entry {
     interval_ms: u64,
+    /// The latest of its shared tables. One that is shared again between two rounds may be another table.
+    generation: u64,
     next_ms: u64,
     /// Whether the last attempt ended without a record of its run.
     has_failed: bool,
@@ -84,31 +86,34 @@ impl DeltaSchedule {
             return Ok(());
         }
         // A table in several shares gets the shortest interval.
-        let mut intervals: HashMap<TableRef, u64> = HashMap::new();
+        let mut intervals: HashMap<TableRef, (u64, u64)> = HashMap::new();
         view.for_each_shared_table(|_, table| {
             let ms = table
                 .options
                 .maintenance_interval_secs
                 .saturating_mul(1_000);
             if let (TableSource::Delta { bucket, location }, 1..) = (table.source, ms) {
-                let shortest = intervals
+                let (shortest, generation) = intervals
                     .entry(TableRef::new(bucket, &location))
-                    .or_insert(ms);
+                    .or_insert((ms, 0));
+                *generation = table.generation.max(*generation);
                 *shortest = ms.min(*shortest);
             }
         })?;
-        let entries = intervals.into_iter().map(|(table, interval_ms)| {
-            let known = self
-                .tables
-                .get(&table)
-                .filter(|known| known.interval_ms == interval_ms);
-            let new = Entry {
-                interval_ms,
-                next_ms: 0,
-                has_failed: false,
-            };
-            (table, known.copied().unwrap_or(new))
-        });
+        let entries = intervals
+            .into_iter()
+            .map(|(table, (interval_ms, generation))| {
+                let known = self.tables.get(&table).filter(|known| {
+                    (known.interval_ms, known.generation) == (interval_ms, generation)
+                });
+                let new = Entry {
+                    interval_ms,
+                    generation,
+                    next_ms: 0,
+                    has_failed: false,
+                };
+                (table, known.copied().unwrap_or(new))
+            });
         self.tables = entries.collect();
         self.revision = Some(view.sharing_revision());
         Ok(())
