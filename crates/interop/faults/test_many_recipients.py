@@ -7,6 +7,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 import requests
+from rotation import MODE
 from store import wait_for
 
 sys.path.append(str(Path(__file__).parent.parent / "python"))
@@ -19,7 +20,8 @@ RULE = f"""SELECT id, note, {redacted("left(card, -4)")} || right(card, 4) card,
            FROM source WHERE tenant = ? AND list_contains(?, zone) AND day >= current_date - 90"""
 
 
-@pytest.mark.parametrize("n_recipients", [4, pytest.param(200, marks=pytest.mark.long(200))])
+# Two hundred take five minutes, which is too long for the rotation.
+@pytest.mark.parametrize("n_recipients", [200 if MODE == "long" else 4])
 def test_each_gets_its_own_rows(make_cluster, n_recipients):
     nodes, today = make_cluster(n_nodes=4, n_drives=1).start().nodes, dt.date.today()
     rows = pa.Table.from_pylist([{

@@ -17,8 +17,8 @@ from .registry import action
 MASKS = ["null", "constant:z", "redact", "first:4", "last:4", "hash"]
 # None of them closes or removes a table.
 MEANWHILE = [writer.delete_row, writer.overwrite, writer.add_column, writer.begin_encrypting, writer.import_file, jobs.lifecycle,
-             jobs.iceberg_maintenance, jobs.delta_command, operator.restart, operator.rotate_key, operator.toggle_quota,
-             operator.move_key_range, replication.switchover]
+             jobs.iceberg_maintenance, jobs.delta_command, operator.restart, operator.rotate_key, operator.move_key_range,
+             replication.switchover]
 
 
 @dataclass
