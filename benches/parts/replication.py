@@ -95,11 +95,17 @@ def measure(context: Context, size: int) -> Figures:
         context.load("bucket", alone.address, [])
         bench.cli("admin", "replication", "add", "it", "standby")
         bench.catch_up()
-        rate = bench.put(alone)
-        figures = {"PUT/s without a standby": rate, "with the log alone ÷ without": bench.put_while_frozen() / rate}
+        for server in alone, primary:
+            bench.put(server, seconds=1)
         bench.catch_up()
-        figures["with the standby ÷ without"] = bench.put(primary) / rate
-        bench.catch_up()
+        rates, figures = [bench.put(alone)], {}
+        # Each lies between two runs without a standby, because the speed of a shared machine drifts.
+        for name, put in ("with the log alone", bench.put_while_frozen), ("with the standby", lambda: bench.put(primary)):
+            own = put()
+            bench.catch_up()
+            rates.append(bench.put(alone))
+            figures[f"{name} ÷ without"] = own / statistics.mean(rates[-2:])
+        rate = figures["PUT/s without a standby"] = statistics.mean(rates)
         sending, plain = (bench.cpu_per_put(server, int(2 * rate)) for server in (primary, alone))
         figures["the primary's CPU per object, sending included ÷ without"] = sending / plain
         figures |= bench.lag_at(rate / 2)
