@@ -54,17 +54,31 @@ pub(super) async fn find(
         last_modified: Some(timestamp(TimestampMs(0))),
         ..HeadObjectOutput::default()
     };
-    let range = range.map(|range| range.resolve(size)).transpose().map_err(from_engine)?;
-    head.content_range = range.map(|range| format!("bytes {}-{}/{size}", range.start, range.end - 1));
+    let range = range
+        .map(|range| range.resolve(size))
+        .transpose()
+        .map_err(from_engine)?;
+    head.content_range =
+        range.map(|range| format!("bytes {}-{}/{size}", range.start, range.end - 1));
     let range = range.unwrap_or(ByteRange::all(size));
     head.content_length = Some(signed(range.len()));
-    let grant = Grant { client: s3_caller.context.source_ip, ..*grant };
-    Ok(Some(Generated { file, range, grant, head }))
+    let grant = Grant {
+        client: s3_caller.context.source_ip,
+        ..*grant
+    };
+    Ok(Some(Generated {
+        file,
+        range,
+        grant,
+        head,
+    }))
 }
 
 fn refusal(class: ErrorClass) -> S3Error {
     match class {
-        ErrorClass::Forbidden | ErrorClass::Unauthenticated => s3_error!(AccessDenied, "The file is not part of the shared table."),
+        ErrorClass::Forbidden | ErrorClass::Unauthenticated => {
+            s3_error!(AccessDenied, "The file is not part of the shared table.")
+        }
         ErrorClass::NotFound => s3_error!(
             NoSuchKey,
             "This file of the shared table can no longer be generated. Load the table again."
@@ -86,9 +100,13 @@ impl Generated {
     }
 
     pub(super) async fn into_get(self, api: &Operations) -> S3Result<GetObjectOutput> {
-        let Self { file, range, grant, head } = self;
-        metrics::counter!("lakeport_s3_bytes_total", "direction" => "out")
-            .increment(range.len());
+        let Self {
+            file,
+            range,
+            grant,
+            head,
+        } = self;
+        metrics::counter!("lakeport_s3_bytes_total", "direction" => "out").increment(range.len());
         let body = match file {
             GeneratedFile::Metadata(bytes) => {
                 let at = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
@@ -101,7 +119,9 @@ impl Generated {
                     class => refusal(class),
                 })?;
                 let (bucket, key) = file.source();
-                StreamingBlob::wrap(Exclusive::new(api.gateway.watch_shared_file(body, grant, bucket, key)))
+                StreamingBlob::wrap(Exclusive::new(
+                    api.gateway.watch_shared_file(body, grant, bucket, key),
+                ))
             }
         };
         Ok(GetObjectOutput {
