@@ -6,11 +6,13 @@ use crate::segment::parse_file_name;
 use crate::under_way::UnderWay;
 use lakeport_env::{AlignedBuf, DriveIo, FileId, Space};
 use metrics::{Counter, Histogram};
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::{Duration, Instant};
+use tokio_util::task::AbortOnDropHandle;
 
 /// The device of a drive, with the rules that must hold wherever it is touched: a failed sync is
 /// final, nothing is changed on a failed drive, and everything is counted.
@@ -114,7 +116,9 @@ impl Device {
         buf: AlignedBuf,
     ) -> Result<AlignedBuf, Error> {
         let read = self.io.read_at(file, offset, buf);
-        let (result, buf) = self.timed(Op::Read, read, |(result, _)| result).await;
+        let (result, buf) = self
+            .timed_apart(Op::Read, read, |(result, _)| result)
+            .await?;
         match result {
             Ok(()) => Ok(buf),
             Err(error) => {
@@ -158,14 +162,15 @@ impl Device {
 
     /// Opens a file and tells its length; `None` if there is no such file.
     pub(crate) async fn open(&self, name: &str) -> Result<Option<(Arc<FileHandle>, u64)>, Error> {
-        let opening = async {
-            match self.io.open(name).await {
-                Ok((file, len)) => Ok(Some((FileHandle::new(self.io.clone(), file), len))),
+        let (open, device) = (self.io.open(name), self.io.clone());
+        let opening = async move {
+            match open.await {
+                Ok((file, len)) => Ok(Some((FileHandle::new(device, file), len))),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error),
             }
         };
-        let result = self.timed(Op::Open, opening, |r| r).await;
+        let result = self.timed_apart(Op::Open, opening, |r| r).await?;
         result.map_err(|error| Error::io("open", &error))
     }
 
@@ -249,6 +254,25 @@ impl Device {
         done
     }
 
+    /// The same in a task of its own, for reads. Nothing polls a read-ahead while its client pauses, and that pause must
+    /// not make the drive look hung.
+    async fn timed_apart<T: Send + 'static, R: 'static>(
+        &self,
+        op: Op,
+        work: impl Future<Output = T> + Send + 'static,
+        result: fn(&T) -> &io::Result<R>,
+    ) -> Result<T, Error> {
+        let device = self.clone();
+        let mut timed = Box::pin(async move { device.timed(op, work, result).await });
+        // Its time counts from now, and what is complete needs no task.
+        match poll_fn(|cx| Poll::Ready(timed.as_mut().poll(cx))).await {
+            Poll::Ready(done) => Ok(done),
+            Poll::Pending => AbortOnDropHandle::new(tokio::spawn(timed))
+                .await
+                .map_err(|_| Error::Closed),
+        }
+    }
+
     /// Fails on a failed drive.
     pub(crate) fn check_alive(&self) -> Result<(), Error> {
         match self.health.failure() {
@@ -271,6 +295,31 @@ pub(crate) mod tests {
     pub(crate) fn device_over(sim: SimDrive) -> Device {
         let health = Arc::new(Health::starting("test".into()));
         Device::new(Arc::new(sim), health, "test")
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_pauses_does_not_make_the_device_slow() {
+        let (device, (answer, answered)) = (
+            device_over(SimDrive::new(1 << 20)),
+            tokio::sync::oneshot::channel(),
+        );
+        let is_waiting = || device.under_way.longest(Instant::now()).is_some();
+        let mut read = Box::pin(device.timed_apart(
+            Op::Read,
+            async { answered.await.map_err(io::Error::other) },
+            |r| r,
+        ));
+        assert!(
+            poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx)))
+                .await
+                .is_pending()
+        );
+        assert!(is_waiting());
+        answer.send(7).unwrap();
+        // The runtime has one thread, so this runs the task.
+        tokio::task::yield_now().await;
+        assert!(!is_waiting());
+        assert_eq!(read.await.unwrap().unwrap(), 7);
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) const PATH: &str = "/_lakeport/replication/v1";
 /// A request fails when no byte of it was taken for this long, and there is no response.
@@ -239,11 +240,44 @@ impl Target for Remote {
 }
 
 fn encode_all(sealer: Arc<Sealer>, items: Items) -> BodyStream {
-    let encoded = items.map(move |loaded| encode(Arc::clone(&sealer), loaded));
+    // In tasks of their own. While the standby takes nothing this stream is not polled, and a read that stopped halfway
+    // would make its drive look hung.
+    let encoded = items.map(move |loaded| {
+        let task = AbortOnDropHandle::new(tokio::spawn(encode(Arc::clone(&sealer), loaded)));
+        async { task.await.map_err(Error::failed)? }
+    });
     Box::pin(
         encoded
             .buffered(ITEMS_AT_ONCE / 2)
             .map_err(body_error)
             .try_flatten(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lakeport_env::SeededRandom;
+    use lakeport_types::Secret;
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn reads_ahead_finish_while_the_standby_takes_nothing() {
+        let ((answer, answered), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+        let read: BodyStream = Box::pin(stream::once(async {
+            finish.send(answered.await.unwrap()).unwrap();
+            Ok(Bytes::new())
+        }));
+        let items = [Vec::new(), vec![read]].map(|bodies| {
+            Ok(Loaded {
+                item: wire::Item::default(),
+                bodies,
+            })
+        });
+        let sealer = Sealer::new(&Secret::new([7; 32]), Arc::new(SeededRandom::new(1)));
+        let mut request = encode_all(Arc::new(sealer), Box::pin(stream::iter(items)));
+        request.next().await.unwrap().unwrap();
+        answer.send(7).unwrap();
+        assert_eq!(tokio::time::timeout(SILENCE_MAX, finished).await, Ok(Ok(7)));
+    }
 }
