@@ -6,6 +6,7 @@ import pytest
 
 import programs
 import rotation
+import scratch
 from cluster import Cluster
 from store import Store
 
@@ -17,6 +18,7 @@ os.environ.setdefault("LAKEPORT_BLOCK_CACHE", "off")
 def pytest_configure(config):
     config.pluginmanager.register(programs)
     config.pluginmanager.register(rotation)
+    config.pluginmanager.register(scratch)
 
 
 @pytest.fixture

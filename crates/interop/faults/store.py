@@ -24,6 +24,8 @@ READY_WITHIN_S = 90
 
 # What holds the ports that this process gave out; the kernel lets them go with it.
 HELD = []
+# Stores whose drives scratch.py deletes.
+CREATED = []
 
 
 def free_port():
@@ -54,6 +56,7 @@ class Store:
             "XDG_CONFIG_HOME": f"{home}/config",
             "NO_COLOR": "1",
         } | (env or {})
+        CREATED.append(self)
 
     # ---- the process
 

@@ -19,6 +19,7 @@ from botocore.config import Config
 
 sys.path.append(str(Path(__file__).parent.parent / "faults"))
 import programs
+import scratch
 from store import Store
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
@@ -37,6 +38,7 @@ SECRET_KEY = "minioadmin"
 
 def pytest_configure(config):
     config.pluginmanager.register(programs)
+    config.pluginmanager.register(scratch)
     if OWN_SERVER:
         OWN_SERVER.start()
 
