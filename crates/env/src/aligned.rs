@@ -18,7 +18,7 @@ pub(crate) struct Page([u8; ALIGN]);
 /// A buffer for direct I/O: starts on a 4 KiB boundary, and its capacity is a multiple of 4 KiB.
 /// The length may be anything up to the capacity. Bytes past the length are kept, not cleared.
 ///
-/// Some buffers as large as a cell are kept for who needs the next one.
+/// Buffers with the size of a cell are pooled.
 pub struct AlignedBuf {
     pages: Vec<Page>,
     len: usize,
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn a_buffer_that_is_used_again_is_as_new() {
         for left in [CELL, CELL - ALIGN, 1] {
-            for _ in 0..2 * spare::KEPT {
+            for _ in 0..32 {
                 let mut used = AlignedBuf::unfilled(CELL);
                 used.fill(7);
                 used.set_len(left);

@@ -1,39 +1,106 @@
-//! Buffers of cells that are kept for who needs the next one.
+//! A pool of buffers for cells.
 //!
-//! The allocator gives unused memory back within a second, so that a burst leaves nothing behind. What is taken
-//! again has to be mapped and cleared by the system page by page then: for cells that come and go by the hundred
-//! every second that was as much work as encrypting them.
+//! A new buffer is cleared, and after the allocator has returned its memory the kernel maps and clears it page by page too.
+//! That costs as much as verifying its contents. The pool grows with the buffers in use, so a burst leaves little behind.
 
 use crate::aligned::Page;
 use bytemuck::Zeroable;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 
-/// Pages of a kept buffer: the largest cell (1 MiB), in which nearly all bytes of large objects travel.
+/// Pages of the largest cell, 1 MiB.
 pub(crate) const PAGES: usize = 256;
-/// Buffers that are kept at most, 16 MiB: as many as are let go of in one moment and wanted in the next.
-pub(crate) const KEPT: usize = 16;
+/// Cells are multiples of a block of 64 KiB.
+const BLOCK_PAGES: usize = 16;
+/// The pool's size while no buffer is in use, and at most.
+const IDLE_PAGES: usize = 16 * PAGES;
+const MAX_PAGES: usize = 64 * PAGES;
 
-static SPARE: Mutex<Vec<Vec<Page>>> = Mutex::new(Vec::new());
+static POOL: Mutex<Pool> = Mutex::new(Pool::new());
 
-/// Pages that are kept, with whatever is in them. `None` when there are none, or not of this number.
+struct Pool {
+    /// The newest is last, and the likeliest to be in the processor's cache.
+    buffers: VecDeque<Vec<Page>>,
+    pooled_pages: usize,
+    used_pages: usize,
+}
+
+impl Pool {
+    const fn new() -> Self {
+        Self {
+            buffers: VecDeque::new(),
+            pooled_pages: 0,
+            used_pages: 0,
+        }
+    }
+
+    fn take(&mut self, n_pages: usize) -> Option<Vec<Page>> {
+        self.used_pages += n_pages;
+        let at = self
+            .buffers
+            .iter()
+            .rposition(|pages| pages.capacity() == n_pages)?;
+        self.pooled_pages -= n_pages;
+        self.buffers.remove(at)
+    }
+
+    /// Returns the buffers to free.
+    fn give(&mut self, pages: Vec<Page>) -> Vec<Vec<Page>> {
+        self.used_pages = self.used_pages.saturating_sub(pages.capacity());
+        self.pooled_pages += pages.capacity();
+        self.buffers.push_back(pages);
+        let mut evicted = Vec::new();
+        while self.pooled_pages > (IDLE_PAGES + self.used_pages).min(MAX_PAGES)
+            && let Some(oldest) = self.buffers.pop_front()
+        {
+            self.pooled_pages -= oldest.capacity();
+            evicted.push(oldest);
+        }
+        evicted
+    }
+}
+
+fn is_pooled(n_pages: usize) -> bool {
+    (1..=PAGES).contains(&n_pages) && n_pages.is_multiple_of(BLOCK_PAGES)
+}
+
+/// A buffer with its old contents. On `None` the caller allocates one of exactly this capacity.
 pub(crate) fn take(n_pages: usize) -> Option<Vec<Page>> {
-    if n_pages != PAGES {
+    if !is_pooled(n_pages) {
         return None;
     }
-    // The last that came is the likeliest to be in the processor's cache.
-    let mut pages = SPARE.lock().pop()?;
-    // Some may have been cut off.
-    pages.resize(PAGES, Page::zeroed());
+    let mut pages = POOL.lock().take(n_pages)?;
+    // It may have been truncated.
+    pages.resize(n_pages, Page::zeroed());
     Some(pages)
 }
 
-/// Keeps pages that nobody needs now, if they are of the right number and there are not enough yet.
+/// Takes back a buffer.
 pub(crate) fn give(pages: Vec<Page>) {
-    if pages.capacity() != PAGES {
-        return;
+    if is_pooled(pages.capacity()) {
+        let evicted = POOL.lock().give(pages);
+        // Outside the lock.
+        drop(evicted);
     }
-    let mut spare = SPARE.lock();
-    if spare.len() < KEPT {
-        spare.push(pages);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pool_follows_the_load() {
+        let mut pool = Pool::new();
+        for n_pages in [PAGES, 8 * BLOCK_PAGES] {
+            assert!((0..400).all(|_| pool.take(n_pages).is_none()));
+            for kept in [MAX_PAGES, IDLE_PAGES] {
+                (0..200).for_each(|_| drop(pool.give(Vec::with_capacity(n_pages))));
+                assert_eq!(pool.buffers.len() * n_pages, kept);
+            }
+        }
+        assert_eq!(
+            pool.take(8 * BLOCK_PAGES).unwrap().capacity(),
+            8 * BLOCK_PAGES
+        );
     }
 }
