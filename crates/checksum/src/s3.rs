@@ -7,6 +7,8 @@
 mod algorithm;
 mod combine;
 mod composite;
+#[cfg(target_arch = "x86_64")]
+mod crc64_x86;
 mod hasher;
 mod md5;
 

@@ -41,6 +41,10 @@ impl Hasher {
     /// Takes the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
+            #[cfg(target_arch = "x86_64")]
+            State::Crc(digest) if self.algorithm == Algorithm::Crc64Nvme => {
+                super::crc64_x86::update(digest, bytes)
+            }
             State::Crc(digest) => digest.update(bytes),
             State::Sha(context) => context.update(bytes),
         }
