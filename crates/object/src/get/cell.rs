@@ -113,7 +113,9 @@ impl Engine {
         let began = Instant::now();
         let mut direct = pin!(self.read_direct(target, range));
         loop {
-            match timeout(self.hedge().bound(), &mut direct).await {
+            let bound = self.hedge().bound();
+            let left = bound.saturating_sub(began.elapsed());
+            match timeout(if left.is_zero() { bound } else { left }, &mut direct).await {
                 Ok(Ok(data)) => {
                     self.was_in_time(target, range.shard, began);
                     return Ok(data);
@@ -124,6 +126,8 @@ impl Engine {
                     return rebuilt.map_err(|error| softened(error, miss));
                 }
                 Err(_) if self.slow_drive(target, range.shard).is_some() => break,
+                // All drives have become slower meanwhile.
+                Err(_) if began.elapsed() < self.hedge().bound() => {}
                 Err(_) if self.hedge().may_hedge() => break,
                 // Who may not hedge looks again: hedges are saved up, or the drive is found to be slow.
                 Err(_) => {}

@@ -25,6 +25,12 @@ const HEDGED_PERCENT: i64 = 10;
 /// Hedges saved up while drives are fast.
 const HEDGES_SAVED: i64 = 64;
 
+/// The latest reads, which show at once when all drives get slower: larger reads, or longer queues. Hedging then only adds load.
+const RECENT: usize = 16;
+
+/// Shortest wait for a drive, in lower quartiles of those. A few slow drives do not move that.
+const RECENT_QUARTILES: u64 = 4;
+
 /// Learns how long drives take, and says when waiting has become unusual.
 pub(crate) struct HedgeClock {
     floor: Duration,
@@ -32,6 +38,7 @@ pub(crate) struct HedgeClock {
     counts: [AtomicU32; BUCKETS],
     n_reads: AtomicU32,
     bound_us: AtomicU64,
+    recent_us: [AtomicU64; RECENT],
     /// Hundredths of hedges that may be spent.
     allowance: AtomicI64,
 }
@@ -44,14 +51,24 @@ impl HedgeClock {
             counts: std::array::from_fn(|_| AtomicU32::new(0)),
             n_reads: AtomicU32::new(0),
             bound_us: AtomicU64::new(micros(FIRST_BOUND.clamp(floor, ceiling.max(floor)))),
+            recent_us: Default::default(),
             allowance: AtomicI64::new(HEDGES_SAVED * 100),
         }
     }
 
     /// How long to wait for a drive before its bytes are sought elsewhere: twice the 95th
-    /// percentile, but not many times what most reads take, and within the limits of the settings.
+    /// percentile, but not many times what most reads take; longer while all reads are slow; and within the limits of the
+    /// settings.
     pub(crate) fn bound(&self) -> Duration {
-        Duration::from_micros(self.bound_us.load(Ordering::Relaxed))
+        let mut recent = self
+            .recent_us
+            .each_ref()
+            .map(|us| us.load(Ordering::Relaxed));
+        let (_, quartile, _) = recent.select_nth_unstable(RECENT / 4);
+        let bound = quartile
+            .saturating_mul(RECENT_QUARTILES)
+            .max(self.bound_us.load(Ordering::Relaxed));
+        Duration::from_micros(bound).min(self.ceiling)
     }
 
     /// Learns from a read that succeeded.
@@ -60,7 +77,8 @@ impl HedgeClock {
         if self.allowance.load(Ordering::Relaxed) < HEDGES_SAVED * 100 {
             self.allowance.fetch_add(HEDGED_PERCENT, Ordering::Relaxed);
         }
-        let n = self.n_reads.fetch_add(1, Ordering::Relaxed) + 1;
+        let n = self.n_reads.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        self.recent_us[n as usize % RECENT].store(micros(took), Ordering::Relaxed);
         let is_early = n.is_power_of_two() && (FIRST_READS..WINDOW / 8).contains(&n);
         if is_early || n.is_multiple_of(WINDOW / 8) {
             self.learn(n.is_multiple_of(WINDOW));
@@ -152,7 +170,7 @@ mod tests {
             clock.record(if n % 50 == 0 { MS(400) } else { MS(2) });
         }
         let bound = clock.bound();
-        assert!(bound >= MS(4) && bound <= MS(6), "{bound:?}");
+        assert!(bound >= MS(4) && bound <= MS(8), "{bound:?}");
         for _ in 0..8_192 {
             clock.record(Duration::from_micros(20));
         }
@@ -167,6 +185,18 @@ mod tests {
             clock.record(if n % 6 == 0 { MS(400) } else { MS(2) });
         }
         assert!(clock.bound() <= MS(24), "{:?}", clock.bound());
+    }
+
+    #[test]
+    fn large_reads_after_many_small_ones_are_not_hedged() {
+        let clock = HedgeClock::new(MS(10), MS(1_000));
+        // The counter wraps on the way.
+        clock.n_reads.store(u32::MAX - 2_047, Ordering::Relaxed);
+        (0..4_096).for_each(|_| clock.record(MS(1)));
+        (0..RECENT).for_each(|_| clock.record(MS(25)));
+        assert_eq!(clock.bound(), MS(100));
+        (0..RECENT / 2).for_each(|_| clock.record(MS(1)));
+        assert_eq!(clock.bound(), MS(10));
     }
 
     #[test]
