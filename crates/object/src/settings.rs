@@ -63,7 +63,7 @@ impl Default for Settings {
             rebuild_memory_bytes: 256 * 1024 * 1024,
             heal_memory_bytes: 64 * 1024 * 1024,
             prefetch_memory_bytes: 256 * 1024 * 1024,
-            prefetch_cells: 4,
+            prefetch_cells: 8,
             body_idle: Duration::from_secs(60),
             append_stall: Duration::from_secs(1),
             straggler_wait: Duration::from_millis(500),

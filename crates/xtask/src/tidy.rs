@@ -32,7 +32,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("heal", 5),
     ("kv", 7),
     ("node", 8),
-    ("object", 10),
+    ("object", 11),
     ("replication", 1),
     ("rpc", 4),
     ("shard", 1),

@@ -4,6 +4,7 @@ use crate::encryption::Decryptor;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory::Share;
+use crate::task::Task;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
@@ -46,7 +47,8 @@ pub struct ObjectBody {
     is_over: bool,
 }
 
-type Fetching = FuturesOrdered<BoxFuture<'static, Result<Fetched, Error>>>;
+type Fetch = BoxFuture<'static, Result<Fetched, Error>>;
+type Fetching = FuturesOrdered<Fetch>;
 
 struct Fetched {
     /// In their order.
@@ -180,7 +182,12 @@ impl ObjectBody {
                 true => Held::Briefly,
                 false => Held::UntilSent,
             };
-            let fetch = fetch(self.engine.clone(), part, next, held).boxed();
+            let is_alone = is_first && rest.is_empty() && self.pieces.len() == 1;
+            let needs_task = next.len > NARROW_BYTES as u64 && !is_alone;
+            let mut fetch = fetch(self.engine.clone(), part, next, held).boxed();
+            if needs_task {
+                fetch = start(fetch);
+            }
             self.fetching.get_mut().push_back(fetch);
             if rest.is_empty() {
                 self.pieces.pop_front();
@@ -301,6 +308,22 @@ fn own_bytes(pieces: &VecDeque<Piece>, slice_max: usize) -> usize {
     };
     let largest = pieces.iter().map(slice).max().unwrap_or(0);
     2 * largest + pieces.len() * size_of::<Piece>()
+}
+
+/// Runs a fetch in a task of its own, unless the cache has its bytes. So the cells of one download are verified on several
+/// cores, and a client that pauses holds no slot of a drive.
+fn start(mut fetch: Fetch) -> Fetch {
+    if let Some(fetched) = (&mut fetch).now_or_never() {
+        return std::future::ready(fetched).boxed();
+    }
+    let interrupted = |_| {
+        Err(Error::Internal {
+            what: "reading a cell was interrupted".to_owned(),
+        })
+    };
+    Task::spawn(fetch)
+        .map(move |joined| joined.unwrap_or_else(interrupted))
+        .boxed()
 }
 
 /// Reads what is next of a piece.
