@@ -11,7 +11,8 @@ use crate::versions::{ITEMS_AT_ONCE, Loaded};
 use crate::wire::{self, Batch, Call, PROTOCOL, Request, Response};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use lakeport_admin_api as api;
 use lakeport_gateway::{Sealer, outbound, sigv4};
@@ -20,6 +21,7 @@ use lakeport_types::TimestampMs;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,6 +31,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// The same for a request that has the standby read objects.
 const READING_MAX: Duration = Duration::from_hours(6);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Bytes of a batch that are read before the connection takes them. With more, buffers leave the processor's cache and the
+/// pool, and page faults become half of the sender's work.
+const READ_AHEAD_BYTES: usize = 2 << 20;
+const _: () = assert!(SMALL_BYTES <= READ_AHEAD_BYTES as u64);
 
 /// Lets a standby refuse a stranger before it reads a body.
 pub(crate) fn token_of(sealer: &Sealer) -> String {
@@ -51,19 +57,30 @@ fn frame(sealer: &Sealer, purpose: &str, message: &impl prost::Message) -> BodyS
     body_of([&length.to_be_bytes()[..], &sealed].concat())
 }
 
-/// Reads a small item ahead.
-async fn encode(sealer: Arc<Sealer>, loaded: Result<Loaded>) -> Result<BodyStream> {
+/// Waits for room, and starts to read a small item. It gets a task of its own, since nothing polls the request while the
+/// standby takes no bytes.
+async fn encode(
+    sealer: Arc<Sealer>,
+    room: Arc<Semaphore>,
+    loaded: Result<Loaded>,
+) -> Result<BoxFuture<'static, Result<BodyStream>>> {
     let Loaded { mut item, bodies } = loaded?;
     let bytes = frame(&sealer, "item", &item).chain(stream::iter(bodies).flatten());
-    let mut bytes: BodyStream = Box::pin(bytes);
-    if item.body_sizes().iter().sum::<u64>() > SMALL_BYTES {
-        return Ok(bytes);
+    let (bytes, size): (BodyStream, u64) = (Box::pin(bytes), item.body_sizes().iter().sum());
+    if size == 0 || size > SMALL_BYTES {
+        return Ok(future::ok(bytes).boxed());
     }
-    let mut pieces = Vec::new();
-    while let Some(piece) = bytes.next().await {
-        pieces.push(piece);
-    }
-    Ok(Box::pin(stream::iter(pieces)))
+    let size = u32::try_from(size).map_err(Error::failed)?;
+    let permit = room.acquire_many_owned(size).await.map_err(Error::failed)?;
+    let task = AbortOnDropHandle::new(tokio::spawn(bytes.collect::<Vec<_>>()));
+    Ok(Box::pin(async move {
+        let pieces = stream::iter(task.await.map_err(Error::failed)?);
+        let pieces: BodyStream = Box::pin(pieces.map(move |piece| {
+            let _until_sent = &permit;
+            piece
+        }));
+        Ok(pieces)
+    }))
 }
 
 impl Remote {
@@ -240,15 +257,11 @@ impl Target for Remote {
 }
 
 fn encode_all(sealer: Arc<Sealer>, items: Items) -> BodyStream {
-    // In tasks of their own. While the standby takes nothing this stream is not polled, and a read that stopped halfway
-    // would make its drive look hung.
-    let encoded = items.map(move |loaded| {
-        let task = AbortOnDropHandle::new(tokio::spawn(encode(Arc::clone(&sealer), loaded)));
-        async { task.await.map_err(Error::failed)? }
-    });
+    let room = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
+    let encoded = items.then(move |loaded| encode(Arc::clone(&sealer), Arc::clone(&room), loaded));
     Box::pin(
         encoded
-            .buffered(ITEMS_AT_ONCE / 2)
+            .try_buffered(ITEMS_AT_ONCE / 2)
             .map_err(body_error)
             .try_flatten(),
     )
@@ -258,26 +271,44 @@ fn encode_all(sealer: Arc<Sealer>, items: Items) -> BodyStream {
 mod tests {
     use super::*;
     use lakeport_env::SeededRandom;
+    use lakeport_proto::index::{Body, ObjectVersion, Striped, body};
     use lakeport_types::Secret;
-    use tokio::sync::oneshot;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     #[tokio::test]
-    async fn reads_ahead_finish_while_the_standby_takes_nothing() {
-        let ((answer, answered), (finish, finished)) = (oneshot::channel(), oneshot::channel());
-        let read: BodyStream = Box::pin(stream::once(async {
-            finish.send(answered.await.unwrap()).unwrap();
-            Ok(Bytes::new())
-        }));
-        let items = [Vec::new(), vec![read]].map(|bodies| {
+    async fn read_ahead_is_bounded_and_finishes_while_the_standby_takes_nothing() {
+        let n_read = Arc::new(AtomicUsize::new(0));
+        let items = [(); 10].map(|()| {
+            let n_read = Arc::clone(&n_read);
+            let read: BodyStream = Box::pin(stream::once(async move {
+                tokio::task::yield_now().await;
+                n_read.fetch_add(1, Relaxed);
+                Ok(Bytes::new())
+            }));
+            let kind = Some(body::Kind::Striped(Striped {
+                size: READ_AHEAD_BYTES as u64 / 4,
+                ..Striped::default()
+            }));
+            let object = Some(ObjectVersion {
+                body: Some(Body { kind }),
+                ..ObjectVersion::default()
+            });
             Ok(Loaded {
-                item: wire::Item::default(),
-                bodies,
+                item: wire::Item {
+                    object,
+                    ..wire::Item::default()
+                },
+                bodies: vec![read],
             })
         });
         let sealer = Sealer::new(&Secret::new([7; 32]), Arc::new(SeededRandom::new(1)));
         let mut request = encode_all(Arc::new(sealer), Box::pin(stream::iter(items)));
-        request.next().await.unwrap().unwrap();
-        answer.send(7).unwrap();
-        assert_eq!(tokio::time::timeout(SILENCE_MAX, finished).await, Ok(Ok(7)));
+        assert!(request.next().now_or_never().is_none());
+        // The runtime has one thread, so this runs all tasks.
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(n_read.load(Relaxed), 4);
+        assert_eq!((request.count().await, n_read.load(Relaxed)), (20, 10));
     }
 }
