@@ -11,7 +11,7 @@ from rotation import MODE
 from store import wait_for
 
 sys.path.append(str(Path(__file__).parent.parent / "python"))
-from rule_owner import TABLES, Owner  # noqa: E402
+from rule_owner import TABLES, Owner, counted  # noqa: E402
 from rule_readers import data_files, oracle, redacted, status_of, vended  # noqa: E402
 
 FILTER = "tenant = current_recipient('tenant') AND zone IN (current_recipient('zones')) AND day >= current_date - 90"
@@ -56,3 +56,41 @@ def test_each_gets_its_own_rows(make_cluster, n_recipients):
     assert len(reader.rows("d")) == 2 * len(expected)
     nodes[0].cli("recipient", "update", f"{owner.path}-r{n}", "--remove-property", "zones")
     wait_for(lambda: statuses() <= {400, 403}, "all nodes refuse")
+
+
+def test_all_nodes_prepare_copies_and_decode_each_file_once(make_cluster):
+    nodes, tenants = make_cluster(n_nodes=4, n_drives=1).start().nodes, "abc"
+    rows = pa.table({"id": range(48), "part": [n // 6 for n in range(48)], "tenant": list(tenants * 16)})
+    owner = Owner(nodes[0], rows, "part").share("--row-filter", "tenant = current_recipient('tenant')", "--publish", "manual")
+    readers = {tenant: owner.recipient(tenant, f"tenant={tenant}") for tenant in tenants}
+    owner.recipient("without-property")
+    setting = "admin", "config", "set", "it", "delta_sharing.prepare_copies"
+    assert "without an alias" in nodes[0].cli(*setting, owner.path, check=False).stderr
+
+    def counts(name):
+        return [counted(node, f"lakeport_sharing_{name}") for node in nodes]
+
+    def assert_prepared(source):
+        n_copies = len(TABLES) * len(source) // 2
+        wait_for(lambda: sum(counts("rewrites_total")) >= n_copies, "the copies are written")
+        for tenant, reader in readers.items():
+            for table in TABLES:
+                assert reader.pandas(table) == oracle(source, "FROM source WHERE tenant = ?", tenant)
+        assert sum(counts("rewrites_total")) == n_copies, "the queries found them"
+        assert sum(counts("rewrite_rows_total")) < 2 * len(TABLES) * len(source), "not once for each of three"
+
+    owner.append(rows.slice(0, 6))
+    nodes[0].cli(*setting, f"other,{owner.name}")
+    assert_prepared(rows)
+    assert counts("rewrites_total").count(0) < 3
+    nodes[0].cli("share", "publish", owner.path)
+    assert_prepared(pa.concat_tables([rows, rows.slice(0, 6)]))
+
+    def names():
+        return [{file["url"].split("?")[0].rpartition("/")[2] for file in readers["b"].lines(table)} for table in TABLES]
+
+    prepared = names()
+    nodes[0].cli(*setting, "off")
+    for table in TABLES:
+        nodes[0].cli("share", "erase-copies", owner.path, "--table", f"s/{table}")
+    assert names() == prepared, "a query writes the same bytes, whose MD5 is in the name"

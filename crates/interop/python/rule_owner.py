@@ -11,6 +11,11 @@ from sites import catalog
 TABLES = "d", "i"
 
 
+def counted(store: Any, prefix: str) -> int:
+    """The sum of a node's counters that begin like this."""
+    return sum(int(line.split()[-1]) for line in store.get("/_lakeport/metrics")[1].splitlines() if line.startswith(prefix))
+
+
 class Owner:
     def __init__(self, store: Any, rows: pa.Table, partition: str | None = None) -> None:
         """The bucket, the warehouse and the share have one new name. The share is created by `share`."""

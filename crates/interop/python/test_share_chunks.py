@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
-from rule_owner import TABLES, Owner
+from rule_owner import TABLES, Owner, counted
 from rule_readers import data_files, rows_of
 from share_views import Log, field
 from store import Store
@@ -101,8 +101,7 @@ def test_chunks_are_copied_only_where_that_changes_nothing(store, tmp_path):
 
 def test_a_limit_stops_rewriting_and_listings_are_compressed(store):
     def n_rewrites():
-        lines = store.get("/_lakeport/metrics")[1].splitlines()
-        return sum(int(line.split()[-1]) for line in lines if line.startswith("lakeport_sharing_rewrites_total"))
+        return counted(store, "lakeport_sharing_rewrites_total")
 
     owner = Owner(store, pa.table({"id": range(80), "part": [n // 2 for n in range(80)], "tenant": ["a", "b"] * 40}), "part")
     reader, before = owner.share("--row-filter", "tenant = 'a'").recipient(), n_rewrites()

@@ -320,6 +320,8 @@ impl Service {
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
+        self.rewriter
+            .start_preparing(&mut jobs, self.store.node.node());
         lakeport_gateway::fold_metrics(&mut jobs);
         let console_url = console_port
             .as_ref()

@@ -74,6 +74,14 @@ settings! {
         parse: parse::url_mode,
     }
 
+    SHARING_PREPARE_COPIES: Vec<String> {
+        name: "delta_sharing.prepare_copies",
+        default: "off",
+        help: "Shares whose rewritten files are written after each commit, instead of at the first query: off, *, or a \
+               comma-separated list of names",
+        parse: parse::share_names,
+    }
+
     SHARING_REWRITE_CACHE: u64 {
         name: "delta_sharing.rewrite_cache_size",
         default: "100GiB",

@@ -50,6 +50,24 @@ pub fn range_mode(text: &str) -> Result<RangeMode, String> {
     }
 }
 
+/// `off`, `*`, or names with commas between them. The shares need not exist yet.
+pub fn share_names(text: &str) -> Result<Vec<String>, String> {
+    let name = |name: &str| match name.is_empty()
+        || name.contains([' ', '/'])
+        || name.contains(char::is_control)
+    {
+        false => Ok(name.to_owned()),
+        true => Err(
+            "expected off, *, or names of shares without an alias, such as sales,billing"
+                .to_owned(),
+        ),
+    };
+    match text {
+        "off" => Ok(Vec::new()),
+        _ => text.split(',').map(str::trim).map(name).collect(),
+    }
+}
+
 /// `off`, or origins as browsers send them, separated by commas. Each may have one `*`.
 pub fn origins(text: &str) -> Result<Vec<String>, String> {
     if text == "off" {

@@ -5,7 +5,7 @@ use crate::internal;
 use crate::output::{self, Selection};
 use crate::plan::Plan;
 use crate::rewriter::Context;
-use crate::source::{Located, SourceFile, Vector};
+use crate::source::{Decoded, Located, SourceFile, Vector};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
 use lakeport_table_read::{At, Error, StoreError, TableRef, VirtualVector};
 use lakeport_table_write::StoredFile;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -46,6 +46,8 @@ pub(crate) struct Job {
     /// The object's commit order.
     identity: u64,
     selection: Selection,
+    /// Set if other jobs rewrite the same object.
+    pub(crate) decoded: OnceLock<Arc<Decoded>>,
     /// Its name in URLs.
     pub(crate) id: String,
     /// Its name in the cache.
@@ -103,6 +105,7 @@ impl Context {
                 file: &file,
                 files: files.until(cancel),
                 object: StoredFile { key, size },
+                decoded: None,
             };
             located.is_plain()
         };
@@ -179,6 +182,7 @@ impl Job {
                 size: facts.size,
             },
             identity: facts.identity,
+            decoded: OnceLock::new(),
             id,
             name,
             file,
@@ -202,6 +206,7 @@ impl Job {
                 file: &self.file,
                 files: files.until(cancel),
                 object: self.object.clone(),
+                decoded: None,
             };
             let mut wants_more = true;
             let read = output::read(&source, &self.selection, &mut |batch| {
@@ -401,6 +406,7 @@ impl Job {
                     file: &job.file,
                     files: files.until(cancel),
                     object: job.object.clone(),
+                    decoded: job.decoded.get().map(Arc::as_ref),
                 };
                 output::rewrite(&source, &job.selection, (&sink, limit))
             };

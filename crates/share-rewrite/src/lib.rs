@@ -13,6 +13,7 @@
 mod binding;
 mod cache;
 mod changes;
+mod columns;
 mod convert;
 mod copies;
 mod downloads;
@@ -25,6 +26,7 @@ mod mask;
 mod numbering;
 mod output;
 mod plan;
+mod prepare;
 mod preview;
 mod projection;
 mod rewriter;

@@ -1,8 +1,8 @@
 //! Writes the rows that recipients get of one source file. The same input gives the same bytes.
 
+use crate::columns::Columns;
 use crate::convert;
 use crate::internal;
-use crate::plan::Constants;
 use crate::source::{CHANGE_TYPE, Located};
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StructArray};
 use arrow::compute::filter_record_batch;
@@ -12,7 +12,6 @@ use bytes::Bytes;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
-use lakeport_table_write::arrays::repeat;
 use lakeport_table_write::{FileStats, FileWriter, ParquetReader};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -57,12 +56,9 @@ impl Write for Pipe {
 struct Output<'a> {
     source: &'a Located<'a>,
     selection: &'a Selection,
-    /// The top-level columns that are read, with their types.
-    read: Vec<(usize, DataType)>,
-    constants: Constants,
+    columns: Columns<'a>,
     change_type: Option<Field>,
     schema: SchemaRef,
-    position: u64,
 }
 
 fn change_type(source: &Located<'_>) -> Option<Field> {
@@ -88,26 +84,25 @@ pub(crate) fn read(
     selection: &Selection,
     each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (plan, change_type) = (source.plan, change_type(source));
-    let wanted = plan.read.iter().map(|at| &plan.fields[*at]);
-    let wanted: Vec<&Field> = wanted.chain(&change_type).collect();
-    let read = plan.read.iter().map(|at| Ok((*at, plan.target(*at)?)));
-    let mut output = Output {
-        read: read.collect::<Result<_, Error>>()?,
-        constants: plan.constants(source.file)?,
-        change_type: change_type.clone(),
+    let output = Output {
+        columns: Columns::new(source, &source.plan.read)?,
+        change_type: change_type(source),
         schema: schema_of(source)?,
-        position: 0,
         source,
         selection,
     };
-    source.read(
-        &wanted,
-        &mut |batch| match source.files.cancel.is_cancelled() {
-            true => Err(Error::Cancelled),
-            false => each(output.rows(batch)?),
-        },
-    )
+    let mut wanted = output.columns.fields();
+    wanted.extend(&output.change_type);
+    let mut each = |first, batch| each(output.rows(first, batch)?);
+    match source
+        .decoded
+        .and_then(|decoded| decoded.batches(source, &wanted))
+    {
+        Some(batches) => batches
+            .iter()
+            .try_for_each(|(first, batch, _)| each(*first, batch.clone())),
+        None => source.read(&wanted, Columns::of_filters(source)?.as_ref(), &mut each),
+    }
 }
 
 /// Sends the new file's bytes to `sink`, at most `limit` of them, and returns its statistics. If no row is left, nothing is
@@ -242,31 +237,20 @@ fn begin(
 }
 
 impl Output<'_> {
-    /// What recipients get of the next rows of the source file.
-    fn rows(&mut self, batch: RecordBatch) -> Result<RecordBatch, Error> {
+    /// What recipients get of the source file's rows from position `first` on.
+    fn rows(&self, first: u64, batch: RecordBatch) -> Result<RecordBatch, Error> {
         let (plan, file) = (self.source.plan, self.source.file);
         let unfit = |error: ArrowError| file.mismatch(&error);
         let n_rows = batch.num_rows();
         let stored = StructArray::from(batch);
-        let mut columns: Vec<Option<ArrayRef>> = vec![None; plan.fields.len()];
-        let wanted = self.read.iter().map(|(at, _)| &plan.fields[*at]);
-        let found =
-            convert::locate(wanted.chain(&self.change_type), stored.fields()).map_err(unfit)?;
-        for ((at, target), position) in self.read.iter().zip(&found) {
-            let column = match &self.constants[*at] {
-                Some(value) if plan.iceberg.is_none() => repeat(value, n_rows),
-                _ => convert::column(&plan.fields[*at], target, &stored, *position),
-            };
-            columns[*at] = Some(column.map_err(unfit)?);
-        }
+        let mut columns = self.columns.of(&stored)?;
         let Selection { deleted, only } = self.selection;
         let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
-        let end = self.position + n_rows as u64;
+        let end = first + n_rows as u64;
         let mut passes: Vec<bool> = match deleted.is_empty() && only.is_none() {
             true => vec![true; n_rows],
-            false => (self.position..end).map(counts).collect(),
+            false => (first..end).map(counts).collect(),
         };
-        self.position = end;
         for condition in &plan.conditions {
             condition.apply(&columns, &mut passes)?;
         }
@@ -274,8 +258,13 @@ impl Output<'_> {
         let mut written: Vec<ArrayRef> = written.collect();
         if let Some(field) = &self.change_type {
             written.push(
-                convert::column(field, &DataType::Utf8, &stored, found[self.read.len()])
-                    .map_err(unfit)?,
+                convert::column(
+                    field,
+                    &DataType::Utf8,
+                    &stored,
+                    convert::locate([field], stored.fields()).map_err(unfit)?[0],
+                )
+                .map_err(unfit)?,
             );
         }
         let rows = RecordBatch::try_from_iter(written.into_iter().map(|column| ("", column)));

@@ -13,8 +13,8 @@ use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{
-    ColumnMapping, Error, Pruning, TableMetadata, TableProtocol, TableSchema, TableSnapshot,
-    rewrites_files,
+    ColumnMapping, Error, FileRow, Pruning, TableMetadata, TableProtocol, TableSchema,
+    TableSnapshot, rewrites_files,
 };
 use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec};
 use lakeport_types::Secret;
@@ -369,6 +369,18 @@ impl Plan {
                  --rewrite on, or use --row-filter instead",
                 file.path
             ))
+        })
+    }
+
+    /// Whether all rows of a file are known to pass. `None` if its partition or statistics show that none does.
+    pub(crate) fn all_pass(
+        &self,
+        file: &SourceFile,
+        row: &FileRow<'_>,
+    ) -> Result<Option<bool>, Error> {
+        Ok(match self.decide(file)? {
+            Some(passes) => passes.then_some(true),
+            None => self.pruning.keeps(row).then_some(false),
         })
     }
 

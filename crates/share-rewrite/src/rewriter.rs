@@ -26,6 +26,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+/// Keeps the lookups of cached files from waiting for each other on a small node.
+const FILES_AT_ONCE_MIN: usize = 16;
 /// Footers that a node reads at once, each on a thread of the table reader.
 const FOOTERS_AT_ONCE: usize = 4;
 /// Files of which a node remembers whether they are plain, with about 100 bytes each.
@@ -60,6 +62,7 @@ pub struct Rewriter {
     pub(crate) reader: Arc<TableReader>,
     pub(crate) cache: Cache,
     pub(crate) unstored: Unstored,
+    pub(crate) n_rewrites: usize,
     pub(crate) rewrites: Arc<Semaphore>,
     /// More than rewrites, so that those run while others wait for the commits of their leases and entries.
     pub(crate) leases: Arc<Semaphore>,
@@ -103,9 +106,10 @@ impl Rewriter {
                 write_failed: Default::default(),
             },
             unstored: Unstored::new(),
+            n_rewrites,
             rewrites: Arc::new(Semaphore::new(n_rewrites)),
             leases: Arc::new(Semaphore::new(2 * n_rewrites)),
-            files_at_once: (2 * n_rewrites).max(16),
+            files_at_once: (2 * n_rewrites).max(FILES_AT_ONCE_MIN),
             footers: Semaphore::new(FOOTERS_AT_ONCE),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),

@@ -1,7 +1,8 @@
 //! A data file of the source table, and the reading of its rows.
 
-use crate::convert;
+use crate::columns::Columns;
 use crate::plan::Plan;
+use crate::{convert, internal};
 use arrow::array::RecordBatch;
 use arrow::datatypes::Fields;
 use arrow::error::ArrowError;
@@ -9,8 +10,11 @@ use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Files, IcebergOrigin};
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{DeletionVector, Error, FileAction, FileRow, TableRef};
-use lakeport_table_write::{ParquetReader, StoredFile};
+use lakeport_table_write::{EachBatch, ParquetReader, RowFilter, StoredFile};
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The column of change data files that says what happened to a row.
 pub(crate) const CHANGE_TYPE: &str = "_change_type";
@@ -31,7 +35,7 @@ pub(crate) struct SourceFile {
 }
 
 /// A [`DeletionVector`] that owns its text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Vector {
     is_virtual: bool,
     storage_type: String,
@@ -111,6 +115,7 @@ pub(crate) struct Located<'a> {
     /// Confined to the object's bucket.
     pub(crate) files: Files,
     pub(crate) object: StoredFile,
+    pub(crate) decoded: Option<&'a Decoded>,
 }
 
 impl Located<'_> {
@@ -145,21 +150,77 @@ impl Located<'_> {
         }))
     }
 
-    /// Passes on all rows, deleted ones too, with the columns among `wanted` that the file has. Blocks.
+    /// Passes on the columns among `wanted` that the file has, deleted rows too. It may skip rows that fail `filter`. Blocks.
     pub(crate) fn read(
         &self,
         wanted: &[&Field],
-        each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+        filter: Option<&Columns<'_>>,
+        each: EachBatch<'_>,
     ) -> Result<(), Error> {
+        let filtered = filter.map(Columns::fields).unwrap_or_default();
+        let filter = filter.map(|filter| filter as &dyn RowFilter);
         if let Some((reader, origin)) = self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
-            return reader.read(&self.files, &self.object, origin, each);
+            let mut ids = HashSet::new();
+            for field in filtered {
+                field.walk(&mut |field| ids.extend(field.id));
+            }
+            return reader.read(
+                &self.files,
+                &self.object,
+                origin,
+                Some(&ids).zip(filter),
+                each,
+            );
         }
         let reader = ParquetReader::open(&self.files, &self.object)?;
-        let (wanted, stored) = (wanted.iter().copied(), reader.columns());
-        let roots = convert::require_ids(wanted.clone(), stored)
-            .and_then(|()| convert::locate(wanted, stored));
-        let roots = roots.map_err(|error| self.file.mismatch(&error))?;
-        let roots: Vec<usize> = roots.into_iter().flatten().collect();
-        reader.read(&roots, each)
+        let roots = |fields: &[&Field]| {
+            let (fields, stored) = (fields.iter().copied(), reader.columns());
+            let roots = convert::require_ids(fields.clone(), stored)
+                .and_then(|()| convert::locate(fields, stored));
+            let roots = roots.map_err(|error| self.file.mismatch(&error))?;
+            Ok::<Vec<usize>, Error>(roots.into_iter().flatten().collect())
+        };
+        let (wanted, filtered) = (roots(wanted)?, roots(&filtered)?);
+        reader.read(&wanted, Some(&filtered[..]).zip(filter), each)
+    }
+}
+
+/// The rows of a source file, decoded once for the copies of several recipients, whose plans differ only in parameters.
+pub(crate) struct Decoded {
+    /// In bytes, for all such files of a node.
+    budget: Arc<Semaphore>,
+    batches: OnceLock<Option<Vec<DecodedBatch>>>,
+}
+
+/// With the position of its first row.
+type DecodedBatch = (u64, RecordBatch, OwnedSemaphorePermit);
+
+impl Decoded {
+    pub(crate) fn new(budget: &Arc<Semaphore>) -> Arc<Self> {
+        Arc::new(Self {
+            budget: Arc::clone(budget),
+            batches: OnceLock::new(),
+        })
+    }
+
+    /// `None` if they don't fit or can't be read. Each copy then reads the file itself, and reports its errors. Blocks.
+    pub(crate) fn batches(
+        &self,
+        source: &Located<'_>,
+        wanted: &[&Field],
+    ) -> Option<&[DecodedBatch]> {
+        let decode = || {
+            let mut batches = Vec::new();
+            let read = source.read(wanted, None, &mut |first, batch| {
+                let bytes = u32::try_from(batch.get_array_memory_size()).map_err(internal)?;
+                let memory = Arc::clone(&self.budget)
+                    .try_acquire_many_owned(bytes)
+                    .map_err(internal)?;
+                batches.push((first, batch, memory));
+                Ok(())
+            });
+            read.is_ok().then_some(batches)
+        };
+        self.batches.get_or_init(decode).as_deref()
     }
 }

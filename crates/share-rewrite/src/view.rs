@@ -293,10 +293,7 @@ impl TableMapping {
         if !plan.is_plain {
             return Ok(plan.decide_unread(&file)?.then_some((file, true)));
         }
-        Ok(match plan.decide(&file)? {
-            Some(passes) => passes.then_some((file, true)),
-            None => plan.pruning.keeps(row).then_some((file, false)),
-        })
+        Ok(plan.all_pass(&file, row)?.map(|all_pass| (file, all_pass)))
     }
 
     /// A file of the table with its own vector, but without the vectors of other files that share an object with it.

@@ -43,8 +43,8 @@ pub use iceberg_commit::{
     current_manifests,
 };
 pub use iceberg_rewrite::{
-    IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten, Selection, SkipReason,
-    Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
+    EachBatch, IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten, RowFilter,
+    Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
 };
 pub use retry::{COMMIT_TRIES, back_off};
 

@@ -260,3 +260,11 @@ def erase_copies(world: World) -> None:
     with world.step(f"{share.name}: erase the copies of {offer.grant.schema}.{offer.name}"):
         world.accepted(world.server.admin("DELETE", f"/shares/{share.name}/schemas/{offer.grant.schema}/tables/{offer.name}/copies"))
         offer.table.revision += 1
+
+
+@action(0.7, level=PROTECTION)
+def prepare_copies(world: World) -> None:
+    """It changes nothing that anybody may read."""
+    shares = world.pick(["*", "*", "off"])
+    with world.step(f"prepare the copies of: {shares}"):
+        checked(world.server.admin("PUT", "/config/delta_sharing.prepare_copies", {"value": shares}))

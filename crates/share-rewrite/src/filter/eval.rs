@@ -1,6 +1,6 @@
 //! Evaluates conditions on columns of rows.
 
-use super::literal::Cell;
+use super::literal::{Cell, Literal};
 use super::{Condition, Expr};
 use crate::internal;
 use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray};
@@ -45,6 +45,50 @@ impl Condition {
             *passes &= truth == Some(true);
         }
         Ok(())
+    }
+
+    /// Clears `may_pass` for each row group whose bounds rule out that it is true. A null bound is unknown.
+    pub(crate) fn apply_to_bounds(&self, bounds: [&[Option<ArrayRef>]; 2], may_pass: &mut [bool]) {
+        // Such strings are not ordered as they are stored.
+        if !self.has_source_type {
+            let bounds = bounds.map(|columns| Rows {
+                columns,
+                len: may_pass.len(),
+            });
+            for (group, may_pass) in may_pass.iter_mut().enumerate() {
+                *may_pass &= may_be_true(&self.expr, &bounds, group);
+            }
+        }
+    }
+}
+
+fn may_be_true(expr: &Expr, bounds: &[Rows<'_>; 2], group: usize) -> bool {
+    let compare = |path: &[usize], operator, literal: &Literal| {
+        let orders = bounds.each_ref().map(|rows| {
+            let column = rows
+                .column(path)
+                .ok()
+                .filter(|column| path.len() == 1 && !column.is_null(group))?;
+            literal.order_of(column.cells().ok()?(group))
+        });
+        match orders {
+            [Some(lower), Some(upper)] if lower <= upper => {
+                let mut orders = [Ordering::Less, Ordering::Equal, Ordering::Greater].into_iter();
+                orders.any(|order| (lower..=upper).contains(&order) && holds(operator, order))
+            }
+            _ => true,
+        }
+    };
+    match expr {
+        Expr::And(all) => all.iter().all(|expr| may_be_true(expr, bounds, group)),
+        Expr::Or(all) => all.iter().any(|expr| may_be_true(expr, bounds, group)),
+        Expr::Compare(path, operator, literal) => compare(path, *operator, literal),
+        Expr::In(path, literals) => literals
+            .iter()
+            .any(|literal| compare(path, Comparison::Equal, literal)),
+        Expr::Not(_) | Expr::Constant(_) | Expr::IsNull(_) | Expr::Columns(..) | Expr::Like(..) => {
+            true
+        }
     }
 }
 

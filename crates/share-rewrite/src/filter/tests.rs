@@ -252,3 +252,33 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn bounds_rule_out_only_what_cannot_pass() {
+    let bounds = [
+        [Some(0), Some(5), Some(6), None],
+        [Some(4), Some(5), Some(9), None],
+    ];
+    let [lower, upper] =
+        bounds.map(|values| [Some(Arc::new(Int64Array::from(values.to_vec())) as ArrayRef)]);
+    for (filter, expected) in [
+        ("n = 4", [true, false, false]),
+        ("n <> 5", [true, false, true]),
+        ("n < 5", [true, false, false]),
+        ("n <= 5", [true, true, false]),
+        ("n > 4.5 AND n < 6", [false, true, false]),
+        ("n IN (2, 10) OR n >= 9", [true, false, true]),
+        ("n = 20 OR n IS NULL", [true; 3]),
+        ("NOT n = 2", [true; 3]),
+    ] {
+        let mut may_pass = [true; 4];
+        for condition in parse(filter, &fields()).unwrap() {
+            condition.apply_to_bounds([&lower, &upper], &mut may_pass);
+        }
+        assert_eq!(
+            (&may_pass[..3], may_pass[3]),
+            (&expected[..], true),
+            "{filter}"
+        );
+    }
+}

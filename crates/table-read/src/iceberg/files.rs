@@ -255,6 +255,19 @@ struct Windowed {
 }
 
 impl ParquetFile {
+    /// The same file, read in other windows.
+    #[must_use]
+    pub fn with_windows(&self, kept: Windows) -> Self {
+        Self(Arc::new(Windowed {
+            key: self.0.key.clone(),
+            files: self.0.files.clone(),
+            size: self.0.size,
+            kept,
+            windows: Mutex::default(),
+            failure: Mutex::default(),
+        }))
+    }
+
     /// What an error of its reader means.
     pub fn explain(&self, error: &impl fmt::Display) -> Error {
         match self.0.failure.lock().take() {

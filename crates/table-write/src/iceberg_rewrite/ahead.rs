@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
 
     fn hand_on(&self, at: usize, input: Input<'_>, deleted: &DeletedRows) -> Result<(), Error> {
         let files = self.inputs.files;
-        let mut batches = input.rows(files, deleted)?;
+        let mut batches = input.rows(deleted)?;
         while let Some(batch) = batches.next(&self.inputs.target)? {
             if files.cancel.is_cancelled() {
                 return Err(Error::Cancelled);

@@ -2,6 +2,7 @@
 
 use super::identify::{Identified, UnknownColumns, identify};
 use super::projection::{Lacking, Projection, loses_nanos};
+use super::scan::Scan;
 use super::survey::{Survey, SurveyedFile};
 use super::table_columns::TableColumns;
 use super::target::{Target, find_field, unsupported};
@@ -35,7 +36,7 @@ const BATCH_ROWS: u64 = 8_192;
 const BATCH_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Files up to this size are read in one piece.
-const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
+pub(super) const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Bytes that are read ahead of all columns of a larger one together, and twice as many are kept.
 const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
@@ -170,7 +171,7 @@ impl<'a> Inputs<'a> {
         )
     }
 
-    fn project(
+    pub(super) fn project(
         &self,
         file: &SurveyedFile,
         metadata: &ArrowReaderMetadata,
@@ -286,20 +287,25 @@ pub(super) fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, 
 }
 
 impl<'a> Input<'a> {
+    /// For reading some of its rows.
+    pub(super) fn into_scan(self) -> (Scan, Projection) {
+        let (parquet, metadata) = (self.for_rows(), self.metadata);
+        (Scan { parquet, metadata }, self.projection)
+    }
+
+    fn for_rows(&self) -> ParquetFile {
+        match self.file.size <= WHOLE_BYTES {
+            true => self.parquet.clone(),
+            false => self
+                .parquet
+                .with_windows(file_windows(self.file.size, &self.metadata)),
+        }
+    }
+
     /// Begins to read its rows, without the deleted ones.
-    pub(super) fn rows(
-        self,
-        files: &Files,
-        deleted: &'a DeletedRows,
-    ) -> Result<InputRows<'a>, Error> {
+    pub(super) fn rows(self, deleted: &'a DeletedRows) -> Result<InputRows<'a>, Error> {
         let n_rows = batch_rows(&self.metadata);
-        let parquet = match self.file.size <= WHOLE_BYTES {
-            true => self.parquet,
-            false => {
-                let windows = file_windows(self.file.size, &self.metadata);
-                files.parquet_in(&self.file.uri, self.file.size, windows)?
-            }
-        };
+        let parquet = self.for_rows();
         let mask = ProjectionMask::roots(
             self.metadata.parquet_schema(),
             self.projection.roots.iter().copied(),
@@ -352,16 +358,7 @@ impl InputRows<'_> {
     /// The next rows. There may be none in a batch.
     pub(super) fn next(&mut self, target: &Target) -> Result<Option<RecordBatch>, Error> {
         let Some(batch) = self.batches.next() else {
-            return match self.n_read == self.file.n_records {
-                true => Ok(None),
-                false => {
-                    let what = format!(
-                        "the row count of '{}' differs from its manifest entry",
-                        self.file.uri
-                    );
-                    Err(Error::invalid_metadata(what))
-                }
-            };
+            return check_row_count(self.file, self.n_read).map(|()| None);
         };
         let batch = batch.map_err(|error| self.parquet.explain(&error))?;
         let columns = self.projection.read(batch.columns(), batch.num_rows())?;
@@ -393,6 +390,16 @@ impl InputRows<'_> {
         let is_left = |at: usize| !self.deleted.contains(first + at as u64);
         let left = BooleanBuffer::collect_bool(n_rows, is_left);
         filter_record_batch(&rows, &BooleanArray::new(left, None))
+    }
+}
+
+pub(super) fn check_row_count(file: &SurveyedFile, n_rows: u64) -> Result<(), Error> {
+    match n_rows == file.n_records {
+        true => Ok(()),
+        false => Err(Error::invalid_metadata(format!(
+            "the row count of '{}' differs from its manifest entry",
+            file.uri
+        ))),
     }
 }
 

@@ -23,6 +23,7 @@ mod new_files;
 mod output;
 mod projection;
 mod readers;
+mod scan;
 mod sort;
 mod survey;
 mod suspects;
@@ -33,6 +34,7 @@ mod values;
 pub use group::{RewriteOptions, Rewritten};
 pub use mode::{RewriteMode, Selection};
 pub use readers::{IcebergReader, ParquetReader, StoredFile};
+pub use scan::{EachBatch, RowFilter};
 pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
 
 use crate::FileIo;

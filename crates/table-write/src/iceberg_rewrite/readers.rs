@@ -1,23 +1,25 @@
 //! Reads single data files for `lakeport-share-rewrite`. Deleted rows are not left out. All reads block.
 
 use super::input::{
-    FOOTER, Inputs, batch_rows, file_windows, identities, read_footer, reader_options,
+    FOOTER, Inputs, check_row_count, file_windows, identities, read_footer, reader_options,
 };
 use super::mode::RewriteMode;
+use super::projection::Projection;
+use super::scan::{EachBatch, RowFilter, Scan};
 use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
 use crate::data_file::{Chunks, FileStats, FileWriter, WriteSpec};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
-use lakeport_iceberg_format::{DeletedRows, TableMetadata};
+use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
     DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING, NameMapping,
     is_int96, read_as_micros,
 };
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
-use parquet::arrow::{ArrowSchemaConverter, ProjectionMask, parquet_to_arrow_schema};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
+use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
 use parquet::file::metadata::KeyValue;
 use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -120,30 +122,25 @@ impl<'a> ParquetReader<'a> {
             .map_err(|error| parquet.explain(&error))
     }
 
-    /// Passes on all rows, with the top-level columns at these positions.
+    /// Passes on the top-level columns at these positions. A filter comes with the positions of its own.
     ///
     /// # Errors
     /// The file can't be read, or the first error of `each`.
     pub fn read(
         self,
         roots: &[usize],
-        each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+        filter: Option<(&[usize], &dyn RowFilter)>,
+        each: EachBatch<'_>,
     ) -> Result<(), Error> {
         let (uri, size) = (self.file.uri(self.files), self.file.size);
         let windows = file_windows(size, &self.metadata);
         let parquet = self.files.parquet_in(&uri, size, windows)?;
-        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.iter().copied());
-        let n_rows = batch_rows(&self.metadata);
-        let builder =
-            ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
-        let batches = builder
-            .with_projection(mask)
-            .with_batch_size(n_rows)
-            .build();
-        for batch in batches.map_err(|error| parquet.explain(&error))? {
-            each(batch.map_err(|error| parquet.explain(&error))?)?;
+        Scan {
+            parquet,
+            metadata: self.metadata,
         }
-        Ok(())
+        .read(roots, filter, each)
+        .map(drop)
     }
 }
 
@@ -232,7 +229,7 @@ impl IcebergReader {
         inputs.complete_columns(&survey.files[0])
     }
 
-    /// Passes on all rows of a file.
+    /// Passes on the rows of a file. A filter comes with the field ids of its columns.
     ///
     /// # Errors
     /// The file can't be read as the table's, or the first error of `each`.
@@ -241,15 +238,40 @@ impl IcebergReader {
         files: &Files,
         file: &StoredFile,
         origin: &IcebergOrigin,
-        each: &mut dyn FnMut(RecordBatch) -> Result<(), Error>,
+        filter: Option<(&HashSet<i32>, &dyn RowFilter)>,
+        each: EachBatch<'_>,
     ) -> Result<(), Error> {
-        let (survey, none) = (self.survey(files, file, origin)?, DeletedRows::default());
+        let survey = self.survey(files, file, origin)?;
         let inputs = Inputs::for_sharing(files, &survey, self.schema()?, &self.ids)?;
-        let mut rows = inputs.open(0)?.rows(files, &none)?;
-        while let Some(batch) = rows.next(&inputs.target)? {
-            each(batch)?;
-        }
-        Ok(())
+        let (scan, projection) = inputs.open(0)?.into_scan();
+        let project = |(ids, filter)| {
+            let inputs = Inputs::for_sharing(files, &survey, self.schema()?, ids)?;
+            let projection = inputs.project(&survey.files[0], &scan.metadata)?;
+            Ok::<_, Error>(ProjectedFilter {
+                columns: Projected {
+                    projection,
+                    target: inputs.target,
+                    scan: &scan,
+                },
+                filter,
+            })
+        };
+        let filter = filter.map(project).transpose()?;
+        let filter = filter.as_ref().map(|filter| {
+            (
+                &filter.columns.projection.roots[..],
+                filter as &dyn RowFilter,
+            )
+        });
+        let columns = Projected {
+            projection,
+            target: inputs.target,
+            scan: &scan,
+        };
+        let n_rows = scan.read(&columns.projection.roots, filter, &mut |first, stored| {
+            each(first, columns.of(&stored)?)
+        })?;
+        check_row_count(&survey.files[0], n_rows)
     }
 
     fn schema(&self) -> Result<&lakeport_iceberg_format::Schema, Error> {
@@ -296,5 +318,37 @@ impl IcebergReader {
             names: HashMap::new(),
             others: Oldest::default(),
         })
+    }
+}
+
+/// Some columns of an Iceberg table in one of its files.
+struct Projected<'a> {
+    projection: Projection,
+    target: Target,
+    scan: &'a Scan,
+}
+
+impl Projected<'_> {
+    fn of(&self, stored: &RecordBatch) -> Result<RecordBatch, Error> {
+        let columns = self.projection.read(stored.columns(), stored.num_rows())?;
+        RecordBatch::try_new(Arc::clone(&self.target.schema), columns)
+            .map_err(|error| self.scan.parquet.explain(&error))
+    }
+}
+
+/// A filter on the table's columns, for those of a file.
+struct ProjectedFilter<'a> {
+    columns: Projected<'a>,
+    filter: &'a dyn RowFilter,
+}
+
+impl RowFilter for ProjectedFilter<'_> {
+    fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error> {
+        self.filter
+            .may_pass(self.columns.of(&lower)?, self.columns.of(&upper)?)
+    }
+
+    fn count(&self, rows: RecordBatch) -> Result<usize, Error> {
+        self.filter.count(self.columns.of(&rows)?)
     }
 }

@@ -1,0 +1,349 @@
+//! Writes the copies of a table's current version before recipients ask for them: `delta_sharing.prepare_copies`.
+//!
+//! Every node takes a part of the files, by a hash of their paths. It only fills the cache, with the copies that a query
+//! would write, so nothing depends on its success.
+
+use crate::cache::unavailable;
+use crate::copies::Job;
+use crate::filter::Arguments;
+use crate::internal;
+use crate::plan::Plan;
+use crate::rewriter::{Context, Rewriter};
+use crate::rules::{ResolvedTable, Rules};
+use crate::source::{Decoded, SourceFile, Vector};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use lakeport_gateway::Attributes;
+use lakeport_jobs::{Failure, JobSet};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_proto::control::NodeState;
+use lakeport_settings::SHARING_PREPARE_COPIES;
+use lakeport_table_read::{At, Error, FileBatch, TableSnapshot, rewrites_files};
+use lakeport_types::NodeId;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// How often tables are checked for commits.
+const POLL: Duration = Duration::from_secs(2);
+/// When a version that failed is tried again.
+const RETRY: Duration = Duration::from_secs(300);
+/// Sets of parameter values that share one pass over a table.
+const VARIANTS_PER_PASS: usize = 256;
+/// Memory for decoded source files, for each rewrite that a node may run.
+const DECODED_BYTES_PER_REWRITE: usize = 64 << 20;
+/// Files that are taken from one listing of a table, with some kilobytes each.
+const FILES_PER_LISTING: usize = 4_096;
+/// Files that a node remembers as prepared, with about 40 bytes each. Others cost a lookup per copy at each commit.
+const FILES_REMEMBERED: usize = 500_000;
+
+/// The table as the recipients with the same parameter values get it.
+type Variant = (Arc<Context>, Arc<Plan>);
+/// A hash of what was last prepared of a table, and when that failed.
+type Attempt = (u64, Option<Instant>);
+
+struct Preparer {
+    rewriter: Arc<Rewriter>,
+    node: NodeId,
+    memory: Arc<Semaphore>,
+    /// Half of the node's leases, so that queries keep the others.
+    slots: Semaphore,
+    hasher: RandomState,
+    prepared: quick_cache::sync::Cache<u64, ()>,
+}
+
+/// A table to prepare.
+struct Work {
+    share: Uuid,
+    table: ResolvedTable,
+    snapshot: Arc<TableSnapshot>,
+    /// By their JSON.
+    arguments: BTreeMap<String, Arguments>,
+    /// Those that are up.
+    nodes: Vec<NodeId>,
+}
+
+impl Rewriter {
+    /// Starts the job that prepares this node's part of the copies.
+    pub fn start_preparing(self: &Arc<Self>, jobs: &mut JobSet, node: NodeId) {
+        let preparer = Arc::new(Preparer {
+            rewriter: Arc::clone(self),
+            node,
+            memory: Arc::new(Semaphore::new(self.n_rewrites * DECODED_BYTES_PER_REWRITE)),
+            slots: Semaphore::new(self.n_rewrites),
+            hasher: RandomState::new(),
+            prepared: quick_cache::sync::Cache::new(FILES_REMEMBERED),
+        });
+        jobs.spawn("prepare-copies", &preparer, |preparer, job| async move {
+            job.allow_long_rounds();
+            let mut attempts = HashMap::new();
+            loop {
+                job.round_after(POLL, preparer.round(&mut attempts).boxed())
+                    .await;
+            }
+        });
+    }
+}
+
+fn is_chosen(view: &ControlView, share: &str) -> bool {
+    let names = SHARING_PREPARE_COPIES.get(view);
+    !view.is_read_only()
+        && names
+            .iter()
+            .any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
+}
+
+/// The node with the highest hash, so that few files change hands when one comes or goes.
+fn owner(nodes: &[NodeId], path: &str) -> Option<NodeId> {
+    nodes
+        .iter()
+        .copied()
+        .max_by_key(|node| *blake3::hash(format!("{node}/{path}").as_bytes()).as_bytes())
+}
+
+/// Runs all of them, and returns the first error.
+async fn run_all(work: Vec<BoxFuture<'_, Result<(), Error>>>, at_once: usize) -> Result<(), Error> {
+    let results: Vec<_> = stream::iter(work).buffer_unordered(at_once).collect().await;
+    results.into_iter().collect()
+}
+
+impl Preparer {
+    async fn view(&self) -> Result<ControlView, Error> {
+        let metadata = self.rewriter.cache.gateway.metadata();
+        metadata
+            .control(Freshness::Confirmed)
+            .await
+            .map_err(unavailable)
+    }
+
+    async fn round(&self, attempts: &mut HashMap<Uuid, Attempt>) -> Result<(), Failure> {
+        // A lost quorum is reported elsewhere.
+        let Ok(view) = self.view().await else {
+            return Ok(());
+        };
+        let mut tables = BTreeMap::new();
+        if !SHARING_PREPARE_COPIES.get(&view).is_empty() {
+            view.for_each_shared_table(|share, table| {
+                if rewrites_files(&table.options) && is_chosen(&view, &share.name) {
+                    tables.insert(table.id, (share.id, share.name.clone(), table));
+                }
+            })?;
+        }
+        drop(view);
+        attempts.retain(|id, _| tables.contains_key(id));
+        for (id, (share, share_name, table)) in tables {
+            // A query reports why a table can't be opened.
+            let Ok(Some(work)) = self.open(share, table).await else {
+                continue;
+            };
+            let (table, snapshot, arguments) = (
+                &work.table,
+                &work.snapshot,
+                Vec::from_iter(work.arguments.keys()),
+            );
+            let state = self.hasher.hash_one((
+                table.generation,
+                &snapshot.metadata.id,
+                snapshot.version,
+                arguments,
+                &work.nodes,
+            ));
+            let is_done = |(last, failed): &Attempt| {
+                *last == state && failed.is_none_or(|at| at.elapsed() < RETRY)
+            };
+            if attempts.get(&id).is_some_and(is_done) {
+                continue;
+            }
+            let result = self.prepare_table(&work).await;
+            match &result {
+                Ok(()) => {
+                    metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => "ok")
+                        .increment(1)
+                }
+                Err(Error::Cancelled) => continue,
+                Err(error) => {
+                    metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => "error").increment(1);
+                    tracing::warn!(share = share_name, table = table.name, %error, "failed to prepare the copies of a shared table");
+                }
+            }
+            attempts.insert(id, (state, result.is_err().then(Instant::now)));
+        }
+        Ok(())
+    }
+
+    /// `None` if no recipient can read it.
+    async fn open(&self, share: Uuid, table: SharedTable) -> Result<Option<Work>, Error> {
+        let (view, rewriter, mut arguments) = (self.view().await?, &self.rewriter, BTreeMap::new());
+        for id in view.recipients_of_share(share, None, usize::MAX)? {
+            if let Some(recipient) = view
+                .recipient(id)?
+                .filter(|recipient| !recipient.is_suspended)
+            {
+                let attributes = Attributes {
+                    properties: recipient.properties,
+                    ..Attributes::default()
+                };
+                // It may lack a property, and claims are known only in a request.
+                if let Ok(own) = Arguments::new(&table.options, Some(&attributes), rewriter.today())
+                {
+                    arguments.insert(serde_json::to_string(&own).map_err(internal)?, own);
+                }
+            }
+        }
+        if arguments.is_empty() || view.lost_bucket(&table)?.is_some() {
+            return Ok(None);
+        }
+        let map = view
+            .map()?
+            .ok_or_else(|| internal("there is no cluster map"))?;
+        let nodes = map
+            .nodes
+            .values()
+            .filter(|node| node.state == NodeState::NodeUp)
+            .map(|node| node.id)
+            .collect();
+        let rules = rewriter
+            .rules(&view, (share, &table), Arguments::default())
+            .await?;
+        let table = ResolvedTable {
+            table,
+            rules,
+            epoch: 0,
+        };
+        let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
+        Ok(Some(Work {
+            share,
+            table,
+            snapshot,
+            arguments,
+            nodes,
+        }))
+    }
+
+    async fn prepare_table(&self, work: &Work) -> Result<(), Error> {
+        let (rewriter, mut outcome) = (&self.rewriter, Ok(()));
+        for some in Vec::from_iter(&work.arguments).chunks(VARIANTS_PER_PASS) {
+            let (mut variants, mut pass) = (Vec::new(), 0);
+            for &(text, arguments) in some {
+                let rules = Rules {
+                    arguments: arguments.clone(),
+                    ..work.table.rules.clone()
+                };
+                let context = rewriter.context((&work.table.source, &rules), &work.snapshot);
+                let plan = match context.plan(&work.snapshot).await {
+                    Err(Error::Parameter { .. }) => continue,
+                    plan => plan?,
+                };
+                pass = self
+                    .hasher
+                    .hash_one((pass, work.table.id, text, plan.fingerprint));
+                variants.push((context, Arc::new(plan)));
+            }
+            let at_once = (rewriter.n_rewrites / variants.len().max(1)).max(1);
+            let mut after = None;
+            loop {
+                let pending = self.pending(work, pass, after).await?;
+                let files = pending
+                    .iter()
+                    .map(|(key, file)| self.prepare_file(work, &variants, *key, file).boxed());
+                outcome = outcome.and(run_all(files.collect(), at_once).await);
+                self.check_wanted(work).await?;
+                after = pending.last_key_value().map(|(key, _)| *key);
+                if pending.len() < FILES_PER_LISTING {
+                    break;
+                }
+            }
+        }
+        outcome
+    }
+
+    /// The next files of this node that are not known to be prepared, by their hashes. They are listed ahead, since a
+    /// stream of files has the deadline of a query.
+    async fn pending(
+        &self,
+        work: &Work,
+        pass: u64,
+        after: Option<u64>,
+    ) -> Result<BTreeMap<u64, FileBatch>, Error> {
+        let (mut files, mut pending) = (
+            self.rewriter.reader.files(&work.snapshot).await?,
+            BTreeMap::new(),
+        );
+        while let Some(batch) = files.next().await.transpose()? {
+            for (at, row) in batch.rows().enumerate() {
+                let key = self.hasher.hash_one((
+                    pass,
+                    row.path(),
+                    row.modification_time(),
+                    Vector::of(&row),
+                ));
+                if Some(key) > after
+                    && self.prepared.get(&key).is_none()
+                    && owner(&work.nodes, row.path()) == Some(self.node)
+                {
+                    pending.insert(key, batch.take(&[at])?);
+                    if pending.len() > FILES_PER_LISTING {
+                        pending.pop_last();
+                    }
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(pending)
+    }
+
+    /// Stops the work when the setting or the table's options have changed, or it has left its share.
+    async fn check_wanted(&self, Work { share, table, .. }: &Work) -> Result<(), Error> {
+        let view = self.view().await?;
+        let is_chosen = view
+            .share_by_id(*share)?
+            .is_some_and(|share| is_chosen(&view, &share.name));
+        match is_chosen && view.is_shared(*share, table.id, table.generation)? {
+            true => Ok(()),
+            false => Err(Error::Cancelled),
+        }
+    }
+
+    async fn prepare_file(
+        &self,
+        work: &Work,
+        variants: &[Variant],
+        key: u64,
+        listed: &FileBatch,
+    ) -> Result<(), Error> {
+        self.check_wanted(work).await?;
+        let (row, mut jobs) = (listed.row(0), BTreeMap::new());
+        let (file, logged) = (
+            SourceFile::of(&row, None),
+            (row.size(), row.modification_time()),
+        );
+        for (context, plan) in variants {
+            if let Some(all_pass) = plan.all_pass(&file, &row)?
+                && !(all_pass && context.is_plain(plan, &file, logged).await?)
+            {
+                let job = Job::new(context, plan, file.clone()).await?;
+                jobs.insert(job.id.clone(), job);
+            }
+        }
+        if jobs.len() > 1 {
+            let decoded = Decoded::new(&self.memory);
+            for job in jobs.values() {
+                job.decoded.get_or_init(|| Arc::clone(&decoded));
+            }
+        }
+        let copies = jobs.into_values().map(|job| self.prepare_copy(job).boxed());
+        run_all(copies.collect(), self.rewriter.n_rewrites).await?;
+        self.prepared.insert(key, ());
+        Ok(())
+    }
+
+    async fn prepare_copy(&self, job: Arc<Job>) -> Result<(), Error> {
+        let _slot = self.slots.acquire().await.map_err(internal)?;
+        job.ensure(false).await.map(drop)
+    }
+}
