@@ -304,19 +304,19 @@ faults: build venv balancers clients ## The long form of all fault tests, or of 
 # What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
-BENCH_MINIO := $(HOME)/.cache/lakeport-bench/minio
-BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered paging fairness audit cluster ranges replication transport catalog full-node
+BENCH_PEERS := $(HOME)/.cache/lakeport-bench/peers
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster ranges replication transport catalog full-node
 bench: bench-tools ## All benchmarks, with results in benches/results (about 75 minutes; docs/reference/performance.md)
-	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 # One part, such as `make bench-s3`.
 $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
-	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_MINIO)/bin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
 	@cargo build --release --locked -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
-	@deploy/setup.sh iproute2
-	@benches/get-minio.sh "$(BENCH_MINIO)" || echo "MinIO could not be installed: the comparisons with it are skipped"
+	@deploy/setup.sh curl iproute2
+	@benches/get-peers.sh "$(BENCH_PEERS)" || echo "MinIO, SeaweedFS and Garage could not be installed: comparisons with missing ones are skipped"

@@ -3,7 +3,7 @@
 
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
-Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, filtered, paging, fairness, audit,
+Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, filtered, wan, paging, fairness, audit,
 cluster, ranges, replication, transport, catalog, full-node; all of them when none is named. See
 docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
@@ -19,7 +19,7 @@ from harness import results
 from harness.context import Context
 
 PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
-         "filtered", "fairness", "audit", "cluster", "ranges", "replication", "transport", "catalog", "full-node"]
+         "filtered", "wan", "fairness", "audit", "cluster", "ranges", "replication", "transport", "catalog", "full-node"]
 
 
 def main():

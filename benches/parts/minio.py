@@ -1,14 +1,15 @@
-"""S3 throughput and CPU time beside MinIO, with nginx and the disk as limits."""
+"""S3 throughput and CPU time beside MinIO, SeaweedFS and Garage, with nginx and the disk as limits."""
 
 import shutil
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 
-from harness import peers
+from harness import peers, single_copy
 from harness.context import Context, median
 from harness.results import short, table
 
-SAYS = "PUT, and hot and cold GET, beside MinIO: one and four nodes, with and without TLS (about 15 minutes)"
+SAYS = "PUT, and hot and cold GET, beside MinIO, SeaweedFS and Garage: one and four nodes, with and without TLS (about 15 minutes)"
 KIB, MIB = 1 << 10, 1 << 20
 SETUPS = {"one": (1, False), "four": (4, False), "one-tls": (1, True), "four-tls": (4, True)}
 # Size, objects written in a round, objects that are read repeatedly, and clients.
@@ -26,7 +27,7 @@ def hot_reads(name: str) -> Iterator[tuple[str, str, dict[str, Any]]]:
         yield "64 KiB range, hot", "range", same | {"clients": 16}
 
 
-def measure(context: Context, stores: tuple[peers.Store, peers.Store], rounds: int, seconds: float) -> Reports:
+def measure(context: Context, stores: tuple[peers.Store, ...], rounds: int, seconds: float) -> Reports:
     reports: Reports = {}
 
     def run(row: str, store: peers.Store, operation: str, **options: Any) -> None:
@@ -56,7 +57,7 @@ def summary(reports: Reports, ours: str = "lakeport", peer: str = "minio") -> li
     for row, sides in reports.items():
         result: dict[str, Any] = {"row": row}
         for key in "operations_per_second", "server_cpu_seconds_per_gb":
-            values = {side: [report[key] for report in runs] for side, runs in sides.items()}
+            values = {side: [report[key] for report in runs] for side, runs in sides.items() if side in (ours, peer)}
             ratios = [a / b for a, b in zip(values[ours], values[peer], strict=True)]
             result[key] = values | {"ratio": median(ratios)}
         rows.append(result)
@@ -93,13 +94,17 @@ def run(context: Context) -> dict[str, Any] | None:
     rounds, seconds = context.options.rounds or (1 if context.quick else 3), 0.5 if context.quick else 2
     results, texts = {}, []
     with peers.own_network():
+        versions = single_copy.versions()
         for setup in context.options.sections.split(",") if context.options.sections else SETUPS:
             context.say(setup)
-            with peers.both_stores(context, *SETUPS[setup]) as stores:
-                results[setup] = summary(measure(context, stores, rounds, seconds))
-            head = [setup, "Lakeport ops/s", "MinIO", "ratio", "Lakeport CPU s/GB", "MinIO", "ratio"]
-            texts.append(table(head, [[result["row"], *cells(result)] for result in results[setup]]))
+            more = single_copy.stores(context) if setup == "one" and versions else nullcontext(())
+            with peers.both_stores(context, *SETUPS[setup]) as stores, more as others:
+                reports = measure(context, (*stores, *others), rounds, seconds)
+            for peer in ["minio", *(other.name for other in others)]:
+                rows = results[setup if peer == "minio" else f"{setup}-{peer}"] = summary(reports, peer=peer)
+                head = [setup, "Lakeport ops/s", peer, "ratio", "Lakeport CPU s/GB", peer, "ratio"]
+                texts.append(table(head, [[row["row"], *cells(row, peer=peer)] for row in rows]))
         found = limits(context, seconds)
     texts.append(table(["limits", "ops/s", "GB/s", "CPU s/GB"], [[name, *map(short, row.values())] for name, row in found.items()]))
     texts.append(f"Medians of {rounds} rounds, beside {peers.minio_version()}.")
-    return {"minio": peers.minio_version(), "results": results, "limits": found, "markdown": "\n\n".join(texts)}
+    return {"minio": peers.minio_version(), "others": versions, "results": results, "limits": found, "markdown": "\n\n".join(texts)}
