@@ -17,9 +17,10 @@ from parts.filtered import ROWS, write_table
 
 SAYS = "a listing, downloads and a full read by pandas through a link with 40 ms of round trip (about 2 minutes)"
 ROUND_TRIP_S, N_FILES, LARGE_BYTES = 0.040, 10, 64 << 20
-READ = """import delta_sharing, sys, time
+PANDAS = {"default": {}, "in batches": {"convert_in_batches": True}, "delta format": {"use_delta_format": True}}
+READ = """import delta_sharing, json, sys, time
 began = time.perf_counter()
-print(len(delta_sharing.load_as_pandas(sys.argv[1], use_delta_format=False)), time.perf_counter() - began)"""
+print(len(delta_sharing.load_as_pandas(sys.argv[1], **json.loads(sys.argv[2]))), time.perf_counter() - began)"""
 
 
 def presigned(context: Context, store: peers.Store) -> list[str]:
@@ -51,10 +52,12 @@ def measure(ca: str, profile: Any, path: str, ours: list[str], theirs: list[str]
     for name, protocol, own, peer in [("all files", "1.1", urls, theirs[1:]), *(("64 MiB", p, ours[:1], theirs[:1]) for p in ("1.1", "2"))]:
         took = figures[f"{name}, HTTP/{protocol}, s"] = curl(f"--http{protocol}", *own)[0]
         figures[f"{name}, HTTP/{protocol} ÷ MinIO"] = took / curl(f"--http{protocol}", *peer)[0]
-    n_rows, seconds = subprocess.check_output([sys.executable, "-c", READ, f"{path}#far.s.t"], env=env).split()
-    if int(n_rows) != N_FILES * ROWS:
-        raise Fault(f"pandas got {int(n_rows)} rows")
-    return figures | {"load_as_pandas, s": float(seconds)}
+    for name, options in PANDAS.items():
+        n_rows, seconds = subprocess.check_output([sys.executable, "-c", READ, f"{path}#far.s.t", json.dumps(options)], env=env).split()
+        if int(n_rows) != N_FILES * ROWS:
+            raise Fault(f"pandas got {int(n_rows)} rows")
+        figures[f"load_as_pandas, {name}, s"] = float(seconds)
+    return figures
 
 
 def run(context: Context) -> dict[str, Any] | None:
