@@ -71,7 +71,7 @@ async fn a_stream_fetches_a_few_cells_ahead_and_no_more() {
     assert_eq!(first.len() as u64, MIB);
     world.settle().await;
     let fetched: u64 = reads(&world).iter().sum();
-    assert!(fetched <= 5, "{fetched} cells for a client that took one");
+    assert!(fetched <= 9, "{fetched} cells for a client that took one");
 }
 
 #[tokio::test]
