@@ -53,7 +53,8 @@ def measure(ca: str, profile: Any, path: str, ours: list[str], theirs: list[str]
         took = figures[f"{name}, HTTP/{protocol}, s"] = curl(f"--http{protocol}", *own)[0]
         figures[f"{name}, HTTP/{protocol} ÷ MinIO"] = took / curl(f"--http{protocol}", *peer)[0]
     for name, options in PANDAS.items():
-        n_rows, seconds = subprocess.check_output([sys.executable, "-c", READ, f"{path}#far.s.t", json.dumps(options)], env=env).split()
+        output = subprocess.check_output([sys.executable, "-c", READ, f"{path}#far.s.t", json.dumps(options)], env=env)
+        n_rows, seconds = output.splitlines()[-1].split()
         if int(n_rows) != N_FILES * ROWS:
             raise Fault(f"pandas got {int(n_rows)} rows")
         figures[f"load_as_pandas, {name}, s"] = float(seconds)
