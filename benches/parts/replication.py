@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import statistics
 import subprocess
 import time
@@ -16,7 +15,9 @@ from harness.results import short, table
 
 SAYS = "PUT with and without a standby, and its lag at half the full rate (about 5 minutes)"
 SIZES = {"4 KiB": 4 << 10, "1 MiB": 1 << 20}
-CLIENTS, LOAD_S, PACED_S, CATCH_UP_S = 32, 3, 12, 300
+CLIENTS, LOAD_S, N_REPEATS, PACED_S, CATCH_UP_S = 32, 2, 2, 10, 300
+# The default comes last, and stays for the other figures.
+PRIORITIES = {"with a standby, no upload priority ÷ without": "off", "with a standby ÷ without": "30s"}
 Figures = dict[str, float]
 
 
@@ -49,14 +50,6 @@ class Bench:
         self.n_loads += 1
         options = {"size": self.size, "keys": 10**8, "prefix": f"{self.n_loads}/", "clients": CLIENTS, "seconds": LOAD_S} | options
         return float(self.context.load("put", server.address, [], **options)["operations_per_second"])
-
-    def put_while_frozen(self) -> float:
-        """The primary logs every change, and the standby takes nothing of the machine."""
-        self.standby.process.send_signal(signal.SIGSTOP)
-        try:
-            return self.put(self.primary)
-        finally:
-            self.standby.process.send_signal(signal.SIGCONT)
 
     def cpu_per_put(self, server: Any, count: int) -> float:
         """Until the standby has them all."""
@@ -98,13 +91,14 @@ def measure(context: Context, size: int) -> Figures:
         for server in alone, primary:
             bench.put(server, seconds=1)
         bench.catch_up()
-        rates, figures = [bench.put(alone)], {}
+        rates, figures = [bench.put(alone)], dict.fromkeys(PRIORITIES, 0.0)
         # Each lies between two runs without a standby, because the speed of a shared machine drifts.
-        for name, put in ("with the log alone", bench.put_while_frozen), ("with the standby", lambda: bench.put(primary)):
-            own = put()
+        for name, priority in N_REPEATS * list(PRIORITIES.items()):
+            bench.cli("admin", "config", "set", "it", "replication.upload_priority", priority)
+            own = bench.put(primary)
             bench.catch_up()
             rates.append(bench.put(alone))
-            figures[f"{name} ÷ without"] = own / statistics.mean(rates[-2:])
+            figures[name] += own / statistics.mean(rates[-2:]) / N_REPEATS
         rate = figures["PUT/s without a standby"] = statistics.mean(rates)
         sending, plain = (bench.cpu_per_put(server, int(2 * rate)) for server in (primary, alone))
         figures["the primary's CPU per object, sending included ÷ without"] = sending / plain

@@ -58,6 +58,8 @@ struct Inner {
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
     md5_queue: Arc<Md5Queue>,
+    /// Each upload in progress holds a reference.
+    uploads: Arc<()>,
     hedge: HedgeClock,
     slow_drives: SlowDrives,
     slow_writes: SlowDrives,
@@ -66,11 +68,22 @@ struct Inner {
 }
 
 impl Engine {
+    /// Objects and parts that this node is receiving or committing.
+    pub fn n_uploads(&self) -> usize {
+        Arc::strong_count(&self.inner.uploads) - 1
+    }
+
+    /// Counts in [`Self::n_uploads`] until it is dropped.
+    pub(crate) fn count_upload(&self) -> Arc<()> {
+        Arc::clone(&self.inner.uploads)
+    }
+
     /// An engine. Starts nothing by itself.
     pub fn new(settings: Settings, deps: Deps) -> Self {
         let hedge = HedgeClock::new(settings.hedge_floor, settings.hedge_ceiling);
         Self {
             inner: Arc::new(Inner {
+                uploads: Arc::default(),
                 receive_memory: Budget::new("memory for uploads", settings.upload_memory_bytes / 2),
                 upload_memory: Budget::new("memory for uploads", settings.upload_memory_bytes / 2),
                 read_memory: Budget::new("memory for reads", settings.read_memory_bytes),

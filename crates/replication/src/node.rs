@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::peers::Progress;
-use crate::sender::Link;
+use crate::sender::{Link, Saturation};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use lakeport_change_log::Logs;
@@ -44,6 +44,7 @@ pub struct Replication {
     pub(crate) progress: Mutex<BTreeMap<String, Progress>>,
     /// The connections to each replica.
     pub(crate) links: Mutex<BTreeMap<String, Arc<Link>>>,
+    pub(crate) saturation: Saturation,
 }
 
 impl Replication {
@@ -55,6 +56,7 @@ impl Replication {
             logs,
             progress: Mutex::default(),
             links: Mutex::default(),
+            saturation: Saturation::default(),
         })
     }
 

@@ -367,6 +367,9 @@ pub(crate) struct Transfer {
     pub(crate) items: Vec<Item>,
     #[prost(uint64, tag = "4")]
     pub(crate) bandwidth: u64,
+    /// How long the node may pause first, for its uploads.
+    #[prost(uint64, tag = "5")]
+    pub(crate) pause_max_ms: u64,
 }
 
 impl From<&Bucket> for BucketRef {

@@ -227,6 +227,13 @@ settings! {
         parse: |text| parse::duration(text, "5s", "30d"),
     }
 
+    REPLICATION_UPLOAD_PRIORITY: Option<Duration> {
+        name: "replication.upload_priority",
+        default: "30s",
+        help: "Up to which lag replication pauses on a node whose CPUs are saturated by uploads, 1s to 1d, or off",
+        parse: |text| parse::duration_or_off(text, "1s", "1d"),
+    }
+
     CHANGE_LOG_LIMIT: u64 {
         name: "change_log.limit",
         default: "10000000",

@@ -58,6 +58,7 @@ impl Engine {
         body: BodyStream,
     ) -> BoxFuture<'a, Result<PartDone, Error>> {
         Box::pin(async move {
+            let _counted = self.count_upload();
             check_number(request.number)?;
             let upload = self
                 .upload(request.bucket, &request.key, request.upload)

@@ -123,6 +123,7 @@ impl Engine {
         origin: Option<index::Origin>,
     ) -> BoxFuture<'a, Result<Committed, Error>> {
         Box::pin(async move {
+            let _counted = self.count_upload();
             request.meta.check()?;
             self.require_writable(&request.bucket.name).await?;
             if exemption != Exemption::None && !self.has_protection_level().await? {

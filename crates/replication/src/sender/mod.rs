@@ -7,10 +7,12 @@ mod buckets;
 mod compare;
 mod control;
 mod round;
+mod saturation;
 mod transfer;
 
 pub(crate) use buckets::CLASSES;
 pub(crate) use control::{changed_keys, differing_keys};
+pub(crate) use saturation::Saturation;
 
 use crate::config::{ReplicaConfig, Stored};
 use crate::error::{Error, Result};

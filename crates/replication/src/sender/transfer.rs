@@ -13,6 +13,7 @@ use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::index::pointer_folder;
 use lakeport_object::BodyStream;
 use lakeport_proto::control::NodeState;
+use lakeport_settings::REPLICATION_UPLOAD_PRIORITY;
 use lakeport_types::NodeId;
 use prost::Message;
 use std::sync::Arc;
@@ -93,6 +94,7 @@ impl Session<'_> {
                         batch,
                         items,
                         bandwidth,
+                        pause_max_ms: 0,
                     },
                 )
                 .boxed(),
@@ -119,7 +121,12 @@ impl Session<'_> {
         Ok(nodes)
     }
 
-    async fn transfer_on(&self, node: NodeId, transfer: Transfer) -> Result<()> {
+    async fn transfer_on(&self, node: NodeId, mut transfer: Transfer) -> Result<()> {
+        let lag_max = REPLICATION_UPLOAD_PRIORITY.get(&self.node.recent_view().await?);
+        if let Some(lag_max) = lag_max.filter(|_| self.checkpoint.comparison.is_none()) {
+            let lag_ms = self.node.now_ms().saturating_sub(self.checkpoint.as_of_ms);
+            transfer.pause_max_ms = (lag_max.as_secs() * 1_000).saturating_sub(lag_ms);
+        }
         let result = match node == self.node.deps.node {
             true => self.node.transfer(transfer).await,
             false => {
@@ -137,6 +144,15 @@ impl Session<'_> {
 impl Replication {
     /// Sends one batch from this node.
     pub(crate) async fn transfer(self: &Arc<Self>, transfer: Transfer) -> Result<()> {
+        let allowed = Duration::from_millis(transfer.pause_max_ms);
+        if !self
+            .saturation
+            .pause(allowed, || self.deps.engine.n_uploads())
+            .await
+            .is_zero()
+        {
+            metrics::counter!("lakeport_replication_paused_batches_total", "replica" => transfer.replica.clone()).increment(1);
+        }
         let link = self.link(&self.view().await?, &transfer.replica)?;
         let (found, mut items) = (self.find(&transfer.items).await?, Vec::new());
         for (mut item, version) in transfer.items.into_iter().zip(found) {
