@@ -37,11 +37,12 @@ def by_pyarrow(rows=ROWS, **options):
 
 WRITERS = {
     "pyarrow": by_pyarrow(),
+    "page index": by_pyarrow(row_group_size=25_000, write_page_index=True),
     "one group without statistics": by_pyarrow(row_group_size=N, write_statistics=False, use_deprecated_int96_timestamps=True),
     "version 2 pages": by_pyarrow(ROWS.set_column(0, "id", ROWS["id"].cast("int32")), data_page_version="2.0", use_dictionary=False,
                                   column_encoding={"id": "DELTA_BINARY_PACKED", "tenant": "DELTA_BYTE_ARRAY"}),
     "DuckDB": lambda path: duckdb.from_arrow(ROWS).write_parquet(str(path), row_group_size=10_000),
-    "Polars": lambda path: polars.from_arrow(ROWS).write_parquet(path, row_group_size=7_000),
+    "Polars": lambda path: polars.from_arrow(ROWS).write_parquet(path, row_group_size=17_000, data_page_size=4_000),
 }
 
 

@@ -1,23 +1,20 @@
 //! Reads a Parquet file without the parts in which no row passes a filter.
 //!
-//! Row groups are ruled out by their statistics. Of the others, the filter's columns are decoded first. Only whole batches
+//! Row groups and pages are ruled out by their statistics. Of the others, the filter's columns are decoded first. Only whole batches
 //! are skipped, so the remaining ones, and a copy written from them, are those of a full read.
 
 use super::input::{WHOLE_BYTES, batch_rows};
-use arrow::array::{ArrayRef, RecordBatch, new_null_array};
-use arrow::datatypes::{DataType, Schema};
+use arrow::array::RecordBatch;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{ParquetFile, Windows};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
 };
-use parquet::basic::{ColumnOrder, Type};
 use parquet::file::reader::Length;
 use std::ops::Range;
-use std::sync::Arc;
 
+mod statistics;
 #[cfg(test)]
 mod tests;
 
@@ -33,7 +30,7 @@ const FILTER_WINDOWS: Windows = Windows {
 
 /// A filter that lets a reader skip rows. It may still get rows that fail.
 pub trait RowFilter {
-    /// Whether each row group may have a passing row, given the bounds of the filter's columns. Null is unknown.
+    /// Whether each row group or page may have a passing row, given the bounds of the filter's columns. Null is unknown.
     fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error>;
 
     /// How many of these rows of the filter's columns pass.
@@ -152,21 +149,11 @@ impl Scan {
         let Some(mut batches) = self.batches() else {
             return Ok(None);
         };
-        // Statistics that do not convert to the table's types rule nothing out.
-        let may_pass = self
-            .bounds(roots)
-            .and_then(|[lower, upper]| filter.may_pass(lower, upper).ok())
-            .unwrap_or_default();
-        for (at, rows) in batches.groups.iter().enumerate() {
-            if may_pass.get(at) != Some(&false) {
-                let covering = batches.covering(rows);
-                batches.wanted[covering].fill(true);
-            }
-        }
         let parquet = match self.parquet.len() <= WHOLE_BYTES {
             true => self.parquet.clone(),
             false => self.parquet.with_windows(FILTER_WINDOWS),
         };
+        self.mark_candidates(&parquet, roots, filter, &mut batches);
         let (candidates, mut n_mixed) = (batches.clone(), 0);
         self.decode(&parquet, roots, Some(&candidates), &mut |first, rows| {
             let (n_rows, n_passing) = (rows.num_rows(), filter.count(rows)?);
@@ -179,72 +166,6 @@ impl Scan {
             Ok(n_mixed < MIXED_BATCHES_MAX)
         })?;
         Ok(Some(batches))
-    }
-
-    /// The lower and the upper bounds of top-level columns in the file's order, with a row for each row group.
-    fn bounds(&self, roots: &[usize]) -> Option<[RecordBatch; 2]> {
-        let (mut fields, mut columns) = (Vec::new(), [Vec::new(), Vec::new()]);
-        for (root, field) in self
-            .metadata
-            .schema()
-            .fields()
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| roots.contains(at))
-        {
-            let unknown = || {
-                [(); 2].map(|()| {
-                    new_null_array(field.data_type(), self.metadata.metadata().num_row_groups())
-                })
-            };
-            for (all, bounds) in columns
-                .iter_mut()
-                .zip(self.bounds_of(root).unwrap_or_else(unknown))
-            {
-                all.push(bounds);
-            }
-            fields.push(field.as_ref().clone().with_nullable(true));
-        }
-        let schema = Arc::new(Schema::new(fields));
-        let [lower, upper] =
-            columns.map(|columns| RecordBatch::try_new(Arc::clone(&schema), columns).ok());
-        Some([lower?, upper?])
-    }
-
-    /// Only for types that all writers order alike, and whose order survives widening. Floats have NaN outside their bounds.
-    fn bounds_of(&self, root: usize) -> Option<[ArrayRef; 2]> {
-        let (footer, schema, field) = (
-            self.metadata.metadata(),
-            self.metadata.parquet_schema(),
-            self.metadata.schema().field(root),
-        );
-        let leaf =
-            (0..schema.num_columns()).find(|leaf| schema.get_column_root_idx(*leaf) == root)?;
-        let groups = footer.row_groups();
-        let is_ordered = match field.data_type() {
-            DataType::Timestamp(..) => schema.column(leaf).physical_type() == Type::INT64,
-            // Older writers compared the bytes as signed.
-            DataType::Utf8 => {
-                let mut statistics = groups
-                    .iter()
-                    .filter_map(|group| group.column(leaf).statistics());
-                matches!(
-                    footer.file_metadata().column_order(leaf),
-                    ColumnOrder::TYPE_DEFINED_ORDER(_)
-                ) && statistics.all(|of| {
-                    !of.is_min_max_deprecated()
-                        || of.min_bytes_opt().or(of.max_bytes_opt()).is_none()
-                })
-            }
-            other => other.is_signed_integer() || *other == DataType::Date32,
-        };
-        let converter = StatisticsConverter::from_column_index(leaf, field, schema)
-            .ok()
-            .filter(|_| is_ordered)?;
-        Some([
-            converter.row_group_mins(groups).ok()?,
-            converter.row_group_maxes(groups).ok()?,
-        ])
     }
 
     /// Passes on all or some batches, for as long as `each` returns true.

@@ -95,6 +95,12 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
                 expected
                     .retain(|(_, rows)| wanted.iter().any(|id| ids(rows).values().contains(id)));
                 assert_eq!(read(Some(&filter)), expected, "{} {wanted:?}", file.key);
+                if statistics == EnabledStatistics::Page {
+                    assert!(
+                        filter.1.get() <= 2 * expected.len(),
+                        "a page lies in at most two batches"
+                    );
+                }
                 if (group_rows, statistics) == (8_192, EnabledStatistics::Page) {
                     assert_eq!(
                         filter.1.get(),
