@@ -58,7 +58,9 @@ def tenants(context: Context, server: Any, s3: Any) -> dict[str, float]:
             raise Fault("the copies were not prepared")
         time.sleep(0.25)
     took = time.perf_counter() - began
-    return {f"preparing {TENANTS} tenants, s": took, f"preparing {TENANTS} tenants ÷ the first query of one": took / median(times)}
+    duckdb.sql(f"COPY (FROM '{context.home}/tenants/*.parquet') TO '{context.home}/split' (FORMAT parquet, PARTITION_BY customer)")
+    name, peer = f"preparing {TENANTS} tenants", time.perf_counter() - began - took
+    return {f"{name}, s": took, f"{name} ÷ the first query of one": took / median(times), f"{name} ÷ DuckDB": took / peer}
 
 
 def run(context: Context) -> dict[str, Any]:
@@ -83,11 +85,12 @@ def run(context: Context) -> dict[str, Any]:
         return time.perf_counter() - began
 
     def measure(where: str) -> dict[str, float]:
-        filtered = ["--all-columns", "--row-filter", where]
-        rows, columns = first(filtered, n_files), first(["--columns", COLUMNS, "--row-filter", ""], n_files)
+        filtered, narrow = ["--all-columns", "--row-filter", where], ["--columns", COLUMNS, "--row-filter", ""]
+        rows, columns = first(filtered, n_files), first(narrow, n_files)
         return {
             "row filter, s": rows, "row filter ÷ DuckDB": rows / peer("*", where),
             "column list, s": columns, "column list ÷ DuckDB": columns / peer(COLUMNS, "true"),
+            "column list with a hint for one file ÷ without": first(narrow, 1, predicateHints=["id = 7"]) / columns,
             "row filter with a hint for one file ÷ without": first(filtered, 1, predicateHints=["day = 7"]) / rows,
             "row filter with a limit of 10 ÷ without": first(filtered, 1, limitHint=10) / rows,
             "bytes of a listing with gzip ÷ without": listing_bytes(plain, "gzip") / listing_bytes(plain, "identity"),

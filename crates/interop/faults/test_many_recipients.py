@@ -1,6 +1,7 @@
 """One rule for many recipients on four nodes. Each gets DuckDB's result, and no response or file has anything else."""
 
 import datetime as dt
+import random
 import sys
 from pathlib import Path
 
@@ -94,3 +95,26 @@ def test_all_nodes_prepare_copies_and_decode_each_file_once(make_cluster):
     for table in TABLES:
         nodes[0].cli("share", "erase-copies", owner.path, "--table", f"s/{table}")
     assert names() == prepared, "a query writes the same bytes, whose MD5 is in the name"
+
+
+def test_all_nodes_rewrite_the_large_files_of_one_query(make_cluster):
+    nodes, noise = make_cluster(n_nodes=4, n_drives=1).start().nodes, random.Random(1)
+    nodes[0].cli("admin", "config", "set", "it", "encryption.default", "sse-s3")
+    rows = pa.table({"id": range(24), "part": [n // 3 for n in range(24)], "tenant": list("abc" * 8),
+                     "blobs": [[noise.randbytes(400) for _ in range(1_000)] for _ in range(24)]})
+    owner = Owner(nodes[0], rows, "part").share("--row-filter", "tenant = current_recipient('tenant')", "--columns", "id,part")
+    readers = {tenant: owner.recipient(tenant, f"tenant={tenant}") for tenant in "ab"}
+
+    def rewrites_for(tenant, read):
+        before = [counted(node, "lakeport_sharing_rewrites_total") for node in nodes]
+        for table in TABLES:
+            assert read(table) == oracle(rows, "SELECT id, part FROM source WHERE tenant = ?", tenant)
+        return [counted(node, "lakeport_sharing_rewrites_total") - n for node, n in zip(nodes, before, strict=True)]
+
+    for read in readers["a"].pandas, readers["a"].rows:
+        written = rewrites_for("a", read)
+        assert sum(written) == 16 > written[0], "each once, and not all by the node with the query"
+    nodes, gone = nodes[:3], nodes[3]
+    gone.kill()
+    wait_for(lambda: all(readers["b"].ask(table).ok for table in TABLES), "the others take its files")
+    rewrites_for("b", readers["b"].pandas)

@@ -152,9 +152,6 @@ impl Service {
         let healer = healer(setup, &store, &engine, Arc::clone(&duties));
         let led = Arc::clone(&duties);
         let replacer = replacer(setup, &store, &healer);
-        if let Some(links) = &links {
-            serve_peers(links, &store, &replacer, &health, &healer);
-        }
         let budgets = setup.args.budgets();
         let tables =
             super::apis::table_reader(&engine, &budgets).context("starting the table engine")?;
@@ -164,6 +161,10 @@ impl Service {
             Arc::clone(&gateway),
             budgets.rewrites(),
         );
+        if let Some(links) = &links {
+            serve_peers(links, &store, &replacer, &health, &healer);
+            rewriter.join(store.node.node(), &links.peers, &links.services);
+        }
         let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
         let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();

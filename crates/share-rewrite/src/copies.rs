@@ -1,11 +1,13 @@
 //! Finds the rewritten copy of a source file in the cache, or writes it: once per cluster, under a lease.
 
 use crate::cache::{ENTRY_REFRESH, Entry, FILES, LEASES, SourceObject, unavailable};
+use crate::decoded::Decoded;
+use crate::delegate::{DELEGATED_BYTES_MIN, Request};
 use crate::internal;
 use crate::output::{self, Selection};
 use crate::plan::Plan;
 use crate::rewriter::Context;
-use crate::source::{Decoded, Located, SourceFile, Vector};
+use crate::source::{Located, SourceFile, Vector};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -224,6 +226,11 @@ impl Job {
 
     /// Its entry, and whether the cache has that for the life of a URL.
     pub(crate) async fn entry(self: &Arc<Self>) -> Result<(Entry, bool), Error> {
+        match Box::pin(self.entry_from_owner()).await {
+            Ok(Some(entry)) => return Ok((entry, true)),
+            Ok(None) => {}
+            Err(error) => tracing::debug!(%error, "another node failed to rewrite a file"),
+        }
         match self.ensure(false).await {
             Err(Error::Store(StoreError::Unavailable { what })) => {
                 tracing::debug!(what, "listing a rewritten file without the cache");
@@ -236,6 +243,35 @@ impl Job {
             _ => self.measure().await?,
         };
         Ok((self.entry_of((size, etag, stats)).await?, false))
+    }
+
+    /// In a cluster, the entry of a large file from the cache or from the file's owner.
+    async fn entry_from_owner(&self) -> Result<Option<Entry>, Error> {
+        let (rewriter, rules) = (&self.context.rewriter, &self.context.options);
+        let cluster = rewriter
+            .cluster
+            .get()
+            .filter(|_| self.object.size >= DELEGATED_BYTES_MIN);
+        let Some((cluster, table)) = cluster.zip(rules.table_id) else {
+            return Ok(None);
+        };
+        if let Some(entry) = self.cached(false).await? {
+            metrics::counter!("lakeport_sharing_rewrite_cache_hits_total").increment(1);
+            return Ok(Some(entry));
+        }
+        rewriter.cache.check_space().await?;
+        let entry = self.entry_of(Written::default()).await?;
+        rewriter
+            .delegate(
+                cluster,
+                Request {
+                    table,
+                    is_for_iceberg: rules.is_for_iceberg,
+                    id: self.id.clone(),
+                    entry,
+                },
+            )
+            .await
     }
 
     async fn entry_of(&self, (size, etag, stats): Written) -> Result<Entry, Error> {

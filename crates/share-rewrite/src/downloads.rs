@@ -3,6 +3,7 @@
 
 use crate::cache::{ENTRIES, Entry, FILES, SourceObject, unavailable};
 use crate::copies::Job;
+use crate::delegate::Request;
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
@@ -47,7 +48,7 @@ impl VirtualFiles for Downloads {
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass> {
         let vector = VirtualVector::parse(path).ok_or(ErrorClass::NotFound)?;
         let (Granted { view, table, .. }, reader) =
-            (self.0.granted_table(grant).await?, &self.0.reader);
+            (self.0.granted_table(grant.table_id).await?, &self.0.reader);
         let at = match &vector {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),
@@ -106,7 +107,7 @@ impl VirtualFiles for Downloads {
         grant: &Grant,
         path: &str,
     ) -> Result<Box<dyn VirtualFile>, ErrorClass> {
-        let table = self.0.granted_table(grant).await?;
+        let table = self.0.granted_table(grant.table_id).await?;
         self.0
             .download(table, path)
             .await
@@ -172,6 +173,32 @@ impl Rewriter {
         }
     }
 
+    /// Writes a copy that a query on another node is going to list.
+    pub(crate) async fn rewrite_for_peer(
+        self: Arc<Self>,
+        request: Request,
+    ) -> Result<Entry, Error> {
+        let Request {
+            table,
+            is_for_iceberg,
+            id,
+            entry,
+        } = request;
+        let granted = Granted {
+            is_for_iceberg,
+            ..self.granted_table(table).await.map_err(|_| gone(&id))?
+        };
+        let name = self.cache.name(&granted.table.source, &id).await?;
+        let copy = Listed {
+            rewriter: self,
+            granted,
+            id,
+            name,
+            entry,
+        };
+        copy.job().await?.ensure(false).await
+    }
+
     /// The name of a rewritten file in its URL. If the cache lacks its entry, the name carries that, sealed: it has the
     /// source's path and partition values.
     pub(crate) fn url_name(
@@ -206,11 +233,11 @@ impl Rewriter {
     }
 
     /// The table behind a URL. The grant itself is checked already.
-    async fn granted_table(&self, grant: &Grant) -> Result<Granted, ErrorClass> {
+    async fn granted_table(&self, id: Uuid) -> Result<Granted, ErrorClass> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.cache.gateway.metadata().control(freshness).await;
             let view = view.map_err(|error| error.class())?;
-            let place = view.table_by_id(grant.table_id).map_err(|e| e.class())?;
+            let place = view.table_by_id(id).map_err(|e| e.class())?;
             let Some(place) = place else {
                 continue;
             };

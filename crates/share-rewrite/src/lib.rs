@@ -16,6 +16,8 @@ mod changes;
 mod columns;
 mod convert;
 mod copies;
+mod decoded;
+mod delegate;
 mod downloads;
 mod erasure;
 mod eviction;

@@ -2,10 +2,12 @@
 
 use crate::columns::Columns;
 use crate::convert;
+use crate::decoded::DecodedBatch;
+use crate::filter::Condition;
 use crate::internal;
 use crate::source::{CHANGE_TYPE, Located};
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StructArray};
-use arrow::compute::filter_record_batch;
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, StructArray};
+use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::datatypes::{DataType, Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use bytes::Bytes;
@@ -93,15 +95,18 @@ pub(crate) fn read(
     };
     let mut wanted = output.columns.fields();
     wanted.extend(&output.change_type);
-    let mut each = |first, batch| each(output.rows(first, batch)?);
     match source
         .decoded
         .and_then(|decoded| decoded.batches(source, &wanted))
     {
         Some(batches) => batches
             .iter()
-            .try_for_each(|(first, batch, _)| each(*first, batch.clone())),
-        None => source.read(&wanted, Columns::of_filters(source)?.as_ref(), &mut each),
+            .try_for_each(|batch| each(output.decoded_rows(batch)?)),
+        None => source.read(
+            &wanted,
+            Columns::of_filters(source)?.as_ref(),
+            &mut |first, batch| each(output.rows(first.., batch)?),
+        ),
     }
 }
 
@@ -237,8 +242,41 @@ fn begin(
 }
 
 impl Output<'_> {
-    /// What recipients get of the source file's rows from position `first` on.
-    fn rows(&self, first: u64, batch: RecordBatch) -> Result<RecordBatch, Error> {
+    /// As [`Self::rows`], which still applies all filters to the candidates.
+    fn decoded_rows(&self, batch: &DecodedBatch) -> Result<RecordBatch, Error> {
+        let narrow = || {
+            let equality = self
+                .source
+                .plan
+                .conditions
+                .iter()
+                .find_map(Condition::equality)?;
+            let columns = self.columns.of(&batch.rows.clone().into()).ok()?;
+            let candidates =
+                batch.candidates(equality, columns[equality.0].as_ref()?.as_string_opt()?)?;
+            Some((
+                take_record_batch(&batch.rows, &candidates).ok()?,
+                candidates,
+            ))
+        };
+        match narrow() {
+            Some((rows, candidates)) => self.rows(
+                candidates
+                    .values()
+                    .iter()
+                    .map(|at| batch.first + u64::from(*at)),
+                rows,
+            ),
+            None => self.rows(batch.first.., batch.rows.clone()),
+        }
+    }
+
+    /// What recipients get of the source file's rows at these positions.
+    fn rows(
+        &self,
+        positions: impl Iterator<Item = u64>,
+        batch: RecordBatch,
+    ) -> Result<RecordBatch, Error> {
         let (plan, file) = (self.source.plan, self.source.file);
         let unfit = |error: ArrowError| file.mismatch(&error);
         let n_rows = batch.num_rows();
@@ -246,10 +284,9 @@ impl Output<'_> {
         let mut columns = self.columns.of(&stored)?;
         let Selection { deleted, only } = self.selection;
         let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
-        let end = first + n_rows as u64;
         let mut passes: Vec<bool> = match deleted.is_empty() && only.is_none() {
             true => vec![true; n_rows],
-            false => (first..end).map(counts).collect(),
+            false => positions.take(n_rows).map(counts).collect(),
         };
         for condition in &plan.conditions {
             condition.apply(&columns, &mut passes)?;

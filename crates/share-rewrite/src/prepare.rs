@@ -5,19 +5,20 @@
 
 use crate::cache::unavailable;
 use crate::copies::Job;
+use crate::decoded::Decoded;
+use crate::delegate::{nodes_up, owner};
 use crate::filter::Arguments;
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
 use crate::rules::{ResolvedTable, Rules};
-use crate::source::{Decoded, SourceFile, Vector};
+use crate::source::{SourceFile, Vector};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use lakeport_gateway::Attributes;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable};
-use lakeport_proto::control::NodeState;
 use lakeport_settings::SHARING_PREPARE_COPIES;
 use lakeport_table_read::{At, Error, FileBatch, TableSnapshot, rewrites_files};
 use lakeport_types::NodeId;
@@ -96,14 +97,6 @@ fn is_chosen(view: &ControlView, share: &str) -> bool {
         && names
             .iter()
             .any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
-}
-
-/// The node with the highest hash, so that few files change hands when one comes or goes.
-fn owner(nodes: &[NodeId], path: &str) -> Option<NodeId> {
-    nodes
-        .iter()
-        .copied()
-        .max_by_key(|node| *blake3::hash(format!("{node}/{path}").as_bytes()).as_bytes())
 }
 
 /// Runs all of them, and returns the first error.
@@ -198,15 +191,7 @@ impl Preparer {
         if arguments.is_empty() || view.lost_bucket(&table)?.is_some() {
             return Ok(None);
         }
-        let map = view
-            .map()?
-            .ok_or_else(|| internal("there is no cluster map"))?;
-        let nodes = map
-            .nodes
-            .values()
-            .filter(|node| node.state == NodeState::NodeUp)
-            .map(|node| node.id)
-            .collect();
+        let nodes = nodes_up(&view)?;
         let rules = rewriter
             .rules(&view, (share, &table), Arguments::default())
             .await?;

@@ -2,6 +2,7 @@
 
 use crate::binding::{self, History};
 use crate::cache::Cache;
+use crate::delegate::{Cluster, NODES_PER_QUERY};
 use crate::eviction::Usage;
 use crate::iceberg::Listings;
 use crate::plan::Plan;
@@ -21,7 +22,7 @@ use lakeport_table_read::{
     needs_view,
 };
 use lakeport_types::BucketName;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -66,8 +67,8 @@ pub struct Rewriter {
     pub(crate) rewrites: Arc<Semaphore>,
     /// More than rewrites, so that those run while others wait for the commits of their leases and entries.
     pub(crate) leases: Arc<Semaphore>,
-    /// Files of one request that are looked up or wait for their rewrite at once.
-    pub(crate) files_at_once: usize,
+    /// Unset on a single node.
+    pub(crate) cluster: OnceLock<Cluster>,
     pub(crate) footers: Semaphore,
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
     /// Of the rows of copies, by their ids.
@@ -109,7 +110,7 @@ impl Rewriter {
             n_rewrites,
             rewrites: Arc::new(Semaphore::new(n_rewrites)),
             leases: Arc::new(Semaphore::new(2 * n_rewrites)),
-            files_at_once: (2 * n_rewrites).max(FILES_AT_ONCE_MIN),
+            cluster: OnceLock::new(),
             footers: Semaphore::new(FOOTERS_AT_ONCE),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
@@ -117,6 +118,12 @@ impl Rewriter {
             listings: Listings::new(),
             history: History::new(),
         })
+    }
+
+    /// Files of one request that are looked up or wait for their rewrite at once.
+    pub(crate) fn files_at_once(&self) -> usize {
+        (2 * self.n_rewrites * self.cluster.get().map_or(1, |_| NODES_PER_QUERY))
+            .max(FILES_AT_ONCE_MIN)
     }
 
     /// The reader of its tables.

@@ -21,6 +21,8 @@ const DAY_SECS: u64 = 86_400;
 #[derive(Clone, Default)]
 pub(crate) struct Rules {
     pub(crate) options: TableOptions,
+    /// Of the shared table, unless these are options that the owner tries out.
+    pub(crate) table_id: Option<Uuid>,
     pub(crate) arguments: Arguments,
     /// Only if a mask is a hash.
     pub(crate) mask_key: Option<Arc<Secret<[u8; 32]>>>,
@@ -144,6 +146,7 @@ impl Rewriter {
                 .transpose()?,
             head: self.head(view, table).await?,
             options: table.options.clone(),
+            table_id: Some(table.id),
             is_for_iceberg: false,
             arguments,
         })

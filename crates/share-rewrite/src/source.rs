@@ -1,9 +1,9 @@
 //! A data file of the source table, and the reading of its rows.
 
 use crate::columns::Columns;
+use crate::convert;
+use crate::decoded::Decoded;
 use crate::plan::Plan;
-use crate::{convert, internal};
-use arrow::array::RecordBatch;
 use arrow::datatypes::Fields;
 use arrow::error::ArrowError;
 use lakeport_table_read::delta_schema::Field;
@@ -13,8 +13,6 @@ use lakeport_table_read::{DeletionVector, Error, FileAction, FileRow, TableRef};
 use lakeport_table_write::{EachBatch, ParquetReader, RowFilter, StoredFile};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
-use std::sync::{Arc, OnceLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The column of change data files that says what happened to a row.
 pub(crate) const CHANGE_TYPE: &str = "_change_type";
@@ -182,45 +180,5 @@ impl Located<'_> {
         };
         let (wanted, filtered) = (roots(wanted)?, roots(&filtered)?);
         reader.read(&wanted, Some(&filtered[..]).zip(filter), each)
-    }
-}
-
-/// The rows of a source file, decoded once for the copies of several recipients, whose plans differ only in parameters.
-pub(crate) struct Decoded {
-    /// In bytes, for all such files of a node.
-    budget: Arc<Semaphore>,
-    batches: OnceLock<Option<Vec<DecodedBatch>>>,
-}
-
-/// With the position of its first row.
-type DecodedBatch = (u64, RecordBatch, OwnedSemaphorePermit);
-
-impl Decoded {
-    pub(crate) fn new(budget: &Arc<Semaphore>) -> Arc<Self> {
-        Arc::new(Self {
-            budget: Arc::clone(budget),
-            batches: OnceLock::new(),
-        })
-    }
-
-    /// `None` if they don't fit or can't be read. Each copy then reads the file itself, and reports its errors. Blocks.
-    pub(crate) fn batches(
-        &self,
-        source: &Located<'_>,
-        wanted: &[&Field],
-    ) -> Option<&[DecodedBatch]> {
-        let decode = || {
-            let mut batches = Vec::new();
-            let read = source.read(wanted, None, &mut |first, batch| {
-                let bytes = u32::try_from(batch.get_array_memory_size()).map_err(internal)?;
-                let memory = Arc::clone(&self.budget)
-                    .try_acquire_many_owned(bytes)
-                    .map_err(internal)?;
-                batches.push((first, batch, memory));
-                Ok(())
-            });
-            read.is_ok().then_some(batches)
-        };
-        self.batches.get_or_init(decode).as_deref()
     }
 }

@@ -163,7 +163,7 @@ impl TableView {
         match self.mapping.as_ref().filter(|_| self.is_plain()) {
             Some(mapping) => n_before
                 .map_or(usize::MAX, |n| n + 1)
-                .min(ROUNDS_PER_CHUNK * mapping.context.rewriter.files_at_once),
+                .min(ROUNDS_PER_CHUNK * mapping.context.rewriter.files_at_once()),
             None => usize::MAX,
         }
     }
@@ -414,7 +414,7 @@ impl TableMapping {
         batch: FileBatch,
     ) -> Result<FileBatch, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
-        let at_once = self.context.rewriter.files_at_once;
+        let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
             let file = Arc::clone(&self).file((version, action), Arc::clone(&batch), at);
             file.boxed()

@@ -47,6 +47,16 @@ impl Condition {
         Ok(())
     }
 
+    /// If it only requires a top-level column to equal a string: that column and string.
+    pub(crate) fn equality(&self) -> Option<(usize, &str)> {
+        match &self.expr {
+            Expr::Compare(path, Comparison::Equal, literal) if path.len() == 1 => {
+                Some((path[0], literal.exact_text()?))
+            }
+            _ => None,
+        }
+    }
+
     /// Clears `may_pass` for each row group whose bounds rule out that it is true. A null bound is unknown.
     pub(crate) fn apply_to_bounds(&self, bounds: [&[Option<ArrayRef>]; 2], may_pass: &mut [bool]) {
         // Such strings are not ordered as they are stored.

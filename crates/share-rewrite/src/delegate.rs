@@ -1,0 +1,138 @@
+//! Spreads the rewrites of a query over the nodes. Each file has an owner, which writes its copy into the cache.
+//!
+//! The owner plans the copy itself, as after an eviction, and refuses if that gives another name. After any failure, such as
+//! a node of an earlier release, the node with the query rewrites the file.
+
+use crate::cache::{Entry, unavailable};
+use crate::internal;
+use crate::rewriter::Rewriter;
+use async_trait::async_trait;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
+use lakeport_proto::control::NodeState;
+use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service, Services};
+use lakeport_table_read::Error;
+use lakeport_table_read::low_level::REWRITE_DEADLINE;
+use lakeport_types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use uuid::Uuid;
+
+const SERVICE: &str = "share-rewrite";
+const METHOD: &str = "rewrite";
+/// For a smaller file, the call and the second plan cost about as much as the rewrite.
+pub(crate) const DELEGATED_BYTES_MIN: u64 = 1 << 20;
+/// Calls that a node has open at once. They share connections with the shards that they wait for.
+const CALLS_MAX: usize = 512;
+/// How many nodes one query keeps busy.
+pub(crate) const NODES_PER_QUERY: usize = 4;
+
+pub(crate) struct Cluster {
+    node: NodeId,
+    peers: Arc<Peers>,
+    calls: Semaphore,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) table: Uuid,
+    pub(crate) is_for_iceberg: bool,
+    /// The name that the copy must have.
+    pub(crate) id: String,
+    /// Without a result yet.
+    pub(crate) entry: Entry,
+}
+
+pub(crate) fn nodes_up(view: &ControlView) -> Result<Vec<NodeId>, Error> {
+    let map = view
+        .map()?
+        .ok_or_else(|| internal("there is no cluster map"))?;
+    let up = map
+        .nodes
+        .values()
+        .filter(|node| node.state == NodeState::NodeUp);
+    Ok(up.map(|node| node.id).collect())
+}
+
+/// The node with the highest hash, so that few files change hands when one comes or goes.
+pub(crate) fn owner(nodes: &[NodeId], path: &str) -> Option<NodeId> {
+    nodes
+        .iter()
+        .copied()
+        .max_by_key(|node| *blake3::hash(format!("{node}/{path}").as_bytes()).as_bytes())
+}
+
+impl Rewriter {
+    /// From now on, this node shares rewrites with the others.
+    pub fn join(self: &Arc<Self>, node: NodeId, peers: &Arc<Peers>, services: &Services) {
+        services.add(SERVICE, Arc::new(Rewrites(Arc::downgrade(self))));
+        self.cluster.get_or_init(|| Cluster {
+            node,
+            peers: Arc::clone(peers),
+            calls: Semaphore::new(CALLS_MAX),
+        });
+    }
+
+    /// `None` if this node has to write the copy.
+    pub(crate) async fn delegate(
+        &self,
+        cluster: &Cluster,
+        request: Request,
+    ) -> Result<Option<Entry>, Error> {
+        let view = self
+            .cache
+            .gateway
+            .metadata()
+            .control(Freshness::Confirmed)
+            .await;
+        let nodes = nodes_up(&view.map_err(unavailable)?)?;
+        let owner =
+            owner(&nodes, &request.entry.source.path).filter(|owner| *owner != cluster.node);
+        let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {
+            return Ok(None);
+        };
+        let request = Frame::of(serde_json::to_vec(&request).map_err(internal)?);
+        let response = cluster
+            .peers
+            .call(
+                owner,
+                Lane::Bulk,
+                (SERVICE, METHOD),
+                request,
+                REWRITE_DEADLINE,
+            )
+            .await;
+        serde_json::from_slice(&response.map_err(internal)?.head).map_err(internal)
+    }
+}
+
+struct Rewrites(Weak<Rewriter>);
+
+#[async_trait]
+impl Service for Rewrites {
+    async fn call(
+        &self,
+        caller: Caller,
+        method: &str,
+        request: Frame,
+        _: Duration,
+    ) -> Result<Frame, Refusal> {
+        if caller == Caller::Joining {
+            return Err(Refusal::NotAllowed("only for nodes of the cluster"));
+        }
+        let request = serde_json::from_slice(&request.head)
+            .ok()
+            .filter(|_| method == METHOD);
+        let request = request.ok_or_else(|| Refusal::NotUnderstood(method.to_owned()))?;
+        let entry = match self.0.upgrade() {
+            Some(rewriter) => Box::pin(rewriter.rewrite_for_peer(request)).await,
+            None => Err(Error::Cancelled),
+        };
+        let response = entry.and_then(|entry| serde_json::to_vec(&entry).map_err(internal));
+        response
+            .map(Frame::of)
+            .map_err(|error| Refusal::NotNow(error.to_string()))
+    }
+}
