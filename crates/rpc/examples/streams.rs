@@ -3,24 +3,26 @@
 //! ```text
 //! cargo run --release -p lakeport-rpc --example streams -- [GIGABYTES] [ROUNDS]
 //! ```
-//! Both ends are in this process, so the processor time is that of sender and receiver together. The third
-//! way is the cipher alone, once to seal and once to open: what encryption costs at least.
+//! Both ends are in this process, so the processor time is that of sender and receiver together. Two more ways
+//! are lower bounds: length-prefixed frames over the same TLS, and the cipher alone, once to seal and once to open.
 
 use async_trait::async_trait;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use bytes::Bytes;
 use futures::stream;
-use lakeport_env::{Clock, SystemClock};
+use lakeport_env::{AlignedBuf, Clock, SystemClock};
 use lakeport_rpc::{
     Authority, Caller, Frame, Frames, Lane, Peers, Refusal, Server, ServerSettings, Service,
     Services, Tls,
 };
 use lakeport_types::{ClusterId, NodeId};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
 const PIECE: usize = 1 << 20;
@@ -109,6 +111,59 @@ async fn plain(pieces: usize) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// A framed transport without multiplexing, flow control or deadlines.
+async fn framed(pieces: usize) -> Result<(), Box<dyn Error>> {
+    let own = rcgen::generate_simple_self_signed(["bench".to_owned()])?;
+    let (certificate, mut roots) = (own.cert.der(), RootCertStore::empty());
+    roots.add(certificate.clone())?;
+    let key = own.signing_key.serialize_der().try_into()?;
+    let server = Arc::new(
+        ServerConfig::builder()
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.clone()], key)?,
+    );
+    let client = Arc::new(
+        ClientConfig::builder()
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    );
+    let (listener, mut ends) = (TcpListener::bind("127.0.0.1:0").await?, Vec::new());
+    for _ in 0..STREAMS {
+        let to = TcpStream::connect(listener.local_addr()?).await?;
+        to.set_nodelay(true)?;
+        let from = BufReader::with_capacity(128 << 10, listener.accept().await?.0);
+        let (mut to, mut from) = tokio::try_join!(
+            TlsConnector::from(client.clone()).connect("bench".try_into()?, to),
+            TlsAcceptor::from(server.clone()).accept(from)
+        )?;
+        ends.push(tokio::spawn(async move {
+            let body = vec![7u8; PIECE];
+            for _ in 0..pieces / STREAMS {
+                to.write_u64(PIECE as u64).await?;
+                to.write_all(&body).await?;
+            }
+            to.flush().await?;
+            to.read_u8().await.map(drop)
+        }));
+        ends.push(tokio::spawn(async move {
+            for _ in 0..pieces / STREAMS {
+                let len = from
+                    .read_u64()
+                    .await?
+                    .try_into()
+                    .map_err(std::io::Error::other)?;
+                from.read_exact(&mut AlignedBuf::unfilled(len)).await?;
+            }
+            from.write_u8(0).await?;
+            from.flush().await
+        }));
+    }
+    for end in ends {
+        end.await??;
+    }
+    Ok(())
+}
+
 /// The cipher alone.
 fn cipher(pieces: usize) -> Result<(), Box<dyn Error>> {
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &[3; 32])?);
@@ -172,6 +227,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let before = (cpu(), Instant::now());
         nodes(&peers, pieces).await?;
         report("between nodes", bytes, before);
+        let before = (cpu(), Instant::now());
+        framed(pieces).await?;
+        report("framed TLS", bytes, before);
         let before = (cpu(), Instant::now());
         cipher(pieces)?;
         report("cipher alone", bytes, before);
