@@ -1,6 +1,7 @@
 """What a standby costs its primary, and how far it is behind. Both are single nodes on this machine, with half its cores each."""
 
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -15,9 +16,12 @@ from harness.results import short, table
 
 SAYS = "PUT with and without a standby, and its lag at half the full rate (about 5 minutes)"
 SIZES = {"4 KiB": 4 << 10, "1 MiB": 1 << 20}
-CLIENTS, LOAD_S, N_REPEATS, PACED_S, CATCH_UP_S = 32, 2, 2, 10, 300
-# The default comes last, and stays for the other figures.
-PRIORITIES = {"with a standby, no upload priority ÷ without": "off", "with a standby ÷ without": "30s"}
+CLIENTS, LOAD_S, PACED_S, CATCH_UP_S = 32, 2, 10, 300
+# In each round. Large objects fill the drives sooner.
+N_TURNS = {4 << 10: 6, 1 << 20: 3}
+PRIORITY, WITHOUT = "replication.upload_priority", "without"
+# No standby, and values of the setting. The last is its default.
+SIDES = WITHOUT, "off", "30s"
 Figures = dict[str, float]
 
 
@@ -75,7 +79,7 @@ class Bench:
         return {"paced PUT/s": writing.result(), "its median lag, s": statistics.median(lags), "its highest lag, s": max(lags)}
 
 
-def measure(context: Context, size: int) -> Figures:
+def measure(context: Context, size: int) -> tuple[Figures, dict[str, list[float]]]:
     cores = sorted(os.sched_getaffinity(0))
     with ExitStack() as stack:
         stack.callback(os.sched_setaffinity, 0, cores)
@@ -91,24 +95,35 @@ def measure(context: Context, size: int) -> Figures:
         for server in alone, primary:
             bench.put(server, seconds=1)
         bench.catch_up()
-        rates, figures = [bench.put(alone)], dict.fromkeys(PRIORITIES, 0.0)
-        # Each lies between two runs without a standby, because the speed of a shared machine drifts.
-        for name, priority in N_REPEATS * list(PRIORITIES.items()):
-            bench.cli("admin", "config", "set", "it", "replication.upload_priority", priority)
-            own = bench.put(primary)
-            bench.catch_up()
-            rates.append(bench.put(alone))
-            figures[name] += own / statistics.mean(rates[-2:]) / N_REPEATS
-        rate = figures["PUT/s without a standby"] = statistics.mean(rates)
+        rates: dict[str, list[float]] = {side: [] for side in SIDES}
+        # The sides take turns in a rotating order, because the speed of a shared machine drifts.
+        for turn in range(N_TURNS[size]):
+            for side in SIDES[turn % 3:] + SIDES[:turn % 3]:
+                if side != WITHOUT:
+                    bench.cli("admin", "config", "set", "it", PRIORITY, side)
+                rates[side].append(bench.put(alone if side == WITHOUT else primary))
+                bench.catch_up()
+        bench.cli("admin", "config", "reset", "it", PRIORITY)
+        figures = {}
+        rate = figures["PUT/s without a standby"] = statistics.mean(rates[WITHOUT])
         sending, plain = (bench.cpu_per_put(server, int(2 * rate)) for server in (primary, alone))
         figures["the primary's CPU per object, sending included ÷ without"] = sending / plain
         figures |= bench.lag_at(rate / 2)
         bench.catch_up()
-        return figures
+        return figures, rates
+
+
+def ratio(rounds: list[dict[str, list[float]]], side: str) -> str:
+    """The geometric mean over all turns, with its standard error."""
+    logs = [math.log(own / plain) for rates in rounds for own, plain in zip(rates[side], rates[WITHOUT], strict=True)]
+    mean = math.exp(statistics.mean(logs))
+    return f"{mean:.2f} ± {mean * statistics.stdev(logs) / math.sqrt(len(logs)):.2f}"
 
 
 def run(context: Context) -> dict[str, Any]:
     n_rounds = context.options.rounds or (1 if context.quick else 3)
     rounds = {name: [measure(context, size) for _ in range(n_rounds)] for name, size in SIZES.items()}
-    lines = [[figure, *(short(median([one[figure] for one in found])) for found in rounds.values())] for figure in rounds["4 KiB"][0]]
+    lines = [[name, *(short(median([one[name] for one, _ in found])) for found in rounds.values())] for name in rounds["4 KiB"][0][0]]
+    lines += [[f"PUT/s with upload priority {side} ÷ without", *(ratio([rates for _, rates in found], side) for found in rounds.values())]
+              for side in SIDES[1:]]
     return {"rounds": rounds, "markdown": table([f"median of {n_rounds}", *SIZES], lines)}
