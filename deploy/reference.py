@@ -29,8 +29,8 @@ def command_sections(*words: str) -> Iterator[str]:
     if not words or not names:
         yield f"## {' '.join(('lakeport', *words))}\n\n```text\n{re.sub(r' +$', '', text.strip(), flags=re.MULTILINE)}\n```\n"
     for name in names:
-        # The same commands as `table maintenance`.
-        if name != "help" and (*words, name) != ("table", "warehouse", "maintenance"):
+        # The same commands as `table maintenance` and `table share`.
+        if name != "help" and (*words, name) not in (("table", "warehouse", "maintenance"), ("share",)):
             yield from command_sections(*words, name)
 
 

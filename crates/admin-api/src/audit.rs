@@ -2,6 +2,7 @@
 
 use crate::{AccessChange, SourceReader};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 routes! {
@@ -341,6 +342,9 @@ pub struct ActivityRow {
     pub queries: u64,
     /// File requests that were answered, whole or in part.
     pub reads: u64,
+    /// Different files among them: exact up to 255, and an estimate above that. Absent with an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<u64>,
     /// Requests for the table's version or schema that were answered.
     pub metadata_requests: u64,
     /// Requests that were denied.
@@ -367,6 +371,12 @@ pub struct ActivityRow {
     pub query_latency: Latency,
     /// Of the file requests.
     pub read_latency: Latency,
+    /// With an interval: how many queries took up to so many microseconds, and longer than the entry before.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub query_histogram: BTreeMap<String, u64>,
+    /// The same for file requests.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub read_histogram: BTreeMap<String, u64>,
 }
 
 /// Times until the end of responses; zero if there were none. Percentiles are up to 19 % too high.

@@ -165,5 +165,10 @@ pub fn router(settings: AdminSettings) -> Router {
     let admin = Admin(Arc::new(settings));
     let activation = crate::recipients::activation::routes(Arc::clone(&admin.gateway));
     let minio = crate::minio::router(admin.clone());
-    routes.finish(admin).merge(activation).merge(minio)
+    let portal = crate::recipients::portal::routes(admin.clone());
+    routes
+        .finish(admin)
+        .merge(portal)
+        .merge(activation)
+        .merge(minio)
 }

@@ -187,6 +187,18 @@ impl Source {
         Ok(())
     }
 
+    /// The latest version without any filter.
+    pub(crate) async fn snapshot(
+        &self,
+        reader: &Arc<TableReader>,
+    ) -> Result<Arc<TableSnapshot>, AdminError> {
+        let opened = match &self.state {
+            Some(state) => reader.open_iceberg(state).await,
+            None => reader.open(&self.place, At::Latest).await,
+        };
+        opened.map_err(|error| self.unreadable(&error))
+    }
+
     /// Opens the latest version without any filter, and checks it.
     pub(crate) async fn open(
         &self,

@@ -1,5 +1,8 @@
 //! Finds, describes and previews tables. Reading a table here needs the same permissions as sharing it.
 
+mod inventory;
+mod statistics;
+
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::router::Admin;
@@ -8,11 +11,12 @@ use crate::share_access::{may_list, may_read_allowed, may_read_table};
 use crate::shares::terms::Terms;
 use crate::table_check::{Source, requested};
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use lakeport_admin_api::{
     self as api, FoundTables, TableDescription, TablePreview, TableSearch, TableView,
 };
-use lakeport_gateway::{Caller, Resource};
+use lakeport_gateway::{Attributes, Caller, Resource};
+use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_object::ListObjects;
@@ -28,6 +32,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&api::FIND_TABLES, find)
         .on(&api::DESCRIBE_TABLE, describe)
         .on(&api::PREVIEW_TABLE, preview)
+        .on(&api::PREVIEW_TABLE_AS, preview_as)
+        .on(&api::LIST_INVENTORY, inventory::list)
+        .on(&api::GET_TABLE_STATISTICS, statistics::list)
 }
 
 async fn find(
@@ -37,6 +44,10 @@ async fn find(
 ) -> Result<Json<FoundTables>, AdminError> {
     let search = body.parse()?;
     may_list(&caller, &search.bucket, "").await?;
+    Ok(Json(search_bucket(&admin, &search).await?))
+}
+
+async fn search_bucket(admin: &Admin, search: &TableSearch) -> Result<FoundTables, AdminError> {
     let name =
         BucketName::new(&search.bucket).map_err(|error| AdminError::invalid(error.to_string()))?;
     let unlisted = |error: lakeport_object::Error| match error.class() {
@@ -77,7 +88,7 @@ async fn find(
             },
         );
     }
-    Ok(Json(found))
+    Ok(found)
 }
 
 /// The table whose log has this key.
@@ -125,6 +136,8 @@ async fn describe(
         version: snapshot.version,
         schema_string: snapshot.metadata.schema_string.clone(),
         partition_columns: snapshot.metadata.partition_columns.clone(),
+        description: snapshot.metadata.description.clone(),
+        properties: snapshot.metadata.configuration.clone(),
         files: report.n_files,
         bytes: report.bytes,
         features: report.features.iter().map(ToString::to_string).collect(),
@@ -140,9 +153,43 @@ async fn preview(
     body: Body<TableView>,
 ) -> Result<Json<TablePreview>, AdminError> {
     let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
-    let preview = admin.rewriter.preview(&source.table, options, PREVIEW_ROWS);
+    let preview = admin
+        .rewriter
+        .preview(&source.table, options, None, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
     Ok(Json(preview_view(preview)))
+}
+
+async fn preview_as(
+    State(admin): State<Admin>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<TableView>,
+) -> Result<Json<TablePreview>, AdminError> {
+    caller
+        .authorize_also(
+            Action::DeltaSharingGetRecipient,
+            &Resource::NamedRecipient(name.clone()),
+        )
+        .await?;
+    let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
+    let recipient = crate::recipients::find(&admin.control(Freshness::Linearizable).await?, &name)?;
+    let attributes = Attributes {
+        properties: recipient.properties,
+        ..Attributes::default()
+    };
+    match admin
+        .rewriter
+        .preview(&source.table, options, Some(&attributes), PREVIEW_ROWS)
+        .await
+    {
+        Ok(preview) => Ok(Json(preview_view(preview))),
+        Err(lakeport_table_read::Error::Parameter { name, problem }) => Err(AdminError::invalid(
+            format!("the recipient is refused, because its {name} {problem}"),
+        )
+        .with_remedy("edit the recipient's properties")),
+        Err(error) => Err(source.unreadable(&error)),
+    }
 }
 
 pub(crate) fn preview_view(preview: lakeport_share_rewrite::Preview) -> TablePreview {

@@ -3,11 +3,12 @@
 mod asterisk;
 mod copies;
 mod options;
-mod preview;
+pub(crate) mod preview;
 
 use crate::Task;
 use crate::admin::audit::activity;
 use crate::share_text::{check_lines, history_note, info_text, name_warnings, removed_lines};
+use crate::table_path::to_spec;
 use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{AliasArg, ShareArg, parse_alias, parse_share};
 use crate::{ClientError, Context, token};
@@ -21,6 +22,8 @@ use serde_json::json;
 
 /// What is written for a table that is to be shared.
 const TABLE_SPECS: &str = "TABLE-SPEC is one of these; NAME is what recipients see:
+  ALIAS/WAREHOUSE/NAMESPACE/TABLE         an Iceberg table, under its own name
+  s3://BUCKET/PATH or ALIAS/BUCKET/PATH   a Delta table, under the name of its folder
   NAME:delta:BUCKET:PATH                  a Delta table at a path of a bucket
   NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table of the catalog
   *:delta:BUCKET:PREFIX                   all Delta tables under a prefix, including future ones
@@ -222,7 +225,10 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         return Err(ClientError::wrong_form("arguments are missing", form));
     };
     args.options.refuse_empty_filters()?;
-    let (mut spec, options) = (parse_spec(spec)?, args.options.options());
+    let (mut spec, options) = (
+        parse_spec(&to_spec(spec, &name.alias, context).await?)?,
+        args.options.options(),
+    );
     let store = context.api(&name.alias)?;
     if let Spec::Source(source) = &spec
         && let Some(table) = asterisk::table_at(&store, source).await
@@ -271,8 +277,22 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     done(&share, "created", context)
 }
 
-async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
+async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse("table share update ALIAS/SHARE ...")?;
+    for text in &mut args.add {
+        *text = match text.split_once(':') {
+            Some(("s3", path)) if path.starts_with("//") => {
+                return Err(ClientError::usage(
+                    format!("--add '{text}': the schema is missing"),
+                    format!("write SCHEMA:{text}"),
+                ));
+            }
+            Some((schema, table)) => {
+                format!("{schema}:{}", to_spec(table, &name.alias, context).await?)
+            }
+            None => continue,
+        };
+    }
     let mut change = change_of(args)?;
     if change == ShareChange::default() {
         let remedy = "pass --add, --remove, --description, or a table option such as --history";

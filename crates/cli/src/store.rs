@@ -43,6 +43,8 @@ pub struct Trust {
     pub ca_file: Option<PathBuf>,
     /// Any certificate will do.
     pub insecure: bool,
+    /// Connect to this socket in place of the alias's host.
+    pub unix_socket: Option<PathBuf>,
 }
 
 /// One store, with the credentials of an alias.
@@ -91,6 +93,9 @@ impl Store {
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .tls_danger_accept_invalid_certs(trust.insecure);
+        if let Some(path) = &trust.unix_socket {
+            builder = builder.unix_socket(path.clone());
+        }
         if let Some(path) = trust.ca_file.as_ref().or(alias.ca_file.as_ref()) {
             let rendered = path.display().to_string();
             let pem = std::fs::read(path).map_err(|e| ClientError::local(rendered.clone(), e))?;

@@ -4,7 +4,7 @@ use crate::Task;
 use crate::catalog::{
     config, dropped, encrypt, location, maintenance, migrate, namespace, table, view, warehouse,
 };
-use crate::{ClientError, Context, delta_maintenance, import, share};
+use crate::{ClientError, Context, delta_maintenance, import, share, table_browse};
 use clap::{Args, Subcommand};
 
 /// Tables and their shares
@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
   lakeport table import orders.parquet here/lake/tpch/orders
   lakeport table config here/lake --duckdb > lake.sql
   lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
-  lakeport table share token create here/analytics-share --expires 90d --json | jq -r '.profile' > profile.share")]
+  lakeport table share token create here/analytics-share --expires 90d --output profile.share")]
 pub struct TableArgs {
     #[command(subcommand)]
     noun: Noun,
@@ -33,11 +33,20 @@ enum Noun {
     Create(table::CreateArgs),
     /// Create or append to a table from Parquet, CSV or JSON files
     Import(import::ImportArgs),
-    /// List the tables of a namespace
+    /// List Iceberg and Delta tables
     #[command(visible_alias = "ls")]
-    List(table::ListArgs),
+    List(table_browse::ListArgs),
     /// Show a table and its columns
-    Show(table::ShowArgs),
+    #[command(
+        visible_alias = "info",
+        before_help = "Examples:
+  lakeport table info here/lake/tpch/orders
+  lakeport table info s3://analytics/sales
+  lakeport table info here/lake/tpch/orders --json | jq '.metadata.snapshots'"
+    )]
+    Show(table_browse::TableArg),
+    /// Print the first rows of a table
+    Preview(table_browse::PreviewArgs),
     /// Rename a table, or move it to another namespace
     Rename(table::RenameArgs),
     /// Register an existing Iceberg table by its metadata file
@@ -103,8 +112,9 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::Namespace(args) => namespace::run(args, context).await,
             Noun::Create(args) => table::create(args, context).await,
             Noun::Import(args) => import::run(args, context).await,
-            Noun::List(args) => table::list(&args, context).await,
-            Noun::Show(args) => table::show(&args, context).await,
+            Noun::List(args) => table_browse::list(&args, context).await,
+            Noun::Show(args) => table_browse::info(&args, context).await,
+            Noun::Preview(args) => table_browse::preview(&args, context).await,
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,
             Noun::Migrate(args) => Box::pin(migrate::run(&args, context)).await,

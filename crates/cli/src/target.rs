@@ -56,7 +56,7 @@ pub(crate) fn parse_share(
     };
     if rest.len() != n_rest {
         let what = format!(
-            "got {} arguments after the share, expected {n_rest}",
+            "expected {n_rest} arguments after the share, but got {}",
             rest.len()
         );
         return Err(wrong(what));
@@ -95,7 +95,7 @@ pub(crate) fn check_word(what: &str, word: &str) -> Result<(), ClientError> {
         || word.chars().any(char::is_control);
     if is_bad {
         return Err(ClientError::usage(
-            format!("'{word}' can't be the name of a {what}"),
+            format!("'{word}' is not a valid {what} name"),
             "a name must not be empty, '.' or '..', or contain '/' or control characters",
         ));
     }

@@ -1,6 +1,7 @@
 //! `lakeport table share token`: tokens of a share, whose secret is shown once.
 
 use crate::local_time::{local, local_or_never};
+use crate::profile_file::OutputArg;
 use crate::recipient::limits::LimitArgs;
 use crate::recipient::token::{ChangeArgs, NEVER_EXPIRES, remove, update, warn_of_expiry};
 use crate::target::{ShareArg, check_expires, parse_alias};
@@ -12,7 +13,7 @@ use lakeport_admin_api::{self as api, Limits, TokenIssued, TokenRequest};
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
-  lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share
+  lakeport table share token create here/analytics-share --output profile.share
   lakeport table share token list here/analytics-share
   lakeport table share token remove here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba")]
 pub(crate) struct TokenArgs {
@@ -27,7 +28,7 @@ enum Verb {
         override_usage = "lakeport table share token create ALIAS/SHARE [OPTIONS]",
         before_help = "Examples:
   lakeport table share token create here/analytics-share --expires 90d --description \"for HR\"
-  lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share"
+  lakeport table share token create here/analytics-share --output profile.share"
     )]
     Create(CreateArgs),
     /// List the tokens of a share, without their secrets
@@ -72,6 +73,8 @@ struct CreateArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    #[command(flatten)]
+    output: OutputArg,
     #[command(flatten)]
     limits: LimitArgs,
 }
@@ -134,6 +137,7 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse("table share token create ALIAS/SHARE")?;
     check_expires("token", args.expires.as_deref())?;
+    let file = args.output.open()?;
     let request = TokenRequest {
         description: args.description.unwrap_or_default(),
         expires: args.expires,
@@ -149,6 +153,9 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     }
     if let Some(endpoint) = &issued.guessed_endpoint {
         context.out.note(&endpoint_note(&name.alias, endpoint));
+    }
+    if let Some(file) = file {
+        return file.save(&issued.token_id, &issued, context.out);
     }
     context.out.result("Token", &issued, || {
         created_text(&name.share, &issued, local)

@@ -1,25 +1,21 @@
 // Requests to the admin API, the catalog and S3, through the console's port.
 
+import { ApiError, path, query } from "./requests.js";
+
+export { ApiError, inParallel, path, query } from "./requests.js";
 export const session = {};
 
-export class ApiError extends Error {
-  constructor(message, { code, remedy, status } = {}) {
-    super(message);
-    Object.assign(this, { code, remedy, status });
-  }
-}
-
-/** A template for paths that encodes each value as one segment. */
-export function path(literals, ...values) {
-  return values.reduce((text, value, n) => {
-    // The browser would resolve these, and request another path.
-    if (["", ".", ".."].includes(value)) throw new ApiError(`the console can't use the name "${value}"`, { remedy: "use the command line" });
-    return text + encodeURIComponent(value) + literals[n + 1];
-  }, literals[0]);
-}
-
-export const query = (parameters) =>
-  Object.entries(parameters).filter(([, value]) => value != null).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+/** In place of remedies for the command line. */
+const REMEDIES = {
+  NoSuchShare: "open Shares to see which ones exist",
+  NoSuchRecipient: "open Recipients to see which ones exist",
+  NoSuchBucket: "open Buckets to see which ones exist",
+  NoSuchUser: "open Users and policies to see which ones exist",
+  NoSuchTableException: "open Tables, and click Refresh",
+  NoSuchViewException: "open Tables, and click Refresh",
+  NoSuchWarehouseException: "open Tables, and click Refresh",
+};
+const clicksFor = (code, remedy) => REMEDIES[code] ?? (/NAME:(delta|iceberg|uniform):|lakeport table list/.test(remedy) ? "open Tables, and pick one from the list" : remedy);
 
 const unescapeXml = (text) => text.replace(/&(#x?)?(\w+);/g, (whole, numeric, name) =>
   (numeric ? String.fromCodePoint(parseInt(name, numeric === "#" ? 10 : 16)) : { lt: "<", gt: ">", amp: "&", quot: '"', apos: "'" }[name] ?? whole));
@@ -37,7 +33,7 @@ export function errorOf(status, text) {
   }
   const code = error?.type ?? error?.code;
   if (code === "CrossOrigin" || (code === "NotSignedIn" && session.user)) dispatchEvent(new Event("session-ended"));
-  const remedy = error?.remedy || (status === 403 ? "ask an administrator for a policy that allows it" : "");
+  const remedy = clicksFor(code, error?.remedy) || (status === 403 ? "ask an administrator for a policy that allows it" : "");
   return new ApiError(error?.message || code || `the server responded with status ${status}`, { code, remedy, status });
 }
 
@@ -52,6 +48,8 @@ export async function send(method, url, { body, headers } = {}) {
   if (!response.ok) throw errorOf(response.status, await response.text());
   return response;
 }
+
+export const escapeXml = (text) => text.replace(/[<>&\r]/g, (character) => `&#${character.charCodeAt(0)};`);
 
 /** Integers that a double can't hold, such as snapshot IDs, become strings. */
 const parse = (text) => JSON.parse(text, (_, value, context) =>
@@ -92,20 +90,4 @@ export async function listObjects(bucket, prefix, token) {
       ({ key: decoded(object, "Key"), size: Number(xmlText(object, "Size")), modified: xmlText(object, "LastModified") })),
     next: xmlText(xml, "NextContinuationToken"),
   };
-}
-
-/** Runs `work` for all items, a few at a time, until one fails. */
-export async function inParallel(items, work, width = 4) {
-  let next = 0;
-  const worker = async () => {
-    while (next < items.length) {
-      const n = next++;
-      await work(items[n], n).catch((error) => {
-        next = Infinity;
-        throw error;
-      });
-    }
-  };
-  const failed = (await Promise.allSettled(Array.from({ length: width }, worker))).find((result) => result.reason);
-  if (failed) throw failed.reason;
 }

@@ -1,15 +1,15 @@
-// Finds the tables of the store: Iceberg tables in the catalog, and Delta tables by searching buckets.
+// The inventory of the store: warehouses, namespaces, Iceberg tables, views and Delta tables.
 // A table is described as the admin API's `Table`.
 
-import { admin, catalog, inParallel, listBuckets, path, query, unlessDenied } from "./api.js";
-import { fill, h, notice, route } from "./dom.js";
+import { admin, catalog, path, query, unlessDenied } from "./api.js";
+import { empty, errorNotice, fill, h, linkButton, notice, route } from "./dom.js";
 import { plural } from "./format.js";
 
-/** Pages of the search in one bucket; each covers about 20,000 objects outside tables. */
-const SEARCH_PAGES = 25;
+/** How long pages share one inventory. */
+const FRESH_MS = 60_000;
 
 export const isDelta = (table) => table.sourceType === "delta";
-export const formatOf = (table) => (isDelta(table) ? "Delta" : "Iceberg");
+export const formatOf = (table) => (isDelta(table) ? "Delta" : table.isView ? "View" : "Iceberg");
 export const placeOf = (table) => (isDelta(table) ? `s3://${table.bucket}/${table.location}` : `${table.warehouse}.${table.namespace}.${table.table}`);
 export const keyOf = (table) => JSON.stringify(isDelta(table) ? [table.bucket, table.location] : [table.warehouse, table.namespace, table.table]);
 
@@ -17,10 +17,10 @@ export const deltaTable = (bucket, location) => ({ name: location.split("/").at(
 export const icebergTable = (warehouse, namespace, table) => ({ name: table, sourceType: "uniform", warehouse, namespace, table });
 
 export const routeOf = (table) =>
-  route(isDelta(table) ? ["tables", "delta", table.bucket, table.location] : ["tables", "iceberg", table.warehouse, table.namespace, table.table]);
+  route(isDelta(table) ? ["tables", "delta", table.bucket, table.location] : ["tables", table.isView ? "view" : "iceberg", table.warehouse, table.namespace, table.table]);
 
 /** The part of a catalog path that names an Iceberg table. */
-export const catalogPath = (table) => path`/${table.warehouse}/namespaces/${table.namespace.replaceAll(".", "\x1f")}/tables/${table.table}`;
+export const catalogPath = (table) => path`/${table.warehouse}/namespaces/${table.namespace.replaceAll(".", "\x1f")}/${table.isView ? "views" : "tables"}/${table.table}`;
 
 async function allPages(url, field, parameters = {}) {
   const items = [];
@@ -35,57 +35,53 @@ async function allPages(url, field, parameters = {}) {
 
 export const listWarehouses = () => allPages("/warehouses", "warehouses");
 
-async function searchWarehouse(warehouse, search) {
-  const below = (levels) => allPages(path`/${warehouse}/namespaces`, "namespaces", { parent: levels?.join("\x1f") });
-  const namespaces = await below();
-  await inParallel(namespaces, async (levels) => {
-    if (!search.isWanted()) return;
-    const tables = await allPages(path`/${warehouse}/namespaces/${levels.join("\x1f")}/tables`, "identifiers");
-    search.add(tables.map(({ name }) => icebergTable(warehouse, levels.join("."), name)));
-    namespaces.push(...await below(levels));
+/** Only the fields that say where a table is. */
+export const sourceOf = ({ name, sourceType, bucket, location, warehouse, namespace, table, leaveOutColumns }) =>
+  ({ name, sourceType, bucket, location, warehouse, namespace, table, leaveOutColumns });
+
+let cached;
+export const forgetInventory = () => (cached = undefined);
+
+/** It dispatches `change` after each page. A table's `folder` is its bucket, and its namespace or path. */
+export function inventory() {
+  if (cached && !cached.error && !(Date.now() > cached.loadedAt + FRESH_MS)) return cached;
+  const found = (cached = Object.assign(new EventTarget(), { tables: [], folders: [], incomplete: [] }));
+  const add = ({ type, bucket, path: names }) => {
+    if (type === "warehouse" || type === "namespace") return found.folders.push([bucket, ...names]);
+    const table = type === "delta" ? deltaTable(bucket, names.join("/")) : icebergTable(bucket, names.slice(0, -1).join("."), names.at(-1));
+    found.tables.push({ ...table, isView: type === "view", folder: [bucket, ...names.slice(0, -1)] });
+  };
+  const load = async (pageToken) => {
+    const page = await admin("POST", "/tables/inventory", { pageToken });
+    page.items.forEach(add);
+    found.incomplete.push(...page.incomplete);
+    found.isDenied ||= page.denied;
+    if (!page.nextPageToken) return;
+    found.dispatchEvent(new Event("change"));
+    await load(page.nextPageToken);
+  };
+  load().catch((error) => (found.error = error)).then(() => {
+    found.loadedAt = Date.now();
+    found.dispatchEvent(new Event("change"));
   });
+  return found;
 }
 
-async function searchBucket(bucket, search) {
-  const seen = new Set();
-  let pageToken;
-  for (let n = 0; n < SEARCH_PAGES && search.isWanted(); n++) {
-    const page = await unlessDenied(admin("POST", "/tables/find", { bucket, pageToken }), { locations: [] });
-    search.add(page.locations.filter((location) => !seen.has(location) && seen.add(location)).map((location) => deltaTable(bucket, location)));
-    pageToken = page.nextPageToken;
-    if (!pageToken) return;
-  }
-  throw new Error("it has too many objects to search to the end. Open a table's folder under Buckets");
-}
-
-/** Fills a grid with the tables as they are found, while it is on the page. Returns an element that tells the progress. */
-export function findTables(view, { onDone } = {}) {
-  const [tables, problems] = [[], []];
-  const status = h("div.stack.tight", { "aria-busy": "true" }, h("p.muted", null, "Searching for tables…"));
-  let timer;
-  const show = () => {
-    timer = clearTimeout(timer);
-    view.setRows(tables.toSorted((a, b) => (placeOf(a) < placeOf(b) ? -1 : 1)));
+/** Calls `show` now and whenever the inventory grows. Returns an element that tells the progress. */
+export function watchInventory(show) {
+  const [found, status] = [inventory(), h("div.stack.tight")];
+  const update = () => {
+    show(found);
+    fill(status, !found.loadedAt && h("p.muted", { "aria-busy": "true" }, `Searching… ${plural(found.tables.length, "table")} so far`),
+      found.error && errorNotice(found.error),
+      found.incomplete.length > 0 && notice("warn", `Delta tables of ${found.incomplete.join(", ")} may be missing: there are too many objects to search. Open their folders under Buckets.`));
+    status.hidden = !status.firstChild;
   };
-  const search = {
-    isWanted: () => !tables.length || view.isConnected,
-    add(found) {
-      tables.push(...found);
-      fill(status.firstChild, `Searching… ${plural(tables.length, "table")} so far`);
-      timer ??= setTimeout(show, 250);
-    },
-  };
-  const run = async () => {
-    const [warehouses, buckets] = await Promise.all([listWarehouses(), unlessDenied(listBuckets(), [])]);
-    const names = new Set(warehouses.map(({ name }) => name));
-    await inParallel([...new Set([...names, ...buckets.map(({ name }) => name)])], (name) =>
-      (names.has(name) ? searchWarehouse : searchBucket)(name, search).catch((error) => problems.push(`${name}: ${error.message}.`)));
-  };
-  run().catch((error) => problems.push(error.message)).then(() => {
-    show();
-    fill(status, problems.map((problem) => notice("warn", `The list is incomplete. ${problem}`))).removeAttribute("aria-busy");
-    status.hidden = !problems.length;
-    onDone?.(tables);
-  });
+  if (!found.loadedAt) found.addEventListener("change", update);
+  update();
   return status;
 }
+
+export const noTables = (found, target) => found.loadedAt && !found.error && (found.isDenied
+  ? empty("No tables that you may list", "Ask an administrator for s3tables:ListTables, or s3:ListBucket for Delta tables.")
+  : empty("No tables yet", "Import a CSV, Excel or Parquet file, or write a table with any engine.", linkButton("Import a file", ["import"], target, "primary")));

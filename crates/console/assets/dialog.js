@@ -48,6 +48,26 @@ export function checkboxes(legend, name, values, checked = []) {
   return h("fieldset", null, h("legend", null, legend), h("div.choices", null, boxes.length ? boxes : h("small", null, "There are none yet.")));
 }
 
+/** An input that suggests values, and takes others too. */
+export function suggesting(label, name, values, attributes) {
+  const list = h("datalist", { id: newId() }, values.map((value) => h("option", { value })));
+  const field = input(label, name, { list: list.id, ...attributes });
+  field.append(list);
+  return field;
+}
+
+/** An area that takes one file, by a drop or from the file dialog. */
+export function filePicker(text, onFile) {
+  const take = ([file, other]) => (other ? toast("Drop one file at a time.") : file && onFile(file));
+  const picker = h("input", { type: "file", hidden: true, onclick: () => (picker.value = ""), onchange: () => take(picker.files) });
+  const drag = (event) => {
+    event.preventDefault();
+    event.currentTarget.classList.toggle("over", event.type === "dragover");
+    if (event.type === "drop") take(event.dataTransfer.files);
+  };
+  return h("div.drop", { ondragover: drag, ondragleave: drag, ondrop: drag }, h("strong", null, text), picker, button("Choose file", () => picker.click()));
+}
+
 export const fields = (...content) => h("div.fields", null, content);
 
 function open(title, body, isWide) {

@@ -36,6 +36,11 @@ export function route(segments, query = {}) {
   return `#/${segments.map(encodeURIComponent).join("/")}${parameters && `?${parameters}`}`;
 }
 
+export function parseRoute() {
+  const [address, search] = location.hash.slice(2).split("?");
+  return { segments: address.split("/").map(decodeURIComponent), query: Object.fromEntries(new URLSearchParams(search)) };
+}
+
 /** Shows a page, also if it is the current one. */
 export function go(address = location.hash) {
   if (address === location.hash) dispatchEvent(new Event("refresh"));
@@ -43,6 +48,7 @@ export function go(address = location.hash) {
 }
 
 export const link = (text, segments, query) => h("a", { href: route(segments, query) }, text);
+export const linkButton = (text, segments, query, style = "") => h(`a.button.${style}`, { href: route(segments, query) }, text);
 export const muted = (...text) => h("span.muted", null, text);
 export const badge = (text, tone = "") => h(`span.badge.${tone}`, null, text);
 export const notice = (tone, ...content) => h(`div.notice.${tone}`, null, content);
@@ -102,6 +108,23 @@ export function later(render) {
   const box = h("div.stack", { "aria-busy": "true" }, h("p.muted", null, "Loading…"));
   Promise.resolve().then(render).catch(errorNotice).then((content) => fill(box, content).removeAttribute("aria-busy"));
   return box;
+}
+
+/** A box whose `update()` renders it again after a pause. A newer update cancels the one in progress. */
+export function live(render) {
+  const box = h("div.stack.live");
+  let current;
+  return Object.assign(box, {
+    update() {
+      current?.abort();
+      const { signal } = (current = new AbortController());
+      box.setAttribute("aria-busy", "true");
+      setTimeout(async () => {
+        const content = signal.aborted || await render(signal).catch(errorNotice);
+        if (!signal.aborted) fill(box, content).removeAttribute("aria-busy");
+      }, 300);
+    },
+  });
 }
 
 export function toast(text) {

@@ -5,16 +5,22 @@ import { empty, fill, h, row, saveFile } from "./dom.js";
 import { count, csv } from "./format.js";
 
 const collator = new Intl.Collator("en", { numeric: true });
-const compare = (a, b) => (typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a ?? "", b ?? ""));
+const natural = (a, b) => (typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a, b));
+
+/** Missing values come last in both directions. */
+const sorter = ({ column: { value, compare = natural }, sign }) => (first, second) => {
+  const [a, b] = [value(first), value(second)];
+  return a == null || b == null ? (a == null) - (b == null) : sign * compare(a, b);
+};
 
 /** Grids with fewer rows have no filter. */
 const FILTER_FROM = 8;
 
 /**
- * A column is `{ title, value, cell, isNumber, isUnlabelled }`. `value(row)` is what is filtered, sorted and exported, and
- * `cell(row)` what is shown instead. The result has `setRows(rows)` and `matching()`.
+ * A column is `{ title, note, value, compare, cell, isNumber, isUnlabelled }`. `value(row)` is what is filtered, sorted and
+ * exported, and `cell(row)` what is shown instead. `onShow(rows, filterText)` follows each change. The result has `setRows(rows)` and `matching()`.
  */
-export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools } = {}) {
+export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow } = {}) {
   let page = 0;
   let order = null;
   let matching = rows;
@@ -23,6 +29,7 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
   const filter = h("input", {
     type: "search",
     placeholder: "Filter",
+    value: search,
     "aria-label": `Filter ${label}`,
     oninput: () => update(0),
     onkeydown: (event) => event.key === "Enter" && event.preventDefault(),
@@ -38,10 +45,10 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
       update(0);
     };
     const title = column.value ? button(column.title, sort) : h(column.isUnlabelled ? "span.unseen" : "span", null, column.title);
-    const header = h(column.isNumber ? "th.number" : "th", { scope: "col" }, title);
+    const header = h(column.isNumber ? "th.number" : "th", { scope: "col" }, title, column.note && h("small", { title: column.note }, column.note));
     return header;
   });
-  const table = h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, h("table", null, h("thead", null, h("tr", null, headers)), body));
+  const table = h(`div.scroll.${style}`, { tabindex: 0, role: "group", "aria-label": label }, h("table", null, h("thead", null, h("tr", null, headers)), body));
   const save = () => saveFile(exportAs, csv([valued.map((column) => column.title), ...matching.map((one) => valued.map((column) => column.value(one)))]));
   const toolbar = h("div.row.toolbar", null, filter, row(tools, exportAs && button("Export CSV", save)));
 
@@ -52,7 +59,7 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
       return terms.every((term) => text.includes(term));
     };
     matching = terms.length ? rows.filter(matches) : rows;
-    if (order) matching = matching.toSorted((a, b) => order.sign * compare(order.column.value(a), order.column.value(b)));
+    if (order) matching = matching.toSorted(sorter(order));
     const pages = Math.ceil(matching.length / pageSize);
     page = Math.max(0, Math.min(wanted, pages - 1));
     const shown = matching.slice(page * pageSize, (page + 1) * pageSize);
@@ -66,6 +73,7 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
     table.hidden = !shown.length;
     nothing.hidden = shown.length > 0;
     toolbar.hidden = !rows.length || (rows.length < FILTER_FROM && !exportAs && !tools && !terms.length);
+    onShow?.(shown, filter.value);
   }
 
   update(0);

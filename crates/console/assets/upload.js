@@ -5,14 +5,14 @@ import { errorOf, inParallel, path, query, s3, session, unreachable, xmlText } f
 const PART_BYTES = 32 << 20;
 const PARTS_MAX = 10_000;
 
-/** `fetch` does not report the progress of an upload. Resolves to the ETag. */
-function put(url, blob, { progress, signal, condition = {} }) {
+/** `fetch` does not report the progress of an upload. Resolves to the finished request. */
+export function sendFile(method, url, blob, { progress, signal, condition = {} }) {
   return new Promise((resolve, reject) => {
     signal.throwIfAborted();
     const request = new XMLHttpRequest();
     const abort = () => request.abort();
     let sent = 0;
-    request.open("PUT", `/api/s3${url}`);
+    request.open(method, `/api${url}`);
     request.setRequestHeader("x-csrf-token", session.csrfToken);
     for (const [name, value] of Object.entries(condition)) request.setRequestHeader(name, value);
     request.upload.onprogress = ({ loaded }) => {
@@ -21,13 +21,15 @@ function put(url, blob, { progress, signal, condition = {} }) {
     };
     request.onloadend = () => {
       signal.removeEventListener("abort", abort);
-      if (request.status === 200) resolve(request.getResponseHeader("etag"));
-      else reject(request.status ? errorOf(request.status, request.responseText) : unreachable("PUT"));
+      if (request.status === 200) resolve(request);
+      else reject(request.status ? errorOf(request.status, request.responseText) : unreachable(method));
     };
     signal.addEventListener("abort", abort);
     request.send(blob);
   });
 }
+
+const put = async (url, blob, options) => (await sendFile("PUT", `/s3${url}`, blob, options)).getResponseHeader("etag");
 
 async function putInParts(url, file, { condition, ...watch }) {
   const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));

@@ -1,40 +1,69 @@
-//! The console's files, compiled into the binary as they are written: there is no build step.
+//! The files of the console and the portal, compiled into the binary as they are written: there is no build step.
 
-use axum::response::{IntoResponse, Response};
+use crate::response::secured;
+use axum::Router;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{Request, StatusCode};
-
-/// Nothing inline and nothing from elsewhere. Trusted types leave no way to turn a string into markup.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+use lakeport_gateway::{PAGE_POLICY, PORTAL};
 
 macro_rules! files {
-    ($($name:literal)+) => { [$(($name, include_str!(concat!("../assets/", $name)))),+] };
+    ($($name:literal)+) => { &[$(($name, include_str!(concat!("../assets/", $name)))),+] };
 }
 
-const FILES: &[(&str, &str)] = &files![
-    "index.html" "style.css" "icon.svg"
-    "main.js" "api.js" "dom.js" "format.js" "dialog.js" "grid.js" "chart.js" "catalog.js" "upload.js"
-    "pages/access.js" "pages/activity.js" "pages/audit.js" "pages/buckets.js" "pages/cluster.js" "pages/maintenance.js"
-    "pages/overview.js" "pages/recipients.js" "pages/share-tables.js" "pages/shares.js" "pages/sign-in.js"
-    "pages/tables.js" "pages/tokens.js"
+type Files = &'static [(&'static str, &'static str)];
+
+const COMMON: Files = files!["style.css" "icon.svg" "dom.js" "format.js" "dialog.js" "grid.js" "rows.js" "requests.js"];
+const OF_CONSOLE: Files = files![
+    "index.html" "main.js" "api.js" "chart.js" "catalog.js" "search.js" "upload.js"
+    "pages/access.js" "pages/activity.js" "pages/audit.js" "pages/browser.js" "pages/bucket-rules.js" "pages/buckets.js"
+    "pages/cluster.js" "pages/groups.js" "pages/import.js" "pages/maintenance.js" "pages/object.js" "pages/overview.js"
+    "pages/protection.js" "pages/recipients.js" "pages/settings.js" "pages/share-rules.js" "pages/share-tables.js"
+    "pages/shares.js" "pages/sign-in.js" "pages/tables.js" "pages/tokens.js"
 ];
+const OF_PORTAL: Files =
+    files!["portal.html" "portal.js" "portal-api.js" "portal-pages.js" "snippets.js"];
 
 pub(crate) fn serve<B>(request: &Request<B>) -> Response {
     let name = match request.uri().path().trim_start_matches('/') {
         "" => "index.html",
         name => name,
     };
-    let Some((_, text)) = FILES
+    match COMMON
         .iter()
+        .chain(OF_CONSOLE)
         .find(|(known, _)| *known == name && request.method().is_safe())
-    else {
-        return (
+    {
+        Some((name, text)) => file(name, text),
+        None => (
             StatusCode::NOT_FOUND,
             "This is the port of Lakeport's web console. S3 and the other APIs have another one.\n",
         )
-            .into_response();
-    };
+            .into_response(),
+    }
+}
+
+/// The portal's files, for the port of the APIs.
+pub(crate) fn portal() -> Router {
+    let mut router =
+        Router::new().route(&format!("{PORTAL}/"), get(Redirect::temporary("../portal")));
+    for &(name, text) in COMMON.iter().chain(OF_PORTAL) {
+        let path = match name {
+            "portal.html" => PORTAL.to_owned(),
+            _ => format!("{PORTAL}/{name}"),
+        };
+        // Objects are served from the same origin, and a page among them must not reach this one's window.
+        let isolation = [("cross-origin-opener-policy", "same-origin")];
+        router = router.route(
+            &path,
+            get(move || async move { (isolation, secured(file(name, text))) }),
+        );
+    }
+    router
+}
+
+fn file(name: &str, text: &'static str) -> Response {
     let content_type = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
@@ -44,10 +73,10 @@ pub(crate) fn serve<B>(request: &Request<B>) -> Response {
     (
         [
             (CONTENT_TYPE, content_type),
-            (CONTENT_SECURITY_POLICY, POLICY),
+            (CONTENT_SECURITY_POLICY, PAGE_POLICY),
             (CACHE_CONTROL, "no-cache"),
         ],
-        *text,
+        text,
     )
         .into_response()
 }

@@ -7,6 +7,7 @@
 //! **Invariants:** the console authorises nothing. Only its own files are served as anything but JSON or a download.
 
 mod assets;
+mod import;
 mod oidc;
 mod proxy;
 mod response;
@@ -57,13 +58,14 @@ impl Console {
         Arc::new(Self { gateway, settings })
     }
 
-    /// The routes that sign in. They belong among those of the APIs, where requests are audited, but respond only to
-    /// requests that came to the console's port.
-    pub fn sign_in_routes(self: &Arc<Self>) -> Router {
+    /// The portal's files, and the routes that sign in. Those belong among the APIs, where requests are audited, but
+    /// respond only to requests that came to the console's port.
+    pub fn api_routes(self: &Arc<Self>) -> Router {
         Router::new()
             .route(proxy::SIGN_IN, post(session::sign_in))
             .route(proxy::OIDC_CALLBACK, get(oidc::finish))
             .with_state(Arc::clone(self))
+            .merge(assets::portal())
     }
 
     /// Handles the requests of the console's port. `apis` handles those of the main one.
@@ -78,7 +80,7 @@ impl Console {
     }
 
     async fn handle(
-        &self,
+        self: &Arc<Self>,
         request: Request<Incoming>,
         apis: &Dispatch,
     ) -> Result<Response, response::Refusal> {
@@ -98,6 +100,7 @@ impl Console {
             ("GET", "/api/session") => session::describe(self, &request.map(drop)).await,
             ("POST", "/api/session") => proxy::to_sign_in(request, proxy::SIGN_IN, apis).await,
             ("DELETE", "/api/session") => Ok(session::sign_out(self, &request)),
+            ("POST", "/api/import") => import::start(self, request, apis).await,
             _ => proxy::to_api(self, request, apis).await,
         }
     }

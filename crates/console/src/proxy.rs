@@ -31,7 +31,12 @@ const REQUEST_HEADERS: [HeaderName; 6] = [
     USER_AGENT,
 ];
 /// An object's other headers are chosen by whoever uploaded it.
-const RESPONSE_HEADERS: [HeaderName; 6] = [
+static RESPONSE_HEADERS: [HeaderName; 11] = [
+    HeaderName::from_static("x-amz-server-side-encryption"),
+    HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id"),
+    HeaderName::from_static("x-amz-object-lock-mode"),
+    HeaderName::from_static("x-amz-object-lock-retain-until-date"),
+    HeaderName::from_static("x-amz-object-lock-legal-hold"),
     ACCEPT_RANGES,
     CONTENT_LENGTH,
     CONTENT_RANGE,

@@ -69,3 +69,10 @@ pub use gateway::{Deps, Gateway, GatewaySettings};
 
 #[doc(hidden)]
 pub use authn::openid::fuzz_jwt;
+
+/// The page for recipients. Its files and its own routes are below it.
+pub const PORTAL: &str = "/_delta-sharing/portal";
+/// Of the console and the portal: nothing inline and nothing from elsewhere. Trusted types leave no way to turn a string
+/// into markup.
+pub const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                               base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import requests
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Locator, Page, expect, sync_playwright
 from programs import missing
@@ -25,6 +26,15 @@ def chromium() -> Iterator[Any]:
     offline = ["--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"]
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program, args=offline)
+
+
+def signed_in(store: Any, key: Any = None) -> requests.Session:
+    """A session of the console without a browser, of root unless a key is given."""
+    session, key = requests.Session(), key or {"accessKey": store.user, "secretKey": store.password}
+    session.trust_env = False
+    session.post(f"{store.console}/api/session", json={name: key[name] for name in ("accessKey", "secretKey")})
+    session.headers["x-csrf-token"] = session.get(f"{store.console}/api/session").json()["csrfToken"]
+    return session
 
 
 class Console:
@@ -52,6 +62,9 @@ class Console:
         for label, value in values.items():
             self.top().get_by_label(label.replace("_", " "), exact=True).fill(value)
 
+    def choose(self, label: str, option: str) -> None:
+        self.top().get_by_label(label, exact=True).select_option(option)
+
     def see(self, text: str) -> None:
         expect(self.top().get_by_text(text).first).to_be_visible()
 
@@ -72,7 +85,7 @@ class Console:
         chooser.value.set_files(files)
 
     def check(self, name: str, text: str) -> None:
-        """Waits for a text, and runs axe. Contrast is checked in both themes."""
+        """Waits for a text, and runs axe. Contrast is checked in both themes, and the width on a phone."""
         self.see(text)
         expect(self.page.locator("[aria-busy]")).to_have_count(0)
         themes: list[tuple[Any, dict[str, Any]]] = [("dark", {"runOnly": ["color-contrast"]}), ("light", {})]
@@ -83,4 +96,10 @@ class Console:
             if SCREENSHOTS:
                 self.page.screenshot(path=f"{SCREENSHOTS}/{name}-{theme}.png")
             assert not results.violations_count, f"{name}, {theme}: {results.generate_report()}"
+        size = self.page.viewport_size
+        self.page.set_viewport_size({"width": 390, "height": 800})
+        if SCREENSHOTS:
+            self.page.screenshot(path=f"{SCREENSHOTS}/{name}-narrow.png")
+        assert self.page.evaluate("document.documentElement.scrollWidth") <= 390, f"{name} is too wide for a phone"
+        self.page.set_viewport_size(size)
         assert not self.errors

@@ -20,7 +20,7 @@ from botocore.config import Config
 sys.path.append(str(Path(__file__).parent.parent / "faults"))
 import programs
 import scratch
-from store import Store
+from store import Store, free_port
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 OWN_SERVER = None
@@ -187,3 +187,38 @@ class Profile:
 
     def url(self, tail):
         return f"{self.endpoint.rstrip('/')}/{tail}"
+
+
+@pytest.fixture(scope="module")
+def browser():
+    from browser import chromium  # Not every environment of these tests has Playwright.
+
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def console_store(own_store):
+    def start(**options):
+        port = free_port()
+        store = own_store(args=["--console-address", f":{port}"], **options)
+        store.console = f"http://127.0.0.1:{port}"
+        return store
+
+    return start
+
+
+@pytest.fixture
+def tab(browser):
+    from browser import Console
+
+    opened = []
+
+    def open_tab(url):
+        opened.append(Console(browser.new_context(viewport={"width": 1360, "height": 860}).new_page(), url))
+        return opened[-1]
+
+    yield open_tab
+    for console in opened:
+        console.page.context.close()
+        assert not console.errors

@@ -137,6 +137,7 @@ class Reader:
             ("changes?startingVersion=0", {})]
         texts = [self.ask(table, tail, capabilities, **body).text for capabilities in FORMATS for tail, body in routes]
         urls = {url.split("?")[0]: url for text in texts for line in text.splitlines() for url in urls_in(json.loads(line))}
+        texts += [self.ask(table, tail).text for tail in ("details", "sample")]
         for url in urls.values():
             download = requests.get(url, timeout=60)
             assert download.ok, download.text

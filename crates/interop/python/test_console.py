@@ -9,52 +9,20 @@ import delta_sharing
 import pyarrow as pa
 import pytest
 import requests
-from browser import Console, chromium, expect
+from browser import expect, signed_in
 from deltalake import write_deltalake
 from recipient_tools import oidc_provider
-from store import free_port
 
 MARKUP = '<img src=x onerror=alert(1)><script>alert(2)</script>"'
 ORDERS = pa.table({"id": [1, 2, 3, 4], "region": ["emea", "emea", "apac", "emea"], MARKUP[:5]: ["=1+1", MARKUP, "hidden", None]})
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
-
-
-@pytest.fixture
-def start(own_store):
-    def start(**options):
-        port = free_port()
-        store = own_store(args=["--console-address", f":{port}"], **options)
-        store.console = f"http://127.0.0.1:{port}"
-        return store
-
-    return start
-
-
-@pytest.fixture
-def tab(browser):
-    opened = []
-
-    def open_tab(url):
-        opened.append(Console(browser.new_context(viewport={"width": 1360, "height": 860}).new_page(), url))
-        return opened[-1]
-
-    yield open_tab
-    for console in opened:
-        console.page.context.close()
-        assert not console.errors
 
 
 def read(profile, table):
     return delta_sharing.load_as_pandas(f"{profile}#{table}").sort_values("id").to_dict("list")
 
 
-def test_from_an_empty_store_to_a_profile_by_clicks(start, tab, tmp_path):
-    store = start()
+def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path):
+    store = console_store()
     write_deltalake(tmp_path / "orders", ORDERS, partition_by=["region"])
     ui = tab(store.endpoint)
     ui.sign_in(store.user, "wrong")
@@ -88,13 +56,12 @@ def test_from_an_empty_store_to_a_profile_by_clicks(start, tab, tmp_path):
     ui.fill(Name="sales", Schema="emea", Description=MARKUP)
     ui.click("Select s3://analytics/orders", "checkbox")
     ui.top().get_by_text("Share only some columns or rows").click()
-    ui.fill(Columns="id, region", Row_filter="nope = 1")
+    ui.click(MARKUP[:5], "checkbox")
+    ui.fill(Row_filter="nope = 1")
     ui.click("Create share")
     ui.check("share-create", "invalid row filter")
     ui.fill(Row_filter="region = 'emea'")
-    ui.click("Preview")
     ui.see("All 3 rows")
-    ui.click("Close")
     ui.click("Create share")
     ui.check("share", "current version")
     ui.click("Issue profile")
@@ -140,8 +107,8 @@ def test_from_an_empty_store_to_a_profile_by_clicks(start, tab, tmp_path):
     ui.see("Secret key")
 
 
-def test_iceberg_recipients_users_and_cluster(start, tab, tmp_path):
-    store = start()
+def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
+    store = console_store()
     (tmp_path / "people.csv").write_text("id,name\n1,Ann\n2,Bob\n")
     store.cli("table", "warehouse", "create", "it/lake")
     store.cli("table", "namespace", "create", "it/lake/hr")
@@ -226,8 +193,8 @@ def test_iceberg_recipients_users_and_cluster(start, tab, tmp_path):
     bob.see("Your session has ended")
 
 
-def test_objects_go_up_and_down_unchanged_and_html_never_runs(start, tab, tmp_path):
-    store = start(n_drives=1)
+def test_objects_go_up_and_down_unchanged_and_html_never_runs(console_store, tab, tmp_path):
+    store = console_store(n_drives=1)
     store.s3().create_bucket(Bucket="files")
     files = {"ä +%2F#?&.html": b"<script>alert(1)</script>", "large.bin": random.Random(1).randbytes((32 << 20) + 5), "empty": b""}
     for name, content in files.items():
@@ -267,15 +234,12 @@ def test_objects_go_up_and_down_unchanged_and_html_never_runs(start, tab, tmp_pa
     assert "sandbox" in response.headers["content-security-policy"]
 
 
-def test_ten_thousand_tables_by_keyboard(start, tab):
-    store = start(n_drives=1)
+def test_ten_thousand_tables_by_keyboard(console_store, tab):
+    store = console_store(n_drives=1)
     s3 = store.s3()
     s3.create_bucket(Bucket="many")
     url = f"{store.console}/api"
-    with requests.Session() as session, ThreadPoolExecutor(8) as pool:
-        session.post(f"{url}/session", json={"accessKey": store.user, "secretKey": store.password})
-        session.headers["x-csrf-token"] = session.get(f"{url}/session").json()["csrfToken"]
-        session.trust_env = False
+    with signed_in(store) as session, ThreadPoolExecutor(8) as pool:
         assert all(pool.map(lambda n: session.put(f"{url}/s3/many/t{n:05}/_delta_log/{0:020}.json", b"{}").ok, range(10_000)))
     ui = tab(f"{store.console}/#/tables")
     ui.sign_in(store.user, store.password)
@@ -289,8 +253,8 @@ def test_ten_thousand_tables_by_keyboard(start, tab):
     ui.see("can't be read")
 
 
-def test_requests_need_the_cookie_the_token_and_the_origin(start):
-    store = start(n_drives=1)
+def test_requests_need_the_cookie_the_token_and_the_origin(console_store):
+    store = console_store(n_drives=1)
     url, key = f"{store.console}/api", {"accessKey": store.user, "secretKey": store.password}
     assert "script-src 'self'" in requests.get(store.console).headers["content-security-policy"]
     assert requests.get(f"{url}/admin/info").status_code == requests.get(f"{store.console}/download/b/k").status_code == 401
@@ -314,8 +278,9 @@ def test_requests_need_the_cookie_the_token_and_the_origin(start):
 
 
 @pytest.mark.parametrize("client", ["public", "confidential"])
-def test_sign_in_through_a_real_provider(start, tab, client):
-    store = start(n_drives=1, env={"LAKEPORT_CONSOLE_CLIENT_SECRET_OUR_SSO": "confidential-secret"} if client == "confidential" else {})
+def test_sign_in_through_a_real_provider(console_store, tab, client):
+    env = {"LAKEPORT_CONSOLE_CLIENT_SECRET_OUR_SSO": "confidential-secret"} if client == "confidential" else {}
+    store = console_store(n_drives=1, env=env)
     with oidc_provider(f"{client}={store.console}/oidc/callback") as issuer:
         store.cli("admin", "idp", "openid", "add", "it", "our-sso", f"config_url={issuer}", f"client_id={client}",
                   "role_policy=diagnostics", "subjects=ann")
@@ -339,8 +304,8 @@ def test_sign_in_through_a_real_provider(start, tab, client):
         ui.see("Your session has ended")
 
 
-def test_bucket_usage_and_a_key_with_a_policy(start, tab):
-    store = start(n_drives=1)
+def test_bucket_usage_and_a_key_with_a_policy(console_store, tab):
+    store = console_store(n_drives=1)
     s3 = store.s3()
     for bucket, size in ("sales", 2048), ("payroll", 5120):
         s3.create_bucket(Bucket=bucket)

@@ -19,7 +19,7 @@ use std::process::ExitCode;
   lakeport server /data/d{1...4}
   lakeport alias set here http://localhost:9000 minioadmin minioadmin
   lakeport table share create here/analytics-share HR \"employees:delta:analytics:employees/\"
-  lakeport table share token create here/analytics-share --json | jq -r '.profile' > profile.share",
+  lakeport table share token create here/analytics-share --output profile.share",
     after_help = "Exit codes: 0 ok, 1 general, 2 usage, 3 network (try again), 4 authentication or
 permission, 5 not found, 6 conflict or precondition, 7 unsupported, 9 a check failed,
 130 interrupted."
@@ -27,6 +27,9 @@ permission, 5 not found, 6 conflict or precondition, 7 unsupported, 9 a check fa
 struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
+    /// For the imports of the console
+    #[arg(long, hide = true)]
+    unix_socket: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
@@ -92,9 +95,13 @@ enum Command {
     },
 }
 
+fn command() -> clap::Command {
+    Cli::command().mut_subcommands(crate::verbs::with_standard_verbs)
+}
+
 /// Runs the command this process was started with.
 pub(crate) fn run() -> ExitCode {
-    let matches = with_unwrapped_examples(Cli::command()).try_get_matches();
+    let matches = with_unwrapped_examples(command()).try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => return refuse(&error),
@@ -108,6 +115,7 @@ pub(crate) fn run() -> ExitCode {
     let trust = Trust {
         ca_file: cli.global.ca_file,
         insecure: cli.global.insecure,
+        unix_socket: cli.unix_socket,
     };
     let context = Context { out, trust };
     let code = match cli.command {
@@ -168,7 +176,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
 
 fn complete(shell: clap_complete::Shell) -> Result<(), ClientError> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "lakeport", &mut script);
+    clap_complete::generate(shell, &mut command(), "lakeport", &mut script);
     match std::io::stdout().write_all(&script) {
         Err(e) if e.kind() != std::io::ErrorKind::BrokenPipe => Err(ClientError::Local {
             what: "standard output".to_owned(),
@@ -210,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     /// Words as a shell would make them of an example; a pipe or redirection ends them.

@@ -3,6 +3,7 @@
 mod allocator;
 mod cli;
 mod help;
+mod verbs;
 
 fn main() -> std::process::ExitCode {
     cli::run()

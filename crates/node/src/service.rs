@@ -235,7 +235,7 @@ impl Service {
                 .merge(catalog)
                 .merge(admin)
                 .merge(replication.routes())
-                .merge(console.sign_in_routes())
+                .merge(console.api_routes())
                 .merge(peer.unwrap_or_default()),
             files: DataFiles::new(node, Arc::clone(&gateway), engine, vectors),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,

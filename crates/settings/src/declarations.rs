@@ -31,6 +31,21 @@ settings! {
         parse: |text| parse::duration(text, "1m", "7d"),
     }
 
+    SHARING_PROVIDER_NAME: Option<String> {
+        name: "delta_sharing.provider_name",
+        default: "the host name of the endpoint",
+        help: "The name of your organisation in the portal of recipients, up to 100 characters",
+        parse: |text| parse::title(text).map(Some),
+        unset: None,
+    }
+
+    SHARING_SELF_ROTATION: Vec<String> {
+        name: "delta_sharing.self_rotation",
+        default: "off",
+        help: "Recipients that may rotate their own bearer tokens in the portal: off, *, or a comma-separated list of names",
+        parse: parse::names,
+    }
+
     SHARING_DEFAULT_HISTORY: bool {
         name: "delta_sharing.default_history",
         default: "on",
@@ -79,7 +94,7 @@ settings! {
         default: "off",
         help: "Shares whose rewritten files are written after each commit, instead of at the first query: off, *, or a \
                comma-separated list of names",
-        parse: parse::share_names,
+        parse: parse::names,
     }
 
     SHARING_REWRITE_CACHE: u64 {

@@ -50,21 +50,26 @@ pub fn range_mode(text: &str) -> Result<RangeMode, String> {
     }
 }
 
-/// `off`, `*`, or names with commas between them. The shares need not exist yet.
-pub fn share_names(text: &str) -> Result<Vec<String>, String> {
+/// `off`, `*`, or names with commas between them. They need not exist yet.
+pub fn names(text: &str) -> Result<Vec<String>, String> {
     let name = |name: &str| match name.is_empty()
         || name.contains([' ', '/'])
         || name.contains(char::is_control)
     {
         false => Ok(name.to_owned()),
-        true => Err(
-            "expected off, *, or names of shares without an alias, such as sales,billing"
-                .to_owned(),
-        ),
+        true => Err("expected off, *, or names without an alias, such as sales,billing".to_owned()),
     };
     match text {
         "off" => Ok(Vec::new()),
         _ => text.split(',').map(str::trim).map(name).collect(),
+    }
+}
+
+/// One line for people.
+pub fn title(text: &str) -> Result<String, String> {
+    match (1..=100).contains(&text.trim().chars().count()) && !text.contains(char::is_control) {
+        true => Ok(text.trim().to_owned()),
+        false => Err("expected 1 to 100 characters on one line".to_owned()),
     }
 }
 

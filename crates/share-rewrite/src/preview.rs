@@ -1,6 +1,7 @@
 //! The first rows of a table as text, read as a rewrite would read them. Nothing is written to the cache.
 
 use crate::copies::Job;
+use crate::filter::Arguments;
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::{Context, Rewriter};
@@ -9,6 +10,7 @@ use crate::source::SourceFile;
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use futures::future::BoxFuture;
+use lakeport_gateway::Attributes;
 use lakeport_metadata::control::{TableOptions, TableSource};
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::{At, Error, TableSnapshot, rewrites_files};
@@ -95,13 +97,15 @@ impl Rewriter {
         self: &'a Arc<Self>,
         source: &'a TableSource,
         options: TableOptions,
+        recipient: Option<&'a Attributes>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
-            let rules = self.rules_of_owner(&TableOptions {
+            let mut rules = self.rules_of_owner(&TableOptions {
                 rewrite: true,
                 ..options
             })?;
+            rules.arguments = Arguments::new(&rules.options, recipient, self.today())?;
             let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
             if rules.arguments.lacks_recipient {
@@ -125,6 +129,8 @@ impl Rewriter {
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
+            // Recipients can ask for it, and it takes the memory of a rewrite.
+            let _permit = self.rewrites.acquire().await.map_err(internal)?;
             let version = self
                 .open(table, At::Latest)
                 .await?

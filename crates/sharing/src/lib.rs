@@ -22,6 +22,7 @@ mod gate;
 mod lists;
 mod ndjson;
 mod observe;
+mod portal;
 mod query;
 mod routes;
 mod sign_in;

@@ -5,7 +5,7 @@ use crate::error::{Error, unauthenticated};
 use crate::observe::{Observed, stage};
 use crate::query::{FilesRoute, Outcome};
 use crate::slashes::ignore_empty_segments;
-use crate::{directories, lists, query, sign_in, table_routes};
+use crate::{directories, lists, portal, query, sign_in, table_routes};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
@@ -41,6 +41,8 @@ enum Endpoint {
     Table,
     Version,
     Metadata,
+    Details,
+    Sample,
     Files(FilesRoute),
     TableCredentials,
     Volumes,
@@ -64,6 +66,8 @@ const ROUTES: &[(M, &str, &str, A, &str, Endpoint)] = &[
     (M::HEAD, TABLE, "", A::SharingGetTableVersion, "version", Endpoint::Version),
     (M::GET, TABLE, "/version", A::SharingGetTableVersion, "version", Endpoint::Version),
     (M::GET, TABLE, "/metadata", A::SharingGetTableMetadata, "metadata", Endpoint::Metadata),
+    (M::GET, TABLE, "/details", A::SharingGetTableMetadata, "details", Endpoint::Details),
+    (M::GET, TABLE, "/sample", A::SharingQueryTable, "sample", Endpoint::Sample),
     (M::POST, TABLE, "/query", A::SharingQueryTable, "query", Endpoint::Files(FilesRoute::Query)),
     (M::GET, TABLE, "/changes", A::SharingQueryTableChanges, "changes", Endpoint::Files(FilesRoute::Changes)),
     (M::POST, TABLE, "/queries/{query}", A::SharingQueryTable, "query_info", Endpoint::Files(FilesRoute::Poll)),
@@ -156,6 +160,8 @@ async fn serve(
         Endpoint::Table => Ok(lists::table(&table().await?)),
         Endpoint::Version => table_routes::version(api, &table().await?, query).await,
         Endpoint::Metadata => table_routes::metadata(api, &table().await?, headers, query).await,
+        Endpoint::Details => Box::pin(portal::details(api, &table().await?)).await,
+        Endpoint::Sample => Box::pin(portal::sample(api, &table().await?)).await,
         Endpoint::Files(route) => {
             let began = Instant::now();
             let found = table().await?;

@@ -27,6 +27,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("audit", 3),
     ("catalog", 8),
     ("cluster", 10),
+    ("console", 2),
     ("drive", 8),
     ("gateway", 3),
     ("heal", 5),

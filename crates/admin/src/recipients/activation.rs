@@ -94,7 +94,7 @@ impl Refusal {
         };
         let message = self.to_string();
         let mut response = match is_browser {
-            true => (status, page(&format!("<p>{}</p>", escape(&message)))).into_response(),
+            true => (status, refusal_page(&message)).into_response(),
             false => (status, Json(json!({"errorCode": code, "message": message}))).into_response(),
         };
         if let Self::Guessing(wait) = self {
@@ -118,13 +118,16 @@ async fn serve(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> R
         audit::reason(&refusal);
         refusal.response(is_browser)
     });
-    let policy =
-        "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'";
+    let policy = lakeport_gateway::PAGE_POLICY.replace("form-action 'none'", "form-action 'self'");
     let headers = [
         (CACHE_CONTROL, "no-store"),
         (REFERRER_POLICY, "no-referrer"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (CONTENT_SECURITY_POLICY, policy),
+        (CONTENT_SECURITY_POLICY, &policy),
+        (
+            http::HeaderName::from_static("cross-origin-opener-policy"),
+            "same-origin",
+        ),
     ];
     (headers, response).into_response()
 }
@@ -147,7 +150,8 @@ async fn respond(gateway: &Gateway, request: &Request<()>) -> Result<Response, R
         return Err(Refusal::Expired);
     }
     if request.method() != Method::POST {
-        return Ok(invitation(&recipient, &token).into_response());
+        let provider = lakeport_settings::SHARING_PROVIDER_NAME.get(&view);
+        return Ok(invitation(provider.as_deref(), &recipient, &token).into_response());
     }
     let secret = match token.kind {
         TokenKind::Bearer => SecretKind::Bearer,
@@ -184,24 +188,42 @@ async fn activate(gateway: &Gateway, command: ActivateToken) -> Result<(), Refus
     Err(Refusal::Unavailable)
 }
 
-fn invitation(recipient: &RecipientInfo, token: &Token) -> Html<String> {
+/// The form also works without the script, which opens the portal after the download.
+fn invitation(provider: Option<&str>, recipient: &RecipientInfo, token: &Token) -> Html<String> {
     let name = escape(recipient.recipient_name.as_deref().unwrap_or_default());
+    let title = provider.map_or_else(
+        || "Data was shared".to_owned(),
+        |provider| format!("{} shares data", escape(provider)),
+    );
     let expires = token.link_expires.map(print_time).unwrap_or_default();
     page(&format!(
-        "<p>Data was shared with <strong>{name}</strong>. The profile file lets a Delta Sharing client read it.</p>\n\
-         <p>You can download the file <strong>once</strong>, until {expires}. It contains a secret: store it like a \
-         password.</p>\n\
-         <form method=\"post\"><button type=\"submit\">Download config.share</button></form>"
+        "<h1>{title} with {name}</h1>\n\
+         <p>The profile file lets you read it with pandas, Spark, Databricks, Power BI, DuckDB or Trino. After the download, \
+         this page shows your tables and the code to paste.</p>\n\
+         <p class=\"notice warn\">You can download it <strong>once</strong>, until <time>{expires}</time>. It contains a \
+         secret: store it like a password.</p>\n\
+         <form method=\"post\" class=\"stack\"><button class=\"primary\" type=\"submit\">Download config.share</button></form>\n\
+         <script type=\"module\" src=\"portal/portal.js\"></script>"
     ))
 }
 
+fn refusal_page(message: &str) -> Html<String> {
+    let message = escape(message);
+    page(&format!(
+        "<h1>This link does not work</h1>\n<p>{message}</p>\n\
+         <p>If you already have the profile, <a href=\"portal\">open it in the portal</a>.</p>"
+    ))
+}
+
+/// Its links are relative, because a proxy may add a path.
 fn page(html: &str) -> Html<String> {
     Html(format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<meta name=\"robots\" content=\"noindex\">\n\
          <title>Delta Sharing profile</title>\n\
-         <style>body{{font-family:sans-serif;max-width:36em;margin:4em auto;padding:0 1em}}button{{font:inherit;padding:.5em 1em}}</style>\n\
-         <h1>Delta Sharing profile</h1>\n{html}\n</html>\n"
+         <link rel=\"icon\" href=\"portal/icon.svg\">\n<link rel=\"stylesheet\" href=\"portal/style.css\">\n\
+         <div id=\"app\"><main class=\"sign-in roomy\"><div class=\"card stack\">\n{html}\n</div></main></div>\n\
+         <div id=\"toasts\" role=\"status\"></div>\n</html>\n"
     ))
 }
 

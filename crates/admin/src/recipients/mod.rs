@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod activation;
+pub(crate) mod portal;
 mod properties;
 mod tokens;
 pub(crate) mod views;

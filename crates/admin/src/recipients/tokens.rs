@@ -17,7 +17,7 @@ use http::StatusCode;
 use lakeport_admin_api::{
     self as api, RecipientToken, RecipientTokenRequest, TokenList, TokenRotation, TokenType,
 };
-use lakeport_gateway::{Caller, Resource, SecretKind, audit};
+use lakeport_gateway::{AuthError, Caller, RecipientInfo, Resource, SecretKind, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Recipient, Token, TokenKind};
@@ -45,6 +45,8 @@ struct Wanted {
     kind: TokenKind,
     description: String,
     ttl: Option<Duration>,
+    /// It expires then at the latest.
+    not_after: Option<TimestampMs>,
     link_ttl: Option<Duration>,
     limits: row::RateLimits,
     federation: Option<row::Federation>,
@@ -103,6 +105,7 @@ async fn create(
         link_ttl,
         limits: limits_row(request.limits),
         federation,
+        not_after: None,
         replaces: None,
     };
     let issued = admin.issue(&caller, recipient, wanted).await?;
@@ -144,6 +147,7 @@ async fn rotate(
         link_ttl: link_ttl(request.activation_link, request.link_expires.as_deref())?,
         limits: old.limits.into(),
         federation: None,
+        not_after: None,
         replaces: Some((old.id, overlap)),
     };
     let issued = admin.issue(&caller, recipient, wanted).await?;
@@ -162,6 +166,44 @@ async fn list(
 }
 
 impl Admin {
+    /// Replaces the caller's own token. The new one expires when the old one would have: only the provider extends access.
+    pub(super) async fn rotate_own(
+        &self,
+        caller: &Caller,
+        own: &RecipientInfo,
+        is_immediate: bool,
+    ) -> Result<RecipientToken, AdminError> {
+        let view = self.control(Freshness::Linearizable).await?;
+        let found = view
+            .recipient(own.recipient_id)?
+            .filter(|recipient| !recipient.is_suspended);
+        let (recipient, old) = found
+            .zip(view.token(own.token_id)?)
+            .ok_or(AuthError::InvalidToken)?;
+        if old.replaced_by.is_some() {
+            return Err(AdminError::invalid("this token was already rotated")
+                .with_remedy("use the new profile, or ask the provider for one"));
+        }
+        let wanted = Wanted {
+            kind: old.kind,
+            description: old.description,
+            ttl: crate::tokens::within_maximum(&view, None, None)?,
+            not_after: old.expires,
+            link_ttl: None,
+            limits: old.limits.into(),
+            federation: None,
+            replaces: Some((
+                old.id,
+                if is_immediate {
+                    Duration::ZERO
+                } else {
+                    OVERLAP
+                },
+            )),
+        };
+        self.issue(caller, recipient, wanted).await
+    }
+
     /// A recipient whose shares the caller may all manage and read: whoever issues a token can use it.
     async fn recipient_to_issue_for(
         &self,
@@ -231,7 +273,13 @@ impl Admin {
                 secret_hash: Bytes::copy_from_slice(&secret.hash),
                 description: wanted.description,
                 created_by: caller.principal.name(),
-                expires_ms: end(wanted.ttl),
+                expires_ms: wanted
+                    .ttl
+                    .map(|ttl| now.plus(ttl))
+                    .into_iter()
+                    .chain(wanted.not_after)
+                    .min()
+                    .map_or(0, |end| end.0),
             }),
             settings: Some(TokenSettings {
                 kind: row::TokenKind::from(wanted.kind).into(),

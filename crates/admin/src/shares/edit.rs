@@ -295,7 +295,7 @@ impl<'a> Edit<'a> {
         {
             return;
         }
-        let first = self.admin.rewriter.preview(table, options.clone(), 1);
+        let first = self.admin.rewriter.preview(table, options.clone(), None, 1);
         if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
             && first.is_complete
         {

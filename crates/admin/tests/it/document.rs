@@ -427,9 +427,20 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         ("/tables/find", json!({"bucket": "lake"})),
         ("/tables/describe", orders("t")),
         ("/tables/preview", orders("t")),
+        ("/tables/inventory", json!({"bucket": "lake"})),
+        ("/tables/statistics", json!({"tables": [orders("t")]})),
     ];
     let request = |(path, body): (&'static str, _)| ("POST", path, path.to_owned(), body);
-    routes.into_iter().map(request).collect()
+    world
+        .done("root", "POST", "/recipients", &json!({"name": "viewer"}))
+        .await;
+    let preview = (
+        "POST",
+        "/recipients/{recipient}/preview",
+        "/recipients/viewer/preview".to_owned(),
+        orders("t"),
+    );
+    routes.into_iter().map(request).chain([preview]).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,8 @@ use crate::times;
 /// Rows of a summary: about 20 MB.
 pub(super) const ROWS_MAX: usize = 20_000;
 const ADDRESSES_MAX: usize = 8;
+/// Hashes that a row keeps to count its files. With more files, the standard error is 6 %.
+const HASHES_MAX: usize = 256;
 /// Buckets of latency for each doubling: one is 19 % wide.
 const BUCKETS_PER_DOUBLING: f64 = 4.0;
 
@@ -25,6 +27,8 @@ pub(super) struct Key {
 pub(super) struct Sums {
     queries: Histogram,
     reads: Histogram,
+    #[serde(default)]
+    files: Distinct,
     metadata_requests: u64,
     denied: u64,
     throttled: u64,
@@ -43,6 +47,31 @@ struct Histogram {
     counts: BTreeMap<u8, u64>,
     sum_ms: f64,
     max_ms: f64,
+}
+
+/// Counts different texts by their lowest hashes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Distinct(BTreeSet<u32>);
+
+impl Distinct {
+    fn add(&mut self, text: &str) {
+        let [a, b, c, d, ..] = *blake3::hash(text.as_bytes()).as_bytes();
+        self.merge([u32::from_le_bytes([a, b, c, d])]);
+    }
+
+    fn merge(&mut self, hashes: impl IntoIterator<Item = u32>) {
+        for hash in hashes {
+            if self.0.insert(hash) && self.0.len() > HASHES_MAX {
+                self.0.pop_last();
+            }
+        }
+    }
+
+    fn count(&self) -> u64 {
+        let n = self.0.len() as u64;
+        let highest = self.0.last().filter(|_| self.0.len() == HASHES_MAX);
+        highest.map_or(n, |highest| (((n - 1) << 32) / u64::from(*highest)).max(n))
+    }
 }
 
 #[derive(Default)]
@@ -80,6 +109,9 @@ impl Summary {
             (_, AuditEvent::Read) => {
                 sums.reads.add(record.latency_ms);
                 sums.bytes += record.bytes;
+                if let (Some(path), None) = (&record.path, interval_ms) {
+                    sums.files.add(path);
+                }
             }
             _ => sums.metadata_requests += 1,
         }
@@ -101,6 +133,7 @@ impl Summary {
         let Some(sums) = self.row(key) else { return };
         sums.queries.merge(other.queries);
         sums.reads.merge(other.reads);
+        sums.files.merge(other.files.0);
         sums.metadata_requests += other.metadata_requests;
         sums.denied += other.denied;
         sums.throttled += other.throttled;
@@ -124,7 +157,11 @@ impl Summary {
         let row = |(key, sums): (Key, Sums)| {
             let (first_ms, last_ms) = sums.times_ms.unwrap_or_default();
             let (source, source_id) = sums.source.map(|(_, name, id)| (name, id)).unzip();
+            let buckets = |of: &Histogram| key.start_ms.map(|_| of.buckets()).unwrap_or_default();
             ActivityRow {
+                files: key.start_ms.is_none().then(|| sums.files.count()),
+                query_histogram: buckets(&sums.queries),
+                read_histogram: buckets(&sums.reads),
                 source,
                 source_id: source_id.flatten(),
                 start: key.start_ms.map(times::print),
@@ -192,6 +229,15 @@ impl Histogram {
         self.counts.values().sum()
     }
 
+    fn buckets(&self) -> BTreeMap<String, u64> {
+        let upper_us =
+            |bucket: u8| format!("{:.1}", (f64::from(bucket) / BUCKETS_PER_DOUBLING).exp2());
+        self.counts
+            .iter()
+            .map(|(bucket, n)| (upper_us(*bucket), *n))
+            .collect()
+    }
+
     fn latency(&self) -> Latency {
         let count = self.count();
         let percentile = |percent: u64| {
@@ -217,6 +263,19 @@ impl Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_count_once_over_requests_and_nodes() {
+        for (n, expected) in [(3, 3..=3), (255, 255..=255), (10_000, 8_500..=11_500)] {
+            let mut nodes = [Distinct::default(), Distinct::default()];
+            for request in 0..3 * n {
+                nodes[request % 2].add(&format!("/b/{}", request / 3));
+            }
+            let [mut all, other] = nodes;
+            all.merge(other.0);
+            assert!(expected.contains(&all.count()), "{n}: {}", all.count());
+        }
+    }
 
     #[test]
     fn percentiles_are_close_after_merging() {

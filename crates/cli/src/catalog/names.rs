@@ -88,6 +88,15 @@ pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientErr
 
 /// Reads a table or view.
 pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientError> {
+    if let Some(url) = words
+        .first()
+        .filter(|word| word.starts_with(crate::table_path::SCHEME))
+    {
+        return Err(ClientError::wrong_form(
+            format!("'{url}' is a location, and this command needs a name in the catalog"),
+            form,
+        ));
+    }
     let parts = parts(words);
     let [outer @ .., name] = &parts[..] else {
         return Err(ClientError::wrong_form("missing name", form));

@@ -41,32 +41,6 @@ pub(crate) struct CreateArgs {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table list ALIAS/WAREHOUSE/NAMESPACE",
-    before_help = "Examples:
-  lakeport table list here/lake/tpch
-  lakeport table list here lake tpch --json"
-)]
-pub(crate) struct ListArgs {
-    /// ALIAS/WAREHOUSE/NAMESPACE
-    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE")]
-    words: Vec<String>,
-}
-
-#[derive(Args)]
-#[command(
-    override_usage = "lakeport table show ALIAS/WAREHOUSE/NAMESPACE/TABLE",
-    before_help = "Examples:
-  lakeport table show here/lake/tpch/orders
-  lakeport table show here/lake/tpch/orders --json | jq '.metadata.snapshots'"
-)]
-pub(crate) struct ShowArgs {
-    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
-    #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
-    words: Vec<String>,
-}
-
-#[derive(Args)]
-#[command(
     override_usage = "lakeport table rename ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME [--to-namespace NAMESPACE]",
     before_help = "Examples:
   lakeport table rename here/lake/tpch/orders orders_2025
@@ -204,9 +178,9 @@ impl<'a> Place<'a> {
     }
 }
 
-pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
+pub(crate) async fn list(words: &[String], context: &Context) -> Result<(), ClientError> {
     let form = "table list ALIAS/WAREHOUSE/NAMESPACE";
-    list_of("tables", "Table", &args.words, form, context).await
+    list_of("tables", "Table", words, form, context).await
 }
 
 /// Lists the tables or views of a namespace.
@@ -229,9 +203,9 @@ pub(super) async fn list_of(
     })
 }
 
-pub(crate) async fn show(args: &ShowArgs, context: &Context) -> Result<(), ClientError> {
+pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), ClientError> {
     let form = "table show ALIAS/WAREHOUSE/NAMESPACE/TABLE";
-    let name = parse_entry(&args.words, form)?;
+    let name = parse_entry(words, form)?;
     let (catalog, place) = Place::open(&name, "tables", context).await?;
     let table = catalog.get(&place.path(), &[]).await?;
     context

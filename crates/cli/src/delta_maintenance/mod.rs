@@ -197,7 +197,8 @@ struct Named {
 
 /// Reads `ALIAS/BUCKET/PATH`. A table may fill its bucket.
 fn parse_table(word: &str) -> Result<Named, ClientError> {
-    let rendered = word.trim_end_matches('/');
+    let path = crate::table_path::with_alias(word)?;
+    let rendered = path.trim_end_matches('/');
     let mut parts = rendered.splitn(3, '/');
     let (Some(alias), Some(bucket)) = (parts.next(), parts.next()) else {
         let what = format!("'{word}' is not a table path in a bucket");

@@ -33,9 +33,12 @@ pub(crate) struct ImportArgs {
     /// More files, then the table
     #[arg(value_name = "FILE... TABLE", required_unless_present = "dry_run")]
     rest: Vec<String>,
-    /// Table format
-    #[arg(long, value_enum, default_value = "iceberg")]
-    pub(super) format: Format,
+    #[arg(
+        long,
+        value_enum,
+        help = "Table format; delta for a table at s3://BUCKET/PATH [default: iceberg]"
+    )]
+    pub(super) format: Option<Format>,
     /// Add the rows to an existing table
     #[arg(long, group = "existing")]
     pub(super) append: bool,

@@ -14,7 +14,7 @@ use super::catalog::{Place, parse_entry};
 use super::s3::RemoteTables;
 use super::store::Store;
 use super::target::check_word;
-use super::{ClientError, Context, alias_of};
+use super::{ClientError, Context, alias_of, table_path};
 use args::Format;
 use clients::{CatalogTable, explain};
 use lakeport_table_read::TableRef;
@@ -22,13 +22,25 @@ use lakeport_table_write::import::{self, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
 use std::sync::Arc;
 
-pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), ClientError> {
+pub(crate) async fn run(mut args: ImportArgs, context: &Context) -> Result<(), ClientError> {
+    let mut words = args.words();
+    if let [_, .., table] = &mut words[..]
+        && table.starts_with(table_path::SCHEME)
+    {
+        if args.format == Some(Format::Iceberg) {
+            return Err(ClientError::usage(
+                format!("'{table}' is the place of a Delta table"),
+                "name an Iceberg table as ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+            ));
+        }
+        (*table, args.format) = (table_path::with_alias(table)?, Some(Format::Delta));
+    }
+    let chosen = args.format.unwrap_or(Format::Iceberg);
     // With the least number of parts in a table's name.
-    let (format, n_parts) = match args.format {
+    let (format, n_parts) = match chosen {
         Format::Iceberg => (import::Format::Iceberg, 4),
         Format::Delta => (import::Format::Delta, 3),
     };
-    let words = args.words();
     let is_alias = |name: &str| alias_of(name).is_ok();
     let (inputs, table) = match args.dry_run {
         true => words::split_optional(&words, n_parts, is_alias),
@@ -56,7 +68,7 @@ pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), Clien
         scratch: scratch.path().to_owned(),
     };
     let import = Import::new(options, Arc::new(report::Terminal(context.out)))?;
-    let done = match (args.format, mode) {
+    let done = match (chosen, mode) {
         (_, Mode::Create) if args.dry_run => {
             import.preview(format).await.map_err(ClientError::from)
         }

@@ -7,6 +7,7 @@ use super::limits::LimitArgs;
 use super::{Named, text};
 use crate::api::Api;
 use crate::local_time::local;
+use crate::profile_file::{OutputArg, ProfileFile};
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -34,7 +35,7 @@ pub(super) struct TokenArgs {
 enum Verb {
     /// Create a token, and print its profile or a one-time link to it
     #[command(before_help = "Examples:
-  lakeport recipient token create here/acme --expires 90d --json | jq '.profile' > acme.share
+  lakeport recipient token create here/acme --expires 90d --output acme.share
   lakeport recipient token create here/acme --expires 90d --activation-link
   lakeport recipient token create here/acme --type oauth --expires 365d
   lakeport recipient token create here/acme --type oidc --issuer https://login.acme.example --audience lakeport --subject etl-job")]
@@ -101,8 +102,10 @@ struct CreateArgs {
 
 #[derive(Args)]
 struct LinkArgs {
+    #[command(flatten)]
+    output: OutputArg,
     /// Print a link from which the recipient downloads the profile once, instead of the profile
-    #[arg(long)]
+    #[arg(long, conflicts_with = "output")]
     activation_link: bool,
     /// Lifetime of the link, at most 30d (default: 72h)
     #[arg(long, value_name = "DURATION", requires = "activation_link")]
@@ -158,6 +161,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
         Verb::Rotate(args) => {
             let (alias, name) = args.named.parts()?;
             args.token_id.as_deref().map(check_id).transpose()?;
+            let file = args.link.output.open()?;
             let rotation = TokenRotation {
                 token_id: args.token_id,
                 overlap: args.overlap,
@@ -169,7 +173,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                 .api(alias)?
                 .call(&api::ROTATE_TOKEN, [name], &rotation)
                 .await?;
-            print_issued(alias, &issued, context)
+            print_issued(alias, &issued, file, context)
         }
         Verb::Update { token, change } => {
             let api = token.checked(context).await?;
@@ -209,6 +213,7 @@ impl NamedToken {
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, name) = args.named.parts()?;
+    let file = args.link.output.open()?;
     let implied = args.issuer.is_some().then_some(TokenType::Oidc);
     let request = RecipientTokenRequest {
         token_type: args.token_type.map(TokenType::from).or(implied),
@@ -228,7 +233,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     let issued = api
         .call(&api::CREATE_RECIPIENT_TOKEN, [name], &request)
         .await?;
-    print_issued(alias, &issued, context)
+    print_issued(alias, &issued, file, context)
 }
 
 /// Changes any token.
@@ -288,6 +293,7 @@ fn check_id(id: &str) -> Result<(), ClientError> {
 fn print_issued(
     alias: &str,
     issued: &RecipientToken,
+    file: Option<ProfileFile>,
     context: &Context,
 ) -> Result<(), ClientError> {
     context.out.widens(&issued.widens);
@@ -300,6 +306,9 @@ fn print_issued(
              new token: lakeport recipient update {alias}/{} --endpoint https://HOST",
             lakeport_doctor::shell_word(&issued.recipient)
         ));
+    }
+    if let Some(file) = file {
+        return file.save(&issued.token_id, issued, context.out);
     }
     context.out.result("Token", issued, || text::issued(issued))
 }

@@ -70,7 +70,6 @@ impl S3 {
             Ok(object) => Ok(Some(object.meta.size)),
             // A response to HEAD has no error document.
             Err(ClientError::Foreign { status: 404, .. }) => Ok(None),
-            Err(ClientError::Foreign { status: 403, .. }) => Err(S3Error::denied()),
             Err(error) => Err(error),
         }
     }
@@ -83,8 +82,12 @@ impl S3 {
         options: GetOptions,
     ) -> Result<GetResult, ClientError> {
         let (client, path) = (self.client(bucket, RESUMES_MAX)?, path_of(key)?);
+        let is_head = options.head;
         let opened = client.get_opts(&path, options).await;
-        opened.map_err(|e| self.explain(&e))
+        opened.map_err(|e| match self.explain(&e) {
+            ClientError::Foreign { status: 403, .. } if is_head => S3Error::denied(),
+            error => error,
+        })
     }
 
     /// Writes an object in one request.

@@ -89,7 +89,7 @@ pub(super) async fn run(args: PreviewArgs, context: &Context) -> Result<(), Clie
     outcome
 }
 
-fn text(name: &str, preview: &TablePreview) -> String {
+pub(crate) fn text(name: &str, preview: &TablePreview) -> String {
     let columns: Vec<String> = preview
         .columns
         .iter()

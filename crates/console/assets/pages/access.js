@@ -5,6 +5,7 @@ import { button, checkbox, checkboxes, confirm, copyable, form, input, show, tex
 import { badge, card, empty, facts, go, h, heading, link, muted, notice, route, tabs, toast } from "../dom.js";
 import { time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { groups } from "./groups.js";
 import { expirySelect } from "./tokens.js";
 
 const NEW_POLICY = {
@@ -159,6 +160,6 @@ async function policies() {
 
 export function accessPage([, name], query) {
   if (name) return userPage(name);
-  const pages = { Users: users, Policies: policies, "Root keys": rootKeys };
+  const pages = { Users: users, Groups: groups, Policies: policies, "Root keys": rootKeys };
   return [heading("Users and policies", { subtitle: "One identity for S3, the catalog and administration." }), tabs(pages, ["access"], query)];
 }

@@ -13,13 +13,14 @@ const PERIODS = {
   "30d": ["Last 30 days", "1d", 1440],
 };
 const SERIES_MAX = 5;
+const FILES_EXACT_MAX = 255;
 
 export const warnings = (response) => (response.warnings ?? []).map(({ message }) => notice("warn", message));
 const refused = (one) => one.denied + one.throttled + one.failed;
 const recipientOf = (one) => (one.recipient?.startsWith("token:") && one.description) || one.recipient || "unknown";
 const filterOf = ({ period, share, recipient }) => ({ since: period, share: share || undefined, recipient: recipient || undefined });
 
-/** Bytes and mean latency over time, for the largest shares or recipients. */
+/** Bytes and percentiles of latency over time, for the largest shares or recipients. */
 export async function activityCharts(view, { isBrief } = {}) {
   const [, interval, minutes] = PERIODS[view.period];
   const { since, until, summary } = await admin("POST", "/share-activity", { ...filterOf(view), interval });
@@ -33,19 +34,21 @@ export async function activityCharts(view, { isBrief } = {}) {
     const byTime = Map.groupBy(rows, (one) => Math.floor((Date.parse(one.start) - first) / step));
     return { name, values: times.map((_, n) => (byTime.has(n) ? value(byTime.get(n)) : null)) };
   });
-  const mean = (requests, latency) => (rows) => {
-    const n = sum(rows, (one) => one[requests]);
-    return n ? sum(rows, (one) => one[requests] * one[latency].meanMs) / n : null;
+  const percentile = (histogram, percent) => (rows) => {
+    const buckets = rows.flatMap((one) => Object.entries(one[histogram] ?? {})).sort(([a], [b]) => a - b);
+    let left = (sum(buckets, ([, n]) => n) * percent) / 100;
+    return buckets.length ? buckets.find(([, n]) => (left -= n) <= 0)[0] / 1000 : null;
   };
   const plot = (title, value, options) => card(title, chart(`${title} by ${view.by}`, times, series(value), options));
-  const latency = plot("Mean query latency", mean("queries", "queryLatency"), { format: duration });
+  const latency = plot("Query latency, p99", percentile("queryHistogram", 99), { format: duration });
   const sent = plot("Bytes sent", (rows) => sum(rows, (one) => one.bytes), { isBars: true, format: bytes, base: 1024 });
   if (isBrief) return h("div.columns", null, sent, latency);
   return [
     h("div.columns", null, sent, latency),
     h("div.columns", null,
       plot("Queries", (rows) => sum(rows, (one) => one.queries), { isBars: true, format: count }),
-      plot("Mean download time of a file", mean("reads", "readLatency"), { format: duration })),
+      plot("Query latency, p50", percentile("queryHistogram", 50), { format: duration })),
+    h("div.columns", null, [50, 99].map((percent) => plot(`File request time, p${percent}`, percentile("readHistogram", percent), { format: duration }))),
   ];
 }
 
@@ -56,7 +59,7 @@ export function activityGrid(rows, options) {
     { title: "Table", value: (one) => one.table && `${one.schema}.${one.table}`, cell: (one) => (one.table ? `${one.schema}.${one.table}` : muted("listings")) },
     { title: "Recipient", value: recipientOf, cell: (one) => who(recipientOf(one)) },
     number("Queries", (one) => one.queries),
-    number("Files", (one) => one.reads),
+    number("Files", (one) => one.files, (n) => `${n > FILES_EXACT_MAX ? "≈ " : ""}${count(n)}`),
     number("Bytes", (one) => one.bytes, bytes),
     number("Query p99", (one) => (one.queries ? one.queryLatency.p99Ms : null), duration),
     number("Refused", refused),
@@ -73,7 +76,7 @@ export async function activity(view) {
     warnings(response),
     stats([
       ["Queries", count(sum(rows, (one) => one.queries))],
-      ["Files read", count(sum(rows, (one) => one.reads))],
+      ["File requests", count(sum(rows, (one) => one.reads))],
       ["Bytes sent", bytes(sum(rows, (one) => one.bytes))],
       ["Refused or failed", count(sum(rows, refused))],
     ]),

@@ -1,10 +1,12 @@
 import { admin, listBuckets, listObjects, path, s3, unlessDenied } from "../api.js";
-import { deltaTable, listWarehouses, routeOf } from "../catalog.js";
+import { deltaTable, forgetInventory, listWarehouses, routeOf } from "../catalog.js";
 import { button, confirm, form, input, show } from "../dialog.js";
-import { badge, card, empty, errorNotice, fill, go, h, heading, link, meter, muted, notice, route, row, toast } from "../dom.js";
+import { badge, card, empty, errorNotice, fill, go, h, heading, link, linkButton, meter, muted, notice, route, row, toast } from "../dom.js";
 import { bytes, count, plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { upload } from "../upload.js";
+import { rulesPage } from "./bucket-rules.js";
+import { objectPage } from "./object.js";
 
 function createBucket() {
   const name = input("Name", "name", { required: true, hint: "3 to 63 lower-case letters, digits, dots and hyphens." });
@@ -45,7 +47,7 @@ async function bucketList() {
     go();
   });
   const ifEmpty = buckets
-    ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.")
+    ? empty("No buckets yet", "A bucket holds objects, such as the files of Delta tables.", button("Create bucket", createBucket))
     : empty("You may not list buckets", "You can still open one that your policies allow.", button("Open bucket", openBucket));
   return [
     heading("Buckets", { subtitle: "Browse, upload and download objects.", buttons: button("Create bucket", createBucket, { style: "primary" }) }),
@@ -78,6 +80,7 @@ async function uploadFiles(bucket, prefix, files, mayReplace) {
       confirm("Replace existing objects?", "The folder has objects with the same names.", "Replace", () => void uploadFiles(bucket, prefix, files, true));
     }
   }
+  forgetInventory();
   go();
 }
 
@@ -103,17 +106,17 @@ async function folderPage(bucket, prefix) {
     button("Delete", remove(entry), { style: "danger", subject: nameOf(entry) }),
   ];
   const view = grid("objects", [
-    { title: "Name", value: nameOf, cell: (entry) => (entry.isFolder ? link(nameOf(entry), ["buckets", bucket], { prefix: entry.key }) : nameOf(entry)) },
+    { title: "Name", value: nameOf, cell: (entry) => link(nameOf(entry), ["buckets", bucket], { [entry.isFolder ? "prefix" : "key"]: entry.key }) },
     { title: "Size", isNumber: true, value: (entry) => entry.size, cell: (entry) => !entry.isFolder && bytes(entry.size) },
     { title: "Modified", value: (entry) => entry.modified, cell: (entry) => time(entry.modified, "") },
     actionColumn(buttons),
-  ], entries, { ifEmpty: empty("Nothing here yet", "Upload files, or the folder of a Delta table to share it.") });
+  ], entries, { ifEmpty: empty("Nothing here yet", "Upload files, or the folder of a Delta table to share it.", uploadButton("Upload files", bucket, prefix, {})) });
   const more = h("div");
   const load = async (token) => {
     const { folders, objects, next } = await listObjects(bucket, prefix, token);
     entries.push(...folders, ...objects.filter(({ key }) => key !== prefix));
     view.setRows(entries);
-    fill(more, next && row(`The first ${plural(entries.length, "name")} are loaded.`, button("Load more", () => load(next)))).hidden = !next;
+    fill(more, next && row(`The first ${plural(entries.length, "name")} are loaded, and the filter searches only those.`, button("Load more", () => load(next)))).hidden = !next;
   };
   await load();
 
@@ -126,6 +129,7 @@ async function folderPage(bucket, prefix) {
     heading(names.at(-1) || "(empty)", {
       crumbs: [link("Buckets", ["buckets"]), crumbs],
       buttons: [
+        linkButton("Rules", ["buckets", bucket, "rules"]),
         button("Go to folder", jump),
         uploadButton("Upload folder", bucket, prefix, { isFolder: true }),
         uploadButton("Upload files", bucket, prefix, { style: "primary" }),
@@ -137,4 +141,8 @@ async function folderPage(bucket, prefix) {
   ];
 }
 
-export const bucketsPage = ([bucket], { prefix = "" }) => (bucket ? folderPage(bucket, prefix) : bucketList());
+export function bucketsPage([bucket, part], { prefix = "", key }) {
+  if (!bucket) return bucketList();
+  if (part === "rules") return rulesPage(bucket);
+  return key ? objectPage(bucket, key) : folderPage(bucket, prefix);
+}

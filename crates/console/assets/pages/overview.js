@@ -1,5 +1,5 @@
 import { admin, session, unlessDenied } from "../api.js";
-import { card, empty, h, heading, later, link, stats } from "../dom.js";
+import { card, empty, h, heading, later, link, linkButton, stats } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { activityCharts, activityGrid } from "./activity.js";
 import { capacity, healthNotice } from "./cluster.js";
@@ -7,10 +7,10 @@ import { capacity, healthNotice } from "./cluster.js";
 function firstSteps() {
   const step = (title, ...text) => h("li", null, h("strong", null, title), h("p.muted", null, text));
   return card("Share your first table", h("ol.steps", null,
-    step("Add a table", "Upload a Delta table's folder to a ", link("bucket", ["buckets"]), ", write one with any engine, or run ",
-      h("code", null, "lakeport table import"), " on a CSV or Parquet file."),
-    step("Create a share", "Pick ", link("tables", ["tables"]), ", and choose their history, columns and rows."),
-    step("Issue a profile", "Open the ", link("share", ["shares"]), " and download a profile for pandas, Spark, Databricks or Power BI.")));
+    step("Add a table", "Import a CSV, Excel or Parquet file, or write a Delta or Iceberg table with any engine."),
+    step("Create a share", "Pick ", link("tables", ["tables"]), ", and choose their columns, masks and rows."),
+    step("Invite a recipient", "Open the ", link("share", ["shares"]), " and send a link. It leads to code for pandas, Spark, Databricks and Power BI.")),
+  linkButton("Import a file", ["import"], {}, "primary"));
 }
 
 async function recentActivity() {

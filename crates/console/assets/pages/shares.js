@@ -5,7 +5,7 @@ import { badge, card, empty, go, h, heading, later, link, muted, notice, route, 
 import { plural, sum, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { activity } from "./activity.js";
-import { recipientStatus, revokeGrant } from "./recipients.js";
+import { invite, recipientStatus, revokeGrant } from "./recipients.js";
 import { addTables, createShare, editOptions } from "./share-tables.js";
 import { issueShareToken, tokenGrid } from "./tokens.js";
 
@@ -20,7 +20,7 @@ async function shareList() {
       { title: "Description", value: (share) => share.description },
       { title: "Tables", isNumber: true, value: (share) => sum(share.schemas ?? [], (schema) => schema.tables?.length) },
       { title: "Changed", value: (share) => share.updatedAt, cell: (share) => time(share.updatedAt) },
-    ], shares, { ifEmpty: empty("No shares yet", "Create a share to let others read tables without copying them.") })),
+    ], shares, { ifEmpty: empty("No shares yet", "Create a share to let others read tables without copying them.", button("Create share", createShare)) })),
   ];
 }
 
@@ -76,13 +76,13 @@ async function access(name) {
     go();
   });
   return [
-    card("Profiles for this share alone", tokenGrid(tokens.filter((token) => !token.recipient))),
+    card("Profiles for this share alone", tokenGrid(tokens.filter((token) => !token.recipient), { share: name })),
     card("Recipients", grid("recipients", [
       { title: "Name", value: (recipient) => recipient.name, cell: (recipient) => link(recipient.name, ["recipients", recipient.name]) },
       { title: "Status", cell: recipientStatus },
       { title: "Last used", value: (recipient) => recipient.lastUsedAt, cell: (recipient) => time(recipient.lastUsedAt) },
       actionColumn((recipient) => button("Revoke", () => revokeGrant(recipient.name, name), { style: "danger", subject: recipient.name })),
-    ], granted, { ifEmpty: empty("Not granted to any recipient", [link("Recipients", ["recipients"]), " can have several shares, OAuth2, address ranges and limits."]) }),
+    ], granted, { ifEmpty: empty("Not granted to any recipient", [link("Recipients", ["recipients"]), " can have several shares, OAuth2, address ranges and limits."], button("Invite recipient", () => invite(name))) }),
     others.length > 0 && button("Grant to recipient", grant)),
   ];
 }
@@ -120,7 +120,8 @@ async function sharePage(asked, query) {
     button("Edit", describe),
     button("Delete", remove, { style: "danger" }),
     button("Run doctor", () => runDoctor(name)),
-    button("Issue profile", () => issueShareToken(name), { style: "primary" }),
+    button("Issue profile", () => issueShareToken(name)),
+    button("Invite recipient", () => invite(name), { style: "primary" }),
   ];
   const warnings = (share.warnings ?? []).map((text) => notice("warn", text));
   const parts = { Tables: () => contents(share), Access: () => access(name), Activity: () => activity({ period: "7d", by: "recipient", share: name }) };

@@ -1,54 +1,16 @@
-import { admin, catalog, inParallel, path, send, unlessDenied } from "../api.js";
-import { catalogPath, deltaTable, findTables, formatOf, icebergTable, isDelta, keyOf, placeOf, routeOf } from "../catalog.js";
-import { button } from "../dialog.js";
-import { badge, card, empty, fill, h, heading, joined, link, muted, notice, route, row, stats, tabs } from "../dom.js";
+import { admin, catalog, inParallel, path, send } from "../api.js";
+import { catalogPath, deltaTable, formatOf, icebergTable, isDelta, keyOf, placeOf } from "../catalog.js";
+import { button, copyable } from "../dialog.js";
+import { badge, card, empty, facts, h, heading, later, linkButton, muted, notice, row, tabs } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
+import { rowGrid, schemaGrid } from "../rows.js";
+import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from "./browser.js";
 import { maintenance } from "./maintenance.js";
-import { previewGrid, shareTable } from "./share-tables.js";
+import { shareTable } from "./share-tables.js";
 
 /** Commits of a Delta table that the history shows. */
 const COMMITS = 25;
-
-/** The shares that have each table, by `keyOf`. */
-async function sharesByTable() {
-  const { shares } = await unlessDenied(admin("GET", "/shares"), { shares: [] });
-  const uses = shares.flatMap((share) => (share.schemas ?? []).flatMap((schema) => (schema.tables ?? []).map((table) => ({ share: share.name, schema: schema.name, table }))));
-  return Map.groupBy(uses, ({ table }) => keyOf(table));
-}
-
-const shareNames = (uses = []) => [...new Set(uses.map(({ share }) => share))];
-const shareLinks = (uses) => joined(shareNames(uses).map((name) => link(name, ["shares", name])));
-
-async function tableList() {
-  const uses = await sharesByTable();
-  const ifEmpty = h("div");
-  const view = grid("tables", [
-    { title: "Name", value: (table) => table.name, cell: (table) => h("a", { href: routeOf(table) }, table.name) },
-    { title: "Format", value: formatOf, cell: (table) => badge(formatOf(table), "info") },
-    { title: "Location", value: placeOf },
-    { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => shareLinks(uses.get(keyOf(table))) },
-  ], [], { ifEmpty });
-  const onDone = () => fill(ifEmpty, empty("No tables yet",
-    ["Upload a Delta table's folder to a ", link("bucket", ["buckets"]), ", write one with any engine, or run ", h("code", null, "lakeport table import"), "."]));
-  return [heading("Tables", { subtitle: "Delta tables in buckets, and Iceberg tables in the catalog." }), card(null, [findTables(view, { onDone }), view])];
-}
-
-function typeName(type) {
-  if (typeof type === "string") return type;
-  if (type.type === "struct") return `struct<${type.fields.map((field) => `${field.name}: ${typeName(field.type)}`).join(", ")}>`;
-  if (type.type === "map") return `map<${typeName(type.keyType ?? type.key)}, ${typeName(type.valueType ?? type.value)}>`;
-  return `array<${typeName(type.elementType ?? type.element)}>`;
-}
-
-function schemaGrid(fields, isPartition) {
-  return card(null, grid("columns", [
-    { title: "Column", value: (field) => field.name, cell: (field) => row(field.name, isPartition(field) && badge("partition")) },
-    { title: "Type", value: (field) => typeName(field.type), cell: (field) => h("code", null, typeName(field.type)) },
-    { title: "Nullable", value: (field) => (field.nullable ?? !field.required ? "Yes" : "No") },
-    { title: "Comment", value: (field) => field.doc ?? field.metadata?.comment },
-  ], fields));
-}
 
 function icebergSchema(metadata) {
   const schema = metadata.schemas?.find((one) => one["schema-id"] === metadata["current-schema-id"]) ?? metadata.schema;
@@ -104,7 +66,32 @@ function clients(description) {
   ]);
 }
 
-async function tablePage(table, segments, query) {
+const properties = (all = {}) => card("Properties", Object.keys(all).length ? facts(Object.entries(all).sort()) : muted("None are set."));
+
+async function summary(table, uses) {
+  const [found] = (await admin("POST", "/tables/statistics", { tables: [table] })).tables;
+  const parts = [
+    badge(formatOf(table), "info"),
+    found.rows != null && plural(found.rows, "row"),
+    found.files != null && `${bytes(found.bytes)} in ${plural(found.files, "file")}`,
+    found.updatedAt && ["Updated ", time(found.updatedAt)],
+    uses && ["Shared in ", shareLinks(uses)],
+  ];
+  return h("div.row.summary", null, parts.filter(Boolean).map((part) => h("span", null, part)));
+}
+
+async function viewPage(view, folder) {
+  const { metadata } = await catalog("GET", catalogPath(view));
+  const version = metadata.versions.find((one) => one["version-id"] === metadata["current-version-id"]);
+  return [
+    heading(view.name, { crumbs: folderCrumbs(folder), subtitle: metadata.properties?.comment ?? "A view. Engines run its query; it can't be previewed or shared." }),
+    card("Definition", version.representations.map(({ dialect, sql }) => copyable(`SQL for ${dialect}`, sql))),
+    icebergSchema({ ...metadata, "current-schema-id": version["schema-id"] }),
+    properties(metadata.properties),
+  ];
+}
+
+async function tablePage(table, folder, segments, query) {
   const described = admin("POST", "/tables/describe", table);
   // An Iceberg table that can't be shared as it is still has a schema and snapshots.
   const [description, loaded, uses] = await Promise.all([
@@ -112,35 +99,44 @@ async function tablePage(table, segments, query) {
     !isDelta(table) && catalog("GET", catalogPath(table)),
     sharesByTable().then((all) => all.get(keyOf(table))),
   ]);
+  const place = loaded ? loaded.metadata.location : placeOf(table);
+  const [bucket, ...levels] = place.replace(/^\w+:\/\/|\/$/g, "").split("/");
+  const target = { format: formatOf(table).toLowerCase(), bucket: folder[0], namespace: table.namespace, name: table.table ?? table.location, mode: "append" };
   const parts = {
     Schema: () => (loaded ? icebergSchema(loaded.metadata)
       : schemaGrid(JSON.parse(description.schemaString).fields, (field) => description.partitionColumns.includes(field.name))),
-    Preview: async () => card(null, await previewGrid(table)),
+    Preview: async () => card(null, rowGrid(await admin("POST", "/tables/preview", table), { exportAs: `${table.name}-preview.csv` })),
+    Details: () => [
+      card(null, facts([["Location", place], ["Version", description?.version], ["Format version", loaded.metadata?.["format-version"]], ["Features", description?.features.join(", ")]])),
+      properties(loaded ? loaded.metadata.properties : description.properties),
+    ],
     Snapshots: () => (loaded ? icebergHistory(loaded.metadata) : deltaHistory(table, description.version)),
     Clients: async () => clients(await described),
     Maintenance: () => maintenance(table, uses ?? []),
   };
   return [
     heading(table.name, {
-      crumbs: link("Tables", ["tables"]),
-      subtitle: `${formatOf(table)} table · ${placeOf(table)}`,
+      crumbs: folderCrumbs(folder),
+      subtitle: loaded ? loaded.metadata.properties?.comment : description.description,
       buttons: [
-        isDelta(table) && h("a.button", { href: route(["buckets", table.bucket], { prefix: table.location && `${table.location}/` }) }, "Browse files"),
+        linkButton("Browse files", ["buckets", bucket], { prefix: levels.map((level) => `${level}/`).join("") }),
+        linkButton("Append a file", ["import"], target),
         button("Share", () => shareTable(table), { style: "primary" }),
       ],
     }),
-    stats([
-      ["Version", description?.version ?? "–"],
-      ["Data files", description?.files == null ? "–" : count(description.files)],
-      ["Size", description?.bytes == null ? "–" : bytes(description.bytes)],
-      ["Shared in", plural(shareNames(uses).length, "share"), uses && shareLinks(uses)],
-    ]),
+    later(() => summary(table, uses)),
     tabs(parts, ["tables", ...segments], query),
   ];
 }
 
-export function tablesPage(segments, query) {
-  const [format, ...names] = segments;
-  if (!format) return tableList();
-  return tablePage(format === "delta" ? deltaTable(names[0], names[1] ?? "") : icebergTable(...names), segments, query);
+export async function tablesPage(segments, query) {
+  const [kind, ...names] = segments;
+  if (kind === "delta" && names.length) {
+    const [bucket, location = ""] = names;
+    const folder = [bucket, ...location.split("/").slice(0, -1)];
+    return withTree(folder, await tablePage(deltaTable(bucket, location), folder, segments, query));
+  }
+  if (kind === "in" || names.length < 3) return folderPage(names, query);
+  const [table, folder] = [icebergTable(...names), [names[0], ...names[1].split(".")]];
+  return withTree(folder, await (kind === "view" ? viewPage({ ...table, isView: true }, folder) : tablePage(table, folder, segments, query)));
 }

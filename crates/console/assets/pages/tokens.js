@@ -2,7 +2,7 @@
 
 import { admin, path } from "../api.js";
 import { button, checkbox, confirm, copyable, fields, form, input, select, show } from "../dialog.js";
-import { badge, empty, go, muted, notice, row, saveFile, toast } from "../dom.js";
+import { badge, empty, go, link, muted, notice, row, saveFile, toast } from "../dom.js";
 import { time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 
@@ -11,23 +11,26 @@ const TYPES = { bearer: "Bearer token", oauth: "OAuth2 client", oidc: "OIDC fede
 export const expirySelect = (value = "90d", unset = "Never") =>
   select("Expires", "expires", [["7d", "In 7 days"], ["30d", "In 30 days"], ["90d", "In 90 days"], ["365d", "In a year"], ["", unset]], { value });
 
-function showIssued(issued, name) {
+export function showIssued(issued, name) {
   const file = `${name}.share`;
   const endpoint = issued.guessedEndpoint && notice("",
-    `The profile points to ${issued.guessedEndpoint}. If recipients use another address, set delta_sharing.endpoint and issue a new one.`);
+    `The profile points to ${issued.guessedEndpoint}. If recipients use another address, `,
+    link("set it", ["settings"], { search: "delta_sharing.endpoint" }), " and issue a new one.");
   if (issued.activationUrl) {
     show("Activation link created", [notice("warn", "Send this link to the recipient. It downloads the profile once, and is not shown again."), copyable("Link", issued.activationUrl), endpoint]);
   } else {
     show("Profile issued", [
       notice("warn", "Download the profile now. It is the recipient's credential, and is not shown again."),
       row(button("Download profile", () => saveFile(file, `${JSON.stringify(issued.profile, null, 2)}\n`), { style: "primary" })),
-      copyable("Read it with Python", `import delta_sharing\nclient = delta_sharing.SharingClient(${JSON.stringify(file)})\nprint(client.list_all_tables())`),
+      copyable("Portal", issued.profile.endpoint.replace(/\/v1(\/federation\/[^/]+)?$/, "/portal")),
+      muted("With the profile, this page shows the recipient its tables, and code for each client."),
       endpoint,
     ]);
   }
   go();
 }
 
+const linkBox = () => checkbox("Send an activation link instead of the profile", "link", { hint: "The secret then never passes through your hands." });
 const common = (data) => ({ description: data.get("description"), expires: data.get("expires") || undefined });
 const description = () => input("Description", "description", { hint: "Who or what uses it. Shown in the activity." });
 
@@ -37,7 +40,7 @@ export function issueShareToken(share) {
 
 export function issueRecipientToken(recipient) {
   const federation = fields(input("Issuer URL", "issuer"), input("Audiences", "audiences"), input("Subjects", "subjects"));
-  const activation = checkbox("Send an activation link instead of the profile", "link", { hint: "The secret then never passes through your hands." });
+  const activation = linkBox();
   const onchange = ({ target }) => (federation.hidden = !(activation.hidden = target.value === "oidc"));
   federation.hidden = true;
   form("Issue profile", [select("Type", "type", Object.entries(TYPES), { onchange }), federation, description(), expirySelect(), activation], "Issue", async (data) => {
@@ -50,8 +53,8 @@ export function issueRecipientToken(recipient) {
 
 function rotate(recipient, token) {
   const overlap = select("The old one keeps working for", "overlap", [["1h", "An hour"], ["24h", "A day"], ["7d", "A week"]], { value: "24h" });
-  form("Rotate profile", [overlap, expirySelect("", "After as long as the old one")], "Rotate", async (data) => {
-    const request = { tokenId: token.tokenId, overlap: data.get("overlap"), expires: data.get("expires") || undefined };
+  form("Rotate profile", [overlap, expirySelect("", "After as long as the old one"), linkBox()], "Rotate", async (data) => {
+    const request = { tokenId: token.tokenId, activationLink: data.has("link"), overlap: data.get("overlap"), expires: data.get("expires") || undefined };
     showIssued(await admin("POST", path`/recipients/${recipient}/rotate`, request), recipient);
   });
 }
@@ -63,8 +66,9 @@ function status(token) {
   return token.expiresSoon ? badge("expires soon", "warn") : badge("active", "good");
 }
 
-/** With `recipient`, its tokens can be rotated too. */
-export function tokenGrid(tokens, recipient) {
+/** Of a recipient, whose tokens can be rotated too, or of a share. */
+export function tokenGrid(tokens, { recipient, share }) {
+  const issue = button("Issue profile", () => (recipient ? issueRecipientToken(recipient) : issueShareToken(share)));
   const subject = (token) => token.description || token.tokenId;
   const revoke = (token) => () => confirm("Revoke profile?", `"${subject(token)}" stops working within a second, with all URLs that were issued for it.`, "Revoke", async () => {
     await admin("DELETE", path`/tokens/${token.tokenId}`);
@@ -81,5 +85,5 @@ export function tokenGrid(tokens, recipient) {
       recipient && token.type !== "oidc" && !token.replacedBy && button("Rotate", () => rotate(recipient, token), { subject: subject(token) }),
       button("Revoke", revoke(token), { style: "danger", subject: subject(token) }),
     ]),
-  ], tokens, { ifEmpty: empty("No profiles", "A profile is the file that pandas, Spark, Databricks or Power BI opens.") });
+  ], tokens, { ifEmpty: empty("No profiles", "A profile is the file that pandas, Spark, Databricks or Power BI opens.", issue) });
 }

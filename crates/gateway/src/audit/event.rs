@@ -187,9 +187,12 @@ impl Event {
     }
 
     /// Whether it is an authenticated request to change the configuration: through the admin API, or of a bucket,
-    /// a warehouse or a legal hold.
+    /// a warehouse, a legal hold or a recipient's own token.
     pub(super) fn is_change(&self) -> bool {
-        if self.method.is_safe() || self.principal.is_none() || self.login.is_some() {
+        let is_rotation =
+            self.action == Some(Action::SharingRotateToken) && self.token_id.is_some();
+        let is_authenticated = self.principal.is_some() || is_rotation;
+        if self.method.is_safe() || !is_authenticated || self.login.is_some() {
             return false;
         }
         match self.api {
@@ -207,7 +210,8 @@ impl Event {
                 Some(lock) => lock.legal_hold.is_some(),
                 None => self.is_about_bucket && self.method != Method::POST,
             },
-            Api::File | Api::Sharing | Api::IcebergSharing => false,
+            Api::Sharing => is_rotation,
+            Api::File | Api::IcebergSharing => false,
         }
     }
 
@@ -221,6 +225,9 @@ impl Event {
             _ if self.login.is_some() => Some(Kind::Login),
             Api::File => Some(Kind::Read),
             Api::S3 if self.grant.is_some() => Some(Kind::Read),
+            Api::Sharing if self.is_change() => Some(Kind::Admin),
+            // The portal's static files.
+            Api::Sharing if self.action.is_none() && self.path.starts_with(crate::PORTAL) => None,
             // A scan report has the permission of a query, and reads nothing.
             Api::IcebergSharing if self.method == Method::POST => Some(Kind::Metadata),
             Api::Sharing | Api::IcebergSharing if is_query => Some(Kind::Query),

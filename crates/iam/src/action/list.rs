@@ -313,6 +313,8 @@ actions! {
     SharingQueryTableChanges = "sharing:QueryTableChanges",
     /// Fetching a data file by the URL of a query's answer.
     SharingGetFile = "sharing:GetFile",
+    /// A recipient replacing its own token.
+    SharingRotateToken = "sharing:RotateToken",
 
     // Warehouses of Iceberg tables. AWS says "TableBucket" where this says "Warehouse".
     /// Asking what a catalog offers and how it is to be used.

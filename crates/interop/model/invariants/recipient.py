@@ -77,7 +77,7 @@ class Recipients:
         iceberg = recipient.iceberg(schema, name)
         folder = recipient.folder(f"schemas/{schema}/tables/{name}/temporary-table-credentials", DATA)
         earlier = self.world.now % snapshot.version if snapshot.version > 0 else 0
-        results = [snapshot, parquet, metadata, iceberg, folder,
+        results = [snapshot, parquet, metadata, iceberg, folder, recipient.portal(schema, name),
                    recipient.ask(schema, name, "query", {"version": earlier}, is_delta),
                    recipient.ask(schema, name, "query", {"startingVersion": earlier}, not is_delta),
                    recipient.ask(schema, name, f"changes?startingVersion={earlier}", is_delta=is_delta)]

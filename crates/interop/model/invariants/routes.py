@@ -76,6 +76,12 @@ class Recipient:
                     result.rows += values(file.data) if adds_rows else ()
         return result
 
+    def portal(self, schema: str, name: str) -> Result:
+        result = Result(f"{self.share}.{schema}.{name} in the portal")
+        for tail in "details", "sample":
+            result.take(self.sharing("GET", f"schemas/{schema}/tables/{name}/{tail}"))
+        return result
+
     def iceberg(self, schema: str, name: str) -> Result:
         """Loads a table at the Iceberg endpoint, and reads every file that its metadata leads to."""
         result = Result(f"{self.share}.{schema}.{name} at the Iceberg endpoint")

@@ -84,6 +84,7 @@ impl Translation<'_> {
                 .uuid()
                 .map(|uuid| uuid.to_string())
                 .unwrap_or_default(),
+            description: self.table.properties().get("comment").cloned(),
             format_provider: "parquet".to_owned(),
             schema_string: schema.to_string(),
             partition_columns: partitions().map(|c| c.name.to_owned()).collect(),

@@ -30,6 +30,8 @@ use bucket_policy::binds_root;
 use futures::future::BoxFuture;
 use lakeport_iam::{Action, Decision, Policy};
 use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{TokenKind, fold_name};
+use lakeport_settings::SHARING_SELF_ROTATION;
 use std::borrow::Cow;
 use table_rights::Holder;
 use uuid::Uuid;
@@ -124,6 +126,9 @@ impl Gateway {
             match (request.principal, resource) {
                 _ if check == Check::Server => return self.decide_for_server(request).await,
                 _ if check == Check::NoDeny => {}
+                (Principal::Recipient(recipient), _) if action == Action::SharingRotateToken => {
+                    return self.may_rotate(recipient).await;
+                }
                 (Principal::Recipient(recipient), Resource::Share(share))
                     if action.is_sharing_read() =>
                 {
@@ -212,6 +217,24 @@ impl Gateway {
             view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
         let decided = request.decide_with_tables(&view);
         decided.map_err(|_| Denied::unavailable("failed to read table metadata"))?
+    }
+
+    /// Only a bearer token: a short-lived access token must not yield a client secret.
+    async fn may_rotate(&self, recipient: &RecipientInfo) -> Result<(), Denied> {
+        let view = self.metadata.control(Freshness::Linearizable).await;
+        let allowed = SHARING_SELF_ROTATION
+            .get(&view.map_err(|_| Denied::unavailable("settings are temporarily unavailable"))?);
+        let is_allowed = |own: &String| {
+            allowed
+                .iter()
+                .any(|name| name == "*" || fold_name(name) == fold_name(own))
+        };
+        match recipient.kind == TokenKind::Bearer
+            && recipient.recipient_name.as_ref().is_some_and(is_allowed)
+        {
+            true => Ok(()),
+            false => Err(Denied::because("only the provider can rotate this token")),
+        }
     }
 
     /// Whether a recipient holds a grant on a share: a yes from confirmed state, a no from its

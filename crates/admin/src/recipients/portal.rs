@@ -1,0 +1,143 @@
+//! What a recipient may see and do of its own account, with its own token. Nothing here takes a name or an ID.
+
+use crate::error::{AdminError, auth_error};
+use crate::json::{Body, print_time};
+use crate::router::Admin;
+use axum::extract::State;
+use axum::routing::MethodFilter;
+use axum::{Json, Router};
+use lakeport_admin_api::{AuditEvent, AuditQuery, Profile};
+use lakeport_audit::Filter;
+use lakeport_gateway::{
+    AuthError, Caller, PORTAL, Principal, Proof, RecipientInfo, Resource, Routes,
+};
+use lakeport_iam::Action;
+use lakeport_metadata::Freshness;
+use lakeport_settings::{AUDIT_ENABLED, SHARING_PROVIDER_NAME};
+use lakeport_types::ErrorClass;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Each reads the audit log of every node, so recipients take turns.
+static SEARCHES: Semaphore = Semaphore::const_new(1);
+const SEARCH_WAIT: Duration = Duration::from_secs(20);
+
+pub(crate) fn routes(admin: Admin) -> Router {
+    let path = |name| format!("{PORTAL}/api/{name}");
+    Routes::new(Arc::clone(&admin.gateway), Proof::Bearer, auth_error)
+        .on(
+            MethodFilter::GET,
+            &path("account"),
+            Action::SharingListShares,
+            account,
+        )
+        .on(
+            MethodFilter::GET,
+            &path("usage"),
+            Action::SharingListShares,
+            usage,
+        )
+        .on(
+            MethodFilter::POST,
+            &path("rotate"),
+            Action::SharingRotateToken,
+            rotate,
+        )
+        .with_state(admin)
+}
+
+fn recipient_of(caller: &Caller) -> Result<&RecipientInfo, AdminError> {
+    match &caller.principal {
+        Principal::Recipient(recipient) => Ok(recipient),
+        _ => Err(AuthError::InvalidToken.into()),
+    }
+}
+
+async fn account(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, AdminError> {
+    let (recipient, view) = (
+        recipient_of(&caller)?,
+        admin.control(Freshness::Linearizable).await?,
+    );
+    let token = view
+        .token(recipient.token_id)?
+        .ok_or(AuthError::InvalidToken)?;
+    let may_rotate = caller
+        .allows_also(Action::SharingRotateToken, &Resource::Server)
+        .await?;
+    Ok(Json(json!({
+        "provider": SHARING_PROVIDER_NAME.get(&view),
+        "recipient": recipient.recipient_name,
+        "endpoint": caller.endpoint(&view),
+        "type": token.kind.as_str(),
+        "expiresAt": token.expires.map(print_time),
+        "replaced": token.replaced_by.is_some(),
+        "mayRotate": may_rotate && token.replaced_by.is_none(),
+    })))
+}
+
+/// Of the last seven days. The rows of the audit log also have sources and addresses, which stay here.
+async fn usage(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, AdminError> {
+    let recipient = recipient_of(&caller)?;
+    // With claims, one recipient stands for tenants that must not learn of each other.
+    if recipient.subject.is_some() {
+        return Err(AdminError::new(
+            ErrorClass::Forbidden,
+            "AccessDenied",
+            "usage is not shown for a token of an identity provider",
+        ));
+    }
+    let query = AuditQuery {
+        since: Some("7d".to_owned()),
+        events: vec![AuditEvent::Query, AuditEvent::Read],
+        recipient: Some(
+            recipient
+                .recipient_name
+                .as_ref()
+                .map_or(recipient.token_id, |_| recipient.recipient_id)
+                .to_string(),
+        ),
+        ..AuditQuery::default()
+    };
+    let _turn = tokio::time::timeout(SEARCH_WAIT, SEARCHES.acquire())
+        .await
+        .map_err(|_| AdminError::unavailable("the server is busy"))?;
+    let filter =
+        Filter::new(query, admin.gateway.clock().wall().0).map_err(AdminError::internal)?;
+    let view = admin.control(Freshness::Confirmed).await?;
+    let (rows, warnings) = admin.audit.summarize(&view, filter, None).await?;
+    let tables = rows.iter().filter(|row| row.queries + row.reads > 0).map(|row| {
+        json!({"share": row.share, "schema": row.schema, "name": row.table, "queries": row.queries, "bytes": row.bytes, "lastAt": row.last_at})
+    });
+    Ok(Json(
+        json!({"tables": Vec::from_iter(tables), "complete": warnings.is_empty() && AUDIT_ENABLED.get(&view)}),
+    ))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Rotation {
+    /// Whether the old token ends now.
+    immediately: bool,
+}
+
+async fn rotate(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<Rotation>,
+) -> Result<Json<Option<Profile>>, AdminError> {
+    caller
+        .authorize(&Resource::Server)
+        .await
+        .map_err(|denied| {
+            AdminError::from(denied).with_remedy("ask the provider for a new profile")
+        })?;
+    let issued = admin.rotate_own(
+        &caller,
+        recipient_of(&caller)?,
+        body.parse_or_default()?.immediately,
+    );
+    Ok(Json(issued.await?.profile))
+}

@@ -1,0 +1,123 @@
+// The tree of warehouses, namespaces, folders and tables, and the list of the tables below one of its nodes.
+
+import { admin, unlessDenied } from "../api.js";
+import { forgetInventory, formatOf, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
+import { button } from "../dialog.js";
+import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, route, svg } from "../dom.js";
+import { bytes, count, time } from "../format.js";
+import { grid } from "../grid.js";
+
+/** Entries of one node in the tree. The list has all. */
+const CHILDREN_MAX = 100;
+const ICONS = { bucket: "M5 6c0-3 14-3 14 0v12c0 3-14 3-14 0zM5 6c0 3 14 3 14 0", folder: "M3 6h7l2 2h9v11H3z", table: "M4 5h16v14H4zM4 10h16M10 10v9", view: "M3 12c4-8 14-8 18 0-4 8-14 8-18 0M12 11v2" };
+const expanded = new Set();
+
+const icon = (name) => svg("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, svg("path", { d: ICONS[name] }));
+const folderRoute = (folder) => (folder.length ? ["tables", "in", ...folder] : ["tables"]);
+const startsWith = (names, start) => start.every((name, n) => names[n] === name);
+export const folderCrumbs = (folder) => ["Tables", ...folder].map((name, n) => link(name || "(empty)", folderRoute(folder.slice(0, n))));
+
+/** The shares that have each table, by `keyOf`. */
+export async function sharesByTable() {
+  const { shares } = await unlessDenied(admin("GET", "/shares"), { shares: [] });
+  const uses = shares.flatMap((share) => (share.schemas ?? []).flatMap((schema) => (schema.tables ?? []).map((table) => ({ share: share.name, schema: schema.name, table }))));
+  return Map.groupBy(uses, ({ table }) => keyOf(table));
+}
+
+export const shareNames = (uses = []) => [...new Set(uses.map(({ share }) => share))];
+export const shareLinks = (uses) => joined(shareNames(uses).map((name) => link(name, ["shares", name])));
+
+function buildTree({ folders, tables }) {
+  const node = (folder) => ({ folder, children: new Map(), tables: [], total: 0 });
+  const root = node([]);
+  const reach = (folder, n) => folder.reduce((parent, name) => {
+    if (!parent.children.has(name)) parent.children.set(name, node([...parent.folder, name]));
+    parent.children.get(name).total += n;
+    return parent.children.get(name);
+  }, root);
+  for (const folder of folders) reach(folder, 0);
+  for (const table of tables) reach(table.folder, 1).tables.push(table);
+  return root;
+}
+
+function branches(node, current) {
+  const entry = (kind, name, href) =>
+    h("a", { href, title: name, "aria-current": href === location.hash.split("?")[0] && "page" }, icon(kind), h("span", null, name));
+  const branch = (child) => {
+    const [name, href, below] = [child.folder.at(-1) || "(empty)", route(folderRoute(child.folder)), h("div")];
+    const expand = (isOpen) => {
+      isOpen ? expanded.add(href) : expanded.delete(href);
+      toggle.ariaExpanded = isOpen;
+      fill(below, isOpen && branches(child, current));
+    };
+    const toggle = h("button", { type: "button", "aria-label": `Contents of ${name}`, onclick: () => expand(!expanded.has(href)) });
+    expand(expanded.has(href) || startsWith(current, child.folder) || (node.children.size === 1 && child.tables.length < CHILDREN_MAX));
+    return [h("div.entry", null, toggle, entry(node.folder.length ? "folder" : "bucket", name, href), h("small", null, count(child.total))), below];
+  };
+  const leaf = (table) => h("div.entry.leaf", null, entry(table.isView ? "view" : "table", table.name, routeOf(table)));
+  const all = [...[...node.children.keys()].sort().map((name) => node.children.get(name)), ...node.tables];
+  return h("ul", null, all.slice(0, CHILDREN_MAX).map((one) => h("li", null, one.children ? branch(one) : leaf(one))),
+    all.length > CHILDREN_MAX && h("li.entry.leaf", null, link(`${count(all.length - CHILDREN_MAX)} more…`, folderRoute(node.folder))));
+}
+
+/** Puts the tree beside a page, opened at a folder. */
+export function withTree(folder, content) {
+  const tree = h("nav.tree.card", { "aria-label": "Catalog" });
+  watchInventory((found) => (fill(tree, branches(buildTree(found), folder)).hidden = !found.tables.length && !found.folders.length));
+  return h("div.browser", null, tree, h("div.stack", null, content));
+}
+
+/** Statistics are read only for the rows that are shown, so these columns don't sort. */
+function statisticsColumns() {
+  let [waiting, timer] = [[]];
+  const load = async () => {
+    const cells = waiting.splice(0).filter(({ cell }) => cell.isConnected);
+    const tables = [...new Set(cells.map(({ table }) => table))];
+    if (!tables.length) return;
+    const response = await admin("POST", "/tables/statistics", { tables: tables.map(sourceOf) }).catch((error) => ({ error: error.message }));
+    tables.forEach((table, n) => (table.statistics = response.tables?.[n] ?? response));
+    for (const { cell, render } of cells) cell.replaceWith(render());
+  };
+  return [["Rows", "rows", count], ["Size", "bytes", bytes], ["Updated", "updatedAt", time]].map(([title, field, format]) => ({
+    title,
+    isNumber: format !== time,
+    cell(table) {
+      const render = ({ [field]: value, error } = table.statistics ?? {}) => (value == null ? h("span.muted", { title: error }, "–") : format(value));
+      if (table.statistics || table.isView) return render();
+      waiting.push({ table, render, cell: h("span.muted", { "aria-busy": "true" }, "…") });
+      clearTimeout(timer);
+      timer = setTimeout(load, 200);
+      return waiting.at(-1).cell;
+    },
+  }));
+}
+
+export async function folderPage(folder, query) {
+  const [uses, ifEmpty] = [await sharesByTable(), h("div")];
+  const target = { bucket: folder[0], namespace: folder.slice(1).join(".") };
+  let { search = "" } = query;
+  // The Back button returns to the same filter.
+  const onShow = (_, text) => text !== search && history.replaceState(null, "", route(folderRoute(folder), { search: (search = text) }));
+  const view = grid("tables", [
+    { title: "Name", value: (table) => `${table.name} ${placeOf(table)}`, cell: (table) => [h("a", { href: routeOf(table) }, table.name), h("small.below", null, placeOf(table))] },
+    { title: "Format", value: formatOf, cell: (table) => badge(formatOf(table), "info") },
+    ...statisticsColumns(),
+    { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => (uses.has(keyOf(table)) ? shareLinks(uses.get(keyOf(table))) : muted("–")) },
+  ], [], { ifEmpty, search, onShow, style: "compact" });
+  const status = watchInventory((found) => {
+    fill(ifEmpty, noTables(found, target));
+    view.setRows(found.tables.filter((table) => startsWith(table.folder, folder)));
+  });
+  const refresh = () => {
+    forgetInventory();
+    go();
+  };
+  return withTree(folder, [
+    heading(folder.at(-1) || "Tables", {
+      crumbs: folder.length > 0 && folderCrumbs(folder.slice(0, -1)),
+      subtitle: !folder.length && "Iceberg tables and views of the catalog, and Delta tables in buckets.",
+      buttons: [button("Refresh", refresh), linkButton("Import a file", ["import"], target, "primary")],
+    }),
+    card(null, [status, view]),
+  ]);
+}

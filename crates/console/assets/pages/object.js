@@ -1,0 +1,57 @@
+// One object: its details, its addresses, the start of its text, and its versions.
+
+import { path, query, s3, send, unlessDenied, xmlAll, xmlText } from "../api.js";
+import { button, confirm, copyable } from "../dialog.js";
+import { badge, card, facts, go, h, heading, later, link, linkButton, muted, notice, row } from "../dom.js";
+import { bytes, count, time } from "../format.js";
+import { actionColumn, grid } from "../grid.js";
+
+const TEXT_BYTES = 8 << 10;
+const VERSIONS_MAX = 1000;
+
+async function versions(bucket, key, download) {
+  const xml = await unlessDenied(s3("GET", `${path`/${bucket}`}?${query({ versions: "", prefix: key, "encoding-type": "url", "max-keys": VERSIONS_MAX })}`), null);
+  if (xml == null) return muted("You may not list versions.");
+  const all = [...xmlAll(xml, "Version"), ...xmlAll(xml, "DeleteMarker")]
+    .filter((one) => decodeURIComponent(xmlText(one, "Key").replaceAll("+", " ")) === key)
+    .map((one) => ({ id: xmlText(one, "VersionId"), size: xmlText(one, "Size"), modified: xmlText(one, "LastModified"), isLatest: xmlText(one, "IsLatest") === "true" }))
+    .sort((a, b) => b.isLatest - a.isLatest || Date.parse(b.modified) - Date.parse(a.modified));
+  const remove = ({ id }) => () => confirm("Delete this version?", "This can't be undone. If it is the current one, the one before takes its place.", "Delete", async () => {
+    await s3("DELETE", `${path`/${bucket}/${key}`}?${query({ versionId: id })}`);
+    go();
+  });
+  return [grid("versions", [
+    { title: "Version", value: (one) => one.id, cell: (one) => row(h("code", null, one.id), one.isLatest && badge("current", "good")) },
+    { title: "Modified", value: (one) => one.modified, cell: (one) => time(one.modified) },
+    { title: "Size", isNumber: true, cell: (one) => (one.size ? bytes(Number(one.size)) : badge("delete marker", "warn")) },
+    actionColumn((one) => [one.size && download(one.id), button("Delete", remove(one), { style: "danger", subject: one.id })]),
+  ], all, { pageSize: 10, ifEmpty: muted("There are none.") }), all.length === VERSIONS_MAX && muted(`These are the newest ${count(VERSIONS_MAX)}.`)];
+}
+
+export async function objectPage(bucket, key) {
+  const [url, name] = [path`/${bucket}/${key}`, key.split("/").at(-1)];
+  const prefix = key.slice(0, key.length - name.length);
+  const head = await send("HEAD", `/s3${url}`).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+  const size = Number(head?.headers.get("content-length"));
+  const tags = head ? xmlAll(await unlessDenied(s3("GET", `${url}?tagging`), ""), "Tag") : [];
+  const header = (suffix) => head.headers.get(`x-amz-${suffix}`);
+  const download = (versionId) => h("a.button", { href: `/download${url}?${query({ versionId })}`, download: name, "aria-label": versionId && `Download ${versionId}` }, "Download");
+  const text = async () => h("pre.excerpt", { tabindex: 0 }, await s3("GET", url, { headers: { range: `bytes=0-${TEXT_BYTES - 1}` } }));
+  return [
+    heading(name || key, {
+      crumbs: [link("Buckets", ["buckets"]), link(bucket, ["buckets", bucket]), prefix && link(prefix.slice(0, -1) || "(empty)", ["buckets", bucket], { prefix })],
+      buttons: head && [download(), /\.(csv|tsv|jsonl?|ndjson|parquet|xlsx)(\.gz|\.zst)?$/i.test(key) && linkButton("Import as a table", ["import"], { object: `${bucket}/${key}` }, "primary")],
+    }),
+    head ? h("div.columns", null,
+      card("Details", facts([
+        ["Size", [bytes(size), size >= 1024 && ` (${count(size)} bytes)`]], ["Modified", time(head.headers.get("last-modified"))], ["ETag", head.headers.get("etag")],
+        ["Encryption", header("server-side-encryption") ?? "None"], ["KMS key", header("server-side-encryption-aws-kms-key-id")],
+        ["Retention", header("object-lock-mode") && [`${header("object-lock-mode")} until `, time(header("object-lock-retain-until-date"))]],
+        ["Legal hold", header("object-lock-legal-hold")], ["Tags", tags.map((tag) => `${xmlText(tag, "Key")}=${xmlText(tag, "Value") ?? ""}`).join(", ")],
+      ])),
+      card("Links", [copyable("S3 URI", `s3://${bucket}/${key}`), copyable("This page, for signed-in users", location.href)]))
+      : notice("warn", "This object has no current version."),
+    size > 0 && /\.(csv|tsv|jsonl?|ndjson|txt|md|log|ya?ml|xml|sql|html)$/i.test(key) && card(size > TEXT_BYTES ? `The first ${bytes(TEXT_BYTES)}` : "Contents", later(text)),
+    card("Versions", later(() => versions(bucket, key, download))),
+  ];
+}

@@ -1,0 +1,74 @@
+// Replication and backups. What needs a key file, or changes a site's role, stays on the command line.
+
+import { admin, path } from "../api.js";
+import { button, checkbox, confirm, copyable, fields, form, input } from "../dialog.js";
+import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
+import { bytes, count, duration, time, words } from "../format.js";
+import { actionColumn, grid } from "../grid.js";
+
+const TONES = { current: "good", sending: "good", comparing: "info", paused: "warn", failing: "bad" };
+const change = (...request) => admin(...request).then(() => go());
+
+function addStandby() {
+  form("Add standby", [
+    muted("It must be an empty Lakeport store, and becomes read-only. Its access key is used once."),
+    fields(input("Name", "name", { required: true }), input("Endpoint", "endpoint", { required: true, type: "url" })),
+    fields(input("Access key", "accessKey", { required: true }), input("Secret key", "secretKey", { required: true, type: "password", autocomplete: "new-password" })),
+    fields(input("Buckets", "buckets", { placeholder: "All", hint: "Separated by commas." }), input("Bytes per second", "bandwidth", { placeholder: "Unlimited", hint: "Such as 200MB." })),
+    checkbox("Allow HTTP", "allowHttp", { hint: "Unencrypted objects then cross the network as they are." }),
+  ], "Add", (data) => {
+    const { name, buckets, bandwidth, ...address } = Object.fromEntries(data);
+    return change("PUT", path`/replication/replicas/${name}`, { address: { ...address, allowHttp: data.has("allowHttp") }, buckets: words(buckets), bandwidth: bandwidth || undefined });
+  });
+}
+
+async function replication() {
+  const { role, standby, replicas = [], retainedBytes } = await admin("GET", "/replication");
+  const site = card("This site", [standby?.error && notice("bad", standby.error), facts([
+    ["Role", badge(role, role === "primary" ? "good" : "warn")],
+    ["Deleted data kept for replicas", replicas.length > 0 && bytes(retainedBytes)],
+    ["Data as of", standby && time(standby.dataAsOf, "–")],
+    ["Last contact", standby && time(standby.heardAt)],
+    ["Serves recipients", standby && (standby.servesRecipients ? "Yes" : "No")],
+  ])]);
+  const buttons = ({ name, state }) => [
+    button(state === "paused" ? "Resume" : "Pause", () => change("PATCH", path`/replication/replicas/${name}`, { paused: state !== "paused" }), { subject: name }),
+    button("Remove", () => confirm(`Remove ${name}?`, "It keeps its data, and gets no more changes or revocations.", "Remove",
+      () => change("DELETE", path`/replication/replicas/${name}`)), { style: "danger", subject: name }),
+  ];
+  return [site, role === "primary" && card("Replicas", grid("replicas", [
+    { title: "Name", cell: (one) => [one.name, h("small.below", null, `${one.endpoint} ${one.location ?? ""}`)] },
+    { title: "State", cell: (one) => [badge(one.state, TONES[one.state]), h("small.below", null, one.error)] },
+    { title: "Buckets", cell: (one) => one.buckets?.join(", ") || "All" },
+    { title: "Lag", isNumber: true, cell: (one) => duration(one.lagSeconds * 1000) },
+    { title: "Pending changes", isNumber: true, cell: (one) => count(one.pendingChanges) },
+    actionColumn(buttons),
+  ], replicas, { ifEmpty: empty("No replicas", "With a standby at a second site, tables, shares and tokens survive the loss of this one.") }),
+  button("Add standby", addStandby, { style: "primary" }))];
+}
+
+async function backups() {
+  const { config, nextAt, running, lastSuccess, lastFailure, pendingRestore, coverage } = await admin("GET", "/backup");
+  if (!config) {
+    return card("Backups are off", [muted("They are encrypted with a key that the store never sees, so they are set up on your own machine."),
+      copyable("Command", "lakeport admin backup configure --help")]);
+  }
+  const list = async () => grid("backups", [
+    { title: "Created", value: (one) => one.createdAt, cell: (one) => time(one.createdAt, "–") },
+    { title: "ID", value: (one) => one.id, cell: (one) => [h("code", null, one.id), one.error && notice("bad", one.error)] },
+    { title: "Objects", isNumber: true, cell: (one) => count(one.objects) },
+    { title: "Size", isNumber: true, cell: (one) => bytes(one.bytes) },
+  ], (await admin("GET", "/backups")).backups, { ifEmpty: muted("None is complete yet.") });
+  return [
+    lastFailure && !(lastSuccess?.startedAt > lastFailure.startedAt) && notice("bad", `The last backup failed: ${lastFailure.error}`),
+    pendingRestore && notice("warn", "This store was restored, and reclaims no space until you run lakeport admin backup confirm."),
+    coverage?.warnings?.map((text) => notice("warn", text)),
+    card("Schedule", facts([["Location", config.location], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
+      ["Next", time(nextAt, "Not scheduled")], ["Running since", running && time(running.startedAt)]]),
+    button("Back up now", () => change("POST", "/backups").then(() => toast("Backup started.")), { style: "primary" })),
+    card("Backups", later(list)),
+  ];
+}
+
+export const protectionPage = (_, query) =>
+  [heading("Data protection", { buttons: button("Refresh", () => go()) }), tabs({ Replication: replication, Backups: backups }, ["protection"], query)];

@@ -1,0 +1,73 @@
+// The requests of the portal. The credential is kept only in memory: objects are served from the same origin.
+
+import { ApiError, inParallel, path, query } from "./requests.js";
+
+const BASE = new URL("..", import.meta.url).href;
+let credential;
+
+async function request(url, options, triesLeft = 5) {
+  const response = await fetch(BASE + url, { cache: "no-store", credentials: "omit", ...options })
+    .catch(() => Promise.reject(new ApiError("the server did not respond", { remedy: "check your connection, and try again" })));
+  if (response.status === 429 && triesLeft) {
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+    return request(url, options, triesLeft - 1);
+  }
+  if (response.ok) return response.json();
+  const body = await response.json().catch(() => ({}));
+  if (response.status === 401) throw new ApiError("this profile is not valid, or has expired", { remedy: "ask the provider for a new one" });
+  throw new ApiError(body.message ?? body.error?.message ?? body.error_description ?? `the server responded with status ${response.status}`, body.error);
+}
+
+async function token() {
+  const { bearerToken, clientId, clientSecret, renewAt = 0 } = credential;
+  if (!bearerToken && Date.now() > renewAt) {
+    const headers = { authorization: `Basic ${btoa(`${clientId}:${clientSecret}`)}` };
+    const issued = await request("v1/oauth/token", { method: "POST", headers, body: new URLSearchParams({ grant_type: "client_credentials" }) });
+    Object.assign(credential, { accessToken: issued.access_token, renewAt: Date.now() + issued.expires_in * 500 });
+  }
+  return bearerToken || credential.accessToken;
+}
+
+export const call = async (url, body) =>
+  request(url, { headers: { authorization: `Bearer ${await token()}` }, ...(body && { method: "POST", body: JSON.stringify(body) }) });
+
+export const activate = () => request(`activate${location.search}`, { method: "POST" }, 0);
+
+export function useProfile(profile) {
+  credential = { ...profile };
+}
+
+/** The secret of another provider must not be sent here. */
+export async function readProfile(file) {
+  const profile = await file.slice(0, 1 << 16).text().then(JSON.parse).catch(() => null);
+  if (typeof profile?.endpoint !== "string" || !URL.canParse(profile.endpoint) || !(profile.bearerToken || profile.clientSecret)) {
+    throw new ApiError(`${file.name} is not a Delta Sharing profile`, { remedy: "choose the .share file that you got from the provider" });
+  }
+  const isHere = (url) => URL.canParse(url) && new URL(url).href.startsWith(BASE);
+  if (!isHere(profile.endpoint)) {
+    throw new ApiError(`this profile is for ${profile.endpoint}`, { remedy: "open the portal at that address, with /portal in place of /v1" });
+  }
+  if (!profile.bearerToken && !isHere(profile.tokenEndpoint)) {
+    throw new ApiError("this profile uses your own identity provider", { remedy: "paste an access token of it under Token" });
+  }
+  return profile;
+}
+
+async function list(url) {
+  const items = [];
+  let pageToken;
+  do {
+    const page = await call(`${url}?${query({ pageToken })}`);
+    items.push(...(page.items ?? []));
+    pageToken = page.nextPageToken;
+  } while (pageToken);
+  return items;
+}
+
+export async function listShares() {
+  const shares = await list("v1/shares");
+  await inParallel(shares, async (share) => (share.tables = await list(path`v1/shares/${share.name}/all-tables`)), 2);
+  return shares.sort((a, b) => a.name.localeCompare(b.name));
+}
+
+export const ofTable = async ({ share, schema, name }, part) => call(path`v1/shares/${share}/schemas/${schema}/tables/${name}/${part}`);

@@ -1,0 +1,55 @@
+// Code with which a recipient reads a table. Names are quoted for each language, and no snippet has a secret.
+
+import { copyable, select } from "./dialog.js";
+import { fill, h, muted, stack } from "./dom.js";
+
+const python = JSON.stringify;
+const quoted = (mark) => (text) => mark + text.replaceAll(mark, mark + mark) + mark;
+const [literal, identifier, backticks] = ["'", '"', "`"].map(quoted);
+const shell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
+const property = (text) => text.replace(/[^ -[\]-~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+/** By client: a hint, and blocks of code with their labels. */
+function snippets({ share, schema, name }, { file, endpoint, type }) {
+  // Clients split the address at its last '#', and the name at dots.
+  const address = python(`${file}#${share}.${schema}.${name}`);
+  const catalog = `${endpoint}/_iceberg-sharing`;
+  const token = type === "bearer" ? "the bearerToken of your profile" : "an access token from your profile's tokenEndpoint";
+  const query = `SELECT * FROM shared.${identifier(schema)}.${identifier(name)} LIMIT 10;`;
+  return {
+    pandas: [`Run it in the folder of ${file}.`, ["Python", `import delta_sharing  # pip install delta-sharing\n\ndf = delta_sharing.load_as_pandas(${address})\nprint(df)`]],
+    Spark: ["For Spark 3.5. Give the profile's full path on a cluster.",
+      ["Shell", `pyspark --packages io.delta:delta-sharing-spark_2.12:3.3.2 \\
+  --conf spark.sql.extensions=io.delta.sql.DeltaSparkSessionExtension \\
+  --conf spark.sql.catalog.spark_catalog=org.apache.spark.sql.delta.catalog.DeltaCatalog \\
+  --conf spark.sql.parquet.fieldId.read.enabled=true`],
+      ["Python", `spark.read.format("deltaSharing").load(${address}).show()`]],
+    Databricks: ["As a metastore admin of a workspace with Unity Catalog.",
+      ["Shell", `databricks providers create lakeport TOKEN --recipient-profile-str "$(cat ${shell(`./${file}`)})"`],
+      ["SQL", `CREATE CATALOG shared USING SHARE lakeport.${backticks(share)};\nSELECT * FROM shared.${backticks(schema)}.${backticks(name)} LIMIT 10;`]],
+    "Power BI": [`Choose Get Data, then Delta Sharing. Enter this URL and ${token}. Raise Row Limit for more than a million rows.`,
+      ["Server URL", `${endpoint}/_delta-sharing/v1`]],
+    DuckDB: [`Replace YOUR_TOKEN with ${token}.`,
+      ["SQL", `ATTACH ${literal(share)} AS shared (TYPE iceberg, ENDPOINT ${literal(catalog)}, TOKEN 'YOUR_TOKEN');\n${query}`]],
+    Trino: [`Replace YOUR_TOKEN with ${token}.`,
+      ["etc/catalog/shared.properties", `connector.name=iceberg
+iceberg.catalog.type=rest
+iceberg.rest-catalog.uri=${catalog}
+iceberg.rest-catalog.warehouse=${property(share)}
+iceberg.rest-catalog.security=OAUTH2
+iceberg.rest-catalog.oauth2.token=YOUR_TOKEN
+iceberg.rest-catalog.oauth2.token-refresh-enabled=false
+iceberg.rest-catalog.vended-credentials-enabled=true
+fs.native-s3.enabled=true
+s3.endpoint=${endpoint}
+s3.path-style-access=true
+s3.region=us-east-1`],
+      ["SQL", query]],
+  };
+}
+
+export function connectionCode(table, account) {
+  const [all, code] = [snippets(table, account), stack()];
+  const choose = ([hint, ...blocks]) => fill(code, muted(hint), blocks.map((block) => copyable(...block)));
+  return [h("div.row", null, select("Client", "client", Object.keys(all), { onchange: ({ target }) => choose(all[target.value]) })), choose(all.pandas)];
+}

@@ -1,0 +1,163 @@
+//! The child process of an import, with its limits.
+
+use super::arguments::ALIAS;
+use axum::body::Body;
+use futures::StreamExt;
+use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_process};
+use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+use std::time::Duration;
+use std::{fs, io};
+use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixListener;
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+/// Its memory, the size of each temporary file, and no core dump with the file's rows.
+const LIMITS: [(Resource, u64); 3] = [
+    (Resource::Data, 2 << 30),
+    (Resource::Fsize, 4 << 30),
+    (Resource::Core, 0),
+];
+const NICENESS: i32 = 10;
+const OUTPUT_BYTES_MAX: u64 = 32 << 20;
+const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The fields are dropped in this order. The process is killed before its input ends, or it would import a part of the file.
+pub(super) struct Process {
+    child: Child,
+    input: Option<ChildStdin>,
+    _folder: TempDir,
+}
+
+/// In the form of the command's errors. It may have committed before it was stopped.
+pub(super) fn failure(cause: &dyn std::fmt::Display) -> Value {
+    json!({"status": "error", "error": {
+        "code": "OutcomeUnknown",
+        "message": format!("the import was stopped: {cause}"),
+        "remedy": "look at the table's Snapshots before you repeat it; `lakeport table import` has no limits of size or time",
+    }})
+}
+
+impl Process {
+    /// Also returns the socket that it connects to.
+    pub(super) fn spawn(arguments: &[String]) -> io::Result<(Self, UnixListener)> {
+        let folder = tempfile::Builder::new()
+            .prefix("lakeport-import-")
+            .permissions(fs::Permissions::from_mode(0o700))
+            .tempdir()?;
+        let (home, socket) = (
+            folder.path(),
+            UnixListener::bind(folder.path().join("socket"))?,
+        );
+        let aliases = json!({"version": 1, "aliases": {ALIAS: {"url": "http://localhost", "accessKey": "", "secretKey": ""}}});
+        fs::create_dir(home.join("lakeport"))?;
+        fs::write(home.join("lakeport/aliases.json"), aliases.to_string())?;
+        // This path is still the running binary after an upgrade has replaced the file.
+        let mut child = Command::new("/proc/self/exe")
+            .arg0("lakeport")
+            .args(["--json", "--unix-socket=socket", "table", "import"])
+            .args(arguments)
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            .envs([("XDG_CONFIG_HOME", home), ("TMPDIR", home)])
+            .current_dir(home)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        // It gets no byte of a file before `run`.
+        let id = child
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+            .ok_or(io::ErrorKind::NotFound)?;
+        for (resource, limit) in LIMITS {
+            let limit = Some(
+                rustix::process::getrlimit(resource)
+                    .maximum
+                    .map_or(limit, |own| own.min(limit)),
+            );
+            prlimit(
+                Some(id),
+                resource,
+                Rlimit {
+                    current: limit,
+                    maximum: limit,
+                },
+            )?;
+        }
+        // These only favour the node, and a container may forbid them.
+        let _ = setpriority_process(Some(id), NICENESS);
+        let _ = fs::write(
+            format!("/proc/{}/oom_score_adj", id.as_raw_nonzero()),
+            "1000",
+        );
+        Ok((
+            Self {
+                input: child.stdin.take(),
+                child,
+                _folder: folder,
+            },
+            socket,
+        ))
+    }
+
+    /// Returns the command's result, with what it printed for people as `messages`.
+    pub(super) async fn run(mut self, upload: (Body, u64), uploaded: oneshot::Sender<()>) -> Value {
+        let (stdout, stderr) = (
+            read(self.child.stdout.take()),
+            read(self.child.stderr.take()),
+        );
+        let feed = async {
+            self.feed(upload).await?;
+            let _ = uploaded.send(());
+            self.child.wait().await
+        };
+        let (status, stdout, stderr) = match tokio::try_join!(feed, stdout, stderr) {
+            Ok(ended) => ended,
+            Err(error) => return failure(&error),
+        };
+        let Ok(Value::Object(mut result)) = serde_json::from_slice(&stdout) else {
+            return failure(&format!(
+                "the file may need more than 2 GiB of memory or 4 GiB of temporary space ({status})"
+            ));
+        };
+        result.insert(
+            "messages".to_owned(),
+            String::from_utf8_lossy(&stderr).lines().collect(),
+        );
+        result.into()
+    }
+
+    async fn feed(&mut self, (body, size): (Body, u64)) -> io::Result<()> {
+        let (mut pieces, mut received) = (body.into_data_stream(), 0);
+        while let Ok(Some(Ok(piece))) = timeout(UPLOAD_SILENCE_MAX, pieces.next()).await {
+            received += piece.len() as u64;
+            if let Some(input) = &mut self.input {
+                match input.write_all(&piece).await {
+                    // It has ended with an error, which the browser reads only after its upload.
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => self.input = None,
+                    written => written?,
+                }
+            }
+        }
+        if received != size {
+            return Err(io::Error::other("the upload is incomplete"));
+        }
+        self.input = None;
+        Ok(())
+    }
+}
+
+async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    pipe.ok_or(io::ErrorKind::NotFound)?
+        .take(OUTPUT_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .await?;
+    Ok(bytes)
+}
