@@ -171,14 +171,14 @@ test: check build venv balancers clients ## Everything CI runs
 	$(call say,a share read through HAProxy while one of four nodes is killed)
 	@"$(VENV)/bin/python" deploy/cluster/cluster.py --binary "$(BIN)" --exit --loopback
 
-dist: ## A stripped tarball and a Debian package, with checksums, in dist/ (compiles RocksDB)
+dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dist/ (compiles RocksDB)
 	@$(MAKE) --no-print-directory build ROCKSDB=source
-	@deploy/setup.sh binutils dpkg-dev
+	@deploy/setup.sh binutils dpkg-dev rpm
 	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
 
 PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
-test-packages: dist ## Install the packages in a namespace; run the notebooks and the Ansible role (as root)
-	@deploy/setup.sh curl iproute2
+test-packages: dist ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm, the chart (as root)
+	@deploy/setup.sh curl iproute2 man-db
 	@deploy/venv.sh "$(PACKAGES_VENV)" crates/interop/packages/requirements.txt
 	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
 

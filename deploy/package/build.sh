@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs the binary $1 into the folder $2: a tarball, a Debian package, the debug symbols and checksums.
+# Packs the binary $1 into the folder $2: a tarball, a Debian package, an RPM, the debug symbols and checksums.
 set -euo pipefail
 umask 022
 binary=$(realpath "$1")
@@ -24,8 +24,8 @@ objcopy --strip-all --add-gnu-debuglink="$out/$name.debug" "$binary" "$tree/bin/
 "$binary" completion bash >"$tree/share/bash-completion/completions/lakeport"
 "$binary" completion zsh >"$tree/share/zsh/vendor-completions/_lakeport"
 "$binary" completion fish >"$tree/share/fish/vendor_completions.d/lakeport.fish"
-cp -r README.md LICENSE SECURITY.md CONTRIBUTING.md docs "$tree/share/doc/lakeport"
-cp -r deploy/{ansible,monitoring,notebooks,systemd} "$tree/share/lakeport"
+python3 deploy/package/documents.py "$tree/share" "$version"
+cp -r deploy/{ansible,helm,monitoring,notebooks,systemd} "$tree/share/lakeport"
 tar --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -czf "$out/$name.tar.gz" "$name"
 
 root=$work/debian/lakeport
@@ -54,6 +54,11 @@ Description: distributed object store that shares its tables
 EOF
 dpkg-deb --root-owner-group -Zgzip --build "$root" "$out/$deb" >/dev/null
 
+rpm=lakeport-$version-1.$(uname -m).rpm
+rpmbuild --quiet -bb --define "_topdir $work/rpm" --define "_dbpath $work/rpm/db" --define "_buildhost localhost" \
+  --define "staged $root" --define "lakeport_version $version" deploy/package/lakeport.spec
+mv "$work/rpm/RPMS/$(uname -m)/$rpm" "$out"
+
 cd "$out"
-sha256sum "$name.tar.gz" "$deb" "$name.debug" >SHA256SUMS
-du -h "$name.tar.gz" "$deb" "$name.debug"
+sha256sum "$name.tar.gz" "$deb" "$rpm" "$name.debug" >SHA256SUMS
+du -h "$name.tar.gz" "$deb" "$rpm" "$name.debug"

@@ -43,6 +43,11 @@ def on_a_copy_of_this_machine(folder, script):
                cwd=folder, env=environment)
 
 
+def certificate(folder, names):
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=lake", "-keyout", "tls.key", "-out", "tls.crt",
+        "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=critical,CA:FALSE", cwd=folder)
+
+
 def readme_example(server):
     """The README's commands, with the clients that are installed here."""
     section = (ROOT / "README.md").read_text().split("## Share a table")[1]
@@ -61,7 +66,7 @@ def assert_example_ran(output):
 
 
 def test_checksums():
-    assert run("sha256sum", "--check", "SHA256SUMS", cwd=DIST).count(": OK") == 3
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=DIST).count(": OK") == 4
 
 
 @as_root
@@ -94,14 +99,43 @@ def test_the_debian_package(tmp_path):
 
 
 @as_root
+def test_the_rpm(tmp_path):
+    """On Debian, so its dependencies are not checked."""
+    [package] = DIST.glob("*.rpm")
+    assert_example_ran(on_a_copy_of_this_machine(tmp_path, f"""
+        rpm --install --nodeps {package}
+        test "$(stat -c %a /etc/lakeport/lakeport.env) $(stat -c %U /var/lib/lakeport)" = "600 lakeport"
+        grep -q ^ExecStart=/usr/bin/lakeport /usr/lib/systemd/system/lakeport.service
+        cd /var/lib/lakeport
+        {readme_example("setpriv --reuid lakeport --regid lakeport --clear-groups env HOME=/var/lib/lakeport")}
+        echo '# mine' >> /etc/lakeport/lakeport.env
+        rpm --reinstall --nodeps {package}
+        grep -q mine /etc/lakeport/lakeport.env
+        rpm --erase lakeport
+        test ! -e /usr/bin/lakeport -a -d /var/lib/lakeport/data/d1"""))
+
+
+def test_the_manual_man_pages_and_notices(tmp_path):
+    run("tar", "-xzf", *DIST.glob("*.tar.gz"), "--strip-components=1", "-C", tmp_path)
+    manual = tmp_path / "share/doc/lakeport"
+    links = [page.parent / link for page in manual.rglob("*.md") for link in re.findall(r"\]\(([^):#]+)[#)]", page.read_text())]
+    assert len(links) > 500 and [link for link in links if not link.exists()] == []
+    assert "--partition-by" in run("man", "--local-file", tmp_path / "share/man/man1/lakeport-table-import.1.gz")
+    notices = (manual / "THIRD-PARTY-NOTICES").read_text()
+    assert all(name in notices for name in ("LevelDB Authors", "Jason Evans", "Apache Arrow", "\ntokio ")) and "proptest" not in notices
+
+
+@as_root
 def test_the_role_configures_a_node_of_a_working_cluster(tmp_path):
     """There is no systemd here, so four nodes are started by hand from the configuration that the role wrote."""
     [package] = DIST.glob("*.deb")
     nodes = [f"127.0.0.{n}" for n in range(1, 5)]
+    certificate(tmp_path, ",".join(f"IP:{node}" for node in nodes))
     (tmp_path / "inventory.json").write_text(json.dumps({"lakeport": {
         "hosts": {node: {"lakeport_drives": [f"/mnt/n{n}"]} for n, node in enumerate(nodes, 1)},
         "vars": {"ansible_connection": "local", "ansible_become": False, "ansible_python_interpreter": sys.executable,
                  "lakeport_package": str(package), "lakeport_tune_kernel": False, "lakeport_join_secret": secrets.token_hex(32),
+                 "lakeport_tls_certificate": str(tmp_path / "tls.crt"), "lakeport_tls_key": str(tmp_path / "tls.key"),
                  "lakeport_root_user": "admin", "lakeport_root_password": "it's $ecret \"1\""}}}))
     play = f"ansible-playbook -i inventory.json {ROOT}/deploy/ansible/site.yml --skip-tags service --limit {nodes[0]}"
     output = on_a_copy_of_this_machine(tmp_path, f"""
@@ -110,10 +144,11 @@ def test_the_role_configures_a_node_of_a_working_cluster(tmp_path):
         for n in 1 2 3 4; do mkdir /mnt/n$n; mount -t tmpfs none /mnt/n$n; done
         {play}
         {play} | grep 'changed=0'
+        test "$(stat -c %a:%G /etc/lakeport/certs/private.key)" = 640:lakeport
         set -a; . /etc/lakeport/lakeport.env
         for n in 1 2 3 4; do lakeport server $LAKEPORT_DRIVES --address 127.0.0.$n:9000 & done
-        for n in 1 2 3 4; do until curl -fs 127.0.0.$n:9000/_lakeport/health/ready; do kill -0 $!; sleep 0.1; done; done
-        lakeport alias set here http://127.0.0.1:9000 admin "it's \\$ecret \\"1\\""
+        for n in 1 2 3 4; do until curl -fsk https://127.0.0.$n:9000/_lakeport/health/ready; do kill -0 $!; sleep 0.1; done; done
+        lakeport alias set --ca-file tls.crt here https://127.0.0.1:9000 admin "it's \\$ecret \\"1\\""
         lakeport admin node list here --json""")
     assert output.count('"kind":"Node"') == 4, output
 

@@ -22,6 +22,21 @@
   ansible.builtin.file: {path: "{{ item }}", state: directory, owner: lakeport, group: lakeport, mode: "0750"}
   loop: "{{ lakeport_drives }}"
 
+# A running node loads a new pair by itself.
+- name: Distribute the TLS certificate
+  when: lakeport_tls_certificate != "" or lakeport_tls_key != ""
+  block:
+    - name: Check that both files are named
+      ansible.builtin.assert: {that: ['lakeport_tls_certificate != ""', 'lakeport_tls_key != ""'], quiet: true}
+    - name: Create its folder
+      ansible.builtin.file: {path: "{{ lakeport_certs_dir }}", state: directory, group: lakeport, mode: "0750"}
+    - name: Copy the key and the certificate
+      ansible.builtin.copy: {src: "{{ item.from }}", dest: "{{ lakeport_certs_dir }}/{{ item.to }}", group: lakeport, mode: "0640"}
+      loop:
+        - {from: "{{ lakeport_tls_key }}", to: private.key}
+        - {from: "{{ lakeport_tls_certificate }}", to: public.crt}
+      diff: false
+
 - name: Write the configuration
   ansible.builtin.template: {src: lakeport.env.j2, dest: /etc/lakeport/lakeport.env, mode: "0600"}
   diff: false
