@@ -41,6 +41,8 @@ export const sourceOf = ({ name, sourceType, bucket, location, warehouse, namesp
 
 let cached;
 export const forgetInventory = () => (cached = undefined);
+/** Other clients create and drop tables, so a list loads it again if that takes only one request. */
+export const forgetSmallInventory = () => cached?.loadedAt && !cached.isPaged && forgetInventory();
 
 /** It dispatches `change` after each page. A table's `folder` is its bucket, and its namespace or path. */
 export function inventory() {
@@ -57,6 +59,7 @@ export function inventory() {
     found.incomplete.push(...page.incomplete);
     found.isDenied ||= page.denied;
     if (!page.nextPageToken) return;
+    found.isPaged = true;
     found.dispatchEvent(new Event("change"));
     await load(page.nextPageToken);
   };

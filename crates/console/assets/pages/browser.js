@@ -1,7 +1,7 @@
 // The tree of warehouses, namespaces, folders and tables, and the list of the tables below one of its nodes.
 
 import { admin, unlessDenied } from "../api.js";
-import { forgetInventory, formatOf, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
+import { forgetInventory, forgetSmallInventory, formatOf, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
 import { button } from "../dialog.js";
 import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, route, svg } from "../dom.js";
 import { bytes, count, time } from "../format.js";
@@ -94,6 +94,7 @@ function statisticsColumns() {
 
 export async function folderPage(folder, query) {
   const [uses, ifEmpty] = [await sharesByTable(), h("div")];
+  forgetSmallInventory();
   const target = { bucket: folder[0], namespace: folder.slice(1).join(".") };
   let { search = "" } = query;
   // The Back button returns to the same filter.
