@@ -115,6 +115,24 @@ def test_the_rpm(tmp_path):
         test ! -e /usr/bin/lakeport -a -d /var/lib/lakeport/data/d1"""))
 
 
+@as_root
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba, for the old libraries")
+def test_the_binary_runs_with_glibc_2_34_and_the_libraries_of_gcc_11(tmp_path):
+    old = tmp_path / "old"
+    run("micromamba", "create", "--yes", "--prefix", old, "--override-channels", "--channel", "conda-forge", "--no-deps",
+        "sysroot_linux-64=2.34", "libstdcxx-ng=11.2.0", "libgcc-ng=11.2.0")
+    run("tar", "-xzf", *DIST.glob("*.tar.gz"), "--strip-components=1", "-C", tmp_path)
+    glibc, binary = old / "x86_64-conda-linux-gnu/sysroot/lib64", tmp_path / "bin/lakeport"
+    loader = [str(glibc / "ld-linux-x86-64.so.2"), "--library-path", f"{glibc}:{old}/lib"]
+    loaded = re.findall(r"=> (\S+)", run(*loader, "--list", binary))
+    assert loaded and all(path.startswith(str(old)) for path in loaded), loaded
+    script = f'lakeport() {{ {" ".join(loader)} {binary} "$@"; }}; {readme_example("")}'
+    assert_example_ran(on_a_copy_of_this_machine(tmp_path, script))
+    needed = run("rpm", "--query", "--requires", "--package", *DIST.glob("*.rpm"))
+    newest = [max(map(int, re.findall(rf"{name}\.(\d+)", needed))) for name in ("GLIBC_2", "GLIBCXX_3.4")]
+    assert newest[0] <= 34 and newest[1] <= 29, needed
+
+
 def test_the_manual_man_pages_and_notices(tmp_path):
     run("tar", "-xzf", *DIST.glob("*.tar.gz"), "--strip-components=1", "-C", tmp_path)
     manual = tmp_path / "share/doc/lakeport"
