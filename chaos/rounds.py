@@ -53,6 +53,9 @@ class Run:
         self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape)
         self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
                                metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES)
+        for node in self.cluster.nodes:
+            # Clients don't retry, so closing an idle connection just as one reuses it would count as a failure.
+            node.env["LAKEPORT_HEADER_TIMEOUT"] = "1d"
         for node in self.cluster.nodes if getattr(args, "index_groups", None) else ():
             node.env["LAKEPORT_INDEX_GROUPS"] = str(args.index_groups)
         self.history = History(home / "history.jsonl")
