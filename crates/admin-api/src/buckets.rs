@@ -12,6 +12,8 @@ routes! {
     GET_QUOTA: Get "/buckets/{name}/quota", GetBucketQuota, () => Quota;
     /// Set or remove a bucket's quota
     PUT_QUOTA: Put "/buckets/{name}/quota", SetBucketQuota, QuotaSpec => Quota;
+    /// Create a presigned URL for an object, as a temporary session of the caller
+    CREATE_DOWNLOAD_LINK: Post "/buckets/{name}/links", GetObject, DownloadLinkRequest => DownloadLink;
     /// Show what a bucket's lifecycle rules have done
     GET_LIFECYCLE_STATUS: Get "/buckets/{name}/lifecycle", GetLifecycleConfiguration, () => LifecycleStatus;
     /// List a page of what a bucket's lifecycle rules would delete, and change nothing
@@ -172,4 +174,24 @@ pub struct LifecyclePage {
     /// Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+}
+
+/// The object to link to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DownloadLinkRequest {
+    /// Its key.
+    pub key: String,
+    /// Lifetime, from `15m` to `7d`.
+    pub expires: String,
+}
+
+/// A presigned URL. It stops working when its creator's access key or permission is removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DownloadLink {
+    /// Downloads the current version.
+    pub url: String,
+    /// RFC 3339, UTC.
+    pub expires_at: String,
 }

@@ -100,6 +100,9 @@ pub struct InventoryQuery {
     /// Only this bucket or warehouse, which is then searched to its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
+    /// Only the Iceberg table of `bucket` whose location is this folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
     /// The `nextPageToken` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,

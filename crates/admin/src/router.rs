@@ -153,6 +153,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(shares::routes)
         .with(signing_key::routes)
         .with(crate::tables::routes)
+        .with(crate::links::routes)
         .with(tokens::routes)
         .with(heal::routes)
         .with(crate::buckets::routes)

@@ -89,6 +89,10 @@ pub(super) async fn list(
         only: query.bucket,
         page: Inventory::default(),
     };
+    if let Some(folder) = query.location {
+        walk.table_at(&folder).await?;
+        return Ok(Json(walk.page));
+    }
     while let Some(step) = next.take() {
         next = walk.step(step).await?;
         if walk.page.items.len() >= PAGE_ITEMS || began.elapsed() >= PAGE_TIME {
@@ -160,6 +164,46 @@ impl Walk {
             context,
         )
         .await
+    }
+
+    async fn table_at(&mut self, folder: &str) -> Result<(), AdminError> {
+        let warehouse = self
+            .only
+            .clone()
+            .ok_or_else(|| AdminError::invalid("location needs a bucket"))?;
+        let id = self
+            .view
+            .warehouse(&warehouse)?
+            .and_then(|row| Uuid::from_slice(&row.warehouse_id).ok());
+        let Some(id) = id else { return Ok(()) };
+        let path = format!("{warehouse}/{}", folder.trim_end_matches('/'));
+        let found = self
+            .view
+            .entry_at(id, &format!("s3://{path}"))?
+            .filter(|row| {
+                let location = row
+                    .facts
+                    .as_ref()
+                    .and_then(|facts| facts.location.split_once("://"));
+                row.kind() == EntryKind::EntryTable
+                    && location.is_some_and(|(_, own)| own.trim_end_matches('/') == path)
+            });
+        let Some(row) = found else { return Ok(()) };
+        let place = Place {
+            warehouse,
+            id,
+            levels: row.levels,
+        };
+        if self.may_in(Action::ListTables, &place).await? {
+            self.add(
+                "iceberg",
+                &place.warehouse,
+                [place.levels, vec![row.name]].concat(),
+            );
+        }
+        // It would tell that a table is there.
+        self.page.denied = false;
+        Ok(())
     }
 
     async fn warehouse(&mut self, after: Option<String>) -> Next {

@@ -440,7 +440,17 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         "/recipients/viewer/preview".to_owned(),
         orders("t"),
     );
-    routes.into_iter().map(request).chain([preview]).collect()
+    let link = (
+        "POST",
+        "/buckets/{name}/links",
+        "/buckets/lake/links".to_owned(),
+        json!({"key": "a", "expires": "1h"}),
+    );
+    routes
+        .into_iter()
+        .map(request)
+        .chain([preview, link])
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,11 +49,22 @@ pub struct FileUrl<'a> {
 impl FileUrl<'_> {
     /// The `Host` header that the recipient will send.
     pub(crate) fn host(&self) -> &str {
-        let rest = self
-            .endpoint
-            .split_once("://")
-            .map_or(self.endpoint, |(_, rest)| rest);
-        rest.split_once('/').map_or(rest, |(host, _)| host)
+        host_of(self.endpoint)
+    }
+}
+
+pub(crate) fn host_of(endpoint: &str) -> &str {
+    let rest = endpoint
+        .split_once("://")
+        .map_or(endpoint, |(_, rest)| rest);
+    rest.split_once('/').map_or(rest, |(host, _)| host)
+}
+
+pub(crate) fn scope_at(now: TimestampMs) -> Scope {
+    Scope {
+        date: amz_date(now)[..8].to_owned(),
+        region: REGION.to_owned(),
+        service: "s3".to_owned(),
     }
 }
 
@@ -122,11 +133,7 @@ impl Gateway {
         let access_key = format!("{FILE_KEY_PREFIX}{}", key.number);
         let secret = self.open_signing_key(&key)?;
         let now = self.clock.wall();
-        let scope = Scope {
-            date: amz_date(now)[..8].to_owned(),
-            region: REGION.to_owned(),
-            service: "s3".to_owned(),
-        };
+        let scope = scope_at(now);
         let key = self.keys.get(&access_key, &secret, &scope);
         Ok(UrlSigner {
             access_key,

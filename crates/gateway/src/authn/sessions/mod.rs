@@ -15,6 +15,7 @@
 //! and end with the token that it signed (`openid`).
 
 mod issue;
+mod links;
 mod proof;
 mod token;
 
