@@ -33,6 +33,12 @@ enum Verb {
     /// List aliases, without their secrets
     #[command(visible_alias = "ls")]
     List,
+    /// Show an alias, without its secret
+    #[command(before_help = "Examples:\n  lakeport alias info here")]
+    Info {
+        /// Alias name
+        name: String,
+    },
     #[command(before_help = "Examples:\n  lakeport alias remove here")]
     /// Remove an alias
     #[command(visible_alias = "rm")]
@@ -68,7 +74,8 @@ pub fn run(args: AliasArgs, context: &Context) -> Task<'_> {
     Box::pin(async move {
         match args.verb {
             Verb::Set(args) => set(args, context).await,
-            Verb::List => list(context),
+            Verb::List => list(None, context),
+            Verb::Info { name } => list(Some(&name), context),
             Verb::Remove { name } => {
                 let removed = AliasFile::of_this_user()?.change(|aliases| {
                     aliases
@@ -165,17 +172,19 @@ async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
     }
 }
 
-fn list(context: &Context) -> Result<(), ClientError> {
+fn list(name: Option<&str>, context: &Context) -> Result<(), ClientError> {
     let rendered: Vec<Value> = AliasFile::of_this_user()?
         .read()?
         .into_iter()
         .map(|(name, a)| json!({ "alias": name, "url": a.url, "accessKey": a.access_key }))
         .collect();
-    context
-        .out
-        .list("Alias", &rendered, &["ALIAS", "URL", "ACCESS KEY"], |v| {
-            vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")]
-        })
+    context.out.list_or_item(
+        name,
+        "Alias",
+        &rendered,
+        &["ALIAS", "URL", "ACCESS KEY"],
+        |v| vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")],
+    )
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub(crate) struct DoctorArgs {
     strict: bool,
 }
 
-pub(crate) async fn run(args: DoctorArgs, context: &Context) -> Result<(), ClientError> {
+pub(crate) async fn run(mut args: DoctorArgs, context: &Context) -> Result<(), ClientError> {
     let file = match &args.words[..] {
         [word] if Path::new(word).is_file() || word.ends_with(".share") && !word.contains('/') => {
             Some(PathBuf::from(word))
@@ -80,6 +80,7 @@ pub(crate) async fn run(args: DoctorArgs, context: &Context) -> Result<(), Clien
             0,
             "share doctor ALIAS/SHARE, or share doctor PROFILE-FILE",
         )?;
+        crate::share::names::replace_paths(&mut args.table, &name, context).await?;
         printer.alias = Some(name.alias.clone());
         check_share(&args, &name, context, &mut printer).await?;
     }

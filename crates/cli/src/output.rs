@@ -75,6 +75,57 @@ impl Output {
         print(&table(headings, items.iter().map(row)))
     }
 
+    /// Prints one item of such a list, with a line for each cell.
+    pub(crate) fn item(
+        &self,
+        kind: &str,
+        item: &impl Serialize,
+        headings: &[&str],
+        cells: &[String],
+    ) -> Result<(), ClientError> {
+        self.result(kind, item, || {
+            let width = headings
+                .iter()
+                .map(|heading| heading.len())
+                .max()
+                .unwrap_or(0);
+            let filled = headings
+                .iter()
+                .zip(cells)
+                .filter(|(_, cell)| !cell.is_empty());
+            Vec::from_iter(
+                filled.map(|(heading, cell)| format!("{heading:width$}  {}", escaped(cell, &[]))),
+            )
+            .join("\n")
+        })
+    }
+
+    /// Prints the list, or with a `name` the item that has it in its first cell.
+    pub(crate) fn list_or_item<T: Serialize>(
+        &self,
+        name: Option<&str>,
+        kind: &str,
+        items: &[T],
+        headings: &[&str],
+        row: impl Fn(&T) -> Vec<String>,
+    ) -> Result<(), ClientError> {
+        let Some(name) = name else {
+            return self.list(kind, items, headings, row);
+        };
+        let item = items
+            .iter()
+            .find(|item| row(item)[0] == name)
+            .ok_or_else(|| {
+                ClientError::refused(
+                    404,
+                    &format!("NoSuch{kind}"),
+                    &format!("'{name}' does not exist"),
+                )
+                .with_remedy("the `list` command shows what there is")
+            })?;
+        self.item(kind, item, headings, &row(item))
+    }
+
     /// Says something on stderr, unless asked to be quiet.
     pub(crate) fn note(&self, text: &str) {
         if !self.quiet {

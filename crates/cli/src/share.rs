@@ -2,6 +2,7 @@
 
 mod asterisk;
 mod copies;
+pub(crate) mod names;
 mod options;
 pub(crate) mod preview;
 
@@ -23,7 +24,8 @@ use serde_json::json;
 /// What is written for a table that is to be shared.
 const TABLE_SPECS: &str = "TABLE-SPEC is one of these; NAME is what recipients see:
   ALIAS/WAREHOUSE/NAMESPACE/TABLE         an Iceberg table, under its own name
-  s3://BUCKET/PATH or ALIAS/BUCKET/PATH   a Delta table, under the name of its folder
+  ALIAS/BUCKET/PATH                       a Delta table, under the name of its folder
+  s3://BUCKET/PATH                        the table of either format at this location
   NAME:delta:BUCKET:PATH                  a Delta table at a path of a bucket
   NAME:iceberg:WAREHOUSE:NAMESPACE:TABLE  an Iceberg table of the catalog
   *:delta:BUCKET:PREFIX                   all Delta tables under a prefix, including future ones
@@ -293,6 +295,8 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
             None => continue,
         };
     }
+    names::replace_paths(&mut args.remove, &name, context).await?;
+    names::replace_paths(&mut args.table, &name, context).await?;
     let mut change = change_of(args)?;
     if change == ShareChange::default() {
         let remedy = "pass --add, --remove, --description, or a table option such as --history";

@@ -68,7 +68,7 @@ enum Noun {
     View(view::ViewArgs),
     /// Configure and run Iceberg compaction, snapshot expiry and orphan file removal
     Maintenance(maintenance::MaintenanceArgs),
-    /// Compact the small files of a Delta table
+    /// Compact the small files of a table
     Optimize(delta_maintenance::OptimizeArgs),
     /// Write a checkpoint of a Delta table, so that readers need not replay its whole log
     Checkpoint(delta_maintenance::CheckpointArgs),

@@ -29,7 +29,7 @@ pub(crate) struct ListArgs {
 
 #[derive(Args)]
 pub(crate) struct TableArg {
-    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE; for Delta, ALIAS/BUCKET/PATH or s3://BUCKET/PATH
+    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE, s3://BUCKET/PATH, or for Delta ALIAS/BUCKET/PATH
     #[arg(required = true, value_name = "TABLE")]
     #[allow(clippy::doc_markdown)]
     words: Vec<String>,
@@ -84,7 +84,7 @@ async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryIte
     let (store, mut found, mut is_denied) = (context.api(parts[0])?, Vec::new(), false);
     let mut query = InventoryQuery {
         bucket: parts.get(1).map(|name| (*name).to_owned()),
-        page_token: None,
+        ..InventoryQuery::default()
     };
     let below: Vec<String> = parts
         .iter()

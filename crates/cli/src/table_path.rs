@@ -1,12 +1,12 @@
-//! A table by its path: `ALIAS/WAREHOUSE/NAMESPACE/TABLE`, or for Delta `ALIAS/BUCKET/PATH` and `s3://BUCKET/PATH`.
+//! A table by its path: `ALIAS/WAREHOUSE/NAMESPACE/TABLE`, `ALIAS/BUCKET/PATH` for Delta, or `s3://BUCKET/PATH` for either.
 //!
-//! A path that fits both means the table of the catalog.
+//! A path that fits both formats means the table of the catalog.
 
 use crate::alias_file::AliasFile;
-use crate::catalog::{Place, parse_entry};
+use crate::catalog::{Entry, Namespace, Place, parse_entry};
 use crate::target::check_word;
 use crate::{ClientError, Context};
-use lakeport_admin_api::{TableRef, TableView};
+use lakeport_admin_api::{self as api, InventoryQuery, TableRef, TableView};
 
 pub(crate) const SCHEME: &str = "s3://";
 const FORM: &str = "ALIAS/WAREHOUSE/NAMESPACE/TABLE, ALIAS/BUCKET/PATH or s3://BUCKET/PATH";
@@ -65,33 +65,154 @@ pub(crate) fn is_not_in_catalog(error: &ClientError) -> bool {
     )
 }
 
+/// The Iceberg table whose location is at `ALIAS/BUCKET/PATH` or `s3://BUCKET/PATH`.
+pub(crate) async fn iceberg_at(
+    word: &str,
+    context: &Context,
+) -> Result<Option<Entry>, ClientError> {
+    let (
+        alias,
+        TableView {
+            source: TableRef::Delta { bucket, location },
+            ..
+        },
+    ) = delta_at(word)?
+    else {
+        return Ok(None);
+    };
+    let query = InventoryQuery {
+        bucket: Some(bucket),
+        location: Some(location),
+        page_token: None,
+    };
+    let found = match context
+        .api(&alias)?
+        .call(&api::LIST_INVENTORY, [], &query)
+        .await
+    {
+        // An older server.
+        Err(error) if is_not_in_catalog(&error) => None,
+        page => page?.items.pop(),
+    };
+    Ok(found.and_then(|mut item| {
+        Some(Entry {
+            name: item.path.pop()?,
+            namespace: Namespace {
+                alias,
+                warehouse: item.bucket,
+                levels: item.path,
+            },
+        })
+    }))
+}
+
+pub(crate) fn is_location(words: &[String]) -> bool {
+    matches!(words, [word] if word.starts_with(SCHEME))
+}
+
+/// An Iceberg table by its name or location. `form` is what the command wants, for the error.
+pub(crate) async fn iceberg_table(
+    words: &[String],
+    form: &str,
+    context: &Context,
+) -> Result<Entry, ClientError> {
+    if !is_location(words) {
+        return parse_entry(words, form);
+    }
+    Box::pin(iceberg_at(&words[0], context)).await?.ok_or_else(|| {
+        let message = format!("no Iceberg table that you may list has the location '{}'", words[0]);
+        ClientError::refused(404, "NoSuchTableException", &message).with_remedy(
+            "see `lakeport table list ALIAS`. A Delta table is a folder: use `lakeport cp`, `rm`, `table optimize` or `table vacuum`",
+        )
+    })
+}
+
+fn view_of(entry: Entry) -> (String, TableView) {
+    let source = TableRef::Uniform {
+        namespace: entry.namespace.rendered(),
+        warehouse: entry.namespace.warehouse,
+        table: entry.name.clone(),
+        leave_out_columns: false,
+    };
+    (entry.namespace.alias, TableView::new(&entry.name, source))
+}
+
 /// The alias and the table. Only the catalog is asked, so a Delta table may not exist.
 pub(crate) async fn resolve(
     word: &str,
     context: &Context,
 ) -> Result<(String, TableView), ClientError> {
     let in_catalog = async {
-        let entry = parse_entry(&[word.to_owned()], FORM)?;
+        let entry = iceberg_table(&[word.to_owned()], FORM, context).await?;
         let catalog = context.catalog(&entry.namespace.alias)?;
         let place = Place::of(&catalog, &entry, "tables").await?;
         catalog.get(&place.path(), &[("snapshots", "refs")]).await?;
-        let source = TableRef::Uniform {
-            namespace: entry.namespace.rendered(),
-            warehouse: entry.namespace.warehouse,
-            table: entry.name.clone(),
-            leave_out_columns: false,
-        };
-        Ok((
-            entry.namespace.alias,
-            TableView::new(entry.name.as_str(), source),
-        ))
+        Ok(view_of(entry))
     };
-    match in_catalog.await {
+    match Box::pin(in_catalog).await {
         Err(error) if is_not_in_catalog(&error) => delta_at(word),
         Err(error @ ClientError::Refused { status: 403, .. }) => Err(error
             .with_remedy("ask for s3tables:GetTable; for a Delta table, write s3://BUCKET/PATH")),
         found => found,
     }
+}
+
+/// As [`resolve`], where `s3://` means the store of this alias.
+pub(crate) async fn resolve_in(
+    alias: &str,
+    word: &str,
+    context: &Context,
+) -> Result<TableView, ClientError> {
+    let (_, table) = match word
+        .strip_prefix(SCHEME)
+        .map(|path| format!("{alias}/{path}"))
+    {
+        Some(path) => iceberg_at(&path, context)
+            .await?
+            .map(view_of)
+            .map_or_else(|| delta_at(&path), Ok)?,
+        None => resolve(word, context).await?,
+    };
+    Ok(table)
+}
+
+/// The table at a path, if it is known to exist.
+pub(crate) async fn existing(word: &str, context: &Context) -> Option<TableRef> {
+    let (alias, table) = resolve(word, context).await.ok()?;
+    if matches!(table.source, TableRef::Delta { .. }) {
+        context
+            .api(&alias)
+            .ok()?
+            .call(&api::DESCRIBE_TABLE, [], &table)
+            .await
+            .ok()?;
+    }
+    Some(table.source)
+}
+
+/// Takes the alias off a `--source`, unless a warehouse has the alias's name.
+pub(crate) async fn to_source(
+    word: Option<String>,
+    alias: &str,
+    context: &Context,
+) -> Result<Option<String>, ClientError> {
+    let Some((path, rest)) = word
+        .as_deref()
+        .and_then(|path| Some((path, path.strip_prefix(alias)?.strip_prefix('/')?)))
+    else {
+        return Ok(word);
+    };
+    let warehouse = context
+        .catalog(alias)?
+        .get(&["warehouses", alias], &[])
+        .await;
+    if !warehouse.is_err_and(|error| is_not_in_catalog(&error)) {
+        return Ok(word);
+    }
+    Ok(Some(existing(path, context).await.map_or_else(
+        || rest.to_owned(),
+        |source| crate::share::names::place(&source),
+    )))
 }
 
 /// Turns a path into a TABLE-SPEC for a share of this alias. A spec has a colon before any slash, and stays as it is.
@@ -100,10 +221,11 @@ pub(crate) async fn to_spec(
     alias: &str,
     context: &Context,
 ) -> Result<String, ClientError> {
-    let (_, table) = match (word.strip_prefix(SCHEME), word.split_once('/')) {
-        (Some(path), _) => delta_at(&format!("{alias}/{path}"))?,
-        (_, Some((own, _))) if own == alias => resolve(word, context).await?,
-        (_, Some(_)) if !word.contains(':') => {
+    let table = match word.split_once('/') {
+        Some((own, _)) if own == alias || word.starts_with(SCHEME) => {
+            resolve_in(alias, word, context).await?
+        }
+        Some(_) if !word.contains(':') => {
             return Err(ClientError::usage(
                 format!("'{word}' is not in the store of the share"),
                 format!("begin its path with {alias}/ or {SCHEME}"),
@@ -122,7 +244,9 @@ pub(crate) async fn to_spec(
             warehouse,
             namespace,
             ..
-        } if !word.contains(':') => Ok(format!("{name}:iceberg:{warehouse}:{namespace}:{name}")),
+        } if name != "*" && !(name.contains(':') || namespace.contains(':')) => {
+            Ok(format!("{name}:iceberg:{warehouse}:{namespace}:{name}"))
+        }
         _ => Err(ClientError::usage(
             format!("'{word}' can't be shared under its own name"),
             "write a TABLE-SPEC; --help shows its forms",

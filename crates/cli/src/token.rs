@@ -3,7 +3,7 @@
 use crate::local_time::{local, local_or_never};
 use crate::profile_file::OutputArg;
 use crate::recipient::limits::LimitArgs;
-use crate::recipient::token::{ChangeArgs, NEVER_EXPIRES, remove, update, warn_of_expiry};
+use crate::recipient::token::{ChangeArgs, NEVER_EXPIRES, info, remove, update, warn_of_expiry};
 use crate::target::{ShareArg, check_expires, parse_alias};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -38,6 +38,16 @@ enum Verb {
         before_help = "Examples:\n  lakeport table share token list here/analytics-share"
     )]
     List(ShareArg),
+    /// Show a token, without its secret
+    #[command(
+        before_help = "Examples:\n  lakeport table share token info here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+    )]
+    Info {
+        /// Alias of the store
+        alias: String,
+        /// Token ID as printed by `create` and `list` (not the secret)
+        token_id: String,
+    },
     /// Change the description or limits of a token
     #[command(
         before_help = "Examples:\n  lakeport table share token update here 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba --max-concurrency 8"
@@ -108,6 +118,7 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                 ]
             })
         }
+        Verb::Info { alias, token_id } => info(&context.api(&alias)?, &token_id, context).await,
         Verb::Update {
             alias,
             token_id,

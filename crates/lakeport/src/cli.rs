@@ -221,6 +221,23 @@ mod tests {
         command().debug_assert();
     }
 
+    #[test]
+    fn what_can_be_listed_can_be_shown_and_removed() {
+        let mut nouns: Vec<_> = command().get_subcommands().cloned().collect();
+        let mut without_remove = Vec::new();
+        while let Some(noun) = nouns.pop() {
+            let has = |verb| noun.find_subcommand(verb).is_some();
+            assert!(has("info") || !(has("list") || has("remove")), "{noun}");
+            if has("list") && !has("remove") {
+                without_remove.push(noun.get_name().to_owned());
+            }
+            nouns.extend(noun.get_subcommands().cloned());
+        }
+        without_remove.sort();
+        // The server deletes these by its own rules, or never.
+        assert_eq!(without_remove, ["audit", "backup", "job", "kms", "range"]);
+    }
+
     /// Words as a shell would make them of an example; a pipe or redirection ends them.
     fn words(line: &str) -> Vec<String> {
         let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);

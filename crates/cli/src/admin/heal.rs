@@ -50,6 +50,16 @@ enum DriveVerb {
     /// List drives with their states
     #[command(visible_alias = "ls")]
     List(AliasArg),
+    /// Show a drive
+    #[command(
+        before_help = "Examples:\n  lakeport admin drive info here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
+    )]
+    Info {
+        /// Alias of the store
+        alias: String,
+        /// Drive ID
+        id: String,
+    },
     #[command(
         before_help = "Examples:\n  lakeport admin drive replace here 6f1c3a52-8a5e-4b57-9d0a-0d6f5b7f6c11"
     )]
@@ -82,18 +92,8 @@ pub(super) async fn census(args: CensusArgs, context: &Context) -> Result<(), Cl
 pub(super) async fn drive(args: DriveArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         DriveVerb::Member(verb) => super::drive::run(verb, context).await,
-        DriveVerb::List(AliasArg { alias }) => {
-            let info = context.api(&alias)?.get(&api::GET_INFO, []).await?;
-            let headings = [
-                "DRIVE", "NODE", "PATH", "STATE", "CAPACITY", "SINCE", "REASON",
-            ];
-            context.out.list(
-                "Drive",
-                &info.drives.unwrap_or_default(),
-                &headings,
-                drive_row,
-            )
-        }
+        DriveVerb::List(AliasArg { alias }) => list(&alias, None, context).await,
+        DriveVerb::Info { alias, id } => list(&alias, Some(&id), context).await,
         DriveVerb::Replace { alias, id } => {
             let api = context.api_for(&alias, "drive", &id)?;
             let by = api.call(&api::REPLACE_DRIVE, [&id], &()).await?.replaced_by;
@@ -105,4 +105,18 @@ pub(super) async fn drive(args: DriveArgs, context: &Context) -> Result<(), Clie
             )
         }
     }
+}
+
+async fn list(alias: &str, id: Option<&str>, context: &Context) -> Result<(), ClientError> {
+    let info = context.api(alias)?.get(&api::GET_INFO, []).await?;
+    let headings = [
+        "DRIVE", "NODE", "PATH", "STATE", "CAPACITY", "SINCE", "REASON",
+    ];
+    context.out.list_or_item(
+        id,
+        "Drive",
+        &info.drives.unwrap_or_default(),
+        &headings,
+        drive_row,
+    )
 }

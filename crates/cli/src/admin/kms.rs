@@ -23,6 +23,14 @@ enum Verb {
     /// List master keys, where they are kept, and whether any is missing
     #[command(visible_alias = "ls")]
     List(AliasArg),
+    /// Show a master key
+    #[command(before_help = "Examples:\n  lakeport admin kms info here finance")]
+    Info {
+        /// Alias of the store
+        alias: String,
+        /// Key name
+        name: String,
+    },
     #[command(before_help = "Examples:\n  lakeport admin kms create here finance")]
     /// Create a master key for SSE-KMS
     Create {
@@ -70,8 +78,13 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
                 ("key-file", Some(path)) => format!("Master keys are in {path} on the server. Keep a copy: encrypted objects need them."),
                 (provider, _) => format!("Provider: {provider}"),
             });
-            print_keys(&list, context)
+            print_keys(&list, None, context)
         }
+        Verb::Info { alias, name } => print_keys(
+            &context.api(&alias)?.get(&api::LIST_MASTER_KEYS, []).await?,
+            Some(&name),
+            context,
+        ),
         Verb::Forget { alias, name, yes } => {
             let api = context.api_for(&alias, "master key", &name)?;
             if !yes {
@@ -115,11 +128,15 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
     }
 }
 
-fn print_keys(list: &api::MasterKeyList, context: &Context) -> Result<(), ClientError> {
+fn print_keys(
+    list: &api::MasterKeyList,
+    name: Option<&str>,
+    context: &Context,
+) -> Result<(), ClientError> {
     let headings = ["KEY", "VERSION", "STATE", "BUCKETS"];
     context
         .out
-        .list("MasterKey", &list.keys, &headings, |key| {
+        .list_or_item(name, "MasterKey", &list.keys, &headings, |key| {
             let buckets: u64 = key.needed.iter().map(|needed| needed.buckets).sum();
             let state = key.state.clone().unwrap_or_default();
             vec![

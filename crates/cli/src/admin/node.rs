@@ -32,6 +32,7 @@ enum Verb {
   lakeport admin node drain here 3 --dry-run
   lakeport admin node drain here 3 --yes --wait")]
     /// Decommission a node: move its data to other nodes, then remove it
+    #[command(visible_aliases = ["remove", "decommission"])]
     Drain(LeaveNode),
     #[command(before_help = "Examples:\n  lakeport admin node lost here 3")]
     /// Declare a node permanently lost; an empty node can then start at its address

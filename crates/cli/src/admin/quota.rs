@@ -17,6 +17,9 @@ pub(crate) struct QuotaArgs {
 
 #[derive(Subcommand)]
 enum Verb {
+    #[command(before_help = "Examples:\n  lakeport admin quota list here")]
+    /// List the buckets that have a quota
+    List(crate::target::AliasArg),
     #[command(before_help = "Examples:\n  lakeport admin quota get here/sales")]
     /// Show a bucket's quota and usage
     #[command(visible_aliases = ["info", "describe"])]
@@ -64,6 +67,7 @@ fn parse_size(text: &str) -> Result<u64, &'static str> {
 
 pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), ClientError> {
     let (bucket, bytes) = match args.verb {
+        Verb::List(store) => return list(&store.alias, context).await,
         Verb::Get { bucket } => (bucket, None),
         Verb::Set { bucket, size } => (bucket, Some(size)),
         Verb::Clear { bucket } => (bucket, Some(0)),
@@ -81,6 +85,23 @@ pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), Client
             context.out.result("Quota", &quota, || text(&quota))
         }
     }
+}
+
+async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
+    let (client, mut quotas) = (context.api(alias)?, Vec::new());
+    for usage in super::usage::read(alias.trim_end_matches('/'), context).await? {
+        quotas.push(client.get(&api::GET_QUOTA, [&usage.bucket]).await?);
+    }
+    quotas.retain(|quota| quota.bytes > 0);
+    context
+        .out
+        .list("Quota", &quotas, &["BUCKET", "QUOTA", "USED"], |quota| {
+            vec![
+                quota.bucket.clone(),
+                human_bytes(quota.bytes),
+                quota.used_bytes.map_or_else(|| "-".to_owned(), human_bytes),
+            ]
+        })
 }
 
 fn text(quota: &api::Quota) -> String {

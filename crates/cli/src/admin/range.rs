@@ -25,7 +25,7 @@ pub(crate) struct RangeArgs {
 enum Verb {
     #[command(before_help = "Examples:\n  lakeport admin range list here/lake")]
     /// List a bucket's key ranges with their index groups, and the move in progress
-    #[command(visible_alias = "ls")]
+    #[command(visible_aliases = ["ls", "info"])]
     List {
         /// ALIAS/BUCKET
         bucket: String,

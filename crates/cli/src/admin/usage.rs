@@ -38,7 +38,10 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
         })
 }
 
-async fn read(target: &str, context: &Context) -> Result<Vec<api::BucketUsage>, ClientError> {
+pub(super) async fn read(
+    target: &str,
+    context: &Context,
+) -> Result<Vec<api::BucketUsage>, ClientError> {
     if target.contains('/') {
         let (client, bucket) = open_bucket(target, context)?;
         return Ok(vec![client.get(&api::GET_BUCKET_USAGE, [&bucket]).await?]);

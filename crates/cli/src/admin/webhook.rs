@@ -47,6 +47,14 @@ enum Verb {
         /// Alias of the store
         alias: String,
     },
+    /// Show a webhook
+    #[command(before_help = "Examples:\n  lakeport admin webhook info here jobs")]
+    Info {
+        /// Alias of the store
+        alias: String,
+        /// Name of the webhook
+        name: String,
+    },
     /// Remove a webhook, and drop its backlog
     #[command(
         visible_alias = "rm",
@@ -91,37 +99,8 @@ pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), Clie
             );
             context.out.done("Webhook", &added, &text)
         }
-        Verb::List { alias } => {
-            let all = context.api(&alias)?.get(&api::LIST_WEBHOOKS, []).await?;
-            context.out.list(
-                "Webhook",
-                &all.webhooks,
-                &[
-                    "NAME", "ARN", "ORIGIN", "EVENTS", "BACKLOG", "DROPPED", "STATE",
-                ],
-                |webhook| {
-                    let events = [
-                        (true, "bucket rules"),
-                        (webhook.tables, "tables"),
-                        (webhook.shares, "shares"),
-                    ];
-                    let events: Vec<_> = events
-                        .into_iter()
-                        .filter_map(|(is_on, name)| is_on.then_some(name))
-                        .collect();
-                    let state = webhook.error.clone().unwrap_or_else(|| "ok".to_owned());
-                    vec![
-                        webhook.name.clone(),
-                        webhook.arn.clone(),
-                        webhook.origin.clone(),
-                        events.join(", "),
-                        webhook.backlog.to_string(),
-                        webhook.dropped.to_string(),
-                        state,
-                    ]
-                },
-            )
-        }
+        Verb::List { alias } => list(&alias, None, context).await,
+        Verb::Info { alias, name } => list(&alias, Some(&name), context).await,
         Verb::Remove { alias, name } => {
             context
                 .api_for(&alias, "webhook", &name)?
@@ -134,4 +113,37 @@ pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), Clie
             )
         }
     }
+}
+
+async fn list(alias: &str, name: Option<&str>, context: &Context) -> Result<(), ClientError> {
+    let all = context.api(alias)?.get(&api::LIST_WEBHOOKS, []).await?;
+    context.out.list_or_item(
+        name,
+        "Webhook",
+        &all.webhooks,
+        &[
+            "NAME", "ARN", "ORIGIN", "EVENTS", "BACKLOG", "DROPPED", "STATE",
+        ],
+        |webhook| {
+            let events = [
+                (true, "bucket rules"),
+                (webhook.tables, "tables"),
+                (webhook.shares, "shares"),
+            ];
+            let events: Vec<_> = events
+                .into_iter()
+                .filter_map(|(is_on, name)| is_on.then_some(name))
+                .collect();
+            let state = webhook.error.clone().unwrap_or_else(|| "ok".to_owned());
+            vec![
+                webhook.name.clone(),
+                webhook.arn.clone(),
+                webhook.origin.clone(),
+                events.join(", "),
+                webhook.backlog.to_string(),
+                webhook.dropped.to_string(),
+                state,
+            ]
+        },
+    )
 }

@@ -15,6 +15,14 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const DROPPED: &str = "dropped-tables";
+const HEADINGS: [&str; 6] = [
+    "NAMESPACE",
+    "NAME",
+    "UUID",
+    "DROPPED",
+    "UNDROP UNTIL",
+    "THEN",
+];
 
 #[derive(Args)]
 #[command(
@@ -66,8 +74,12 @@ enum Verb {
   lakeport table dropped list here/lake/tpch --json"
     )]
     List(ListArgs),
+    /// Show a dropped table
+    #[command(before_help = "Examples:\n  lakeport table dropped info here/lake/tpch/orders")]
+    Info(Selection),
     /// End the undrop period of a table now, which starts its purge if it has one
     #[command(
+        visible_alias = "remove",
         override_usage = "lakeport table dropped release ALIAS/WAREHOUSE/NAMESPACE/TABLE [--uuid UUID] [--force]",
         before_help = "Examples:
   lakeport table dropped release here/lake/tpch/orders --force"
@@ -94,6 +106,17 @@ struct ReleaseArgs {
 pub(crate) async fn run(args: DroppedArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::List(args) => list(&args, context).await,
+        Verb::Info(selection) => {
+            let (_, _, table) = selection
+                .find(
+                    "table dropped info ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+                    context,
+                )
+                .await?;
+            context
+                .out
+                .item("DroppedTable", &table, &HEADINGS, &cells(&table))
+        }
         Verb::Release(args) => release(&args, context).await,
     }
 }
@@ -134,32 +157,24 @@ async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
         "table dropped list ALIAS/WAREHOUSE[/NAMESPACE]",
     )?;
     let tables = dropped(&context.catalog(&within.alias)?, &within).await?;
-    let headings = [
-        "NAMESPACE",
-        "NAME",
-        "UUID",
-        "DROPPED",
-        "UNDROP UNTIL",
-        "THEN",
-    ];
-    context
-        .out
-        .list("DroppedTable", &tables, &headings, |table| {
-            let time = |field: &str| format_time(table[field].as_i64().unwrap_or_default());
-            let then = if table["purge"] == true {
-                "purge"
-            } else {
-                "keep files"
-            };
-            vec![
-                format_levels(&table["namespace"]),
-                text(table, "name"),
-                text(table, "uuid"),
-                time("dropped-ms"),
-                time("undrop-until-ms"),
-                then.to_owned(),
-            ]
-        })
+    context.out.list("DroppedTable", &tables, &HEADINGS, cells)
+}
+
+fn cells(table: &Value) -> Vec<String> {
+    let time = |field: &str| format_time(table[field].as_i64().unwrap_or_default());
+    let then = if table["purge"] == true {
+        "purge"
+    } else {
+        "keep files"
+    };
+    vec![
+        format_levels(&table["namespace"]),
+        text(table, "name"),
+        text(table, "uuid"),
+        time("dropped-ms"),
+        time("undrop-until-ms"),
+        then.to_owned(),
+    ]
 }
 
 impl Selection {

@@ -1,7 +1,8 @@
 //! `lakeport table encrypt set|info|clear`: the KMS key of a warehouse or table.
 
 use super::Place;
-use super::names::{parse, parse_entry};
+use super::names::parse;
+use crate::table_path::{iceberg_table, is_location};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
@@ -75,15 +76,20 @@ pub(crate) async fn run(args: EncryptArgs, context: &Context) -> Result<(), Clie
         Verb::Clear(target) => (Method::DELETE, target, Value::Null),
     };
     let form = format!("table encrypt set|info|clear ... {TARGET}");
-    let namespace = parse(&target.words, &form)?;
-    let catalog = context.catalog(&namespace.alias)?;
-    let (table, place);
-    let (mut path, name): (Vec<&str>, String) = if namespace.levels.is_empty() {
-        let name = format!("Warehouse '{}'", namespace.warehouse);
-        (vec!["warehouses", namespace.warehouse.as_str()], name)
+    let warehouse = match is_location(&target.words) {
+        true => None,
+        false => Some(parse(&target.words, &form)?).filter(|parsed| parsed.levels.is_empty()),
+    };
+    let (catalog, table, place);
+    let (mut path, name): (Vec<&str>, String) = if let Some(parsed) = &warehouse {
+        catalog = context.catalog(&parsed.alias)?;
+        (
+            vec!["warehouses", parsed.warehouse.as_str()],
+            format!("Warehouse '{}'", parsed.warehouse),
+        )
     } else {
-        table = parse_entry(&target.words, &form)?;
-        place = Place::of(&catalog, &table, "tables").await?;
+        table = iceberg_table(&target.words, &form, context).await?;
+        (catalog, place) = Place::open(&table, "tables", context).await?;
         (
             place.path().to_vec(),
             format!("Table '{}'", table.rendered()),

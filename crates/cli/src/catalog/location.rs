@@ -1,9 +1,10 @@
 //! `lakeport table location add|list|remove`: the locations in which a table has files.
 
 use super::Place;
-use super::names::{Entry, parse_entry};
+use super::names::Entry;
 use super::shared::shares_of;
 use crate::admin::{items, text};
+use crate::table_path::iceberg_table;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use reqwest::Method;
@@ -31,7 +32,7 @@ enum Verb {
     Add(EditArgs),
     /// List the current, previous and added locations of a table
     #[command(
-        visible_alias = "ls",
+        visible_aliases = ["ls", "info"],
         override_usage = "lakeport table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE",
         before_help = "Examples:
   lakeport table location list here/lake/tpch/orders"
@@ -62,12 +63,12 @@ struct EditArgs {
 }
 
 impl EditArgs {
-    fn parse(&self, verb: &str) -> Result<(Entry, &str), ClientError> {
+    async fn parse(&self, verb: &str, context: &Context) -> Result<(Entry, &str), ClientError> {
         let form =
             format!("table location {verb} ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER");
         match &self.words[..] {
             [table @ .., location] if location.contains("://") => {
-                Ok((parse_entry(table, &form)?, location))
+                Ok((iceberg_table(table, &form, context).await?, location))
             }
             _ => Err(ClientError::wrong_form(
                 "the last argument must be an s3:// location",
@@ -86,7 +87,7 @@ pub(crate) async fn run(args: LocationArgs, context: &Context) -> Result<(), Cli
 }
 
 async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
-    let (table, location) = args.parse("add")?;
+    let (table, location) = args.parse("add", context).await?;
     let (catalog, place) = Place::open(&table, "tables", context).await?;
     let body = json!({ "location": location });
     let all = catalog
@@ -104,14 +105,14 @@ async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
 
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE";
-    let table = parse_entry(&args.words, form)?;
+    let table = iceberg_table(&args.words, form, context).await?;
     let (catalog, place) = Place::open(&table, "tables", context).await?;
     let all = catalog.get(&path(&place), &[]).await?;
     context.out.result("TableLocations", &all, || lines(&all))
 }
 
 async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
-    let (table, location) = args.parse("remove")?;
+    let (table, location) = args.parse("remove", context).await?;
     let (catalog, place) = Place::open(&table, "tables", context).await?;
     let query = [("location", location)];
     let all = catalog

@@ -7,9 +7,10 @@ pub(crate) use super::maintenance_args::MaintenanceArgs;
 use super::maintenance_args::{LookArgs, SetArgs, UpdateArgs, Verb};
 use super::maintenance_run::run_now;
 use super::maintenance_status::status;
-use super::names::{parse_entry, parse_warehouse};
+use super::names::parse_warehouse;
 use super::{Catalog, Place};
 use crate::admin::text;
+use crate::table_path::iceberg_table;
 use crate::{ClientError, Context};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
@@ -67,7 +68,7 @@ impl Subject {
         form: &str,
         context: &Context,
     ) -> Result<Self, ClientError> {
-        let table = parse_entry(words, form)?;
+        let table = iceberg_table(words, form, context).await?;
         let (catalog, place) = Place::open(&table, "tables", context).await?;
         let mut path = vec!["warehouses".to_owned()];
         path.extend(place.path().map(str::to_owned));

@@ -28,6 +28,7 @@ pub(super) enum Verb {
   lakeport table maintenance info here/lake/tpch/orders
   lakeport table warehouse maintenance info here lake --type icebergSnapshotManagement"
     )]
+    #[command(visible_alias = "list")]
     Info(LookArgs),
     /// Enable a job, replacing its settings
     #[command(before_help = "Examples:

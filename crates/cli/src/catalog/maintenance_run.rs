@@ -18,6 +18,17 @@ const LOST_AFTER: u32 = 60;
 /// Between two lines where there is no terminal.
 const SAID_EVERY: Duration = Duration::from_secs(10);
 
+/// `lakeport table optimize` for an Iceberg table.
+pub(crate) async fn compact(table: &str, context: &Context) -> Result<(), ClientError> {
+    let args = RunArgs {
+        words: vec![table.to_owned()],
+        job: Some(Job::Compaction),
+        rewrite_all: false,
+        truncate_timestamps: false,
+    };
+    run_now(&args, context).await
+}
+
 pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), ClientError> {
     let job = args.job.unwrap_or(Job::Compaction);
     if args.rewrite_all && job != Job::Compaction {

@@ -6,6 +6,7 @@ use super::names::{Namespace, parse, parse_entry};
 use super::namespace::format_levels;
 use crate::admin::{human_bytes, items, text};
 use crate::local_time::local_ms;
+use crate::table_path::is_location;
 use crate::{ClientError, Context};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -16,9 +17,9 @@ const FORM: &str = "table maintenance status ALIAS/WAREHOUSE[/NAMESPACE[/TABLE]]
 const ROWS_MAX: usize = 1_000;
 
 pub(super) async fn status(args: &LookArgs, context: &Context) -> Result<(), ClientError> {
-    match parse_entry(&args.words, FORM) {
-        Ok(_) => of_table(args, context).await,
-        Err(_) => of_many(&parse(&args.words, FORM)?, &args.jobs(), context).await,
+    match is_location(&args.words) || parse_entry(&args.words, FORM).is_ok() {
+        true => of_table(args, context).await,
+        false => of_many(&parse(&args.words, FORM)?, &args.jobs(), context).await,
     }
 }
 

@@ -21,7 +21,8 @@ pub(crate) mod view;
 pub(crate) mod warehouse;
 
 pub(crate) use api::Catalog;
-pub(crate) use names::parse_entry;
+pub(crate) use maintenance_run::compact;
+pub(crate) use names::{Entry, Namespace, parse_entry};
 pub(crate) use table::Place;
 
 use super::ClientError;

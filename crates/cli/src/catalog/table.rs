@@ -7,6 +7,7 @@ use super::table_text::table_text;
 use super::{Catalog, or_existing, parse_properties};
 use crate::admin::{items, text};
 use crate::confirm::confirm;
+use crate::table_path::iceberg_table;
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::Args;
@@ -205,7 +206,7 @@ pub(super) async fn list_of(
 
 pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), ClientError> {
     let form = "table show ALIAS/WAREHOUSE/NAMESPACE/TABLE";
-    let name = parse_entry(words, form)?;
+    let name = iceberg_table(words, form, context).await?;
     let (catalog, place) = Place::open(&name, "tables", context).await?;
     let table = catalog.get(&place.path(), &[]).await?;
     context
@@ -214,7 +215,7 @@ pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), Clie
 }
 
 pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), ClientError> {
-    let (from, to) = names(args)?;
+    let (from, to) = names(args, context).await?;
     let catalog = context.catalog(&from.namespace.alias)?;
     let requested = json!({ "source": from.identifier(), "destination": to.identifier() });
     let path = [from.namespace.warehouse.as_str(), "tables", "rename"];
@@ -230,12 +231,12 @@ pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), C
 }
 
 /// What the table is called, and what it is to be called.
-fn names(args: &RenameArgs) -> Result<(Entry, Entry), ClientError> {
+async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), ClientError> {
     let form = "table rename ALIAS/WAREHOUSE/NAMESPACE/TABLE NEW-NAME [--to-namespace NAMESPACE]";
     let [old @ .., new] = &args.words[..] else {
         return Err(ClientError::wrong_form("missing table name", form));
     };
-    let from = parse_entry(old, form)?;
+    let from = iceberg_table(old, form, context).await?;
     let mut to = if new.contains('/') {
         parse_entry(std::slice::from_ref(new), form)?
     } else {
@@ -279,7 +280,7 @@ pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(
 
 pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]";
-    let table = parse_entry(&args.words, form)?;
+    let table = iceberg_table(&args.words, form, context).await?;
     let rendered = table.rendered();
     let shares = shares_of(&table, context).await;
     if args.purge && !args.force {
@@ -350,7 +351,13 @@ mod tests {
                 words: line.split(' ').map(str::to_owned).collect(),
                 to_namespace: to_namespace.map(str::to_owned),
             };
-            let both = names(&args).ok();
+            let context = Context {
+                out: crate::Output::default(),
+                trust: crate::Trust::default(),
+            };
+            let both = futures::FutureExt::now_or_never(names(&args, &context))
+                .unwrap()
+                .ok();
             let both = both.map(|(from, to)| format!("{} {}", from.rendered(), to.rendered()));
             assert_eq!(both.as_deref(), expected, "{line}");
         };

@@ -20,6 +20,8 @@ use reading_time::reading_time;
 use std::sync::Arc;
 use std::time::Duration;
 
+const TARGET_MB: u64 = 256;
+
 #[derive(Args)]
 #[command(
     before_help = "Examples:
@@ -29,11 +31,11 @@ use std::time::Duration;
     after_help = "Earlier versions keep their files until `lakeport table vacuum` deletes them."
 )]
 pub(crate) struct OptimizeArgs {
-    /// Delta tables
+    /// Delta tables, or Iceberg tables, which are compacted by their own settings and take no options
     #[arg(required = true, value_name = "ALIAS/BUCKET/PATH")]
     tables: Vec<String>,
     /// Target file size in MiB
-    #[arg(long, value_name = "MB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=4_096))]
+    #[arg(long, value_name = "MB", default_value_t = TARGET_MB, value_parser = clap::value_parser!(u64).range(1..=4_096))]
     target_file_size_mb: u64,
     /// Encrypt the new files with this KMS key (default: like the table's files)
     #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -127,8 +129,14 @@ async fn look_after(
 ) -> Result<(), ClientError> {
     let tables: Result<Vec<Named>, ClientError> = words.iter().map(|w| parse_table(w)).collect();
     let mut failed: Option<ClientError> = None;
-    for table in tables? {
-        if let Err(error) = look_after_one(table, work, kms_key, context).await {
+    for (word, table) in words.iter().zip(tables?) {
+        let done = match look_after_one(table, work, kms_key, context).await {
+            Err(error) if error.exit_code() == 5 => {
+                Box::pin(as_iceberg(word, work, kms_key, error, context)).await
+            }
+            done => done,
+        };
+        if let Err(error) = done {
             // The last one is told by who ran the command.
             if let Some(earlier) = failed.replace(error) {
                 context.out.error(&earlier);
@@ -136,6 +144,35 @@ async fn look_after(
         }
     }
     failed.map_or(Ok(()), Err)
+}
+
+/// For a path without a Delta table. The server maintains an Iceberg table, by that table's own settings.
+async fn as_iceberg(
+    word: &str,
+    work: Work,
+    kms_key: Option<&str>,
+    not_found: ClientError,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let Some(lakeport_admin_api::TableRef::Uniform { .. }) =
+        crate::table_path::existing(word, context).await
+    else {
+        return Err(not_found);
+    };
+    let remedy = match work {
+        Work::Optimize { target_bytes, is_dry: false } if target_bytes == TARGET_MB << 20 && kms_key.is_none() => {
+            return crate::catalog::compact(word, context).await;
+        }
+        Work::Optimize { .. } => "leave out the options: `lakeport table maintenance set` and `table encrypt set` configure it".to_owned(),
+        Work::Checkpoint => "leave it out: Iceberg has no checkpoints".to_owned(),
+        Work::Vacuum(_) => format!("run `lakeport table maintenance run {word} --type snapshots`, and then `--type files`"),
+    };
+    Err(ClientError::refused(
+        404,
+        not_found.code(),
+        &format!("'{word}' is an Iceberg table"),
+    )
+    .with_remedy(&remedy))
 }
 
 /// Checkpoints and vacuum expire removed files by this machine's clock. Signatures tie that to the node's clock, so it is

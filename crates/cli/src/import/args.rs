@@ -36,7 +36,7 @@ pub(crate) struct ImportArgs {
     #[arg(
         long,
         value_enum,
-        help = "Table format; delta for a table at s3://BUCKET/PATH [default: iceberg]"
+        help = "Table format; an existing table keeps its own, and it is delta for a new one at s3://BUCKET/PATH [default: iceberg]"
     )]
     pub(super) format: Option<Format>,
     /// Add the rows to an existing table

@@ -22,20 +22,9 @@ use lakeport_table_write::import::{self, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
 use std::sync::Arc;
 
-pub(crate) async fn run(mut args: ImportArgs, context: &Context) -> Result<(), ClientError> {
+pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), ClientError> {
     let mut words = args.words();
-    if let [_, .., table] = &mut words[..]
-        && table.starts_with(table_path::SCHEME)
-    {
-        if args.format == Some(Format::Iceberg) {
-            return Err(ClientError::usage(
-                format!("'{table}' is the place of a Delta table"),
-                "name an Iceberg table as ALIAS/WAREHOUSE/NAMESPACE/TABLE",
-            ));
-        }
-        (*table, args.format) = (table_path::with_alias(table)?, Some(Format::Delta));
-    }
-    let chosen = args.format.unwrap_or(Format::Iceberg);
+    let chosen = Box::pin(choose_format(&args, &mut words, context)).await?;
     // With the least number of parts in a table's name.
     let (format, n_parts) = match chosen {
         Format::Iceberg => (import::Format::Iceberg, 4),
@@ -88,6 +77,47 @@ pub(crate) async fn run(mut args: ImportArgs, context: &Context) -> Result<(), C
     };
     let summary = done.map_err(|error| objects.explain(error))?;
     report::result(&summary, &name, args.append, context.out)
+}
+
+/// Without `--format`, a table that exists keeps its own. An `s3://` among the words is replaced.
+async fn choose_format(
+    args: &ImportArgs,
+    words: &mut [String],
+    context: &Context,
+) -> Result<Format, ClientError> {
+    let default = args.format.unwrap_or(Format::Iceberg);
+    let [_, .., table] = words else {
+        return Ok(default);
+    };
+    if !table.starts_with(table_path::SCHEME) {
+        let is_delta = args.format.is_none()
+            && (args.append || args.overwrite)
+            && matches!(
+                table_path::existing(table, context).await,
+                Some(lakeport_admin_api::TableRef::Delta { .. })
+            );
+        return Ok(if is_delta { Format::Delta } else { default });
+    }
+    if default == Format::Iceberg
+        && let Some(entry) = table_path::iceberg_at(table, context).await?
+    {
+        *table = format!(
+            "{}/{}/{}/{}",
+            entry.namespace.alias,
+            entry.namespace.warehouse,
+            entry.namespace.rendered(),
+            entry.name
+        );
+        return Ok(Format::Iceberg);
+    }
+    if args.format == Some(Format::Iceberg) {
+        return Err(ClientError::usage(
+            format!("no Iceberg table has the location '{table}'"),
+            "name it as ALIAS/WAREHOUSE/NAMESPACE/TABLE",
+        ));
+    }
+    *table = table_path::with_alias(table)?;
+    Ok(Format::Delta)
 }
 
 async fn into_iceberg(

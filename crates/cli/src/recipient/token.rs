@@ -46,6 +46,11 @@ enum Verb {
         before_help = "Examples:\n  lakeport recipient token list here/acme"
     )]
     List(Named),
+    /// Show a token, without its secret
+    #[command(
+        before_help = "Examples:\n  lakeport recipient token info here/acme 238fe2ac-2ed6-4c2d-b7f3-6119049d08ba"
+    )]
+    Info(NamedToken),
     /// Replace a bearer token or client secret; the old one stays valid during an overlap
     #[command(before_help = "Examples:
   lakeport recipient token rotate here/acme --overlap 7d --activation-link
@@ -158,6 +163,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
             warn_of_expiry(&tokens, context);
             Ok(())
         }
+        Verb::Info(token) => info(&token.checked(context).await?, &token.token_id, context).await,
         Verb::Rotate(args) => {
             let (alias, name) = args.named.parts()?;
             args.token_id.as_deref().map(check_id).transpose()?;
@@ -209,6 +215,17 @@ impl NamedToken {
             format!("`lakeport recipient token list {alias}/{name}` lists its tokens"),
         ))
     }
+}
+
+pub(crate) async fn info(api: &Api, id: &str, context: &Context) -> Result<(), ClientError> {
+    check_id(id)?;
+    let token = api.get(&api::GET_TOKEN, [id]).await?;
+    context.out.item(
+        "Token",
+        &token,
+        &text::TOKEN_HEADINGS,
+        &text::token_row(&token),
+    )
 }
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {

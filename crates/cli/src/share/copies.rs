@@ -20,8 +20,9 @@ pub(super) struct EraseArgs {
     table: String,
 }
 
-pub(super) async fn erase(args: EraseArgs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn erase(mut args: EraseArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse(FORM)?;
+    super::names::replace_paths(std::slice::from_mut(&mut args.table), &name, context).await?;
     let parts = args.table.split_once('/');
     let parts = parts.filter(|(schema, table)| !schema.is_empty() && !table.is_empty());
     let (schema, table) =

@@ -32,10 +32,11 @@ pub(super) struct PreviewArgs {
     rows: usize,
 }
 
-pub(super) async fn run(args: PreviewArgs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), ClientError> {
     let name = args
         .share
         .parse("table share preview ALIAS/SHARE --as RECIPIENT")?;
+    super::names::replace_paths(&mut args.table, &name, context).await?;
     let (store, mut tables) = (
         context.api(&name.alias)?,
         parse_names("--table", &args.table)?,

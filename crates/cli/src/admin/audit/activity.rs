@@ -56,7 +56,7 @@ pub(crate) struct Args {
     /// Only this table: TABLE or SCHEMA.TABLE
     #[arg(long)]
     table: Option<String>,
-    /// Who can read, and who has read, this table under any name in any share: s3://BUCKET/PATH or WAREHOUSE/NAMESPACE/TABLE
+    /// Who can read, and who has read, this table under any name in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
     #[arg(long, value_name = "TABLE")]
     source: Option<String>,
     /// Only this recipient: its name, or a token ID
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
     let query = ActivityQuery {
         share,
         table: args.table,
-        source: args.source,
+        source: crate::table_path::to_source(args.source, &alias, context).await?,
         recipient: args.recipient,
         since: Some(args.since),
         until: args.until,

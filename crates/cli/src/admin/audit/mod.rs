@@ -80,7 +80,7 @@ struct SearchArgs {
     /// Only this table of a share: TABLE or SCHEMA.TABLE
     #[arg(long)]
     table: Option<String>,
-    /// Only this source table, under any name in any share: s3://BUCKET/PATH or WAREHOUSE/NAMESPACE/TABLE
+    /// Only this source table, under any name in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
     #[arg(long, value_name = "TABLE")]
     source: Option<String>,
     /// Only this client IP address
@@ -114,6 +114,9 @@ enum WebhookVerb {
         #[arg(long, value_name = "FILE")]
         token_file: Option<String>,
     },
+    /// Show the webhook and its backlog, as `audit status` does
+    #[command(before_help = "Examples:\n  lakeport admin audit webhook info here")]
+    Info(AliasArg),
     /// Stop sending records, and forget the URL and the token
     #[command(
         visible_alias = "rm",
@@ -125,7 +128,7 @@ enum WebhookVerb {
 pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
         Verb::Search(args) => search(*args, context).await,
-        Verb::Status(AliasArg { alias }) => {
+        Verb::Status(AliasArg { alias }) | Verb::Webhook(WebhookVerb::Info(AliasArg { alias })) => {
             let status = context.api(&alias)?.get(&api::GET_AUDIT_STATUS, []).await?;
             context
                 .out
@@ -175,7 +178,7 @@ async fn search(args: SearchArgs, context: &Context) -> Result<(), ClientError> 
         recipient: args.recipient,
         share: args.share,
         table: args.table,
-        source: args.source,
+        source: crate::table_path::to_source(args.source, &args.alias, context).await?,
         address: args.address,
         request_id: args.request_id,
         ..AuditQuery::default()

@@ -23,6 +23,7 @@ pub(super) enum Verb {
     /// Show a store's role, and how far its replicas and their tables are behind
     #[command(before_help = "Examples:
   lakeport admin replication status here")]
+    #[command(visible_alias = "list")]
     Status {
         /// Alias of the store
         alias: String,
