@@ -1,21 +1,10 @@
 // Requests to the admin API, the catalog and S3, through the console's port.
 
+import { inClicks, remedyFor } from "./remedies.js";
 import { ApiError, path, query } from "./requests.js";
 
 export { ApiError, inParallel, path, query } from "./requests.js";
 export const session = {};
-
-/** In place of remedies for the command line. */
-const REMEDIES = {
-  NoSuchShare: "open Shares to see which ones exist",
-  NoSuchRecipient: "open Recipients to see which ones exist",
-  NoSuchBucket: "open Buckets to see which ones exist",
-  NoSuchUser: "open Users and policies to see which ones exist",
-  NoSuchTableException: "open Tables, and click Refresh",
-  NoSuchViewException: "open Tables, and click Refresh",
-  NoSuchWarehouseException: "open Tables, and click Refresh",
-};
-const clicksFor = (code, remedy) => REMEDIES[code] ?? (/NAME:(delta|iceberg|uniform):|lakeport table list/.test(remedy) ? "open Tables, and pick one from the list" : remedy);
 
 const unescapeXml = (text) => text.replace(/&(#x?)?(\w+);/g, (whole, numeric, name) =>
   (numeric ? String.fromCodePoint(parseInt(name, numeric === "#" ? 10 : 16)) : { lt: "<", gt: ">", amp: "&", quot: '"', apos: "'" }[name] ?? whole));
@@ -33,8 +22,10 @@ export function errorOf(status, text) {
   }
   const code = error?.type ?? error?.code;
   if (code === "CrossOrigin" || (code === "NotSignedIn" && session.user)) dispatchEvent(new Event("session-ended"));
-  const remedy = clicksFor(code, error?.remedy) || (status === 403 ? "ask an administrator for a policy that allows it" : "");
-  return new ApiError(error?.message || code || `the server responded with status ${status}`, { code, remedy, status });
+  // Locks, delete protection and standbys refuse with the same status.
+  const isByPolicy = status === 403 && /^$|^access denied\.?$|not (allowed|authorized)/i.test(error?.message ?? "");
+  const remedy = remedyFor(code, error?.remedy) || (isByPolicy ? "ask an administrator for a policy that allows it" : "");
+  return new ApiError(inClicks(error?.message) || code || `the server responded with status ${status}`, { code, remedy, status });
 }
 
 export function unreachable(method) {

@@ -3,7 +3,7 @@
 import { h, svg } from "./dom.js";
 import { localTime, sum } from "./format.js";
 
-const [WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM] = [560, 210, 62, 8, 10, 24];
+const [WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM] = [560, 210, 72, 8, 10, 24];
 
 /** The smallest round number that is at least `value`, for units that step by `base`. */
 function ceiling(value, base) {

@@ -129,7 +129,7 @@ export function live(render) {
 
 export function toast(text) {
   const message = h("p", null, text);
-  document.getElementById("toasts").append(message);
+  document.getElementById("toasts").replaceChildren(message);
   setTimeout(() => message.remove(), 5000);
 }
 

@@ -8,8 +8,8 @@ const collator = new Intl.Collator("en", { numeric: true });
 const natural = (a, b) => (typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a, b));
 
 /** Missing values come last in both directions. */
-const sorter = ({ column: { value, compare = natural }, sign }) => (first, second) => {
-  const [a, b] = [value(first), value(second)];
+const sorter = ({ column: { value, sortValue = value, compare = natural }, sign }) => (first, second) => {
+  const [a, b] = [sortValue(first), sortValue(second)];
   return a == null || b == null ? (a == null) - (b == null) : sign * compare(a, b);
 };
 
@@ -19,6 +19,7 @@ const FILTER_FROM = 8;
 /**
  * A column is `{ title, note, value, compare, cell, isNumber, isUnlabelled }`. `value(row)` is what is filtered, sorted and
  * exported, and `cell(row)` what is shown instead. `onShow(rows, filterText)` follows each change. The result has `setRows(rows)` and `matching()`.
+ * A column whose values are loaded on demand has `sortValue(row)` and `load(rows, header)` instead of `value`.
  */
 export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow } = {}) {
   let page = 0;
@@ -38,13 +39,14 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
   const pager = h("div.row.toolbar", null, range, row(previous, next));
 
   const headers = columns.map((column) => {
-    const sort = () => {
+    const sort = async () => {
+      for (let loaded; column.load && loaded !== rows;) await column.load((loaded = rows), header);
       order = { column, sign: order?.column === column ? -order.sign : 1 };
       for (const other of headers) other.removeAttribute("aria-sort");
       header.setAttribute("aria-sort", order.sign > 0 ? "ascending" : "descending");
       update(0);
     };
-    const title = column.value ? button(column.title, sort) : h(column.isUnlabelled ? "span.unseen" : "span", null, column.title);
+    const title = column.value || column.load ? button(column.title, sort) : h(column.isUnlabelled ? "span.unseen" : "span", null, column.title);
     const header = h(column.isNumber ? "th.number" : "th", { scope: "col" }, title, column.note && h("small", { title: column.note }, column.note));
     return header;
   });
@@ -63,7 +65,7 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
     const pages = Math.ceil(matching.length / pageSize);
     page = Math.max(0, Math.min(wanted, pages - 1));
     const shown = matching.slice(page * pageSize, (page + 1) * pageSize);
-    const cell = (one) => (column) => h(column.isNumber ? "td.number" : "td", null, (column.cell ?? column.value)(one));
+    const cell = (one) => (column) => h(column.isNumber ? "td.number" : "td", { "data-label": !column.isUnlabelled && column.title }, (column.cell ?? column.value)(one));
     fill(body, shown.map((one) => h("tr", null, columns.map(cell(one)))));
     fill(range, `${count(page * pageSize + 1)}–${count(page * pageSize + shown.length)} of ${count(matching.length)}`);
     fill(nothing, !shown.length && (rows.length ? empty("No matches", "Try a shorter filter.") : ifEmpty));
@@ -81,6 +83,10 @@ export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, t
     matching: () => matching,
     setRows(changed) {
       rows = changed;
+      if (order?.column.load) {
+        order = null;
+        for (const header of headers) header.removeAttribute("aria-sort");
+      }
       update(page);
     },
   });

@@ -32,7 +32,7 @@ export function rowGrid({ columns, types, rows, complete, version }, options) {
   const extent = `${complete ? "All" : "The first"} ${plural(rows.length, "row")}${version == null ? "" : ` of version ${version}`}.`;
   return [
     grid("rows", columns.map(column), rows, { pageSize: 100, style: "dense", ifEmpty, ...options }),
-    rows.length > 0 && muted(extent, !complete && " Sorting and filtering apply to these only."),
+    rows.length > 0 && muted(extent, columns.length > 8 && ` ${columns.length} columns.`, !complete && " Sorting and filtering apply to these only."),
   ];
 }
 

@@ -16,7 +16,7 @@ type Files = &'static [(&'static str, &'static str)];
 
 const COMMON: Files = files!["style.css" "icon.svg" "dom.js" "format.js" "dialog.js" "grid.js" "rows.js" "requests.js"];
 const OF_CONSOLE: Files = files![
-    "index.html" "main.js" "api.js" "chart.js" "catalog.js" "search.js" "upload.js"
+    "index.html" "main.js" "api.js" "chart.js" "catalog.js" "search.js" "upload.js" "remedies.js" "pages/backup-setup.js"
     "pages/access.js" "pages/activity.js" "pages/audit.js" "pages/browser.js" "pages/bucket-rules.js" "pages/buckets.js"
     "pages/cluster.js" "pages/groups.js" "pages/import.js" "pages/maintenance.js" "pages/object.js" "pages/overview.js"
     "pages/protection.js" "pages/recipients.js" "pages/settings.js" "pages/share-rules.js" "pages/share-tables.js"

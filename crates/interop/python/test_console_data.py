@@ -3,9 +3,9 @@
 import decimal
 import io
 import json
-import secrets
 import socket
 from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -99,6 +99,10 @@ def test_the_inventory_has_what_the_user_may_list(console_store):
                    "Condition": {"StringEquals": {"s3tables:namespace": "secret"}}})
     common = ["warehouse ", "namespace n", "iceberg n.i", "namespace n.inner", "iceberg n.inner.t", "namespace secret"]
     assert (listed(root), listed(lister), listed(nobody)) == ([*common, "iceberg secret.t", "delta d"], common, [])
+    at = {"bucket": owner.name, "location": owner.catalog.load_table("secret.t").location().split("/", 3)[3]}
+    found, hidden, missing = (session.post(f"{store.console}/api/admin/tables/inventory", json=query).json()
+                              for session, query in ((root, at), (lister, at), (lister, at | {"location": "none"})))
+    assert [item["path"] for item in found["items"]] == [["secret", "t"]] and hidden == missing
     tables = [{"name": "d", "sourceType": "delta", "bucket": owner.name, "location": "d"},
               {"name": "i", "sourceType": "iceberg", "warehouse": owner.name, "namespace": "n", "table": "i"}]
     counted, denied = (session.post(f"{store.console}/api/admin/tables/statistics", json={"tables": tables}).json()["tables"]
@@ -119,6 +123,9 @@ def test_browse_search_and_sort(console_store, tab, tmp_path):
     ui = tab(f"{store.console}/#/tables/iceberg/{owner.name}")
     ui.sign_in(store.user, store.password)
     expect(ui.page.get_by_role("row").filter(has_text="delta/wide").get_by_role("cell").nth(2)).to_have_text("6")
+    for counts in "116–", "611–":
+        ui.click("Rows")
+        expect(ui.page.locator("tbody td:nth-child(3)")).to_have_text(list(counts))
     ui.follow("recent")
     ui.check("view", "SELECT id FROM n.i")
     ui.page.keyboard.press("Control+k")
@@ -175,6 +182,11 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
     ui.follow("a b.csv")
     ui.check("object", "AES256")
     assert ui.download(f"Download {first}", tmp_path, "link").read_text() == "id\n1\n"
+    ui.click("Create a download link")
+    ui.click("Create")
+    ui.check("download-link", "It expires")
+    assert requests.get(ui.top().locator("pre").inner_text()).text == "id\n22\n"
+    ui.click("Close")
     ui.follow("Import as a table")
     ui.choose("Format", "delta")
     ui.click("Import")
@@ -203,8 +215,55 @@ def test_bucket_rules_objects_groups_and_protection(console_store, own_store, ta
     ui.follow("Backups")
     ui.see("Backups are off")
     (tmp_path / "backups").mkdir()
-    (tmp_path / "backup.key").write_text(secrets.token_hex(32))
-    store.cli("admin", "backup", "configure", "it", str(tmp_path / "backups"), "--key-file", str(tmp_path / "backup.key"))
+    ui.click("Set up backups")
+    ui.fill(Location=str(tmp_path / "backups"), Every="off")
+    key = ui.download("Generate a key file", tmp_path)
+    ui.page.get_by_label("Key file").set_input_files(tmp_path / "a b.csv")
+    ui.click("Save")
+    ui.check("backup-setup", "is not a backup key")
+    ui.page.get_by_label("Key file").set_input_files(key)
+    ui.click("Save")
+    ui.see("Not scheduled")
     store.cli("admin", "backup", "create", "it")
     ui.click("Refresh")
     ui.check("backups", store.cli_json("admin", "backup", "list", "it")[0]["id"])
+    store.cli("admin", "backup", "verify", "it", "--key-file", str(key))
+
+
+def test_a_download_link_is_for_one_object_and_ends_with_its_creator(console_store):
+    store, key = console_store(n_drives=1), "mine/a+b %2F?é.html"
+    s3 = store.s3()
+    s3.create_bucket(Bucket="data")
+    for name in key, "mine/other", "secret":
+        s3.put_object(Bucket="data", Key=name, Body=b"text", ServerSideEncryption="AES256")
+    allow = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/mine/*"}
+    ann, bob = user(store, "ann", allow), user(store, "bob", allow, {"Effect": "Deny", "Action": "sts:AssumeRole", "Resource": "*"})
+
+    def create(session, name=key, expires="7d"):
+        return session.post(f"{store.console}/api/admin/buckets/data/links", json={"key": name, "expires": expires})
+
+    refused = create(ann, "secret"), create(bob), create(ann, ""), create(ann, expires="8d")
+    assert [response.status_code for response in refused] == [403, 403, 400, 400]
+    url = create(ann).json()["url"]
+    store.restart()
+    response, token = requests.get(url), parse_qs(urlsplit(url).query)["X-Amz-Security-Token"][0]
+    assert (response.text, response.headers["content-disposition"]) == ("text", "attachment")
+    assert requests.get(f"{store.endpoint}/data/mine/other?{urlsplit(url).query}").status_code == 403
+    assert requests.get(f"{store.endpoint}/_iceberg/v1/warehouses", headers={"Authorization": f"Bearer {token}"}).status_code == 401
+    assert token not in store.log_file.read_text() + store.cli("admin", "audit", "search", "it", "--json").stdout
+    store.cli("admin", "user", "remove", "it", "ann")
+    wait_for(lambda: requests.get(url).status_code in (400, 403), "the link ends")
+
+
+def test_remedies_name_what_to_click(console_store, tab):
+    store = console_store(n_drives=1)
+    owner = Owner(store, pa.table({"id": [1], "tenant": ["a"]})).share("--row-filter", "tenant = current_recipient('tenant')")
+    owner.update("--table", "s/d", "--delete-protection", "on")
+    owner.recipient()
+    ui = tab(f"{store.console}/#/shares/{owner.name}")
+    ui.sign_in(store.user, store.password)
+    ui.see("Set it on the recipient's page")
+    ui.page.goto(f"{store.console}/#/buckets/{owner.name}?prefix=d/")
+    ui.page.get_by_role("button", name="Delete part-").click()
+    ui.click("Delete")
+    ui.check("protected-file", "untick Delete protection in the Options of s/d")

@@ -95,7 +95,7 @@ function keysCard(owner, keys, hasDetails = true) {
       button(key.enabled ? "Disable" : "Enable", setStatus(key.accessKey, !key.enabled), { subject: key.accessKey }),
       button("Delete", deleteKey(key.accessKey), { style: "danger", subject: key.accessKey }),
     ]),
-  ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.") }),
+  ], keys, { ifEmpty: empty("No access keys", "A key signs in to this console, S3, the catalog and the command line.", button("Create access key", () => createKey(owner))) }),
   button("Create access key", () => createKey(owner), { style: "primary" }));
 }
 
@@ -126,7 +126,7 @@ async function users() {
     { title: "Policies", value: (user) => user.policies.join(", ") },
     { title: "Keys", isNumber: true, value: (user) => user.accessKeys?.length ?? 0 },
     { title: "Description", value: (user) => user.description },
-  ], (await admin("GET", "/users")).users, { ifEmpty: empty("No users yet", "Give each person and program a user, instead of the root credentials.") }),
+  ], (await admin("GET", "/users")).users, { ifEmpty: empty("No users yet", "Give each person and program a user, instead of the root credentials.", button("Create user", () => editUser())) }),
   button("Create user", () => editUser(), { style: "primary" }));
 }
 

@@ -1,7 +1,7 @@
 import { admin } from "../api.js";
 import { chart } from "../chart.js";
 import { fields, input, select } from "../dialog.js";
-import { card, empty, go, h, heading, later, link, muted, notice, route, stats } from "../dom.js";
+import { card, empty, go, h, heading, later, link, linkButton, muted, notice, route, stats } from "../dom.js";
 import { bytes, count, duration, sum, time, who } from "../format.js";
 import { grid } from "../grid.js";
 
@@ -71,7 +71,7 @@ export function activityGrid(rows, options) {
 export async function activity(view) {
   const [response, charts] = await Promise.all([admin("POST", "/share-activity", filterOf(view)), activityCharts(view)]);
   const rows = response.summary;
-  if (!rows.length) return [warnings(response), card(null, empty("No activity in this period", "Recipients' queries and downloads appear here."))];
+  if (!rows.length) return [warnings(response), card(null, empty("No activity in this period", "Recipients' queries and downloads appear here.", linkButton("Open recipients", ["recipients"])))];
   return [
     warnings(response),
     stats([

@@ -9,6 +9,7 @@ import { grid } from "../grid.js";
 
 /** Entries of one node in the tree. The list has all. */
 const CHILDREN_MAX = 100;
+const STATISTICS_PER_REQUEST = 50;
 const ICONS = { bucket: "M5 6c0-3 14-3 14 0v12c0 3-14 3-14 0zM5 6c0 3 14 3 14 0", folder: "M3 6h7l2 2h9v11H3z", table: "M4 5h16v14H4zM4 10h16M10 10v9", view: "M3 12c4-8 14-8 18 0-4 8-14 8-18 0M12 11v2" };
 const expanded = new Set();
 
@@ -67,20 +68,38 @@ export function withTree(folder, content) {
   return h("div.browser", null, tree, h("div.stack", null, content));
 }
 
-/** Statistics are read only for the rows that are shown, so these columns don't sort. */
+async function loadStatistics(tables) {
+  const response = await admin("POST", "/tables/statistics", { tables: tables.map(sourceOf) });
+  tables.forEach((table, n) => (table.statistics = response.tables[n]));
+}
+
+async function loadAllStatistics(tables, header) {
+  const [missing, progress] = [tables.filter((table) => !table.statistics && !table.isView), header.appendChild(h("small"))];
+  try {
+    for (let n = 0; n < missing.length && header.isConnected; n += STATISTICS_PER_REQUEST) {
+      fill(progress, `${count(n)} of ${count(missing.length)}`);
+      await loadStatistics(missing.slice(n, n + STATISTICS_PER_REQUEST));
+    }
+  } finally {
+    progress.remove();
+  }
+}
+
+/** Statistics are read for the rows that are shown, and for the others only to sort. */
 function statisticsColumns() {
   let [waiting, timer] = [[]];
   const load = async () => {
     const cells = waiting.splice(0).filter(({ cell }) => cell.isConnected);
     const tables = [...new Set(cells.map(({ table }) => table))];
     if (!tables.length) return;
-    const response = await admin("POST", "/tables/statistics", { tables: tables.map(sourceOf) }).catch((error) => ({ error: error.message }));
-    tables.forEach((table, n) => (table.statistics = response.tables?.[n] ?? response));
-    for (const { cell, render } of cells) cell.replaceWith(render());
+    const failure = await loadStatistics(tables).catch((error) => ({ error: error.message }));
+    for (const { cell, render } of cells) cell.replaceWith(render(failure));
   };
   return [["Rows", "rows", count], ["Size", "bytes", bytes], ["Updated", "updatedAt", time]].map(([title, field, format]) => ({
     title,
     isNumber: format !== time,
+    load: loadAllStatistics,
+    sortValue: (table) => table.statistics?.[field],
     cell(table) {
       const render = ({ [field]: value, error } = table.statistics ?? {}) => (value == null ? h("span.muted", { title: error }, "–") : format(value));
       if (table.statistics || table.isView) return render();

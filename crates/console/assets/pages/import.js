@@ -28,7 +28,7 @@ const inPageTerms = (text, name) => text.replaceAll("standard input", () => name
 async function run(source, parameters, status, signal) {
   let sent = 0;
   const progress = (more) => fill(status, (sent += more) < source.size ? [meter("Upload", sent / source.size), muted(`${bytes(sent)} of ${bytes(source.size)}`)] : muted("Reading the file…"));
-  if (source.size > BYTES_MAX) throw new ApiError(`${source.name} is larger than ${bytes(BYTES_MAX)}`, { remedy: "split it, or run lakeport table import" });
+  if (source.size > BYTES_MAX) throw new ApiError(`the file ${source.name} is larger than ${bytes(BYTES_MAX)}`, { remedy: "split it, or run lakeport table import" });
   if (source.object) parameters.append("object", source.object);
   progress(0);
   const request = await sendFile("POST", `/import?${parameters}`, source.object ? null : source, { progress, signal }).finally(() => fill(status));

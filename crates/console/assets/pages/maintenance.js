@@ -6,7 +6,7 @@ import { button, checkbox, confirm, form, input } from "../dialog.js";
 import { badge, card, empty, go, h, link, muted, toast } from "../dom.js";
 import { bytes, plural, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { editOptions } from "./share-tables.js";
+import { editOptions, shareTable } from "./share-tables.js";
 
 /** The title of each job, and what a run does. */
 const JOBS = {
@@ -52,9 +52,8 @@ async function icebergMaintenance(table) {
     ? outcome(last.status, last.status === "Successful", time(last.endedMs, ""), h("br"), muted(last.message ?? last.error ?? `${plural(last.files ?? 0, "file")}, ${bytes(last.bytes ?? 0)}`))
     : muted("Never"));
   return card(null, grid("maintenance jobs", [
-    { title: "Job", cell: (job) => job.title },
+    { title: "Job", cell: (job) => [job.title, settingsText(job.settings).map((text) => h("small.below", null, text))] },
     { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
-    { title: "Settings", cell: (job) => settingsText(job.settings).map((text) => h("p.muted", null, text)) },
     { title: "Last run", cell: lastRun },
     actionColumn((job) => [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
   ], jobs));
@@ -62,7 +61,7 @@ async function icebergMaintenance(table) {
 
 async function deltaMaintenance(table, uses) {
   const command = h("code", null, `lakeport table optimize ALIAS/${table.bucket}/${table.location}`);
-  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."]));
+  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."], button("Share the table", () => shareTable(table))));
   const rows = await Promise.all(uses.map(async (use) => {
     const { tables } = await admin("GET", path`/shares/${use.share}/maintenance`);
     return { ...use, last: tables.find(({ schema, name }) => schema === use.schema && name === use.table.name) };

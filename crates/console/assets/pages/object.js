@@ -1,7 +1,7 @@
 // One object: its details, its addresses, the start of its text, and its versions.
 
-import { path, query, s3, send, unlessDenied, xmlAll, xmlText } from "../api.js";
-import { button, confirm, copyable } from "../dialog.js";
+import { admin, path, query, s3, send, unlessDenied, xmlAll, xmlText } from "../api.js";
+import { button, confirm, copyable, form, select, show } from "../dialog.js";
 import { badge, card, facts, go, h, heading, later, link, linkButton, muted, notice, row } from "../dom.js";
 import { bytes, count, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
@@ -28,6 +28,14 @@ async function versions(bucket, key, download) {
   ], all, { pageSize: 10, ifEmpty: muted("There are none.") }), all.length === VERSIONS_MAX && muted(`These are the newest ${count(VERSIONS_MAX)}.`)];
 }
 
+function createLink(bucket, key) {
+  const lifetimes = [["1h", "1 hour"], ["1d", "1 day"], ["7d", "7 days"]];
+  form("Create a download link", select("Valid for", "expires", lifetimes, { hint: "Anyone with the link can download this object, for as long as you may." }), "Create", async (data) => {
+    const { url, expiresAt } = await admin("POST", path`/buckets/${bucket}/links`, { key, expires: data.get("expires") });
+    show("Download link", [copyable("Link", url), muted("It expires ", time(expiresAt), ".")]);
+  });
+}
+
 export async function objectPage(bucket, key) {
   const [url, name] = [path`/${bucket}/${key}`, key.split("/").at(-1)];
   const prefix = key.slice(0, key.length - name.length);
@@ -49,7 +57,7 @@ export async function objectPage(bucket, key) {
         ["Retention", header("object-lock-mode") && [`${header("object-lock-mode")} until `, time(header("object-lock-retain-until-date"))]],
         ["Legal hold", header("object-lock-legal-hold")], ["Tags", tags.map((tag) => `${xmlText(tag, "Key")}=${xmlText(tag, "Value") ?? ""}`).join(", ")],
       ])),
-      card("Links", [copyable("S3 URI", `s3://${bucket}/${key}`), copyable("This page, for signed-in users", location.href)]))
+      card("Links", [copyable("S3 URI", `s3://${bucket}/${key}`), copyable("This page, for signed-in users", location.href)], button("Create a download link", () => createLink(bucket, key))))
       : notice("warn", "This object has no current version."),
     size > 0 && /\.(csv|tsv|jsonl?|ndjson|txt|md|log|ya?ml|xml|sql|html)$/i.test(key) && card(size > TEXT_BYTES ? `The first ${bytes(TEXT_BYTES)}` : "Contents", later(text)),
     card("Versions", later(() => versions(bucket, key, download))),

@@ -16,7 +16,7 @@ function firstSteps() {
 async function recentActivity() {
   const summary = await unlessDenied(admin("POST", "/share-activity", { since: "24h" }), null);
   if (!summary) return null;
-  if (!summary.summary.length) return card("Last 24 hours", empty("No reads yet", "Recipients' queries and downloads appear here."));
+  if (!summary.summary.length) return card("Last 24 hours", empty("No reads yet", "Recipients' queries and downloads appear here.", linkButton("Open shares", ["shares"])));
   return [await activityCharts({ period: "24h", by: "share" }, { isBrief: true }), card("Last 24 hours", activityGrid(summary.summary, { pageSize: 10 }))];
 }
 

@@ -1,10 +1,11 @@
-// Replication and backups. What needs a key file, or changes a site's role, stays on the command line.
+// Replication and backups. Restores, copies in S3 and changes of a site's role stay on the command line.
 
 import { admin, path } from "../api.js";
-import { button, checkbox, confirm, copyable, fields, form, input } from "../dialog.js";
+import { button, checkbox, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
 import { bytes, count, duration, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { setUpBackups } from "./backup-setup.js";
 
 const TONES = { current: "good", sending: "good", comparing: "info", paused: "warn", failing: "bad" };
 const change = (...request) => admin(...request).then(() => go());
@@ -43,15 +44,14 @@ async function replication() {
     { title: "Lag", isNumber: true, cell: (one) => duration(one.lagSeconds * 1000) },
     { title: "Pending changes", isNumber: true, cell: (one) => count(one.pendingChanges) },
     actionColumn(buttons),
-  ], replicas, { ifEmpty: empty("No replicas", "With a standby at a second site, tables, shares and tokens survive the loss of this one.") }),
+  ], replicas, { ifEmpty: empty("No replicas", "With a standby at a second site, tables, shares and tokens survive the loss of this one.", button("Add standby", addStandby)) }),
   button("Add standby", addStandby, { style: "primary" }))];
 }
 
 async function backups() {
   const { config, nextAt, running, lastSuccess, lastFailure, pendingRestore, coverage } = await admin("GET", "/backup");
   if (!config) {
-    return card("Backups are off", [muted("They are encrypted with a key that the store never sees, so they are set up on your own machine."),
-      copyable("Command", "lakeport admin backup configure --help")]);
+    return card(null, empty("Backups are off", "A backup has the metadata: buckets, object records, tables, shares and users.", button("Set up backups", () => setUpBackups(), { style: "primary" })));
   }
   const list = async () => grid("backups", [
     { title: "Created", value: (one) => one.createdAt, cell: (one) => time(one.createdAt, "–") },
@@ -65,6 +65,8 @@ async function backups() {
     coverage?.warnings?.map((text) => notice("warn", text)),
     card("Schedule", facts([["Location", config.location], ["Contents", coverage?.contents], ["Every", config.every], ["Kept", config.keep],
       ["Next", time(nextAt, "Not scheduled")], ["Running since", running && time(running.startedAt)]]),
+    button("Edit", () => setUpBackups(config)),
+    button("Turn off", () => confirm("Turn off backups?", "Existing ones stay.", "Turn off", () => change("DELETE", "/backup")), { style: "danger" }),
     button("Back up now", () => change("POST", "/backups").then(() => toast("Backup started.")), { style: "primary" })),
     card("Backups", later(list)),
   ];

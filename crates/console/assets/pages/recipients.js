@@ -3,6 +3,7 @@ import { button, checkboxes, confirm, fields, form, input, select, textarea } fr
 import { badge, card, empty, facts, go, h, heading, joined, link, muted, notice, route, tabs, toast } from "../dom.js";
 import { bytes, count, time, words } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
+import { inClicks } from "../remedies.js";
 import { activity } from "./activity.js";
 import { expirySelect, issueRecipientToken, showIssued, tokenGrid } from "./tokens.js";
 
@@ -101,7 +102,7 @@ function access(recipient) {
   const granted = grid("granted shares", [
     { title: "Share", value: (share) => share, cell: (share) => link(share, ["shares", share]) },
     actionColumn((share) => button("Revoke", () => revokeGrant(name, share), { style: "danger", subject: share })),
-  ], shares, { pageSize: 10, ifEmpty: empty("No shares", "This recipient can read nothing.") });
+  ], shares, { pageSize: 10, ifEmpty: empty("No shares", "This recipient can read nothing.", button("Grant shares", grant)) });
   return [
     card("Profiles", tokenGrid(recipient.tokens ?? [], { recipient: name })),
     h("div.columns", null,
@@ -138,7 +139,7 @@ async function recipientPage(asked, query) {
   ];
   return [
     heading(name, { crumbs: link("Recipients", ["recipients"]), subtitle: recipient.description, buttons }),
-    (recipient.warnings ?? []).map((warning) => notice("warn", warning)),
+    (recipient.warnings ?? []).map((warning) => notice("warn", inClicks(warning))),
     tabs({ Access: () => access(recipient), Activity: () => activity({ period: "7d", by: "share", recipient: name }) }, ["recipients", name], query),
   ];
 }

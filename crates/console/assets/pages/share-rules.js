@@ -2,8 +2,9 @@
 
 import { ApiError, admin, path, unlessDenied } from "../api.js";
 import { keyOf, sourceOf } from "../catalog.js";
-import { checkbox, fields, select, textarea } from "../dialog.js";
-import { fill, h, live, muted, row } from "../dom.js";
+import { button, checkbox, select, textarea } from "../dialog.js";
+import { fill, h, live, muted, row, stack } from "../dom.js";
+import { plural } from "../format.js";
 import { rowGrid, typeName } from "../rows.js";
 
 /** With the types that each is for. */
@@ -23,6 +24,12 @@ export function rulesEditor(chosen, old = {}) {
     listed = target.checked ? undefined : names();
     showColumns();
   } });
+  const [clear, total] = [button("Clear columns", () => {
+    listed = [];
+    all.querySelector("input").checked = false;
+    showColumns();
+    preview.update();
+  }, { style: "small" }), h("small")];
   function showColumns() {
     const line = (name) => {
       const type = typeName(schema.find((field) => field.name === name)?.type ?? "");
@@ -64,19 +71,20 @@ export function rulesEditor(chosen, old = {}) {
       fill(viewer, select("Preview as", null, [["", "Any recipient"], ...recipients.map(({ name }) => name)]));
       showColumns();
     }
+    fill(total, `${(listed ?? schema).length} selected; the table has ${plural(schema.length, "column")}`);
     const [recipient, rules] = [viewer.querySelector("select").value, read()];
     if (!recipient && /current_recipient\s*\(/i.test(`${rules.rowFilter} ${rules.partitionFilter}`)) return muted("The rows depend on the recipient. Choose one under Preview as.");
     const rows = await admin("POST", recipient ? path`/recipients/${recipient}/preview` : "/tables/preview", { ...given, options: { ...given.options, ...rules } });
-    return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 5 }),
+    return [other && muted(`The rules apply to every selected table. This is ${table.name}.`), rowGrid(rows, { pageSize: 7 }),
       [...masks.values()].includes("hash") && muted("Recipients get other hashes, because each share has its own key.")];
   });
   const update = (event) => element.open && event?.target.type !== "search" && preview.update();
   const element = h("details", { open: Boolean(listed || masks.size || old.rowFilter || old.partitionFilter), ontoggle: update, oninput: update },
     h("summary", null, "Share only some columns or rows"),
-    h("div.stack", null, all, list,
-      fields(
+    h("div.stack.beside-preview", null,
+      h("div.stack.tight", null, all, list, h("div.row.toolbar", null, total, clear),
         textarea("Row filter", "rowFilter", { rows: 2, value: old.rowFilter, placeholder: "None", hint: "SQL, such as region = 'emea' or region = current_recipient('region')." }),
-        textarea("Partition filter", "partitionFilter", { rows: 2, value: old.partitionFilter, placeholder: "None", hint: "On partition columns; no file is rewritten." })),
-      viewer, preview));
+        textarea("Partition filter", "partitionFilter", { rows: 1, value: old.partitionFilter, placeholder: "None", hint: "On partition columns; no file is rewritten." })),
+      stack(viewer, preview)));
   return Object.assign(element, { read, update });
 }

@@ -6,6 +6,7 @@ import { button, checkbox, fields, form, input, select } from "../dialog.js";
 import { fill, go, h, notice, route, toast } from "../dom.js";
 import { plural } from "../format.js";
 import { grid } from "../grid.js";
+import { inClicks } from "../remedies.js";
 import { rulesEditor } from "./share-rules.js";
 
 /** The options in a form. Those that are empty are left out. */
@@ -102,7 +103,7 @@ export function editOptions(share, schema, table) {
   const ofDelta = isDelta(table) && fields(
     input("Compact and checkpoint every", "maintenance", { value: old.maintenance, placeholder: "Off", hint: "Such as 6h or 1d." }),
     checkbox("Delete protection", "deleteProtection", { checked: old.deleteProtection, hint: "Refuses S3 deletes of the table's live files." }));
-  const reopen = table.closed && [notice("warn", table.closed), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
+  const reopen = table.closed && [notice("warn", inClicks(table.closed)), checkbox("Open the table again", "reopen", { hint: "Check the columns and filters in the preview first." })];
   form(`Options of ${schema}.${table.name}`, [reopen, optionFields(rules, old), ofDelta], "Save", async (data) => {
     const wanted = { ...optionsOf(data, rules), ...(ofDelta && { maintenance: data.get("maintenance").trim() || undefined, deleteProtection: data.has("deleteProtection") }) };
     const unset = { history: false, rewrite: false, selfContained: false, columns: [], masks: {}, rowFilter: "", partitionFilter: "", maintenance: "off", deleteProtection: false };

@@ -5,6 +5,7 @@ import { badge, card, empty, facts, h, heading, later, linkButton, muted, notice
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
 import { rowGrid, schemaGrid } from "../rows.js";
+import { inClicks } from "../remedies.js";
 import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from "./browser.js";
 import { maintenance } from "./maintenance.js";
 import { shareTable } from "./share-tables.js";
@@ -62,7 +63,7 @@ function clients(description) {
       { title: "As stored", cell: verdict },
       { title: "Reason", cell: ({ reason }) => reason },
     ], description.clients ?? []),
-    description.warnings.map((warning) => notice("warn", warning)),
+    description.warnings.map((warning) => notice("warn", inClicks(warning))),
   ]);
 }
 

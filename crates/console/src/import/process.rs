@@ -5,6 +5,7 @@ use axum::body::Body;
 use futures::StreamExt;
 use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_process};
 use serde_json::{Value, json};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::time::Duration;
@@ -49,10 +50,9 @@ impl Process {
             .prefix("lakeport-import-")
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir()?;
-        let (home, socket) = (
-            folder.path(),
-            UnixListener::bind(folder.path().join("socket"))?,
-        );
+        let (home, opened) = (folder.path(), fs::File::open(&folder)?);
+        // A socket's path has at most 107 bytes, which `TMPDIR` may exceed.
+        let socket = UnixListener::bind(format!("/proc/self/fd/{}/socket", opened.as_raw_fd()))?;
         let aliases = json!({"version": 1, "aliases": {ALIAS: {"url": "http://localhost", "accessKey": "", "secretKey": ""}}});
         fs::create_dir(home.join("lakeport"))?;
         fs::write(home.join("lakeport/aliases.json"), aliases.to_string())?;
