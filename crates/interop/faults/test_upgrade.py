@@ -4,7 +4,9 @@ Without that release's binary, the tests that always run start from the present 
 
 import io
 import json
+import random
 
+import delta_sharing
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -61,6 +63,24 @@ def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
     load.check(last)
     content.check()
     assert len(last.s3().list_buckets()["Buckets"]) == 7
+
+
+@needs_old
+def test_a_new_node_rewrites_the_files_that_old_nodes_would_own(make_cluster):
+    cluster, noise = make_cluster(n_nodes=3, n_drives=1), random.Random(1)
+    new, *old = cluster.nodes
+    for node in cluster.nodes:
+        node.binary = OLD
+    cluster.start()
+    cluster.switch(new, BINARY)
+    new.s3().create_bucket(Bucket="delta")
+    rows = pa.table({"id": range(24), "part": [n // 2 for n in range(24)], "blob": [noise.randbytes(600_000) for _ in range(24)]})
+    write_deltalake("s3://delta/t", rows, partition_by="part", storage_options=new.storage_options())
+    new.cli("share", "create", "it/s", "s", "s3://delta/t", "--row-filter", "id <> 5", "--columns", "id,part")
+    for node in new, old[0]:
+        node.cli("share", "token", "create", "it/s", "--output", profile := str(node.home / "s.share"))
+        assert sorted(delta_sharing.load_as_pandas(f"{profile}#s.s.t").id) == [n for n in range(24) if n != 5]
+    assert 'rpc="share-rewrite.rewrite",result="refused"' in new.get("/_lakeport/metrics")[1]
 
 
 def share_filtered_tables(store, rows):
