@@ -177,10 +177,11 @@ dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dis
 	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
 
 PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
-test-packages: dist ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm, the chart (as root)
+test-packages: dist ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
 	@deploy/setup.sh curl iproute2 man-db
 	@deploy/venv.sh "$(PACKAGES_VENV)" crates/interop/packages/requirements.txt
-	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
+	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)
+	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
 
 # ROCKSDB_LIB_DIR skips RocksDB's C++, which a type check does not need.
 AARCH64 := CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \
