@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+import requests
 import urllib3
 from movable_clock import MovableClock
-from store import READY_WITHIN_S, Store
+from store import READY_WITHIN_S, Store, free_port
 
 DAY_S = 86_400
 # The lifecycle job looks at its buckets once in such a day, so a rule acts without a long wait.
@@ -52,7 +53,8 @@ class Server(Store):
         self.temporary, self.kept = home / "temporary", home / "temporary-deleted"
         for folder in self.temporary, self.kept:
             folder.mkdir()
-        args = ["--index-groups", "2", "--console-address", "off", "--memory", "512MiB", "--kms-key-file", str(self.key_file),
+        self.console = f"127.0.0.1:{free_port()}"
+        args = ["--index-groups", "2", "--console-address", self.console, "--memory", "512MiB", "--kms-key-file", str(self.key_file),
                 "--lifecycle-day", f"{LIFECYCLE_DAY_S}s"]
         super().__init__(home, n_drives=1, args=args, env={"TMPDIR": str(self.temporary), "MODEL_KEPT": str(self.kept)})
         self.clock = MovableClock(self)
@@ -105,6 +107,14 @@ class Server(Store):
             key = hmac.digest(key, part.encode(), "sha256")
         headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={who.key}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
         return self.send(method, f"{path}?{parameters}" if parameters else path, body, headers)
+
+    def import_in_console(self, file: Path, options: dict[str, str]) -> None:
+        with requests.Session() as session:
+            session.trust_env, api = False, f"http://{self.console}/api"
+            session.post(f"{api}/session", json={"accessKey": self.root.key, "secretKey": self.root.secret})
+            session.headers["x-csrf-token"] = session.get(f"{api}/session").json()["csrfToken"]
+            if "error" in (result := session.post(f"{api}/import", file.read_bytes(), params=options).json()):
+                raise RuntimeError(result)
 
     def admin(self, method: str, path: str, body: Any = None) -> Any:
         return self.signed(method, f"/_lakeport/admin/v1{path}", body)

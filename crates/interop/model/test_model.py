@@ -27,7 +27,7 @@ def test_seeds_pass_and_the_checks_see_data():
     done = run("--seeds", "1..8")
     assert done.returncode == 0, done.stdout + done.stderr
     for check in ("recipient reads", "old URLs tried", "stream polls", "tables read", "unencrypted markers found on the drive",
-                  "versions verified on the standby", "failovers", "events awaited", "reads under a rule"):
+                  "versions verified on the standby", "failovers", "events awaited", "reads under a rule", "samples in the portal"):
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 

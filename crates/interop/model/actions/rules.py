@@ -93,6 +93,16 @@ class Rule:
             self.tenants[name] = tenant
             self.expect_ended(self.recipients[name])
 
+    def rotate_in_portal(self) -> None:
+        world = self.world
+        name, old = world.pick(self.recipients.items())
+        with world.step(f"{name} rotates its token in the portal"):
+            self.admin("PUT", "/config/delta_sharing.self_rotation", {"value": name})
+            headers = {"authorization": f"Bearer {old.token}"}
+            rotated = world.server.send("POST", "/_delta-sharing/portal/api/rotate", {"immediately": True}, headers)
+            self.recipients[name] = Recipient(world.server, self.name, checked(rotated).json()["bearerToken"])
+            self.expect_ended(old)
+
     def expect_ended(self, recipient: Recipient) -> None:
         server = self.world.server
         if not eventually(lambda: not any(succeeded(server.send("GET", url)) for url in recipient.urls.values()), REVOKED_WITHIN_S):
@@ -118,6 +128,10 @@ class Rule:
             preview = world.server.admin("POST", f"/shares/{self.name}/schemas/s/tables/t/preview", {"recipient": name, "rows": 100})
             if search(preview.data) != expected:
                 world.report("share-differs", f"the preview as {name}: {describe(preview)}")
+            sample = recipient.sharing("GET", "schemas/s/tables/t/sample")
+            world.counts["samples in the portal"] += succeeded(sample)
+            if withheld := search(sample.data) - expected:
+                world.report("withheld-row", f"the portal's sample for {name} gave {world.explain(withheld)}")
 
 
 @action(1, is_basic=True, level=SHARING_RULES, is_recent=True)
@@ -130,5 +144,5 @@ def share_by_rule(world: World) -> None:
             world.pick(MEANWHILE)(world)
         if rule.table in writer.writable(world) and world.chance(0.5):
             writer.append_to(world, rule.table)
-        world.pick([rule.publish, rule.move_mask, rule.change_property])()
+        world.pick([rule.publish, rule.move_mask, rule.change_property, rule.rotate_in_portal])()
     rule.remove()

@@ -131,10 +131,14 @@ def import_file(world: World) -> None:
     """`lakeport import` sends no encryption header: it must find the table's encryption itself."""
     table = world.pick(table for table in writable(world) if "customer" not in table.columns and not table.bucket.denies_plaintext)
     mode, file = world.pick(["--append", "--overwrite"]), world.server.home / "import.parquet"
-    with writing(world, table, f"import {mode}:"):
+    in_console, path = world.now % 2 == 0, f"{table.bucket.name}/{table.path}"
+    with writing(world, table, f"import {mode}{' in the console' * in_console}:"):
         rows = new_rows(world, table)
         pq.write_table(arrow(table, rows), file, compression="none")
-        world.server.cli("table", "import", str(file), f"it/{table.bucket.name}/{table.path}", "--format", table.format, mode)
+        if in_console:
+            world.server.import_in_console(file, {"table": path, "format": table.format, mode[2:]: "on"})
+        else:
+            world.server.cli("table", "import", str(file), f"it/{path}", mode)
         file.unlink()
         for row in table.live_rows() if mode == "--overwrite" else []:
             row.removed_at = world.now

@@ -11,6 +11,8 @@ from ..world import World
 
 def contents(path: str) -> Iterator[bytes]:
     """The parts of a file that are not holes."""
+    if Path(path).is_socket():
+        return
     with open(path, "rb", buffering=0) as file:
         end = 0
         try:
