@@ -176,18 +176,31 @@ pub(crate) async fn resolve_in(
     Ok(table)
 }
 
-/// The table at a path, if it is known to exist.
-pub(crate) async fn existing(word: &str, context: &Context) -> Option<TableRef> {
-    let (alias, table) = resolve(word, context).await.ok()?;
-    if matches!(table.source, TableRef::Delta { .. }) {
-        context
-            .api(&alias)
-            .ok()?
-            .call(&api::DESCRIBE_TABLE, [], &table)
-            .await
-            .ok()?;
+/// `None` for a refusal. A failure that may pass says nothing about what exists, and stays an error.
+fn unless_refused<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error @ ClientError::Refused { status: 500.., .. }) => Err(error),
+        Err(error) if error.exit_code() == 3 => Err(error),
+        other => Ok(other.ok()),
     }
-    Some(table.source)
+}
+
+/// The table at a path, if there is one that the user can read.
+pub(crate) async fn existing(
+    word: &str,
+    context: &Context,
+) -> Result<Option<TableRef>, ClientError> {
+    let found = async {
+        let (alias, table) = resolve(word, context).await?;
+        if matches!(table.source, TableRef::Delta { .. }) {
+            context
+                .api(&alias)?
+                .call(&api::DESCRIBE_TABLE, [], &table)
+                .await?;
+        }
+        Ok(table.source)
+    };
+    unless_refused(found.await)
 }
 
 /// Takes the alias off a `--source`, unless a warehouse has the alias's name.
@@ -206,10 +219,10 @@ pub(crate) async fn to_source(
         .catalog(alias)?
         .get(&["warehouses", alias], &[])
         .await;
-    if !warehouse.is_err_and(|error| is_not_in_catalog(&error)) {
-        return Ok(word);
+    if !warehouse.as_ref().is_err_and(is_not_in_catalog) {
+        return unless_refused(warehouse).map(|_| word);
     }
-    Ok(Some(existing(path, context).await.map_or_else(
+    Ok(Some(existing(path, context).await?.map_or_else(
         || rest.to_owned(),
         |source| crate::share::names::place(&source),
     )))
@@ -251,5 +264,18 @@ pub(crate) async fn to_spec(
             format!("'{word}' can't be shared under its own name"),
             "write a TABLE-SPEC; --help shows its forms",
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unavailable_store_is_not_a_missing_table() {
+        for (status, is_error) in [(403, false), (404, false), (500, true), (503, true)] {
+            let result = unless_refused::<()>(Err(ClientError::refused(status, "Code", "message")));
+            assert_eq!(result.is_err(), is_error, "{status}");
+        }
     }
 }

@@ -155,7 +155,7 @@ async fn as_iceberg(
     context: &Context,
 ) -> Result<(), ClientError> {
     let Some(lakeport_admin_api::TableRef::Uniform { .. }) =
-        crate::table_path::existing(word, context).await
+        crate::table_path::existing(word, context).await?
     else {
         return Err(not_found);
     };

@@ -93,7 +93,7 @@ async fn choose_format(
         let is_delta = args.format.is_none()
             && (args.append || args.overwrite)
             && matches!(
-                table_path::existing(table, context).await,
+                table_path::existing(table, context).await?,
                 Some(lakeport_admin_api::TableRef::Delta { .. })
             );
         return Ok(if is_delta { Format::Delta } else { default });
