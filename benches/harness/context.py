@@ -1,6 +1,7 @@
 """What a part works with: a folder of its own, servers that end with it, the tools."""
 
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -20,10 +21,14 @@ class Fault(Exception):
     """A benchmark can't go on, or what it measured is wrong."""
 
 
+# In turn, since a port that was handed out stays free until its server has started.
+PORTS = itertools.cycle(random.sample(range(10_000, 32_000), 22_000))
+
+
 def free_port():
     """One below those that outgoing connections get: they would take it before the server does."""
     while True:
-        port = random.randrange(10_000, 32_000)
+        port = next(PORTS)
         with socket.socket() as s, contextlib.suppress(OSError):
             s.bind(("127.0.0.1", port))
             return port
