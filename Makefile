@@ -199,7 +199,7 @@ check-aarch64: test-aarch64 ## The same, and type-check the whole binary for aar
 last-release: ## Build the last release from git history, for the upgrade tests (as long as a first build)
 	@deploy/build-release.sh "$$(cat crates/interop/compat/last-release)" "$(HOME)/.cache/lakeport-releases"
 
-UPGRADE_TESTS := test_upgrade.py test_snapshots.py test_metadata.py::test_an_upgraded_cluster_gains_its_copies
+UPGRADE_TESTS := test_upgrade.py test_framed_reads.py test_snapshots.py test_metadata.py::test_an_upgraded_cluster_gains_its_copies
 upgrade: build venv $(if $(OLD)$(LAKEPORT_OLD_BIN),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
 	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=crates/interop/faults/%)
 

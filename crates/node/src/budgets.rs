@@ -194,6 +194,12 @@ impl Budgets {
     }
 }
 
+/// Framed connections that a node opens to others, and again that it accepts.
+pub(crate) fn framed_connections(machine: Machine) -> usize {
+    let share = usize::try_from(machine.open_files / 64).unwrap_or(usize::MAX);
+    share.min(lakeport_rpc::FRAMED_CONNECTIONS_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,26 +3,24 @@
 //! ```text
 //! cargo run --release -p lakeport-rpc --example streams -- [GIGABYTES] [ROUNDS]
 //! ```
-//! Both ends are in this process, so the processor time is that of sender and receiver together. Two more ways
-//! are lower bounds: length-prefixed frames over the same TLS, and the cipher alone, once to seal and once to open.
+//! Both ends are in this process, so the processor time is that of sender and receiver together. The cipher
+//! alone, once to seal and once to open, is a lower bound.
 
 use async_trait::async_trait;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use bytes::Bytes;
 use futures::stream;
-use lakeport_env::{AlignedBuf, Clock, SystemClock};
+use lakeport_env::{Clock, SystemClock};
 use lakeport_rpc::{
-    Authority, Caller, Frame, Frames, Lane, Peers, Refusal, Server, ServerSettings, Service,
+    Authority, Caller, Frame, Frames, Lane, Peers, Refusal, Route, Server, ServerSettings, Service,
     Services, Tls,
 };
 use lakeport_types::{ClusterId, NodeId};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
 const PIECE: usize = 1 << 20;
@@ -31,13 +29,16 @@ const RECORD: usize = 16 * 1024;
 const STREAMS: usize = 2;
 const TO: NodeId = NodeId(2);
 
-/// Takes frames and counts their bytes.
-struct Sink;
+/// Takes frames and counts their bytes. Responds to calls with one piece.
+struct Sink(Bytes);
 
 #[async_trait]
 impl Service for Sink {
     async fn call(&self, _: Caller, _: &str, _: Frame, _: Duration) -> Result<Frame, Refusal> {
-        Err(Refusal::NotUnderstood("a stream is wanted".into()))
+        Ok(Frame {
+            head: Bytes::new(),
+            body: self.0.clone(),
+        })
     }
 
     async fn take(
@@ -111,55 +112,27 @@ async fn plain(pieces: usize) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A framed transport without multiplexing, flow control or deadlines.
-async fn framed(pieces: usize) -> Result<(), Box<dyn Error>> {
-    let own = rcgen::generate_simple_self_signed(["bench".to_owned()])?;
-    let (certificate, mut roots) = (own.cert.der(), RootCertStore::empty());
-    roots.add(certificate.clone())?;
-    let key = own.signing_key.serialize_der().try_into()?;
-    let server = Arc::new(
-        ServerConfig::builder()
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate.clone()], key)?,
-    );
-    let client = Arc::new(
-        ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_no_client_auth(),
-    );
-    let (listener, mut ends) = (TcpListener::bind("127.0.0.1:0").await?, Vec::new());
-    for _ in 0..STREAMS {
-        let to = TcpStream::connect(listener.local_addr()?).await?;
-        to.set_nodelay(true)?;
-        let from = BufReader::with_capacity(128 << 10, listener.accept().await?.0);
-        let (mut to, mut from) = tokio::try_join!(
-            TlsConnector::from(client.clone()).connect("bench".try_into()?, to),
-            TlsAcceptor::from(server.clone()).accept(from)
-        )?;
-        ends.push(tokio::spawn(async move {
-            let body = vec![7u8; PIECE];
+/// The same bytes as responses, as shards are read.
+async fn reads(peers: &Arc<Peers>, route: Route, pieces: usize) -> Result<(), Box<dyn Error>> {
+    let readers = (0..STREAMS).map(|_| {
+        let peers = Arc::clone(peers);
+        tokio::spawn(async move {
             for _ in 0..pieces / STREAMS {
-                to.write_u64(PIECE as u64).await?;
-                to.write_all(&body).await?;
+                peers
+                    .call_aligned(
+                        TO,
+                        route,
+                        ("sink", "read"),
+                        Frame::default(),
+                        Duration::from_secs(60),
+                    )
+                    .await?;
             }
-            to.flush().await?;
-            to.read_u8().await.map(drop)
-        }));
-        ends.push(tokio::spawn(async move {
-            for _ in 0..pieces / STREAMS {
-                let len = from
-                    .read_u64()
-                    .await?
-                    .try_into()
-                    .map_err(std::io::Error::other)?;
-                from.read_exact(&mut AlignedBuf::unfilled(len)).await?;
-            }
-            from.write_u8(0).await?;
-            from.flush().await
-        }));
-    }
-    for end in ends {
-        end.await??;
+            Ok::<_, lakeport_rpc::Error>(())
+        })
+    });
+    for outcome in futures::future::try_join_all(readers).await? {
+        outcome?;
     }
     Ok(())
 }
@@ -208,7 +181,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (gigabytes, rounds) = (number(1).unwrap_or(4), number(2).unwrap_or(3));
     let authority = Authority::new("bench")?;
     let services = Services::default();
-    services.add("sink", Arc::new(Sink));
+    services.add("sink", Arc::new(Sink(vec![7u8; PIECE].into())));
     let here = "127.0.0.1:0".parse()?;
     let tls = node(TO.0, &authority)?;
     let admit = Arc::new(|_| true);
@@ -227,9 +200,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let before = (cpu(), Instant::now());
         nodes(&peers, pieces).await?;
         report("between nodes", bytes, before);
-        let before = (cpu(), Instant::now());
-        framed(pieces).await?;
-        report("framed TLS", bytes, before);
+        for (name, route) in [
+            ("gRPC reads", Lane::Bulk.into()),
+            ("framed reads", Route::SHARD_READ),
+        ] {
+            let before = (cpu(), Instant::now());
+            reads(&peers, route, pieces).await?;
+            report(name, bytes, before);
+        }
         let before = (cpu(), Instant::now());
         cipher(pieces)?;
         report("cipher alone", bytes, before);

@@ -4,7 +4,8 @@
 //! Both ends prove who they are by certificates of the cluster's own authority, which name cluster
 //! and node; who knows only the join secret gets as far as the service that takes in new nodes. What
 //! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
-//! which register a [`Service`] each. The time a caller allows travels with the call.
+//! which register a [`Service`] each. The time a caller allows travels with the call. Shard reads
+//! bypass HTTP/2 where they can ([`Route::SHARD_READ`]).
 //!
 //! **Invariants:** an error says whether the peer can have acted on the call. No call without a
 //! deadline. A caller is a node only by a certificate of this cluster, checked against its membership
@@ -14,6 +15,7 @@ mod beside;
 mod client;
 mod error;
 mod frame;
+mod framed;
 mod server;
 mod service;
 mod tls;
@@ -21,6 +23,7 @@ mod tls;
 pub use client::{Lane, Peers, Route};
 pub use error::{Error, Refusal};
 pub use frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
+pub use framed::FRAMED_CONNECTIONS_MAX;
 pub use server::{Admit, Server, ServerSettings};
 pub use service::{Caller, Frames, Service, Services};
 pub use tls::{Authority, JoinSecret, JoinSecretError, Tls, TlsError};

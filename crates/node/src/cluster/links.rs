@@ -68,7 +68,9 @@ impl Links {
         tls.allow_joining(&secret, clock.wall())?;
         let services = Services::default();
         let map: Arc<ArcSwapOption<ClusterMap>> = Arc::default();
+        let framed_max = crate::budgets::framed_connections(crate::machine::Machine::detect());
         let settings = ServerSettings {
+            framed_max,
             bulk: Some(Handle::current()),
             ..ServerSettings::default()
         };
@@ -110,7 +112,7 @@ impl Links {
         });
         drop(on_quick);
         Ok(Arc::new(Self {
-            peers: Peers::with_quick(Arc::clone(&tls), quick.clone()),
+            peers: Peers::with_quick(Arc::clone(&tls), quick.clone(), framed_max),
             quick: quick.clone(),
             services,
             raft,

@@ -17,10 +17,33 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tonic::body::Body;
 
 /// How long a connection may take to be made.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) type Stream = TlsStream<BufReader<Heard>>;
+
+/// Connects with mutual TLS, without a time limit. Whatever arrives counts for the pulse.
+pub(super) async fn connect(
+    address: &str,
+    name: ServerName<'static>,
+    tls: Arc<ClientConfig>,
+    pulse: Arc<Pulse>,
+    pings: Pings,
+) -> io::Result<Stream> {
+    let stream = TcpStream::connect(address).await.inspect_err(|error| {
+        // The machine has answered.
+        if error.kind() == io::ErrorKind::ConnectionRefused {
+            pulse.beat();
+        }
+    })?;
+    stream.set_nodelay(true)?;
+    pings.keep_short(&stream);
+    let stream = BufReader::with_capacity(READ_BUFFER_BYTES, Heard::new(stream, pulse));
+    TlsConnector::from(tls).connect(name, stream).await
+}
 
 /// An open connection. Clones share it.
 #[derive(Clone)]
@@ -43,16 +66,7 @@ impl Connection {
     ) -> BoxFuture<'a, io::Result<Self>> {
         Box::pin(async move {
             let opening = async {
-                let stream = TcpStream::connect(address).await.inspect_err(|error| {
-                    // The machine has answered.
-                    if error.kind() == io::ErrorKind::ConnectionRefused {
-                        pulse.beat();
-                    }
-                })?;
-                stream.set_nodelay(true)?;
-                pings.keep_short(&stream);
-                let stream = BufReader::with_capacity(READ_BUFFER_BYTES, Heard::new(stream, pulse));
-                let stream = TlsConnector::from(tls).connect(name, stream).await?;
+                let stream = connect(address, name, tls, pulse, pings).await?;
                 let mut builder = Builder::new(TokioExecutor::new());
                 builder
                     .timer(TokioTimer::new())

@@ -5,6 +5,9 @@ mod connection;
 pub(crate) mod limits;
 mod link;
 mod peers;
+mod pool;
 mod pulse;
+mod route;
 
-pub use peers::{Lane, Peers, Route};
+pub use peers::Peers;
+pub use route::{Lane, Route};

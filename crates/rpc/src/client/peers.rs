@@ -1,12 +1,15 @@
 use super::address_book::AddressBook;
-use super::connection::{CONNECT_TIMEOUT, Connection};
-use super::limits::{BULK_PINGS, Pings, QUICK_PINGS};
+use super::connection::{CONNECT_TIMEOUT, Connection, connect};
+use super::limits::{BULK_PINGS, QUICK_PINGS};
 use super::link::{ATTEMPT_EVERY, Link, NoConnection};
+use super::pool::Pool;
 use super::pulse::Pulse;
+use super::route::{Lane, Route};
 use crate::error::Error;
 use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
+use crate::framed::{self, FRAMED_CONNECTIONS_MAX};
 use crate::service::{ALLOWED, CALL, TAKE, message_bytes_max};
-use crate::tls::{Tls, why_not_joined};
+use crate::tls::{Protocol, Tls, why_not_joined};
 use arc_swap::ArcSwap;
 use futures::Stream;
 use futures::future::BoxFuture;
@@ -19,68 +22,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
-
-/// What a connection is for. A heartbeat must never wait behind a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lane {
-    /// Raft.
-    Raft,
-    /// Small calls that somebody waits for.
-    Calls,
-    /// Shards.
-    Bulk,
-}
-
-/// Which of a peer's connections a call takes.
-#[derive(Clone, Copy, Debug)]
-pub struct Route {
-    lane: Lane,
-    /// `None` takes them in turn.
-    key: Option<u64>,
-}
-
-impl From<Lane> for Route {
-    fn from(lane: Lane) -> Self {
-        Self { lane, key: None }
-    }
-}
-
-impl Lane {
-    /// Calls with the same key take the same connection. Small ones that begin together then share network writes and
-    /// wake-ups.
-    pub fn keyed(self, key: u64) -> Route {
-        Route {
-            lane: self,
-            key: Some(key),
-        }
-    }
-
-    /// One TCP stream carries 3 to 5 GB/s at best and uses one core; several keep a lost packet from
-    /// holding up everything.
-    fn n_connections(self) -> usize {
-        match self {
-            Self::Raft | Self::Calls => 1,
-            Self::Bulk => 4,
-        }
-    }
-
-    fn pings(self) -> Pings {
-        match self {
-            Self::Raft | Self::Calls => QUICK_PINGS,
-            Self::Bulk => BULK_PINGS,
-        }
-    }
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Raft => "raft",
-            Self::Calls => "calls",
-            Self::Bulk => "bulk",
-        }
-    }
-}
 
 /// The other nodes, as far as this one can call them.
 pub struct Peers {
@@ -90,6 +34,8 @@ pub struct Peers {
     book: Mutex<AddressBook>,
     links: Mutex<HashMap<(NodeId, Lane), Arc<Link>>>,
     pulses: Mutex<HashMap<NodeId, Arc<Pulse>>>,
+    pools: Mutex<HashMap<NodeId, Arc<Pool>>>,
+    framed_slots: Arc<Semaphore>,
     /// Where connections for shards are worked on, and all others.
     bulk: Handle,
     quick: Handle,
@@ -110,18 +56,20 @@ struct Call<'a> {
 impl Peers {
     /// Calls nobody before it is told where nodes are. Belongs to the runtime that it is made in.
     pub fn new(tls: Arc<Tls>) -> Arc<Self> {
-        Self::with_quick(tls, Handle::current())
+        Self::with_quick(tls, Handle::current(), FRAMED_CONNECTIONS_MAX)
     }
 
     /// As [`Self::new`], with threads of their own for all that is no shard: a heartbeat must not wait for its
-    /// turn behind megabytes that are being encrypted either.
-    pub fn with_quick(tls: Arc<Tls>, quick: Handle) -> Arc<Self> {
+    /// turn behind megabytes that are being encrypted either. It opens at most `framed_max` framed connections.
+    pub fn with_quick(tls: Arc<Tls>, quick: Handle, framed_max: usize) -> Arc<Self> {
         Arc::new(Self {
             tls,
             addresses: ArcSwap::default(),
             book: Mutex::default(),
             links: Mutex::default(),
             pulses: Mutex::default(),
+            pools: Mutex::default(),
+            framed_slots: Arc::new(Semaphore::new(framed_max)),
             bulk: Handle::current(),
             quick,
         })
@@ -139,6 +87,7 @@ impl Peers {
         let moved = |node: &NodeId| before.get(node) != now.get(node);
         self.links.lock().retain(|(node, _), _| !moved(node));
         self.pulses.lock().retain(|node, _| !moved(node));
+        self.pools.lock().retain(|node, _| !moved(node));
     }
 
     /// Takes the address of a node of which nothing was known.
@@ -281,7 +230,14 @@ impl Peers {
                 Ok(connection) => {
                     let answer = async {
                         match sent {
-                            Sent::Frame(frame) => call.unary(connection, name_of(to), frame).await,
+                            Sent::Frame(frame) => {
+                                if route.prefers_framed
+                                    && let Some(outcome) = self.call_framed(to, &call, &frame).await
+                                {
+                                    return outcome;
+                                }
+                                call.unary(connection, name_of(to), frame).await
+                            }
                             Sent::Stream(frames) => {
                                 call.streaming(connection, name_of(to), frames).await
                             }
@@ -291,9 +247,48 @@ impl Peers {
                 }
                 Err(failure) => Err(unreachable(name_of(to), failure)),
             };
+            // Framed connections have no pings, and may have died unnoticed.
+            if answer.is_err() && pulse.is_silent() {
+                self.pool(to).close_idle();
+            }
             record(&call, route.lane, started, &answer);
             answer
         })
+    }
+
+    /// `None` if the call has to use gRPC.
+    async fn call_framed(
+        &self,
+        to: NodeId,
+        call: &Call<'_>,
+        frame: &Frame,
+    ) -> Option<Result<Arrived, Error>> {
+        let request = framed::Request {
+            allowed: call.deadline.saturating_duration_since(Instant::now()),
+            service: call.service.to_owned(),
+            method: call.method.to_owned(),
+            frame: frame.clone(),
+        };
+        let pool = self.pool(to);
+        let Some(response) = pool.send(request.encode()) else {
+            count_framed("no_connection");
+            let (name, tls) = self.tls.client(to, Protocol::Framed)?;
+            let (address, pulse) = (self.address(to)?, self.pulse(to));
+            let open = async move { connect(&address, name, tls, pulse, BULK_PINGS).await };
+            pool.grow(&self.framed_slots, &self.bulk, Box::pin(open));
+            return None;
+        };
+        let (result, outcome) = match timeout_at(call.deadline, response).await {
+            Ok(Ok(frame)) => ("ok", Some(Ok(Arrived::Parted(frame)))),
+            Ok(Err(_closed)) => ("failed", None),
+            Err(late) => ("failed", Some(call.outcome(name_of(to), Err(late)))),
+        };
+        count_framed(result);
+        outcome
+    }
+
+    fn pool(&self, node: NodeId) -> Arc<Pool> {
+        Arc::clone(self.pools.lock().entry(node).or_insert_with(Pool::new))
     }
 
     /// Sends frames to a method of a service on a node as the node takes them, and waits for its one
@@ -353,7 +348,7 @@ impl Peers {
     async fn connect(
         &self,
         to: NodeId,
-        Route { lane, key }: Route,
+        Route { lane, key, .. }: Route,
         deadline: Instant,
         pulse: &Arc<Pulse>,
     ) -> Result<Connection, NoConnection> {
@@ -371,7 +366,7 @@ impl Peers {
             });
             Arc::clone(link)
         };
-        let tls = self.tls.client(to, lane == Lane::Bulk);
+        let tls = self.tls.client(to, lane.protocol());
         let told = Arc::clone(pulse);
         let open = async move {
             told.ask();
@@ -496,6 +491,10 @@ fn grpc(connection: Connection) -> tonic::client::Grpc<Connection> {
 
 fn name_of(node: NodeId) -> String {
     format!("node {node}")
+}
+
+fn count_framed(result: &'static str) {
+    metrics::counter!("lakeport_internode_framed_reads_total", "result" => result).increment(1);
 }
 
 fn record(call: &Call<'_>, lane: Lane, started: Instant, answer: &Result<Arrived, Error>) {

@@ -1,11 +1,12 @@
-use super::dispatch;
+use super::{dispatch, framed};
 use crate::client::limits::{
     BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, READ_BUFFER_BYTES,
     STREAM_WINDOW_BYTES,
 };
 use crate::error::Refusal;
+use crate::framed::FRAMED_CONNECTIONS_MAX;
 use crate::service::{Caller, Services};
-use crate::tls::{BULK, CallerKind, Tls, node_of_certificate};
+use crate::tls::{CallerKind, Protocol, Tls, node_of_certificate};
 use futures::future::BoxFuture;
 use http::Request;
 use hyper::body::Incoming;
@@ -18,12 +19,13 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::Status;
@@ -32,11 +34,15 @@ use tonic::Status;
 /// certificate.
 pub type Admit = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
+pub(super) type Stream = TlsStream<BufReader<TcpStream>>;
+
 /// Limits of the cluster listener.
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
     /// Connections at once: each node opens six to each other one, and there may be 1,000.
     pub connections_max: usize,
+    /// How many of them may be framed connections, which come on top of the six.
+    pub framed_max: usize,
     /// A peer that has not proved who it is by then is cut off.
     pub handshake_timeout: Duration,
     /// Calls of one connection at once.
@@ -52,6 +58,7 @@ impl Default for ServerSettings {
     fn default() -> Self {
         Self {
             connections_max: 8_192,
+            framed_max: FRAMED_CONNECTIONS_MAX,
             handshake_timeout: Duration::from_secs(5),
             calls_max: 4_096,
             drain: Duration::from_secs(5),
@@ -106,6 +113,8 @@ impl Server {
     fn serve_until(self, mut stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let slots = Arc::new(Semaphore::new(self.settings.connections_max));
+            let framed_slots = Arc::new(Semaphore::new(self.settings.framed_max));
+            let (is_running, running) = watch::channel(());
             let graceful = GracefulShutdown::new();
             loop {
                 let next = async {
@@ -129,6 +138,8 @@ impl Server {
                     tls: Arc::clone(&self.tls),
                     services: self.services.clone(),
                     admit: Arc::clone(&self.admit),
+                    framed_slots: Arc::clone(&framed_slots),
+                    running: running.clone(),
                 };
                 let watcher = graceful.watcher();
                 tokio::spawn(async move {
@@ -136,6 +147,7 @@ impl Server {
                     connection.run(stream, watcher).await;
                 });
             }
+            drop(is_running);
             let drained = tokio::time::timeout(self.settings.drain, graceful.shutdown());
             if drained.await.is_err() {
                 tracing::info!("aborted calls from other nodes when the drain timeout expired");
@@ -149,39 +161,55 @@ struct Connection {
     tls: Arc<Tls>,
     services: Services,
     admit: Admit,
+    framed_slots: Arc<Semaphore>,
+    /// Closed when the server stops.
+    running: watch::Receiver<()>,
+}
+
+/// Registers a socket with another runtime. Otherwise each of its events first wakes a thread of the one that accepted it.
+fn move_socket(socket: &mut TcpStream, runtime: &Handle) -> io::Result<()> {
+    let _entered = runtime.enter();
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
 }
 
 impl Connection {
     async fn run(self, stream: TcpStream, watcher: Watcher) {
         let handshake = tokio::time::timeout(self.settings.handshake_timeout, self.greet(stream));
         match handshake.await {
-            Ok(Ok((caller, is_bulk, stream))) => match self.settings.bulk.clone() {
-                Some(bulk) if is_bulk => {
-                    // Fails only when the process ends.
-                    let _ = bulk
-                        .spawn(self.serve(caller, is_bulk, stream, watcher))
-                        .await;
+            Ok(Ok((caller, protocol, mut stream))) => {
+                let bulk = self
+                    .settings
+                    .bulk
+                    .clone()
+                    .filter(|_| protocol != Protocol::Quick);
+                if let Some(bulk) = &bulk
+                    && let Err(error) = move_socket(stream.get_mut().0.get_mut(), bulk)
+                {
+                    tracing::debug!(%error, "failed to move a socket to the data threads");
                 }
-                _ => self.serve(caller, is_bulk, stream, watcher).await,
-            },
+                let serving = match protocol {
+                    Protocol::Framed => self.serve_framed(caller, stream, watcher),
+                    _ => self.serve(caller, protocol == Protocol::Bulk, stream, watcher),
+                };
+                match bulk {
+                    // Fails only when the process ends.
+                    Some(bulk) => drop(bulk.spawn(serving).await),
+                    None => serving.await,
+                }
+            }
             Ok(Err(error)) => tracing::debug!(%error, "TLS handshake with a peer failed"),
             Err(_) => tracing::debug!("TLS handshake with a peer timed out"),
         }
     }
 
     /// Finds out who is there, and whether it comes for shards.
-    async fn greet(
-        &self,
-        stream: TcpStream,
-    ) -> io::Result<(Caller, bool, TlsStream<BufReader<TcpStream>>)> {
+    async fn greet(&self, stream: TcpStream) -> io::Result<(Caller, Protocol, Stream)> {
         stream.set_nodelay(true)?;
         let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
         let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
         let wanted = self.tls.server(hello.client_hello().server_name());
-        let is_bulk = {
-            let mut offered = hello.client_hello().alpn().into_iter().flatten();
-            offered.any(|protocol| protocol == BULK)
-        };
+        let protocol = Protocol::of(&hello.client_hello());
         let (kind, config) = wanted.ok_or_else(|| {
             io::Error::other("unknown TLS server name: the peer may belong to another cluster")
         })?;
@@ -197,14 +225,36 @@ impl Connection {
                 })?)
             }
         };
-        Ok((caller, is_bulk, stream))
+        Ok((caller, protocol, stream))
+    }
+
+    fn serve_framed(
+        self,
+        caller: Caller,
+        stream: Stream,
+        watcher: Watcher,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (Caller::Node(node), Ok(_slot)) = (caller, self.framed_slots.try_acquire_owned())
+            else {
+                return;
+            };
+            BULK_PINGS.keep_short(stream.get_ref().0.get_ref());
+            if let Err(error) =
+                framed::serve(stream, node, (&self.services, &self.admit), self.running).await
+            {
+                tracing::debug!(%error, ?caller, "framed connection of a peer ended");
+            }
+            // A graceful stop waits for this.
+            drop(watcher);
+        })
     }
 
     fn serve(
         self,
         caller: Caller,
         is_bulk: bool,
-        stream: TlsStream<BufReader<TcpStream>>,
+        stream: Stream,
         watcher: Watcher,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {

@@ -5,7 +5,7 @@ use lakeport_types::{ClusterId, NodeId, TimestampMs};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::sync::Arc;
 use webpki::EndEntityCert;
@@ -33,13 +33,45 @@ struct Ends {
     client: Arc<ClientConfig>,
     /// For connections that carry shards.
     bulk_client: Arc<ClientConfig>,
+    framed_client: Arc<ClientConfig>,
 }
 
-/// What is spoken on every connection.
+/// The ALPN name of gRPC connections.
 const HTTP2: &[u8] = b"h2";
 /// Offered beside it by who is going to send or fetch shards. It is never chosen: a server that does not know it
 /// takes no notice.
-pub(crate) const BULK: &[u8] = b"lakeport-bulk";
+const BULK: &[u8] = b"lakeport-bulk";
+/// Offered alone, so the handshake fails with a server that does not know it.
+const FRAMED: &[u8] = b"lakeport-framed/1";
+
+/// What a connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    /// gRPC with small messages.
+    Quick,
+    /// gRPC with shards.
+    Bulk,
+    Framed,
+}
+
+impl Protocol {
+    pub(crate) fn of(hello: &ClientHello<'_>) -> Self {
+        let offers = |name: &[u8]| {
+            hello
+                .alpn()
+                .into_iter()
+                .flatten()
+                .any(|offered| offered == name)
+        };
+        if offers(FRAMED) {
+            Self::Framed
+        } else if offers(BULK) {
+            Self::Bulk
+        } else {
+            Self::Quick
+        }
+    }
+}
 
 #[derive(Clone)]
 struct Member {
@@ -127,14 +159,15 @@ impl Tls {
     pub(crate) fn client(
         &self,
         node: NodeId,
-        is_bulk: bool,
+        protocol: Protocol,
     ) -> Option<(ServerName<'static>, Arc<ClientConfig>)> {
         let current = self.current.load();
         let member = current.member.as_ref()?;
         let name = server_name_of_node(member.cluster, node)?;
-        let config = match is_bulk {
-            true => &member.ends.bulk_client,
-            false => &member.ends.client,
+        let config = match protocol {
+            Protocol::Quick => &member.ends.client,
+            Protocol::Bulk => &member.ends.bulk_client,
+            Protocol::Framed => &member.ends.framed_client,
         };
         Some((name, Arc::clone(config)))
     }
@@ -159,11 +192,14 @@ impl Ends {
         let client = client_config(&roots, certified, &provider)?;
         let mut bulk_client = client.clone();
         bulk_client.alpn_protocols.push(BULK.to_vec());
+        let mut framed_client = client.clone();
+        framed_client.alpn_protocols = vec![FRAMED.to_vec()];
         let server = server_config(&roots, certified, &provider)?;
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),
             bulk_client: Arc::new(bulk_client),
+            framed_client: Arc::new(framed_client),
         })
     }
 }
@@ -180,7 +216,7 @@ fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(own.chain.clone(), own.key.clone_key())?;
-    config.alpn_protocols = vec![HTTP2.to_vec()];
+    config.alpn_protocols = vec![FRAMED.to_vec(), HTTP2.to_vec()];
     Ok(config)
 }
 

@@ -13,7 +13,7 @@ mod join;
 
 pub use authority::Authority;
 pub use configs::Tls;
-pub(crate) use configs::{BULK, CallerKind, node_of_certificate};
+pub(crate) use configs::{CallerKind, Protocol, node_of_certificate};
 pub(crate) use join::why_not_joined;
 pub use join::{JoinSecret, JoinSecretError};
 

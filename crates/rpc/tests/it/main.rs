@@ -7,6 +7,7 @@
 
 mod away;
 mod bodies;
+mod framed_reads;
 mod given_up;
 mod strangers;
 mod support;

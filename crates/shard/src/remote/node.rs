@@ -105,12 +105,7 @@ impl RemoteNode<'_> {
             first_block,
             n_blocks,
         });
-        // The cells of a small object are read together.
-        let route = match (first_block, n_blocks) {
-            (0, 1) => Lane::Bulk.keyed(shard.write.counter),
-            _ => Lane::Bulk.into(),
-        };
-        let how = (route, self.limits.read_deadline);
+        let how = (Route::SHARD_READ, self.limits.read_deadline);
         match self.about(drive, read, how).await? {
             (reply::Kind::Blocks(blocks), data) => Ok(Blocks {
                 data,

@@ -1,0 +1,57 @@
+//! Serves a framed connection.
+
+use super::listener::{Admit, Stream};
+use crate::frame::Frame;
+use crate::framed::{self, IDLE_TIMEOUT, Request};
+use crate::service::{Caller, Services};
+use lakeport_types::NodeId;
+use std::io;
+use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Encrypted before each system call, instead of the 64 KiB of rustls.
+const WRITE_BYTES: usize = 256 * 1024;
+
+/// Returns at the first error, or between two calls once `running` is closed.
+pub(super) async fn serve(
+    mut stream: Stream,
+    node: NodeId,
+    (services, admit): (&Services, &Admit),
+    mut running: watch::Receiver<()>,
+) -> io::Result<()> {
+    let check_member = || match admit(node) {
+        true => Ok(()),
+        false => Err(io::Error::other("not a member of the cluster")),
+    };
+    check_member()?;
+    stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
+    timeout(IDLE_TIMEOUT, framed::write(&mut stream, Frame::default())).await??;
+    loop {
+        let frame = tokio::select! {
+            biased;
+            _ = running.changed() => return Ok(()),
+            frame = timeout(2 * IDLE_TIMEOUT, framed::read(&mut stream)) => frame??,
+        };
+        check_member()?;
+        let request = Request::decode(frame.into()).ok_or(io::ErrorKind::InvalidData)?;
+        let service = services
+            .get(&request.service)
+            .ok_or(io::ErrorKind::NotFound)?;
+        let call = service.call(
+            Caller::Node(node),
+            &request.method,
+            request.frame,
+            request.allowed,
+        );
+        let respond = async {
+            let response = tokio::select! {
+                biased;
+                response = call => response.map_err(io::Error::other)?,
+                _closed = stream.read_u8() => return Err(io::ErrorKind::ConnectionAborted.into()),
+            };
+            framed::write(&mut stream, response).await
+        };
+        timeout(request.allowed, respond).await??;
+    }
+}
