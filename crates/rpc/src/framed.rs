@@ -88,7 +88,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Al
 mod tests {
     use super::*;
 
-    const VERSION_1: &[u8] = b"\0\0\0\x12\0\0\0\x02\0\0\x03\xe8shard\0ask\0h\0adby";
+    const VERSION_1: &[u8] = include_bytes!("../tests/data/v1/request.bin");
 
     fn request() -> Request {
         Request {

@@ -35,7 +35,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("node", 8),
     ("object", 11),
     ("replication", 1),
-    ("rpc", 4),
+    ("rpc", 5),
     ("shard", 1),
     ("share-rewrite", 4),
     ("table-read", 4),
