@@ -54,10 +54,10 @@ def test_reads_continue_when_a_peer_is_killed_and_returns(make_cluster):
 @needs_old
 @pytest.mark.long(30)
 def test_reads_among_nodes_of_the_last_release(make_cluster):
-    cluster = make_cluster(n_nodes=3, n_drives=1)
+    cluster = make_cluster(n_nodes=4, n_drives=1)
     for node in cluster.nodes:
         node.binary = OLD
-    first, second, _ = start(cluster)
+    first, second, *_ = start(cluster)
     cluster.switch(first, BINARY)
     for node in 2 * cluster.nodes:
         check(node, *write(node))
