@@ -251,6 +251,11 @@ def test_a_download_link_is_for_one_object_and_ends_with_its_creator(console_sto
     assert requests.get(f"{store.endpoint}/data/mine/other?{urlsplit(url).query}").status_code == 403
     assert requests.get(f"{store.endpoint}/_iceberg/v1/warehouses", headers={"Authorization": f"Bearer {token}"}).status_code == 401
     assert token not in store.log_file.read_text() + store.cli("admin", "audit", "search", "it", "--json").stdout
+    for principal in "*", {"AWS": "arn:aws:iam:::user/ann"}:
+        s3.put_bucket_policy(Bucket="data", Policy=json.dumps({"Statement": [allow | {"Effect": "Deny", "Principal": principal}]}))
+        wait_for(lambda: requests.get(url).status_code == 403, "the bucket policy denies the link")
+        s3.delete_bucket_policy(Bucket="data")
+        wait_for(lambda: requests.get(url).ok, "the link works again")
     store.cli("admin", "user", "remove", "it", "ann")
     wait_for(lambda: requests.get(url).status_code in (400, 403), "the link ends")
 
