@@ -29,10 +29,7 @@ impl Case {
             Operation::Decode(lost) => format!("decode-{lost}"),
         };
         let kib = self.shard_bytes >> 10;
-        format!(
-            "{}+{} {kib}KiB {operation}",
-            self.geometry.data, self.geometry.parity
-        )
+        format!("{}+{} {kib}KiB {operation}", self.geometry.data, self.geometry.parity)
     }
 
     pub(crate) fn data_bytes(&self) -> usize {
@@ -51,28 +48,21 @@ pub(crate) struct Stripe {
 impl Stripe {
     pub(crate) fn new(geometry: Geometry, shard_bytes: usize) -> Self {
         let (k, m) = (geometry.k(), geometry.m());
-        let mut cells: Vec<Aligned> = (1u64..)
-            .take(k)
-            .map(|seed| Aligned::random(shard_bytes, seed))
-            .collect();
+        let mut cells: Vec<Aligned> =
+            (1u64..).take(k).map(|seed| Aligned::random(shard_bytes, seed)).collect();
         let mut parity: Vec<Aligned> = (0..m).map(|_| Aligned::zeroed(shard_bytes)).collect();
         // The reference is the definition itself, not the form under test.
         let scalar = *Kernel::available().last().expect("scalar is always there");
         let codec = Codec::with_kernel(geometry, scalar);
         codec.encode(&slices(&cells), &mut slices_mut(&mut parity));
         cells.extend(parity);
-        Self {
-            cells,
-            parity_rows: parity_rows(&codec),
-        }
+        Self { cells, parity_rows: parity_rows(&codec) }
     }
 
     /// The cells as a reader has them that lost the first `lost` data cells.
     pub(crate) fn survivors(&self, lost: usize) -> Vec<Option<&[u8]>> {
         let cells = self.cells.iter().enumerate();
-        cells
-            .map(|(i, cell)| (i >= lost).then_some(cell.as_ref()))
-            .collect()
+        cells.map(|(i, cell)| (i >= lost).then_some(cell.as_ref())).collect()
     }
 }
 
@@ -95,20 +85,13 @@ pub(crate) fn decode_rows(geometry: Geometry, lost: usize) -> Vec<Vec<u8>> {
         *cell = Some(&unit[..]);
     }
     let mut rows = vec![vec![0; k]; lost];
-    let mut want: Vec<(usize, &mut [u8])> = rows
-        .iter_mut()
-        .enumerate()
-        .map(|(i, row)| (i, &mut row[..]))
-        .collect();
+    let mut want: Vec<(usize, &mut [u8])> =
+        rows.iter_mut().enumerate().map(|(i, row)| (i, &mut row[..])).collect();
     let codec = Codec::new(geometry);
-    codec
-        .reconstruct(&present, &mut want)
-        .expect("k cells are present");
+    codec.reconstruct(&present, &mut want).expect("k cells are present");
     rows
 }
 
 fn unit_vectors(k: usize) -> Vec<Vec<u8>> {
-    (0..k)
-        .map(|i| (0..k).map(|at| u8::from(at == i)).collect())
-        .collect()
+    (0..k).map(|i| (0..k).map(|at| u8::from(at == i)).collect()).collect()
 }

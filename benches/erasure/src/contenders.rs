@@ -47,11 +47,7 @@ pub(crate) fn ours<'a>(case: &Case, kernel: Kernel, stripe: &'a Stripe) -> Conte
             })
         }
     };
-    Contender {
-        name: format!("lakeport-{}", kernel.name()),
-        work,
-        same_code: true,
-    }
+    Contender { name: format!("lakeport-{}", kernel.name()), work, same_code: true }
 }
 
 /// ISA-L with its tables made beforehand: its best case.
@@ -77,11 +73,7 @@ pub(crate) fn isal<'a>(case: &Case, isal: &'a Isal, stripe: &'a Stripe) -> Conte
             Box::new(move |outs| isal.encode(&mut tables, &cells[lost..lost + k], outs))
         }
     };
-    Contender {
-        name: "isa-l".to_owned(),
-        work,
-        same_code: true,
-    }
+    Contender { name: "isa-l".to_owned(), work, same_code: true }
 }
 
 /// Another code (over GF(2^16)), so only its speed can be compared. Without cells that come in one by
@@ -117,11 +109,7 @@ pub(crate) fn reed_solomon_simd<'a>(case: &Case, stripe: &'a Stripe) -> Option<C
             })
         }
     };
-    Some(Contender {
-        name: "reed-solomon-simd".to_owned(),
-        work,
-        same_code: false,
-    })
+    Some(Contender { name: "reed-solomon-simd".to_owned(), work, same_code: false })
 }
 
 /// A copy of the k data cells.

@@ -60,18 +60,9 @@ impl Isal {
         // that the documentation of ISA-L asks for. The symbol has this type.
         unsafe {
             let init: Symbol<'_, InitTables> = self.symbol(b"ec_init_tables");
-            init(
-                int(n_srcs),
-                int(n_outs),
-                flat.as_mut_ptr(),
-                bytes.as_mut_ptr(),
-            );
+            init(int(n_srcs), int(n_outs), flat.as_mut_ptr(), bytes.as_mut_ptr());
         }
-        Tables {
-            bytes,
-            n_srcs,
-            n_outs,
-        }
+        Tables { bytes, n_srcs, n_outs }
     }
 
     /// `outs = rows x srcs`.

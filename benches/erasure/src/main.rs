@@ -46,11 +46,7 @@ fn main() {
             let mut operations = vec![Operation::Encode, Operation::Update];
             operations.extend([1, usize::from(m)].map(Operation::Decode));
             for operation in operations {
-                let case = Case {
-                    geometry,
-                    shard_bytes,
-                    operation,
-                };
+                let case = Case { geometry, shard_bytes, operation };
                 if settings.wants(&case) {
                     results.push(measure::run(&case, isal.as_ref(), &settings));
                 }

@@ -16,11 +16,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn from_args(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut settings = Self {
-            rounds: 7,
-            window: Duration::from_millis(15),
-            only: None,
-        };
+        let mut settings = Self { rounds: 7, window: Duration::from_millis(15), only: None };
         while let Some(arg) = args.next() {
             let value = args.next().ok_or(format!("{arg} wants a value"))?;
             let number = || value.parse().map_err(|e| format!("{arg} {value}: {e}"));
@@ -69,16 +65,8 @@ pub(crate) fn run(case: &Case, isal: Option<&Isal>, settings: &Settings) -> Valu
     for one in &mut all {
         outs.iter_mut().for_each(|out| out.fill(0xA5));
         (one.work)(&mut outs);
-        let right = outs
-            .iter()
-            .zip(&expected)
-            .all(|(out, right)| **out == **right);
-        assert!(
-            right || !one.same_code,
-            "{}: {} is wrong",
-            case.name(),
-            one.name
-        );
+        let right = outs.iter().zip(&expected).all(|(out, right)| **out == **right);
+        assert!(right || !one.same_code, "{}: {} is wrong", case.name(), one.name);
         batches.push(calibrate(one, &mut outs, settings.window));
     }
 
@@ -130,11 +118,7 @@ fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let mid = sorted.len() / 2;
-    if sorted.len() % 2 == 1 {
-        sorted[mid]
-    } else {
-        f64::midpoint(sorted[mid - 1], sorted[mid])
-    }
+    if sorted.len() % 2 == 1 { sorted[mid] } else { f64::midpoint(sorted[mid - 1], sorted[mid]) }
 }
 
 /// How often the work has to be done to fill a window.
@@ -161,10 +145,7 @@ fn timed(one: &mut Contender<'_>, outs: &mut [&mut [u8]], batch: usize) -> f64 {
 
 /// What this thread used of a processor so far: what others use does not count.
 fn processor_time() -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is valid for the write, and the clock exists on every Linux.
     let failed = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     assert_eq!(failed, 0, "the clock of a thread can be read");

@@ -118,10 +118,7 @@ impl Args {
         if parsed.address.is_empty() || parsed.clients == 0 || parsed.keys == 0 {
             return Err(USAGE.to_owned());
         }
-        let range_end = parsed
-            .range_from
-            .unwrap_or(0)
-            .checked_add(parsed.range_bytes);
+        let range_end = parsed.range_from.unwrap_or(0).checked_add(parsed.range_bytes);
         if operation == Operation::Range && range_end.is_none_or(|end| end > parsed.size) {
             return Err("a range ends behind the object".to_owned());
         }

@@ -21,11 +21,7 @@ impl Bodies {
             x ^= x << 17;
             chunk.copy_from_slice(&x.to_le_bytes()[..chunk.len()]);
         }
-        let mut bodies = Self {
-            pool,
-            size,
-            hashes: Vec::new(),
-        };
+        let mut bodies = Self { pool, size, hashes: Vec::new() };
         if hashed {
             // With a signed payload every key has the same body.
             bodies.hashes = vec![crate::sign::sha256_hex(bodies.of(0))];
@@ -35,19 +31,14 @@ impl Bodies {
 
     /// The body of key number `n`.
     pub(crate) fn of(&self, n: u64) -> &[u8] {
-        let place = if self.hashes.is_empty() {
-            n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48
-        } else {
-            0
-        };
+        let place =
+            if self.hashes.is_empty() { n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48 } else { 0 };
         let from = usize::try_from(place % PLACES).expect("small");
         &self.pool[from..from + self.size]
     }
 
     /// What the signature says of the payload.
     pub(crate) fn payload(&self) -> &str {
-        self.hashes
-            .first()
-            .map_or(crate::sign::UNSIGNED, String::as_str)
+        self.hashes.first().map_or(crate::sign::UNSIGNED, String::as_str)
     }
 }

@@ -149,9 +149,5 @@ fn once(
     if !same {
         return Err("the body is not what was written".to_owned());
     }
-    Ok(if args.operation == Operation::Put {
-        args.size as u64
-    } else {
-        answer.body_bytes
-    })
+    Ok(if args.operation == Operation::Put { args.size as u64 } else { answer.body_bytes })
 }

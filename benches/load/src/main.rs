@@ -67,10 +67,7 @@ fn make_bucket(args: &Args) -> Result<Value, String> {
     let answer = answer.map_err(|e| e.to_string())?;
     match answer.status {
         200 | 409 => Ok(json!({ "status": answer.status })),
-        status => Err(format!(
-            "status {status}: {}",
-            String::from_utf8_lossy(&said)
-        )),
+        status => Err(format!("status {status}: {}", String::from_utf8_lossy(&said))),
     }
 }
 
@@ -204,11 +201,7 @@ fn merge(into: &mut Value, more: Value) {
 
 fn per_gb(report: &mut Value) {
     let number = |name: &str| report[name].as_f64().unwrap_or(0.0);
-    let (cpu, bytes, n) = (
-        number("server_cpu_seconds"),
-        number("bytes"),
-        number("operations"),
-    );
+    let (cpu, bytes, n) = (number("server_cpu_seconds"), number("bytes"), number("operations"));
     report["server_cpu_seconds_per_gb"] = json!(cpu / bytes * 1e9);
     report["server_cpu_us_per_operation"] = json!(cpu / n * 1e6);
 }

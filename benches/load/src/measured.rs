@@ -16,10 +16,7 @@ struct Used {
 
 impl Used {
     fn now(pids: &[u32]) -> Self {
-        Self {
-            own: process::own(),
-            server: process::usage(pids),
-        }
+        Self { own: process::own(), server: process::usage(pids) }
     }
 
     fn since(&self, before: &Self) -> Value {

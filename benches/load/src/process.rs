@@ -18,14 +18,12 @@ impl Usage {
 
 /// Sum over the processes; one that is gone counts as nothing.
 pub(crate) fn usage(pids: &[u32]) -> Usage {
-    pids.iter()
-        .filter_map(|pid| read(&pid.to_string()))
-        .fold(Usage::default(), |sum, one| Usage {
-            user: sum.user + one.user,
-            system: sum.system + one.system,
-            resident_bytes: sum.resident_bytes + one.resident_bytes,
-            peak_resident_bytes: sum.peak_resident_bytes + one.peak_resident_bytes,
-        })
+    pids.iter().filter_map(|pid| read(&pid.to_string())).fold(Usage::default(), |sum, one| Usage {
+        user: sum.user + one.user,
+        system: sum.system + one.system,
+        resident_bytes: sum.resident_bytes + one.resident_bytes,
+        peak_resident_bytes: sum.peak_resident_bytes + one.peak_resident_bytes,
+    })
 }
 
 /// The load generator itself.

@@ -47,10 +47,8 @@ impl Signer {
         );
         let scope = format!("{day}/{REGION}/s3/aws4_request");
         let hashed = sha256_hex(canonical.as_bytes());
-        let signature = hex(&hmac(
-            key,
-            format!("AWS4-HMAC-SHA256\n{at}\n{scope}\n{hashed}").as_bytes(),
-        ));
+        let signature =
+            hex(&hmac(key, format!("AWS4-HMAC-SHA256\n{at}\n{scope}\n{hashed}").as_bytes()));
         let access_key = &self.access_key;
         let mark = if query.is_empty() { "" } else { "?" };
         format!(
@@ -64,9 +62,7 @@ impl Signer {
 fn signing_key(secret: &str, day: &str) -> Vec<u8> {
     let parts = [day, REGION, "s3", "aws4_request"];
     let first = format!("AWS4{secret}").into_bytes();
-    parts
-        .iter()
-        .fold(first, |key, part| hmac(&key, part.as_bytes()))
+    parts.iter().fold(first, |key, part| hmac(&key, part.as_bytes()))
 }
 
 fn hmac(key: &[u8], text: &[u8]) -> Vec<u8> {
@@ -83,10 +79,7 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a signature carries the real time"
-)]
+#[expect(clippy::disallowed_methods, reason = "a signature carries the real time")]
 pub(crate) fn seconds_since_1970() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("the clock is behind 1970").as_secs()
@@ -101,11 +94,8 @@ fn timestamp(seconds: u64) -> String {
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let month = (5 * of_year + 2) / 153;
     let day = of_year - (153 * month + 2) / 5 + 1;
-    let (month, year) = if month < 10 {
-        (month + 3, year + era * 400)
-    } else {
-        (month - 9, year + era * 400 + 1)
-    };
+    let (month, year) =
+        if month < 10 { (month + 3, year + era * 400) } else { (month - 9, year + era * 400 + 1) };
     let (hour, minute, second) = (in_day / 3_600, in_day / 60 % 60, in_day % 60);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
@@ -132,9 +122,6 @@ mod tests {
             "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
         );
         let mac = hmac(b"key", b"The quick brown fox jumps over the lazy dog");
-        assert_eq!(
-            hex(&mac),
-            "f7bc83f430538424b13298e6aa6fb143ef4d59a14946175997479dbc2d1a3cd8"
-        );
+        assert_eq!(hex(&mac), "f7bc83f430538424b13298e6aa6fb143ef4d59a14946175997479dbc2d1a3cd8");
     }
 }

@@ -58,10 +58,7 @@ mod tests {
             ("a.b", "Spark, Python"),
         ] {
             let warning = name_warning(&["sales", name]).unwrap();
-            assert!(
-                warning.starts_with(&format!("for {clients} the name '{name}'")),
-                "{warning}"
-            );
+            assert!(warning.starts_with(&format!("for {clients} the name '{name}'")), "{warning}");
         }
         assert_eq!(name_warning(&["a+b&c;d", "größe", "100%", "5%off"]), None);
     }

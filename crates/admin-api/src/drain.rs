@@ -93,20 +93,12 @@ pub struct Obstacle {
 impl Obstacle {
     /// An obstacle that `force` overrides.
     pub fn new(code: &str, message: String, remedy: &str) -> Self {
-        Self {
-            code: code.to_owned(),
-            message,
-            remedy: remedy.to_owned(),
-            can_be_forced: true,
-        }
+        Self { code: code.to_owned(), message, remedy: remedy.to_owned(), can_be_forced: true }
     }
 
     /// An obstacle that can't be overridden.
     pub fn never(code: &str, message: String, remedy: &str) -> Self {
-        Self {
-            can_be_forced: false,
-            ..Self::new(code, message, remedy)
-        }
+        Self { can_be_forced: false, ..Self::new(code, message, remedy) }
     }
 
     /// Whether it prevents a request with this `force`.

@@ -27,11 +27,7 @@ pub struct Info {
     #[serde(rename = "foundedAt")]
     pub bootstrapped_at: Option<String>,
     /// Data and parity shards of new objects, such as `4+2`; null if no placement group accepts writes.
-    #[serde(
-        default,
-        deserialize_with = "present",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub geometry: Option<Option<String>>,
     /// Number of placement groups.

@@ -27,9 +27,7 @@ impl Document {
         Response: Payload,
     {
         let request = route.has_request_body().then(|| self.content::<Request>());
-        let response = route
-            .has_response_body()
-            .then(|| self.content::<Response>());
+        let response = route.has_response_body().then(|| self.content::<Response>());
         let operation = OperationBuilder::new()
             .operation_id(Some(camel_case(route.name)))
             .summary(Some(route.summary.trim()))
@@ -70,8 +68,7 @@ impl Document {
             Method::Patch => HttpMethod::Patch,
             Method::Delete => HttpMethod::Delete,
         };
-        self.paths
-            .add_path_operation(path, vec![method], operation.build());
+        self.paths.add_path_operation(path, vec![method], operation.build());
     }
 
     /// Registers the schema of `T` and those that it uses, and refers to it.
@@ -87,15 +84,12 @@ impl Document {
         let error = ResponseBuilder::new()
             .description("The cause of the error and its remedy")
             .content(JSON, self.content::<ErrorResponse>());
-        let components = ComponentsBuilder::new()
-            .schemas_from_iter(self.schemas)
-            .response("Error", error);
+        let components =
+            ComponentsBuilder::new().schemas_from_iter(self.schemas).response("Error", error);
         let info = InfoBuilder::new()
             .title("Lakeport admin API")
             .version(env!("CARGO_PKG_VERSION"))
-            .description(Some(
-                "JSON over HTTP, signed with AWS Signature Version 4 (service s3).",
-            ));
+            .description(Some("JSON over HTTP, signed with AWS Signature Version 4 (service s3)."));
         OpenApiBuilder::new()
             .info(info.build())
             .servers(Some([Server::new(BASE)]))
@@ -136,11 +130,7 @@ mod tests {
         assert!(path["delete"]["responses"]["2XX"].get("content").is_none());
         let schemas = document["components"]["schemas"].as_object().unwrap();
         assert_eq!(
-            schemas
-                .keys()
-                .map(String::as_str)
-                .collect::<Vec<_>>()
-                .join(" "),
+            schemas.keys().map(String::as_str).collect::<Vec<_>>().join(" "),
             "Alteration ClientCheck Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareSchema SkippedTable \
              SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
         );

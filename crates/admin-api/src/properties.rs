@@ -8,10 +8,7 @@ use std::marker::PhantomData;
 
 /// Numbers are refused, because YAML reads `1.10` and `0x10` as other values than their text.
 #[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "a property takes a string or a list of strings: quote numbers"
-)]
+#[serde(untagged, expecting = "a property takes a string or a list of strings: quote numbers")]
 enum Values {
     One(String),
     Many(Vec<String>),
@@ -20,12 +17,10 @@ enum Values {
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, Vec<String>>, D::Error> {
-    let lists = distinct(deserializer)?
-        .into_iter()
-        .map(|(name, values)| match values {
-            Values::One(value) => (name, vec![value]),
-            Values::Many(values) => (name, values),
-        });
+    let lists = distinct(deserializer)?.into_iter().map(|(name, values)| match values {
+        Values::One(value) => (name, vec![value]),
+        Values::Many(values) => (name, values),
+    });
     Ok(lists.collect())
 }
 

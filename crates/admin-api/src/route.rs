@@ -44,13 +44,10 @@ impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Respons
     /// The absolute path with its parameters filled in, not percent-encoded.
     pub fn path_with(&self, params: [&str; N]) -> String {
         let mut params = params.into_iter();
-        let segments = self
-            .path
-            .split('/')
-            .map(|segment| match segment.starts_with('{') {
-                true => params.next().unwrap_or_default(),
-                false => segment,
-            });
+        let segments = self.path.split('/').map(|segment| match segment.starts_with('{') {
+            true => params.next().unwrap_or_default(),
+            false => segment,
+        });
         format!("{BASE}{}", segments.collect::<Vec<_>>().join("/"))
     }
 
@@ -102,9 +99,6 @@ mod tests {
     #[test]
     fn parameters_are_inserted_as_they_are() {
         assert_eq!(LIST_SHARES.path_with([]), "/_lakeport/admin/v1/shares");
-        assert_eq!(
-            CREATE_TOKEN.path_with(["{a} b"]),
-            "/_lakeport/admin/v1/shares/{a} b/tokens"
-        );
+        assert_eq!(CREATE_TOKEN.path_with(["{a} b"]), "/_lakeport/admin/v1/shares/{a} b/tokens");
     }
 }

@@ -72,12 +72,7 @@ impl TableView {
         let name = &self.name;
         match &self.source {
             TableRef::Delta { bucket, location } => format!("{name}:delta:{bucket}:{location}"),
-            TableRef::Uniform {
-                warehouse,
-                namespace,
-                table,
-                leave_out_columns,
-            } => {
+            TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
                 let readable = if *leave_out_columns { ":readable" } else { "" };
                 format!("{name}:uniform:{warehouse}:{namespace}:{table}{readable}")
             }
@@ -152,17 +147,8 @@ impl TryFrom<ReceivedFields> for TableView {
     type Error = String;
 
     fn try_from(fields: ReceivedFields) -> Result<Self, String> {
-        let restrictions = [
-            "history",
-            "startVersion",
-            "columns",
-            "rowFilter",
-            "partitionFilter",
-        ];
-        match restrictions
-            .iter()
-            .find(|name| fields.unknown.contains_key(**name))
-        {
+        let restrictions = ["history", "startVersion", "columns", "rowFilter", "partitionFilter"];
+        match restrictions.iter().find(|name| fields.unknown.contains_key(**name)) {
             Some(name) => Err(format!("field `{name}` belongs in the table's `options`")),
             None => fields.known.try_into(),
         }
@@ -219,12 +205,7 @@ impl From<TableView> for TableFields {
                 location: Some(location),
                 ..common
             },
-            TableRef::Uniform {
-                warehouse,
-                namespace,
-                table,
-                leave_out_columns,
-            } => Self {
+            TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => Self {
                 source_type: "uniform".to_owned(),
                 warehouse: Some(warehouse),
                 namespace: Some(namespace),
@@ -232,10 +213,7 @@ impl From<TableView> for TableFields {
                 leave_out_columns,
                 ..common
             },
-            TableRef::Other(source_type) => Self {
-                source_type,
-                ..common
-            },
+            TableRef::Other(source_type) => Self { source_type, ..common },
         }
     }
 }
@@ -259,9 +237,7 @@ impl PartialSchema for TableChange {
         if let RefOr::T(Schema::Object(object)) = &mut schema {
             let description = "A table to add to a schema, which is created if necessary.";
             object.description = Some(description.to_owned());
-            object
-                .properties
-                .insert("schema".to_owned(), String::schema());
+            object.properties.insert("schema".to_owned(), String::schema());
             object.required.push("schema".to_owned());
         }
         schema
@@ -281,11 +257,9 @@ mod tests {
         let iceberg = json!({ "id": "1", "name": "t", "sourceType": "uniform", "warehouse": "w",
             "namespace": "n", "table": "x", "leaveOutColumns": true, "removed": true });
         let unknown = json!({ "name": "t", "sourceType": "hudi" });
-        for (table, spec) in [
-            (delta, "t:delta:b:p"),
-            (iceberg, "t:uniform:w:n:x:readable"),
-            (unknown, "t:hudi"),
-        ] {
+        for (table, spec) in
+            [(delta, "t:delta:b:p"), (iceberg, "t:uniform:w:n:x:readable"), (unknown, "t:hudi")]
+        {
             let view: TableView = serde_json::from_value(table.clone()).unwrap();
             assert_eq!((view.spec().as_str(), json!(view)), (spec, table));
         }

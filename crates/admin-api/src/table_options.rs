@@ -34,10 +34,7 @@ pub struct TableOptionsView {
     pub columns: Option<Vec<String>>,
     /// Masks by column: `null`, `constant:VALUE`, `redact`, `first:N`, `last:N`, `hash`, `month` or `year`. In an update
     /// other columns keep theirs, and `off` removes one.
-    #[serde(
-        deserialize_with = "present_map",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(deserialize_with = "present_map", skip_serializing_if = "Option::is_none")]
     pub masks: Option<BTreeMap<String, String>>,
     /// SQL condition that selects the rows to share; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]

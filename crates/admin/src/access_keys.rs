@@ -82,9 +82,7 @@ pub(crate) async fn authorize_issuing(
         return Err(error.with_remedy("use the root credentials, or a key of a user"));
     }
     if caller.principal.name() != user {
-        caller
-            .authorize_also(Action::AttachPolicy, &Resource::Server)
-            .await?;
+        caller.authorize_also(Action::AttachPolicy, &Resource::Server).await?;
     }
     Ok(())
 }
@@ -96,34 +94,21 @@ pub(crate) fn new_key(
     spec: api::AccessKeySpec,
     expires: Option<TimestampMs>,
 ) -> Result<(AccessKeyRow, api::AccessKeyIssued), AdminError> {
-    let id = spec
-        .access_key
-        .unwrap_or_else(|| random_text(admin, 20, ID_ALPHABET));
+    let id = spec.access_key.unwrap_or_else(|| random_text(admin, 20, ID_ALPHABET));
     check_access_key_id(&id).map_err(|e| AdminError::invalid(format!("access key '{id}': {e}")))?;
     let is_kept = [FILE_KEY_PREFIX, TEMPORARY_KEY_PREFIX];
     let is_kept = is_kept.iter().any(|prefix| id.starts_with(prefix));
     if is_kept || id == admin.gateway.root_access_key() {
-        return Err(AdminError::invalid(format!(
-            "access key '{id}' is reserved"
-        )));
+        return Err(AdminError::invalid(format!("access key '{id}' is reserved")));
     }
-    let secret = spec
-        .secret_key
-        .unwrap_or_else(|| random_text(admin, 40, SECRET_ALPHABET));
+    let secret = spec.secret_key.unwrap_or_else(|| random_text(admin, 40, SECRET_ALPHABET));
     if secret.len() < SECRET_MIN {
-        return Err(AdminError::invalid(
-            "a secret key must have at least 8 characters",
-        ));
+        return Err(AdminError::invalid("a secret key must have at least 8 characters"));
     }
     let row = AccessKeyRow {
         access_key_id: id.clone(),
         user: user.clone(),
-        secret: Some(
-            admin
-                .gateway
-                .sealer()
-                .sealed(&access_key_purpose(&id), secret.as_bytes()),
-        ),
+        secret: Some(admin.gateway.sealer().sealed(&access_key_purpose(&id), secret.as_bytes())),
         enabled: true,
         description: spec.description,
         expires_ms: expires.map_or(0, |at| at.0),
@@ -156,10 +141,7 @@ fn random_text(admin: &Admin, n: usize, alphabet: &[u8]) -> String {
     debug_assert!(alphabet.len().is_power_of_two());
     let mut bytes = vec![0; n];
     admin.gateway.random().fill(&mut bytes);
-    bytes
-        .iter()
-        .map(|b| char::from(alphabet[usize::from(*b) % alphabet.len()]))
-        .collect()
+    bytes.iter().map(|b| char::from(alphabet[usize::from(*b) % alphabet.len()])).collect()
 }
 
 fn invalid_policy(error: impl std::fmt::Display) -> AdminError {
@@ -193,9 +175,7 @@ fn rendered(key: AccessKey) -> api::AccessKey {
         description: key.description,
         created_at: print_time(key.created),
         expires_at: key.expires.map(print_time),
-        policy: key
-            .policy
-            .map(|text| serde_json::from_str(&text).unwrap_or_else(|_| text.into())),
+        policy: key.policy.map(|text| serde_json::from_str(&text).unwrap_or_else(|_| text.into())),
     }
 }
 

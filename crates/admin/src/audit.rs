@@ -132,27 +132,16 @@ async fn activity(
     let readers = source_readers(&admin, &view, &query, &mut filter).await?;
     let is_unknown_source = filter.source.as_ref().is_some_and(|s| !s.has_location());
     let sees_all = filter.share_ids.is_none();
-    let mut activity = api::Activity {
-        since,
-        until,
-        readers,
-        ..api::Activity::default()
-    };
+    let mut activity = api::Activity { since, until, readers, ..api::Activity::default() };
     if query.records {
         let found = admin.audit.search(&view, filter, page).await?;
-        (
-            activity.records,
-            activity.next_page_token,
-            activity.warnings,
-        ) = (found.records, found.next_page_token, found.warnings);
+        (activity.records, activity.next_page_token, activity.warnings) =
+            (found.records, found.next_page_token, found.warnings);
     } else {
         (activity.summary, activity.warnings) =
             admin.audit.summarize(&view, filter, interval).await?;
         for row in &mut activity.summary {
-            row.description = row
-                .recipient
-                .as_deref()
-                .and_then(|name| describe_token(&view, name));
+            row.description = row.recipient.as_deref().and_then(|name| describe_token(&view, name));
         }
     }
     hide_denied_shares(&caller, &mut activity).await?;
@@ -172,8 +161,9 @@ async fn activity(
     if let Some(share) = query.share.filter(|_| is_empty)
         && view.share(&share)?.is_none()
     {
-        return Err(AdminError::no_such("NoSuchShare", "share", &share)
-            .with_remedy("`lakeport table share list ALIAS` lists the shares; for a removed one, widen --since"));
+        return Err(AdminError::no_such("NoSuchShare", "share", &share).with_remedy(
+            "`lakeport table share list ALIAS` lists the shares; for a removed one, widen --since",
+        ));
     }
     let is_mistake = is_empty && activity.readers.is_empty() && is_unknown_source && sees_all;
     if let Some(source) = query.source.filter(|_| is_mistake) {
@@ -197,14 +187,9 @@ async fn source_readers(
         source.ids = former_tables(admin, view, filter, query).await?;
     }
     let (mut found, now) = (Vec::new(), view.now(admin.gateway.clock().wall()));
-    let (named, visible) = (
-        query.share.as_deref().map(fold_name),
-        filter.share_ids.as_ref(),
-    );
+    let (named, visible) = (query.share.as_deref().map(fold_name), filter.share_ids.as_ref());
     for share in view.shares(None, usize::MAX)? {
-        if named
-            .as_ref()
-            .is_none_or(|name| *name == fold_name(&share.name))
+        if named.as_ref().is_none_or(|name| *name == fold_name(&share.name))
             && visible.is_none_or(|ids| ids.contains(&share.id.to_string()))
         {
             let routes = readers::routes(view, &share, &mut source)?;
@@ -235,12 +220,7 @@ async fn former_tables(
     let page = Page::new(None, None).map_err(AdminError::invalid)?;
     let found = admin.audit.search(view, changed, page).await?;
     if let Some(source) = &filter.source {
-        ids.extend(
-            found
-                .records
-                .iter()
-                .flat_map(|record| source.ids_in(record)),
-        );
+        ids.extend(found.records.iter().flat_map(|record| source.ids_in(record)));
     }
     Ok(ids)
 }
@@ -251,34 +231,18 @@ async fn hide_denied_shares(
     activity: &mut api::Activity,
 ) -> Result<(), AdminError> {
     let named = activity.summary.iter().map(|row| row.share.clone());
-    let named: BTreeSet<String> = named
-        .chain(
-            activity
-                .records
-                .iter()
-                .filter_map(|record| record.share.clone()),
-        )
-        .collect();
+    let named: BTreeSet<String> =
+        named.chain(activity.records.iter().filter_map(|record| record.share.clone())).collect();
     let resource = |share: &String| Resource::NamedShare(share.clone());
-    let visible = caller
-        .allowed(caller.action(), Vec::from_iter(named), resource)
-        .await?;
-    let may_see = |share: &str| {
-        visible
-            .binary_search_by(|name| name.as_str().cmp(share))
-            .is_ok()
-    };
+    let visible = caller.allowed(caller.action(), Vec::from_iter(named), resource).await?;
+    let may_see = |share: &str| visible.binary_search_by(|name| name.as_str().cmp(share)).is_ok();
     activity.summary.retain(|row| may_see(&row.share));
-    activity
-        .records
-        .retain(|record| record.share.as_deref().is_some_and(may_see));
+    activity.records.retain(|record| record.share.as_deref().is_some_and(may_see));
     Ok(())
 }
 
 fn parse_interval(text: &str) -> Result<Duration, AdminError> {
-    let interval = parse_duration(text)
-        .ok()
-        .filter(|interval| interval.as_secs() >= 1);
+    let interval = parse_duration(text).ok().filter(|interval| interval.as_secs() >= 1);
     interval.ok_or_else(|| {
         AdminError::invalid(format!(
             "interval: '{text}' is not a duration of at least 1s, such as 1h"
@@ -303,9 +267,7 @@ async fn visible_shares(
 }
 
 fn describe_token(view: &ControlView, recipient: &str) -> Option<String> {
-    let token = view
-        .token(recipient.strip_prefix("token:")?.parse().ok()?)
-        .ok()??;
+    let token = view.token(recipient.strip_prefix("token:")?.parse().ok()?).ok()??;
     Some(token.description).filter(|text| !text.is_empty())
 }
 
@@ -328,10 +290,7 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
             let removed = update.remove_tables.iter().chain(&update.remove_volumes);
             joined(&[
                 listed("added", update.add_tables.iter().map(new_table)),
-                listed(
-                    "removed",
-                    removed.map(|t| format!("{}.{}", t.schema, t.table)),
-                ),
+                listed("removed", removed.map(|t| format!("{}.{}", t.schema, t.table))),
                 listed("altered", update.alter_tables.iter().map(altered_table)),
                 listed("volumes", update.add_volumes.iter().map(new_volume)),
                 listed("sources", update.set_sources.iter().map(set_source)),
@@ -339,31 +298,23 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
             ])
         }
         // Once the token is removed, only this record tells whose it was.
-        Kind::CreateToken(token)
-        | Kind::IssueToken(IssueToken {
-            token: Some(token), ..
-        }) if !token.description.is_empty() => {
+        Kind::CreateToken(token) | Kind::IssueToken(IssueToken { token: Some(token), .. })
+            if !token.description.is_empty() =>
+        {
             format!("description={:?}", token.description)
         }
         Kind::PutUser(put) => put.user.as_ref().map_or_else(String::new, |user| {
             let (policies, groups) = (user.policies.join(","), user.groups.join(","));
             let detail = format!("enabled={} policies={policies}", user.enabled);
-            if groups.is_empty() {
-                detail
-            } else {
-                format!("{detail} groups={groups}")
-            }
+            if groups.is_empty() { detail } else { format!("{detail} groups={groups}") }
         }),
         Kind::PutGroup(put) => put.group.as_ref().map_or_else(String::new, |group| {
-            format!(
-                "enabled={} policies={}",
-                group.enabled,
-                group.policies.join(",")
-            )
+            format!("enabled={} policies={}", group.enabled, group.policies.join(","))
         }),
-        Kind::PutAccessKey(put) => put.key.as_ref().map_or_else(String::new, |key| {
-            format!("accessKey={}", key.access_key_id)
-        }),
+        Kind::PutAccessKey(put) => put
+            .key
+            .as_ref()
+            .map_or_else(String::new, |key| format!("accessKey={}", key.access_key_id)),
         Kind::SetKeyStatus(set) => format!("enabled={}", set.enabled),
         _ => String::new(),
     };
@@ -382,18 +333,12 @@ fn listed(what: &str, tables: impl Iterator<Item = String>) -> String {
 }
 
 fn joined(lists: &[String]) -> String {
-    let lists = lists
-        .iter()
-        .map(String::as_str)
-        .filter(|list| !list.is_empty());
+    let lists = lists.iter().map(String::as_str).filter(|list| !list.is_empty());
     lists.collect::<Vec<_>>().join(" ")
 }
 
 fn new_volume(volume: &VolumeRow) -> String {
-    format!(
-        "{}.{}(s3://{}/{})",
-        volume.schema, volume.name, volume.bucket, volume.location
-    )
+    format!("{}.{}(s3://{}/{})", volume.schema, volume.name, volume.bucket, volume.location)
 }
 
 fn set_source(set: &SetSchemaSource) -> String {
@@ -422,33 +367,19 @@ fn altered_table(table: &AlterTable) -> String {
 fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) -> String {
     let has = |test: fn(&TableOptions) -> bool| options.is_some_and(test);
     let terms = [
-        (
-            true,
-            format!("history {}", if has_history { "on" } else { "off" }),
-        ),
+        (true, format!("history {}", if has_history { "on" } else { "off" })),
         (start_version > 0, format!("from version {start_version}")),
         (has(|o| !o.columns.is_empty()), "column subset".to_owned()),
         (has(|o| !o.masks.is_empty()), "masks".to_owned()),
         (has(|o| !o.row_filter.is_empty()), "row filter".to_owned()),
-        (
-            has(|o| !o.partition_filter.is_empty()),
-            "partition filter".to_owned(),
-        ),
+        (has(|o| !o.partition_filter.is_empty()), "partition filter".to_owned()),
         (has(|o| o.directory_access), "directory access".to_owned()),
         (has(|o| o.rewrite), "rewrite".to_owned()),
         (has(|o| o.self_contained), "self-contained".to_owned()),
-        (
-            has(|o| !o.allowed_locations.is_empty()),
-            "allowed locations".to_owned(),
-        ),
+        (has(|o| !o.allowed_locations.is_empty()), "allowed locations".to_owned()),
         (has(|o| o.delete_protection), "delete protection".to_owned()),
-        (
-            has(|o| o.maintenance_interval_secs > 0),
-            "maintenance".to_owned(),
-        ),
+        (has(|o| o.maintenance_interval_secs > 0), "maintenance".to_owned()),
     ];
-    let terms = terms
-        .into_iter()
-        .filter_map(|(applies, term)| applies.then_some(term));
+    let terms = terms.into_iter().filter_map(|(applies, term)| applies.then_some(term));
     terms.collect::<Vec<_>>().join(", ")
 }

@@ -129,10 +129,7 @@ async fn check(
 
 async fn confirm(State(admin): State<Admin>, caller: Caller) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin
-        .backups
-        .confirm_restore(caller.principal.name())
-        .await?;
+    admin.backups.confirm_restore(caller.principal.name()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -17,9 +17,7 @@ use lakeport_types::BucketName;
 use tokio::time::Instant;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::GET_BUCKET_USAGE, get)
-        .on(&api::LIST_BUCKET_USAGE, list)
+    routes.on(&api::GET_BUCKET_USAGE, get).on(&api::LIST_BUCKET_USAGE, list)
 }
 
 /// Buckets of a page. Each takes a read of its index groups.
@@ -32,9 +30,7 @@ async fn may_see(admin: &Admin, caller: &Caller, name: &str) -> Result<bool, Adm
     let (bucket, context) = (Resource::Bucket(name.to_owned()), caller.context());
     let (who, action) = (&caller.principal, Action::DataUsageInfo);
     Ok(caller.allows_also(action, &bucket).await?
-        || caller
-            .allows_also(Action::ListBucketVersions, &bucket)
-            .await?
+        || caller.allows_also(Action::ListBucketVersions, &bucket).await?
             && !admin.gateway.denies(who, action, &bucket, &context).await?)
 }
 
@@ -80,9 +76,7 @@ async fn list(
     if query.is_err() {
         caller.authorize(&Resource::Server).await?;
     }
-    Ok(Json(
-        page(&admin, Some(&caller), query?.cursor, PAGE_MAX).await?,
-    ))
+    Ok(Json(page(&admin, Some(&caller), query?.cursor, PAGE_MAX).await?))
 }
 
 /// Up to `max` buckets: those that `caller` may see, or all for a sum that is authorised already.
@@ -95,9 +89,7 @@ pub(crate) async fn page(
     let (engine, mut names) = (&admin.engine, Vec::new());
     let is_listed = |bucket: &BucketEntry| !BucketName::is_internal(&bucket.name);
     while names.len() <= max {
-        let listed = engine
-            .list_buckets("", after.as_deref(), PAGE_MAX, is_listed)
-            .await?;
+        let listed = engine.list_buckets("", after.as_deref(), PAGE_MAX, is_listed).await?;
         for bucket in listed.buckets {
             match caller {
                 Some(caller) if !may_see(admin, caller, &bucket.name).await? => {}

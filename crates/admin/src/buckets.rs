@@ -110,12 +110,7 @@ async fn open_for_lifecycle(
     caller: &Caller,
     name: &str,
 ) -> Result<BucketHandle, AdminError> {
-    caller
-        .authorize_also(
-            Action::ListBucketVersions,
-            &Resource::Bucket(name.to_owned()),
-        )
-        .await?;
+    caller.authorize_also(Action::ListBucketVersions, &Resource::Bucket(name.to_owned())).await?;
     open(admin, caller, name).await
 }
 
@@ -127,10 +122,8 @@ async fn lifecycle_status(
     let bucket = open_for_lifecycle(&admin, &caller, &name).await?;
     let settings = admin.engine.bucket_settings(&bucket).await?;
     let (status, rules) = (Status::of(&settings), (admin.lifecycle.rules_of)(&settings));
-    let rules = rules
-        .iter()
-        .filter(|rule| rule.is_enabled && rule.expires_versions())
-        .count() as u64;
+    let rules =
+        rules.iter().filter(|rule| rule.is_enabled && rule.expires_versions()).count() as u64;
     Ok(Json(api::LifecycleStatus {
         bucket: name,
         rules,
@@ -162,25 +155,18 @@ async fn dry_run(
     rules.retain(|rule| rule.is_enabled || spec.include_disabled);
     let at = admin.gateway.clock().wall().plus(after.unwrap_or_default());
     let mut scan = admin.lifecycle.scan(&bucket, rules);
-    let page = Box::pin(scan.page(cursor.unwrap_or_default(), at))
-        .await
-        .map_err(of_storage)?;
-    let findings = page
-        .findings
-        .into_iter()
-        .map(|finding| api::LifecycleFinding {
-            key: finding.version.key,
-            version_id: finding.version.version_id,
-            size: finding.version.size,
-            rule: finding.rule,
-            action: finding.action.as_str().to_owned(),
-            spared_for: finding.spared_for,
-        });
+    let page = Box::pin(scan.page(cursor.unwrap_or_default(), at)).await.map_err(of_storage)?;
+    let findings = page.findings.into_iter().map(|finding| api::LifecycleFinding {
+        key: finding.version.key,
+        version_id: finding.version.version_id,
+        size: finding.version.size,
+        rule: finding.rule,
+        action: finding.action.as_str().to_owned(),
+        spared_for: finding.spared_for,
+    });
     Ok(Json(api::LifecyclePage {
         scanned: page.n_scanned,
         findings: findings.collect(),
-        next: page
-            .next
-            .and_then(|cursor| serde_json::to_string(&cursor).ok()),
+        next: page.next.and_then(|cursor| serde_json::to_string(&cursor).ok()),
     }))
 }

@@ -25,10 +25,7 @@ const REPAIRING_MAX: Duration = Duration::from_secs(5);
 const CONFIRM_ATTEMPTS: u32 = 3;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::GET_CLOCK, get)
-        .on(&api::CONFIRM_CLOCK, confirm)
-        .on(&api::REPAIR_CLOCK, repair)
+    routes.on(&api::GET_CLOCK, get).on(&api::CONFIRM_CLOCK, confirm).on(&api::REPAIR_CLOCK, repair)
 }
 
 async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<api::Clock>, AdminError> {
@@ -68,10 +65,8 @@ async fn confirm(
         check_level(&view)?;
         let seconds = u64::try_from(confirmed.unix_timestamp()).unwrap_or(0);
         if seconds.abs_diff(row.trusted_ms / 1_000) > STEP_MAX.as_secs() {
-            let message = format!(
-                "this node's clock shows {}, not {time}",
-                print_time(status.wall)
-            );
+            let message =
+                format!("this node's clock shows {}, not {time}", print_time(status.wall));
             return Err(wrong_state(message)
                 .with_remedy("correct the clocks, and confirm the time they then show"));
         }
@@ -80,10 +75,7 @@ async fn confirm(
             audit::detail(&format_args!("from={from} to={to}"));
             audit::before_change().await;
         }
-        let command = command::Kind::SetClock(SetClock {
-            row: Some(row),
-            is_confirmation: true,
-        });
+        let command = command::Kind::SetClock(SetClock { row: Some(row), is_confirmation: true });
         match admin.propose(command, "clock").await {
             Err(error) if error.is_stale() && attempt < CONFIRM_ATTEMPTS => attempt += 1,
             Err(error) => return Err(error),
@@ -104,10 +96,7 @@ async fn repair(
 ) -> Result<Json<api::ClockRepairPage>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let request = body.parse_or_default()?;
-    let cursor = request
-        .cursor
-        .as_deref()
-        .map_or(Some((0, Bytes::new())), parse_cursor);
+    let cursor = request.cursor.as_deref().map_or(Some((0, Bytes::new())), parse_cursor);
     let (first, mut from) = cursor.ok_or_else(|| AdminError::invalid("the cursor is invalid"))?;
     let view = admin.control(Freshness::Linearizable).await?;
     check_level(&view)?;
@@ -158,12 +147,7 @@ async fn repair_page(
     dry_run: bool,
 ) -> Result<(api::ClockRepairPage, Bytes), AdminError> {
     let command = index::command::Kind::RepairTimes(index::RepairTimes { from, dry_run });
-    match admin
-        .gateway
-        .metadata()
-        .propose_index(group, command)
-        .await?
-    {
+    match admin.gateway.metadata().propose_index(group, command).await? {
         index::outcome::Kind::Repaired(found) => {
             let page = api::ClockRepairPage {
                 versions: found.n_versions,
@@ -181,10 +165,7 @@ async fn repair_page(
 }
 
 fn check_level(view: &ControlView) -> Result<(), AdminError> {
-    match view
-        .cluster()?
-        .is_some_and(|cluster| cluster.feature_level >= PROTECTION)
-    {
+    match view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION) {
         true => Ok(()),
         false => Err(AdminError::needs_upgrade(format!(
             "confirming or repairing the time needs feature level {PROTECTION}"

@@ -18,9 +18,7 @@ pub(crate) fn basis_of(headers: &HeaderMap) -> Result<Option<Basis>, AdminError>
             return Ok(None);
         };
         let value = value.to_str().map(str::trim);
-        value
-            .map(Some)
-            .map_err(|_| AdminError::invalid(format!("invalid {name} header")))
+        value.map(Some).map_err(|_| AdminError::invalid(format!("invalid {name} header")))
     };
     match (text(IF_NONE_MATCH)?, text(IF_MATCH)?) {
         (None, None | Some("*")) => Ok(None),
@@ -52,10 +50,8 @@ pub(crate) fn basis_seen(
         Some(named) if named.absent => Reason::AlreadyExists,
         Some(_) => Reason::StaleRevision,
     };
-    let refused = Refused {
-        reason: reason.into(),
-        detail: "the request has if-none-match: *".to_owned(),
-    };
+    let refused =
+        Refused { reason: reason.into(), detail: "the request has if-none-match: *".to_owned() };
     Err(AdminError::refused(&refused, subject))
 }
 

@@ -39,10 +39,7 @@ async fn run(
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
     let (endpoint, ca_file) = admin.gateway.own_endpoint(&view);
-    let authorities = ca_file
-        .map(read_authorities)
-        .transpose()
-        .map_err(AdminError::internal)?;
+    let authorities = ca_file.map(read_authorities).transpose().map_err(AdminError::internal)?;
     let options = Options {
         authorities: authorities.unwrap_or_default(),
         insecure: false,
@@ -76,11 +73,7 @@ async fn run(
         }
         let remove = command::Kind::RemoveToken(RemoveToken { token_id });
         let removed = admin.propose(remove, &name).await;
-        created
-            .and(removed)
-            .map(|_| Json(DoctorReport { findings }))
+        created.and(removed).map(|_| Json(DoctorReport { findings }))
     });
-    checks
-        .await
-        .map_err(|_| AdminError::internal("the checks ended unexpectedly"))?
+    checks.await.map_err(|_| AdminError::internal("the checks ended unexpectedly"))?
 }

@@ -121,16 +121,11 @@ async fn remove(
         return Ok(StatusCode::NO_CONTENT);
     }
     let drive = find_drive(&map, &id)?;
-    let is_told = matches!(
-        drive.state,
-        DriveState::DriveDraining | DriveState::DriveFailed
-    );
+    let is_told = matches!(drive.state, DriveState::DriveDraining | DriveState::DriveFailed);
     if !is_told {
         let message = format!("drive {id} has not been drained or declared lost");
-        return Err(
-            AdminError::new(ErrorClass::PreconditionFailed, "WrongState", message)
-                .with_remedy("drain it first: `lakeport admin drive drain ALIAS DRIVE`"),
-        );
+        return Err(AdminError::new(ErrorClass::PreconditionFailed, "WrongState", message)
+            .with_remedy("drain it first: `lakeport admin drive drain ALIAS DRIVE`"));
     }
     let command = command::Kind::SetDriveState(SetDriveState {
         drive_id: bytes_of(drive.id.0),
@@ -146,10 +141,7 @@ async fn remove(
 fn state_of(drive: &Drive, node: Option<&Node>) -> (api::DriveState, String) {
     let is_silent = node.is_some_and(|node| node.state == NodeState::NodeDown);
     if is_silent && drive.state == DriveState::DriveOk {
-        return (
-            api::DriveState::Down,
-            format!("node {} is down", drive.node),
-        );
+        return (api::DriveState::Down, format!("node {} is down", drive.node));
     }
     let state = match drive.state {
         DriveState::DriveOk => api::DriveState::Ok,
@@ -179,11 +171,7 @@ mod tests {
                 state: drive.into(),
                 ..DriveRow::default()
             };
-            let node = NodeRow {
-                node_id: 2,
-                state: node.into(),
-                ..NodeRow::default()
-            };
+            let node = NodeRow { node_id: 2, state: node.into(), ..NodeRow::default() };
             let (drive, node) = (Drive::try_from(drive), Node::try_from(node));
             let found = state_of(&drive.unwrap(), Some(&node.unwrap()));
             assert_eq!(found, (state.to_owned().into(), reason.to_owned()));

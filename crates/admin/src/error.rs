@@ -21,11 +21,8 @@ pub struct AdminError {
 impl AdminError {
     /// An error of `class`.
     pub fn new(class: ErrorClass, code: &str, message: impl Into<String>) -> Self {
-        let body = ErrorBody {
-            code: code.to_owned(),
-            message: message.into(),
-            remedy: String::new(),
-        };
+        let body =
+            ErrorBody { code: code.to_owned(), message: message.into(), remedy: String::new() };
         Self { class, body }
     }
 
@@ -111,11 +108,9 @@ impl AdminError {
             Reason::NoSuchAccessKey => {
                 return Self::no_such("NoSuchAccessKey", "access key", subject);
             }
-            Reason::NoSuchNode | Reason::NoSuchDrive => (
-                ErrorClass::NotFound,
-                "NotFound",
-                format!("{subject}: it no longer exists"),
-            ),
+            Reason::NoSuchNode | Reason::NoSuchDrive => {
+                (ErrorClass::NotFound, "NotFound", format!("{subject}: it no longer exists"))
+            }
             Reason::WrongState => (
                 ErrorClass::PreconditionFailed,
                 "WrongState",

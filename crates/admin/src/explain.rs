@@ -22,22 +22,17 @@ async fn explain(
     body: Body<api::AccessQuestion>,
 ) -> Result<Json<api::AccessExplanation>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    caller
-        .authorize_also(Action::GetUser, &Resource::Server)
-        .await?;
+    caller.authorize_also(Action::GetUser, &Resource::Server).await?;
     let question = body.parse()?;
-    let action = Action::ALL
-        .iter()
-        .find(|action| action.as_str().eq_ignore_ascii_case(&question.action));
+    let action =
+        Action::ALL.iter().find(|action| action.as_str().eq_ignore_ascii_case(&question.action));
     let action = *action.ok_or_else(|| {
         AdminError::invalid(format!("there is no action '{}'", question.action))
             .with_remedy("name one action, such as s3:GetObject")
     })?;
     let resource = resource(&question.resource)?;
     if let Resource::Bucket(bucket) | Resource::Object { bucket, .. } = &resource {
-        caller
-            .authorize_also(Action::GetBucketPolicy, &Resource::Bucket(bucket.clone()))
-            .await?;
+        caller.authorize_also(Action::GetBucketPolicy, &Resource::Bucket(bucket.clone())).await?;
     }
     let requester = match question.user.as_str() {
         "root" => Requester::Root,
@@ -58,10 +53,7 @@ async fn explain(
         })?;
     }
     context.request = Some(Arc::new(keys));
-    let explanation = admin
-        .gateway
-        .explain(&requester, action, &resource, &context)
-        .await?;
+    let explanation = admin.gateway.explain(&requester, action, &resource, &context).await?;
     let approval = match requester {
         Requester::Root => "the root may do what no bucket policy denies",
         Requester::AccessKey(..) => "its owner may do it, and the key does not restrict it",
@@ -70,19 +62,11 @@ async fn explain(
         }
         _ => "a policy allows it, and none denies it",
     };
-    let statements = explanation
-        .statements
-        .into_iter()
-        .map(|matched| api::MatchedStatement {
-            policy: matched.policy,
-            statement: matched.statement,
-            effect: if matched.effect == Effect::Allow {
-                "Allow"
-            } else {
-                "Deny"
-            }
-            .to_owned(),
-        });
+    let statements = explanation.statements.into_iter().map(|matched| api::MatchedStatement {
+        policy: matched.policy,
+        statement: matched.statement,
+        effect: if matched.effect == Effect::Allow { "Allow" } else { "Deny" }.to_owned(),
+    });
     Ok(Json(api::AccessExplanation {
         allowed: explanation.denial.is_none(),
         reason: explanation.denial.unwrap_or_else(|| approval.to_owned()),
@@ -92,10 +76,8 @@ async fn explain(
 }
 
 fn resource(text: &str) -> Result<Resource, AdminError> {
-    let path = text
-        .strip_prefix("arn:aws:s3:::")
-        .or_else(|| text.strip_prefix("s3://"))
-        .unwrap_or(text);
+    let path =
+        text.strip_prefix("arn:aws:s3:::").or_else(|| text.strip_prefix("s3://")).unwrap_or(text);
     Ok(match path.split_once('/') {
         None if matches!(path, "" | "*") => Resource::Server,
         Some(("arn:lakeport:sharing:::share", name)) => Resource::NamedShare(name.to_owned()),
@@ -105,14 +87,12 @@ fn resource(text: &str) -> Result<Resource, AdminError> {
         Some(("arn:aws:s3tables:::bucket", path)) => {
             match path.split('/').collect::<Vec<_>>()[..] {
                 [warehouse] => Resource::Warehouse(warehouse.to_owned()),
-                [warehouse, "table", id] if let Ok(uuid) = id.parse() => Resource::Table {
-                    warehouse: warehouse.to_owned(),
-                    uuid,
-                },
-                [warehouse, "view", id] if let Ok(uuid) = id.parse() => Resource::View {
-                    warehouse: warehouse.to_owned(),
-                    uuid,
-                },
+                [warehouse, "table", id] if let Ok(uuid) = id.parse() => {
+                    Resource::Table { warehouse: warehouse.to_owned(), uuid }
+                }
+                [warehouse, "view", id] if let Ok(uuid) = id.parse() => {
+                    Resource::View { warehouse: warehouse.to_owned(), uuid }
+                }
                 _ => {
                     return Err(AdminError::invalid(
                         "a table is arn:aws:s3tables:::bucket/WAREHOUSE/table/UUID",
@@ -121,16 +101,11 @@ fn resource(text: &str) -> Result<Resource, AdminError> {
             }
         }
         _ if path.starts_with("arn:") => {
-            return Err(AdminError::invalid(format!(
-                "'{text}' is not the ARN of a resource"
-            )));
+            return Err(AdminError::invalid(format!("'{text}' is not the ARN of a resource")));
         }
         None => Resource::Bucket(path.to_owned()),
         Some((bucket, "")) => Resource::Bucket(bucket.to_owned()),
-        Some((bucket, key)) => Resource::Object {
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-        },
+        Some((bucket, key)) => Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() },
     })
 }
 
@@ -142,10 +117,7 @@ fn set(context: &mut Context, keys: &mut RequestKeys, pair: &str) -> Option<()> 
             .eq_ignore_ascii_case(REQUEST_OBJECT_TAG)
             .then(|| keys.tags.push((tag.to_owned(), text)));
     }
-    match *CONDITION_KEYS
-        .iter()
-        .find(|known| known.eq_ignore_ascii_case(key))?
-    {
+    match *CONDITION_KEYS.iter().find(|known| known.eq_ignore_ascii_case(key))? {
         "aws:SourceIp" => context.source_ip = Some(value.parse().ok()?),
         "aws:SecureTransport" => context.secure = value.parse().ok()?,
         "aws:EpochTime" => context.now_ms = value.parse::<u64>().ok()?.checked_mul(1_000)?,

@@ -44,10 +44,5 @@ async fn replace_drive(
         .parse()
         .map_err(|_| AdminError::invalid(format!("'{id}' is not a drive ID: expected a UUID")))?;
     let replaced = admin.drives.replace(drive).await?;
-    Ok((
-        StatusCode::ACCEPTED,
-        Json(api::DriveReplaced {
-            replaced_by: replaced.to_string(),
-        }),
-    ))
+    Ok((StatusCode::ACCEPTED, Json(api::DriveReplaced { replaced_by: replaced.to_string() })))
 }

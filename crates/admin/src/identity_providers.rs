@@ -53,16 +53,12 @@ async fn put(
     // An existing provider never comes to grant more by an upgrade.
     let group_paths = match &there {
         Some(there) => there.group_paths,
-        None => view
-            .cluster()?
-            .is_some_and(|cluster| cluster.feature_level >= PROTECTION),
+        None => view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION),
     };
     let mut row = row(&admin, name.clone(), spec, there).await?;
     row.group_paths = group_paths;
-    let command = command::Kind::PutIdentityProvider(PutIdentityProvider {
-        provider: Some(row),
-        based_on,
-    });
+    let command =
+        command::Kind::PutIdentityProvider(PutIdentityProvider { provider: Some(row), based_on });
     admin.propose(command, &name).await?;
     view_of(&admin, &name).await.map(Json)
 }
@@ -77,10 +73,7 @@ fn check_guards(name: &str, spec: &api::IdentityProviderSpec) -> Result<(), Admi
             "pass only group_policy=GROUP=POLICY, once for each group",
         )
     } else if spec.group_policies.values().any(Vec::is_empty) {
-        (
-            "a group has no policy",
-            "list its policies, or leave the group out",
-        )
+        ("a group has no policy", "list its policies, or leave the group out")
     } else if !has_role && !has_groups && spec.allowed_policies.is_empty() {
         (
             "allowed_policies is missing: the policies that its tokens may name",
@@ -143,10 +136,9 @@ async fn row(
     let (config_url, issuer) = locate(admin, &name, &spec, there.as_ref()).await?;
     let mut group_policies = Vec::new();
     for (group, policies) in spec.group_policies {
-        group_policies.extend(policies.into_iter().map(|policy| GroupPolicy {
-            group: group.clone(),
-            policy,
-        }));
+        group_policies.extend(
+            policies.into_iter().map(|policy| GroupPolicy { group: group.clone(), policy }),
+        );
     }
     let policy_claim = match (spec.policy_claim.as_str(), spec.role_policies.as_slice()) {
         ("", []) => POLICY_CLAIM.to_owned(),
@@ -158,15 +150,9 @@ async fn row(
         there.issuer == issuer
             && there.policy_claim == policy_claim
             && there.group_policies.is_empty() == group_policies.is_empty()
-            && there
-                .group_policies
-                .iter()
-                .all(|pair| group_policies.contains(pair))
+            && there.group_policies.iter().all(|pair| group_policies.contains(pair))
     });
-    let id = id.map_or_else(
-        || admin.gateway.random().uuid_bytes(),
-        |there| there.id.into_bytes(),
-    );
+    let id = id.map_or_else(|| admin.gateway.random().uuid_bytes(), |there| there.id.into_bytes());
     Ok(IdentityProviderRow {
         name,
         provider_id: Bytes::copy_from_slice(&id),
@@ -203,10 +189,7 @@ async fn view_of(admin: &Admin, name: &str) -> Result<api::IdentityProvider, Adm
 fn rendered(provider: IdentityProvider) -> api::IdentityProvider {
     let mut group_policies = BTreeMap::<_, Vec<_>>::new();
     for pair in provider.group_policies {
-        group_policies
-            .entry(pair.group)
-            .or_default()
-            .push(pair.policy);
+        group_policies.entry(pair.group).or_default().push(pair.policy);
     }
     api::IdentityProvider {
         group_policies,
@@ -234,11 +217,7 @@ async fn list(
 ) -> Result<Json<api::IdentityProviderList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let identity_providers = view
-        .identity_providers()?
-        .into_iter()
-        .map(rendered)
-        .collect();
+    let identity_providers = view.identity_providers()?.into_iter().map(rendered).collect();
     Ok(Json(api::IdentityProviderList { identity_providers }))
 }
 

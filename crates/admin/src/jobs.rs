@@ -18,10 +18,7 @@ use serde_json::Value;
 use std::sync::Arc;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::LIST_JOBS, list)
-        .on(&api::GET_JOB, get)
-        .on(&api::STOP_JOB, stop)
+    routes.on(&api::LIST_JOBS, list).on(&api::GET_JOB, get).on(&api::STOP_JOB, stop)
 }
 
 /// Nodes that are asked at a time.
@@ -83,10 +80,7 @@ async fn list(
     }
     jobs.sort_by_key(|job| (job.started_ms, job.node));
     silent.sort_unstable();
-    Ok(Json(api::JobList {
-        jobs,
-        silent_nodes: silent,
-    }))
+    Ok(Json(api::JobList { jobs, silent_nodes: silent }))
 }
 
 async fn get(
@@ -174,10 +168,7 @@ mod tests {
     #[test]
     fn every_field_of_a_job_reaches_the_client() {
         // As an older node reports it, without `node`.
-        let census = api::Census {
-            least_margin: Some(-1),
-            ..api::Census::default()
-        };
+        let census = api::Census { least_margin: Some(-1), ..api::Census::default() };
         let mut expected = json!({ "id": "7-3", "kind": "debts", "state": "running", "groupsDone": 1,
             "groupsTotal": 2, "writes": 3, "shardsHealed": 4, "shardsLeft": 5, "writesLost": 6, "bytes": 7,
             "startedMs": 8, "endedMs": 0, "etaS": 9, "message": "slow", "census": census });
@@ -191,22 +182,12 @@ mod tests {
     #[test]
     fn a_job_is_looked_for_where_it_runs() {
         let node = |node_id, incarnation, state: NodeState| {
-            let row = NodeRow {
-                node_id,
-                incarnation,
-                state: state.into(),
-                ..NodeRow::default()
-            };
+            let row = NodeRow { node_id, incarnation, state: state.into(), ..NodeRow::default() };
             Node::try_from(row).unwrap()
         };
         let (up, down) = (NodeState::NodeUp, NodeState::NodeDown);
         let gone = NodeState::NodeRemoved;
-        let nodes = [
-            node(1, 4, up),
-            node(2, 9, up),
-            node(3, 5, down),
-            node(4, 7, gone),
-        ];
+        let nodes = [node(1, 4, up), node(2, 9, up), node(3, 5, down), node(4, 7, gone)];
         let found = |id: &str| match find(nodes.iter(), id) {
             Ok((_, node)) => Ok(node.0),
             Err(error) => Err(error.body().code.clone()),

@@ -41,10 +41,7 @@ impl<T, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = BytesRejection;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Self::Rejection> {
-        Ok(Self {
-            bytes: Bytes::from_request(request, state).await?,
-            parsed: PhantomData,
-        })
+        Ok(Self { bytes: Bytes::from_request(request, state).await?, parsed: PhantomData })
     }
 }
 

@@ -37,16 +37,12 @@ async fn list(
         state: Some("ok".to_owned()),
         needed: Vec::new(),
     };
-    let mut keys: BTreeMap<String, api::MasterKey> = stored
-        .iter()
-        .map(|key| (key.name.clone(), describe(&key.name, key.version)))
-        .collect();
+    let mut keys: BTreeMap<String, api::MasterKey> =
+        stored.iter().map(|key| (key.name.clone(), describe(&key.name, key.version))).collect();
     // From the newest version down, which stands for a key that the KMS does not list.
     for needed in inventory.needed.into_iter().rev() {
         let (name, number) = (&needed.version.name, needed.version.number);
-        let key = keys
-            .entry(name.clone())
-            .or_insert_with(|| describe(name, number));
+        let key = keys.entry(name.clone()).or_insert_with(|| describe(name, number));
         let version = describe_version(needed);
         if version.error.is_some() && key.state.as_deref() != Some("missing") {
             key.state = Some(version.state.clone());
@@ -82,15 +78,11 @@ async fn forget(
     Path(name): Path<String>,
 ) -> Result<Json<api::MasterKeyForgotten>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let buckets = admin
-        .engine
-        .forget_master_key(&name)
-        .await?
-        .ok_or_else(|| {
-            let message = format!("no version of master key '{name}' is missing");
-            AdminError::new(ErrorClass::PreconditionFailed, "KeyNotMissing", message)
-                .with_remedy("`lakeport admin kms list ALIAS` shows the missing ones")
-        })?;
+    let buckets = admin.engine.forget_master_key(&name).await?.ok_or_else(|| {
+        let message = format!("no version of master key '{name}' is missing");
+        AdminError::new(ErrorClass::PreconditionFailed, "KeyNotMissing", message)
+            .with_remedy("`lakeport admin kms list ALIAS` shows the missing ones")
+    })?;
     Ok(Json(api::MasterKeyForgotten { name, buckets }))
 }
 
@@ -115,12 +107,7 @@ async fn rotate(
     caller.authorize(&Resource::Server).await?;
     let (spec, kms) = (body.parse_or_default()?, admin.engine.kms()?);
     match spec.rewrap_only {
-        true => {
-            admin
-                .engine
-                .probe_encryption(&Sse::Kms(name.clone()))
-                .await?
-        }
+        true => admin.engine.probe_encryption(&Sse::Kms(name.clone())).await?,
         false => kms.rotate(&admin.engine, &name).await.map_err(of_storage)?,
     }
     let key = lakeport_kms::key_name(&name).map_err(of_storage)?;
@@ -131,22 +118,15 @@ async fn rotate(
             done.n_failed
         );
         let error = AdminError::new(ErrorClass::Unavailable, "RotationIncomplete", message);
-        return Err(error.with_remedy(format!(
-            "run `lakeport admin kms rotate ALIAS {name} --rewrap-only`"
-        )));
+        return Err(error
+            .with_remedy(format!("run `lakeport admin kms rotate ALIAS {name} --rewrap-only`")));
     }
-    Ok(Json(api::MasterKeyRotated {
-        name,
-        buckets: done.n_buckets,
-    }))
+    Ok(Json(api::MasterKeyRotated { name, buckets: done.n_buckets }))
 }
 
 /// Refuses a value of `encryption.default` with which every upload would fail.
 pub(crate) async fn check_default(admin: &Admin, value: &str) -> Result<(), AdminError> {
-    let sse = match ENCRYPTION_DEFAULT
-        .parse(value)
-        .map_err(AdminError::invalid)?
-    {
+    let sse = match ENCRYPTION_DEFAULT.parse(value).map_err(AdminError::invalid)? {
         DefaultEncryption::Off => return Ok(()),
         DefaultEncryption::S3 => Sse::S3,
         DefaultEncryption::Kms(key) => Sse::Kms(key),

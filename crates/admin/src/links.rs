@@ -29,10 +29,8 @@ async fn create(
     caller.authorize(&Resource::Object { bucket, key }).await?;
     let action = match caller.principal {
         Principal::Session(_) => {
-            return Err(
-                AdminError::invalid("temporary credentials can't create links")
-                    .with_remedy("presign the URL with an S3 client"),
-            );
+            return Err(AdminError::invalid("temporary credentials can't create links")
+                .with_remedy("presign the URL with an S3 client"));
         }
         Principal::WebIdentity(_) => Action::AssumeRoleWithWebIdentity,
         _ => Action::AssumeRole,
@@ -43,11 +41,8 @@ async fn create(
         .filter(|ttl| (SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(ttl));
     let ttl =
         ttl.ok_or_else(|| AdminError::invalid("expires must be a duration from 15m to 7d"))?;
-    let session = admin
-        .gateway
-        .assume_role(&caller.principal, Some(ttl), None)
-        .await
-        .map_err(of_storage)?;
+    let session =
+        admin.gateway.assume_role(&caller.principal, Some(ttl), None).await.map_err(of_storage)?;
     let endpoint = caller.endpoint(&admin.control(Freshness::Confirmed).await?);
     Ok(Json(DownloadLink {
         url: admin.gateway.presign_get(&session, &endpoint, &path),

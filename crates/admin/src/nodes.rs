@@ -16,10 +16,7 @@ use lakeport_proto::control::{NodeState, SetNodeZone, command};
 use lakeport_types::{ErrorClass, TimestampMs, Zone};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::LIST_NODES, list)
-        .on(&api::GET_NODE, get)
-        .on(&api::SET_NODE_ZONE, set_zone)
+    routes.on(&api::LIST_NODES, list).on(&api::GET_NODE, get).on(&api::SET_NODE_ZONE, set_zone)
 }
 
 async fn list(

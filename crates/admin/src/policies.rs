@@ -55,10 +55,7 @@ pub(crate) async fn put(
         let message = format!("policy '{name}': the field ID needs feature level {REPLICATION}");
         return Err(AdminError::invalid(message).with_remedy("write Id instead"));
     }
-    let there = admin
-        .control(Freshness::Linearizable)
-        .await?
-        .policy(&name)?;
+    let there = admin.control(Freshness::Linearizable).await?.policy(&name)?;
     let there = there.filter(|policy| !policy.built_in);
     // Scripts put their policies at each start: one that was taken once is taken again.
     let is_policy = |stored: &PolicyDocument| {
@@ -115,10 +112,7 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let command = command::Kind::DeletePolicy(DeletePolicy {
-        name: name.clone(),
-        based_on: None,
-    });
+    let command = command::Kind::DeletePolicy(DeletePolicy { name: name.clone(), based_on: None });
     admin.propose(command, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -105,15 +105,11 @@ async fn begin(
         (None, Some(prefix), None) => RangeSelector::Prefix(prefix),
         (None, None, Some(key)) => RangeSelector::RangeOf(key),
         _ => {
-            return Err(AdminError::invalid(
-                "give exactly one of from, prefix and rangeOf",
-            ));
+            return Err(AdminError::invalid("give exactly one of from, prefix and rangeOf"));
         }
     };
     if !admin.engine.has_protection_level().await? {
-        return Err(AdminError::needs_upgrade(
-            "key ranges need feature level 11".to_owned(),
-        ));
+        return Err(AdminError::needs_upgrade("key ranges need feature level 11".to_owned()));
     }
     if map.moving.is_some() {
         let error = wrong_state(format!("a key range of bucket '{name}' is already moving"));
@@ -123,9 +119,7 @@ async fn begin(
     }
     let (start, end) = selector.span(&map);
     let target = target_of(&admin, &map, map.group_of(&start), spec.group).await?;
-    audit::detail(&format_args!(
-        "bucket={name} start={start:?} end={end:?} group={target}"
-    ));
+    audit::detail(&format_args!("bucket={name} start={start:?} end={end:?} group={target}"));
     let begun = Box::pin(admin.engine.begin_move(&name, (&start, &end), target)).await;
     begun.map_err(|error| refusal(error, &name))?;
     Ok(rendered(map_of(&admin, &name).await?))
@@ -166,10 +160,7 @@ async fn cancel(
     let moving = map
         .moving
         .ok_or_else(|| wrong_state(format!("no key range of bucket '{name}' is moving")))?;
-    audit::detail(&format_args!(
-        "bucket={name} start={:?} end={:?}",
-        moving.start, moving.end
-    ));
+    audit::detail(&format_args!("bucket={name} start={:?} end={:?}", moving.start, moving.end));
     let cancelled = ranges::abort_move(&**admin.gateway.metadata(), &name, moving.id).await;
     cancelled.map_err(|error| refusal(error, &name))?;
     Ok(StatusCode::NO_CONTENT)

@@ -59,10 +59,7 @@ async fn update(
     body: Body<api::ReplicaChange>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin
-        .replication
-        .update_replica(&name, body.parse()?)
-        .await?;
+    admin.replication.update_replica(&name, body.parse()?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -93,9 +90,7 @@ async fn switch_over(
     body: Body<api::SwitchoverSpec>,
 ) -> Result<Json<api::RoleChanged>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    Ok(Json(
-        admin.replication.switch_over(&name, body.parse()?).await?,
-    ))
+    Ok(Json(admin.replication.switch_over(&name, body.parse()?).await?))
 }
 
 async fn promote(

@@ -167,9 +167,5 @@ pub fn router(settings: AdminSettings) -> Router {
     let activation = crate::recipients::activation::routes(Arc::clone(&admin.gateway));
     let minio = crate::minio::router(admin.clone());
     let portal = crate::recipients::portal::routes(admin.clone());
-    routes
-        .finish(admin)
-        .merge(portal)
-        .merge(activation)
-        .merge(minio)
+    routes.finish(admin).merge(portal).merge(activation).merge(minio)
 }

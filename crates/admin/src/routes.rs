@@ -66,9 +66,7 @@ impl Routes {
             Ok::<_, AdminError>(Json(document.as_ref().clone()))
         };
         let path = format!("{BASE}/openapi.json");
-        self.served
-            .on(MethodFilter::GET, &path, Action::ServerInfo, get_document)
-            .with_state(admin)
+        self.served.on(MethodFilter::GET, &path, Action::ServerInfo, get_document).with_state(admin)
     }
 }
 

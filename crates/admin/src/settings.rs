@@ -15,9 +15,7 @@ use lakeport_settings::ENCRYPTION_DEFAULT;
 use lakeport_types::ErrorClass;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::LIST_SETTINGS, list)
-        .on(&api::PUT_SETTING, put)
+    routes.on(&api::LIST_SETTINGS, list).on(&api::PUT_SETTING, put)
 }
 
 async fn list(

@@ -61,9 +61,7 @@ pub(crate) async fn may_read_allowed(
 ) -> Result<(), AdminError> {
     for url in &options.allowed_locations {
         let (bucket, prefix) = parse_folder(url)?;
-        let may = caller
-            .authorize_also(Action::GetObject, &Resource::folder(bucket, prefix))
-            .await;
+        let may = caller.authorize_also(Action::GetObject, &Resource::folder(bucket, prefix)).await;
         may.map_err(|denied| refusal(name, denied))?;
     }
     Ok(())
@@ -96,17 +94,10 @@ pub(crate) async fn may_read_folder(
 ) -> Result<(), AdminError> {
     let remedy = "ask an administrator for s3:GetObject and s3:ListBucket on the whole folder, with no Deny on any part of it";
     let refuse = |denied| {
-        forbidden(
-            denied,
-            &format!("sharing {what} needs permission to read all of it"),
-            remedy,
-        )
+        forbidden(denied, &format!("sharing {what} needs permission to read all of it"), remedy)
     };
     let files = Resource::folder(bucket, key);
-    caller
-        .authorize_also(Action::GetObject, &files)
-        .await
-        .map_err(refuse)?;
+    caller.authorize_also(Action::GetObject, &files).await.map_err(refuse)?;
     may_list(caller, bucket, key).await.map_err(refuse)
 }
 
@@ -129,35 +120,17 @@ pub(crate) async fn may_read_source(
     );
     let refuse = |denied| forbidden(denied, &why, remedy);
     // A table of the namespace can have files anywhere in the warehouse.
-    let (tables, files) = (
-        Resource::Tables(source.bucket.clone()),
-        Resource::folder(&source.bucket, ""),
-    );
-    let context = Context {
-        namespace: Some(source.namespace.clone()),
-        ..caller.context()
-    };
+    let (tables, files) =
+        (Resource::Tables(source.bucket.clone()), Resource::folder(&source.bucket, ""));
+    let context = Context { namespace: Some(source.namespace.clone()), ..caller.context() };
     for action in [Action::GetTable, Action::GetTableData] {
-        caller
-            .refuse_if_denied(action, &tables, &context)
-            .await
-            .map_err(refuse)?;
+        caller.refuse_if_denied(action, &tables, &context).await.map_err(refuse)?;
     }
-    caller
-        .refuse_if_denied(Action::GetObject, &files, &caller.context())
-        .await
-        .map_err(refuse)?;
-    if caller
-        .authorize_in(Action::GetTableData, &tables, &context)
-        .await
-        .is_ok()
-    {
+    caller.refuse_if_denied(Action::GetObject, &files, &caller.context()).await.map_err(refuse)?;
+    if caller.authorize_in(Action::GetTableData, &tables, &context).await.is_ok() {
         return Ok(());
     }
-    caller
-        .authorize_also(Action::GetObject, &files)
-        .await
-        .map_err(refuse)
+    caller.authorize_also(Action::GetObject, &files).await.map_err(refuse)
 }
 
 /// Maintenance writes to a table, and delete protection blocks its writers: setting either needs permission to write there.
@@ -173,9 +146,7 @@ pub(crate) async fn may_write(
     {
         let why = "maintenance and delete protection need permission to write to the table";
         let remedy = "ask an administrator for s3:PutObject on the table's whole folder";
-        let may = caller
-            .authorize_also(Action::PutObject, &Resource::folder(bucket, key))
-            .await;
+        let may = caller.authorize_also(Action::PutObject, &Resource::folder(bucket, key)).await;
         may.map_err(|denied| forbidden(denied, why, remedy))?;
     }
     Ok(())
@@ -186,9 +157,7 @@ pub(crate) async fn may_retain(caller: &Caller, folder: &str) -> Result<(), Admi
     let (bucket, key) = parse_folder(folder)?;
     let why = "a share that is pinned, delayed or follows a branch or tag needs permission to write to its tables";
     let remedy = format!("ask an administrator for s3:PutObject on all of {folder}");
-    let may = caller
-        .authorize_also(Action::PutObject, &Resource::folder(bucket, key))
-        .await;
+    let may = caller.authorize_also(Action::PutObject, &Resource::folder(bucket, key)).await;
     may.map_err(|denied| forbidden(denied, why, &remedy))
 }
 
@@ -214,20 +183,11 @@ pub(crate) async fn may_read_table(
 pub(crate) async fn may_list(caller: &Caller, bucket: &str, key: &str) -> Result<(), Denied> {
     let bucket = Resource::Bucket(bucket.to_owned());
     let listing = Context {
-        prefix: Some(if key.is_empty() {
-            String::new()
-        } else {
-            format!("{key}/")
-        }),
+        prefix: Some(if key.is_empty() { String::new() } else { format!("{key}/") }),
         ..caller.context()
     };
-    caller
-        .refuse_if_denied(Action::ListBucket, &bucket, &listing)
-        .await?;
-    match caller
-        .authorize_in(Action::ListBucket, &bucket, &listing)
-        .await
-    {
+    caller.refuse_if_denied(Action::ListBucket, &bucket, &listing).await?;
+    match caller.authorize_in(Action::ListBucket, &bucket, &listing).await {
         Ok(()) => Ok(()),
         Err(_) => caller.authorize_also(Action::ListBucket, &bucket).await,
     }
@@ -248,24 +208,16 @@ async fn iceberg_files(
         warehouse: warehouse.name,
         uuid: Uuid::from_slice(&entry.uuid).unwrap_or_default(),
     };
-    let context = Context {
-        namespace: Some(entry.levels),
-        table_name: Some(entry.name),
-        ..caller.context()
-    };
+    let context =
+        Context { namespace: Some(entry.levels), table_name: Some(entry.name), ..caller.context() };
     for action in [Action::GetTable, Action::GetTableData] {
         let may = caller.refuse_if_denied(action, &table, &context).await;
         may.map_err(|denied| refusal(name, denied))?;
     }
-    let files = locations
-        .iter()
-        .map(|(key, _)| match locations.is_file(key) {
-            true => Resource::Object {
-                bucket: locations.bucket().to_owned(),
-                key: key.to_owned(),
-            },
-            false => Resource::folder(locations.bucket(), key),
-        });
+    let files = locations.iter().map(|(key, _)| match locations.is_file(key) {
+        true => Resource::Object { bucket: locations.bucket().to_owned(), key: key.to_owned() },
+        false => Resource::folder(locations.bucket(), key),
+    });
     Ok(files.collect())
 }
 
@@ -280,10 +232,6 @@ fn forbidden(denied: Denied, why: &str, remedy: &str) -> AdminError {
     if denied.is_unavailable {
         return denied.into();
     }
-    AdminError::new(
-        ErrorClass::Forbidden,
-        "AccessDenied",
-        format!("{denied}, and {why}"),
-    )
-    .with_remedy(remedy)
+    AdminError::new(ErrorClass::Forbidden, "AccessDenied", format!("{denied}, and {why}"))
+        .with_remedy(remedy)
 }

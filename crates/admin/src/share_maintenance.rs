@@ -34,14 +34,8 @@ async fn get(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut tables = view.tables(share.id, None, TABLES_PER_SHARE_MAX as usize)?;
     tables.retain(|table| table.options.maintenance_interval_secs > 0);
-    let reads: Vec<_> = tables
-        .into_iter()
-        .map(|table| status(&admin, table))
-        .collect();
-    let tables = stream::iter(reads)
-        .buffered(READS_AT_ONCE)
-        .try_collect()
-        .await?;
+    let reads: Vec<_> = tables.into_iter().map(|table| status(&admin, table)).collect();
+    let tables = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
     Ok(Json(ShareMaintenance { tables }))
 }
 
@@ -65,9 +59,7 @@ async fn status(admin: &Admin, table: SharedTable) -> Result<TableMaintenance, A
         Some(run) if run.error.is_some() => MaintenanceState::Failed,
         Some(_) => MaintenanceState::Succeeded,
     };
-    let started_at = last
-        .as_ref()
-        .map(|run| print_time(TimestampMs(run.started_ms)));
+    let started_at = last.as_ref().map(|run| print_time(TimestampMs(run.started_ms)));
     let run = last.unwrap_or_default();
     Ok(TableMaintenance {
         schema: table.schema,

@@ -36,9 +36,7 @@ async fn rotate(
     remove_former(&admin, spec.end_urls).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let keys = view.signing_keys()?;
-    let added = keys
-        .iter()
-        .find(|key| key.state == SigningKeyState::SigningKeyAdded);
+    let added = keys.iter().find(|key| key.state == SigningKeyState::SigningKeyAdded);
     let number = match added {
         Some(key) if !spec.end_urls => key.number,
         _ => {
@@ -67,10 +65,7 @@ async fn rotate(
         ended = spec.end_urls,
         "rotated the key that signs the URLs of shared files"
     );
-    Ok(Json(api::SigningKeyRotated {
-        signing_key,
-        former_keys,
-    }))
+    Ok(Json(api::SigningKeyRotated { signing_key, former_keys }))
 }
 
 async fn add(admin: &Admin, number: u64) -> Result<u64, AdminError> {
@@ -78,10 +73,7 @@ async fn add(admin: &Admin, number: u64) -> Result<u64, AdminError> {
     admin.gateway.random().fill(&mut secret);
     let sealer = admin.gateway.sealer();
     let sealed = sealer.sealed(&signing_key_purpose(number), &secret);
-    let command = command::Kind::AddSigningKey(AddSigningKey {
-        number,
-        secret: Some(sealed),
-    });
+    let command = command::Kind::AddSigningKey(AddSigningKey { number, secret: Some(sealed) });
     admin.propose(command, &number.to_string()).await?;
     Ok(number)
 }
@@ -105,9 +97,7 @@ async fn remove_former(admin: &Admin, all: bool) -> Result<Vec<String>, AdminErr
 }
 
 async fn remove(admin: &Admin, key: &SigningKey) -> Result<(), AdminError> {
-    let remove = command::Kind::RemoveSigningKey(RemoveSigningKey {
-        number: key.number,
-        based_on: None,
-    });
+    let remove =
+        command::Kind::RemoveSigningKey(RemoveSigningKey { number: key.number, based_on: None });
     admin.propose(remove, &key.access_key_id).await.map(drop)
 }

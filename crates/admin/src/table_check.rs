@@ -37,20 +37,17 @@ pub(crate) fn requested(table: &TableRef) -> Result<TableSource, AdminError> {
             bucket: bucket.clone(),
             location: location.trim_matches('/').to_owned(),
         }),
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            leave_out_columns,
-        } => Ok(TableSource::Uniform(IcebergSource {
-            warehouse: warehouse.clone(),
-            namespace: namespace.split('.').map(str::to_owned).collect(),
-            table: table.clone(),
-            uuid: None,
-            leave_out_columns: *leave_out_columns,
-            // It is the table that has the name now, however new.
-            shared_revision: u64::MAX,
-        })),
+        TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
+            Ok(TableSource::Uniform(IcebergSource {
+                warehouse: warehouse.clone(),
+                namespace: namespace.split('.').map(str::to_owned).collect(),
+                table: table.clone(),
+                uuid: None,
+                leave_out_columns: *leave_out_columns,
+                // It is the table that has the name now, however new.
+                shared_revision: u64::MAX,
+            }))
+        }
         TableRef::Other(source_type) => {
             let message = format!(
                 "unknown sourceType '{source_type}': expected 'delta', 'iceberg' or 'uniform'"
@@ -74,9 +71,7 @@ impl Source {
             }
             TableSource::Uniform(source) => {
                 let in_catalog = source.to_string();
-                let absent = || Error::NotATable {
-                    table: in_catalog.clone(),
-                };
+                let absent = || Error::NotATable { table: in_catalog.clone() };
                 let found = CatalogTable::find(view, source)
                     .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
                 let found = found.and_then(|state| Ok((state.place()?, state)));
@@ -91,13 +86,7 @@ impl Source {
                 (place, Some(Box::new(state)))
             }
         };
-        Ok(Self {
-            schema: schema.to_owned(),
-            name: name.to_owned(),
-            table,
-            place,
-            state,
-        })
+        Ok(Self { schema: schema.to_owned(), name: name.to_owned(), table, place, state })
     }
 
     /// Opens the latest version and looks at its files as a query would, and says for whom it is readable. Validates
@@ -220,12 +209,7 @@ impl Source {
             TableSource::Uniform(source) => Some(source),
             TableSource::Delta { .. } => None,
         };
-        unreadable(
-            (&self.schema, &self.name),
-            iceberg,
-            &format!("s3://{}", self.place),
-            error,
-        )
+        unreadable((&self.schema, &self.name), iceberg, &format!("s3://{}", self.place), error)
     }
 
     /// The part of a command that adds it to a share.

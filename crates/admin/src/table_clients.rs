@@ -27,11 +27,7 @@ pub(crate) fn clients(report: &TableReport, names: &[&str], is_filtered: bool) -
             Some(problem) => (Some(false), Some(problem)),
             None => verdict(report, client, supported, files),
         };
-        ClientCheck {
-            client: client.to_owned(),
-            readable,
-            reason,
-        }
+        ClientCheck { client: client.to_owned(), readable, reason }
     };
     all.into_iter().map(check).collect()
 }

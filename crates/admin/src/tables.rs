@@ -55,10 +55,8 @@ async fn search_bucket(admin: &Admin, search: &TableSearch) -> Result<FoundTable
         _ => AdminError::unavailable(format!("the bucket can't be listed now: {error}")),
     };
     let bucket = admin.engine.bucket(&name).await.map_err(unlisted)?;
-    let mut found = FoundTables {
-        locations: Vec::new(),
-        next_page_token: search.page_token.clone(),
-    };
+    let mut found =
+        FoundTables { locations: Vec::new(), next_page_token: search.page_token.clone() };
     for _ in 0..LISTINGS_PER_PAGE {
         let request = ListObjects {
             bucket: &bucket,
@@ -67,26 +65,18 @@ async fn search_bucket(admin: &Admin, search: &TableSearch) -> Result<FoundTable
             after: found.next_page_token.take().unwrap_or_default(),
             max_keys: 1_000,
         };
-        let page = admin
-            .engine
-            .list_objects(&request)
-            .await
-            .map_err(unlisted)?;
+        let page = admin.engine.list_objects(&request).await.map_err(unlisted)?;
         found.locations.extend(
-            page.objects
-                .iter()
-                .filter_map(|object| table_of(&object.key))
-                .map(str::to_owned),
+            page.objects.iter().filter_map(|object| table_of(&object.key)).map(str::to_owned),
         );
         found.locations.dedup();
         let Some(after) = page.next_after else { break };
-        found.next_page_token = Some(
-            match found.locations.last().map(|table| format!("{table}/")) {
+        found.next_page_token =
+            Some(match found.locations.last().map(|table| format!("{table}/")) {
                 // The rest of a table's folder is skipped.
                 Some(folder) if after.starts_with(&folder) => format!("{folder}{}", char::MAX),
                 _ => after,
-            },
-        );
+            });
     }
     Ok(found)
 }
@@ -113,9 +103,7 @@ async fn readable(
     if let TableSource::Uniform(source) = &table
         && view.shared_entry(source)?.is_none()
     {
-        caller
-            .authorize(&Resource::folder(&source.warehouse, ""))
-            .await?;
+        caller.authorize(&Resource::folder(&source.warehouse, "")).await?;
     }
     may_read_table(caller, &view, &given.name, &table).await?;
     may_read_allowed(caller, &given.name, &options).await?;
@@ -153,9 +141,7 @@ async fn preview(
     body: Body<TableView>,
 ) -> Result<Json<TablePreview>, AdminError> {
     let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
-    let preview = admin
-        .rewriter
-        .preview(&source.table, options, None, PREVIEW_ROWS);
+    let preview = admin.rewriter.preview(&source.table, options, None, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
     Ok(Json(preview_view(preview)))
 }
@@ -167,22 +153,12 @@ async fn preview_as(
     body: Body<TableView>,
 ) -> Result<Json<TablePreview>, AdminError> {
     caller
-        .authorize_also(
-            Action::DeltaSharingGetRecipient,
-            &Resource::NamedRecipient(name.clone()),
-        )
+        .authorize_also(Action::DeltaSharingGetRecipient, &Resource::NamedRecipient(name.clone()))
         .await?;
     let (source, options) = readable(&admin, &caller, &body.parse()?).await?;
     let recipient = crate::recipients::find(&admin.control(Freshness::Linearizable).await?, &name)?;
-    let attributes = Attributes {
-        properties: recipient.properties,
-        ..Attributes::default()
-    };
-    match admin
-        .rewriter
-        .preview(&source.table, options, Some(&attributes), PREVIEW_ROWS)
-        .await
-    {
+    let attributes = Attributes { properties: recipient.properties, ..Attributes::default() };
+    match admin.rewriter.preview(&source.table, options, Some(&attributes), PREVIEW_ROWS).await {
         Ok(preview) => Ok(Json(preview_view(preview))),
         Err(lakeport_table_read::Error::Parameter { name, problem }) => Err(AdminError::invalid(
             format!("the recipient is refused, because its {name} {problem}"),

@@ -200,8 +200,7 @@ pub(crate) fn token_id(text: &str) -> Result<Uuid, AdminError> {
 /// Reads the duration in a field that may be omitted or empty.
 pub(crate) fn lifetime(field: &str, text: Option<&str>) -> Result<Option<Duration>, AdminError> {
     let ttl = text.filter(|text| !text.is_empty()).map(parse_duration);
-    ttl.transpose()
-        .map_err(|e| AdminError::invalid(format!("{field}: {e}")))
+    ttl.transpose().map_err(|e| AdminError::invalid(format!("{field}: {e}")))
 }
 
 /// The token that a command has stored.

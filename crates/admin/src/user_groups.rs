@@ -43,8 +43,7 @@ pub(crate) async fn find(admin: &Admin, name: &str) -> Result<api::UserGroup, Ad
     let view = admin.control(Freshness::Linearizable).await?;
     rendered(
         &view,
-        view.group(name)?
-            .ok_or_else(|| AdminError::no_such("NoSuchGroup", "group", name))?,
+        view.group(name)?.ok_or_else(|| AdminError::no_such("NoSuchGroup", "group", name))?,
     )
 }
 
@@ -54,13 +53,8 @@ pub(crate) async fn list(
 ) -> Result<Json<api::UserGroupList>, AdminError> {
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let groups = view
-        .groups(None, usize::MAX)?
-        .into_iter()
-        .map(|group| rendered(&view, group));
-    Ok(Json(api::UserGroupList {
-        groups: groups.collect::<Result<_, _>>()?,
-    }))
+    let groups = view.groups(None, usize::MAX)?.into_iter().map(|group| rendered(&view, group));
+    Ok(Json(api::UserGroupList { groups: groups.collect::<Result<_, _>>()? }))
 }
 
 async fn get(
@@ -90,13 +84,7 @@ fn row_of(name: &str, group: Option<Group>) -> GroupRow {
         .map_or((true, Vec::new(), String::new()), |group| {
             (group.enabled, group.policies, group.description)
         });
-    GroupRow {
-        name: name.to_owned(),
-        enabled,
-        policies,
-        description,
-        ..GroupRow::default()
-    }
+    GroupRow { name: name.to_owned(), enabled, policies, description, ..GroupRow::default() }
 }
 
 /// Authorises each part of a change, and applies it. Repeating one that failed half way completes it.
@@ -121,9 +109,7 @@ pub(crate) async fn change(
     let after = GroupRow {
         enabled: change.enabled.unwrap_or(before.enabled),
         policies: change.policies.unwrap_or_else(|| before.policies.clone()),
-        description: change
-            .description
-            .unwrap_or_else(|| before.description.clone()),
+        description: change.description.unwrap_or_else(|| before.description.clone()),
         ..before.clone()
     };
     let needed = [
@@ -156,8 +142,7 @@ pub(crate) async fn change(
         for user in added.iter().chain(removed) {
             let edit = |row: &mut UserRow| {
                 row.groups.retain(|group| group != name);
-                row.groups
-                    .extend((!removed.contains(user)).then(|| name.to_owned()));
+                row.groups.extend((!removed.contains(user)).then(|| name.to_owned()));
                 row.groups.sort();
             };
             users::edit(admin, user, &edit).await?;
@@ -174,13 +159,8 @@ pub(crate) async fn remove(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
-    caller
-        .authorize_also(Action::RemoveUserFromGroup, &Resource::Server)
-        .await?;
-    let command = command::Kind::DeleteGroup(DeleteGroup {
-        name: name.clone(),
-        based_on: None,
-    });
+    caller.authorize_also(Action::RemoveUserFromGroup, &Resource::Server).await?;
+    let command = command::Kind::DeleteGroup(DeleteGroup { name: name.clone(), based_on: None });
     admin.propose(command, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -104,10 +104,7 @@ pub(crate) async fn edit(
             ..UserRow::default()
         };
         change(&mut row);
-        let put = PutUser {
-            user: Some(row),
-            based_on: basis_revision(user.revision),
-        };
+        let put = PutUser { user: Some(row), based_on: basis_revision(user.revision) };
         admin.propose(command::Kind::PutUser(put), name).await
     };
     retry_if_stale(ATTEMPTS, attempt).await.map(drop)
@@ -159,10 +156,7 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let command = command::Kind::DeleteUser(DeleteUser {
-        name: name.clone(),
-        based_on: None,
-    });
+    let command = command::Kind::DeleteUser(DeleteUser { name: name.clone(), based_on: None });
     admin.propose(command, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

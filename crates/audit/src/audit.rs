@@ -144,11 +144,7 @@ impl Audit {
             jobs.spawn("audit-retention", self, Self::maintain);
             jobs.spawn("audit-archive", self, Self::keep_archive);
             sinks::start(&mut jobs, self, tables);
-            Running {
-                audit: self.clone(),
-                writer,
-                jobs,
-            }
+            Running { audit: self.clone(), writer, jobs }
         })
     }
 

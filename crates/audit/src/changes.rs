@@ -21,9 +21,7 @@ pub(crate) fn describe(event: &Event, record: &mut AuditRecord) {
         }
     }
     let items = event.changes.iter().flat_map(|changes| &changes.items);
-    record.changes = items
-        .filter_map(|item| AccessChange::deserialize(item).ok())
-        .collect();
+    record.changes = items.filter_map(|item| AccessChange::deserialize(item).ok()).collect();
     let is_refused = matches!(
         record.outcome,
         AuditOutcome::Denied | AuditOutcome::Throttled | AuditOutcome::Failed

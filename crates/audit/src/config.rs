@@ -61,11 +61,7 @@ pub fn validate_webhook(webhook: &AuditWebhook) -> Result<String, String> {
 
 /// The `Authorization` header of a webhook's requests.
 pub(crate) fn authorization(webhook: &AuditWebhook) -> Result<Option<HeaderValue>, String> {
-    webhook
-        .token
-        .as_deref()
-        .map(outbound::authorization)
-        .transpose()
+    webhook.token.as_deref().map(outbound::authorization).transpose()
 }
 
 #[cfg(test)]
@@ -73,10 +69,7 @@ mod tests {
     use super::*;
 
     fn webhook(url: &str, token: Option<&str>) -> AuditWebhook {
-        AuditWebhook {
-            url: url.to_owned(),
-            token: token.map(str::to_owned),
-        }
+        AuditWebhook { url: url.to_owned(), token: token.map(str::to_owned) }
     }
 
     #[test]

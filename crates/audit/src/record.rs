@@ -28,14 +28,8 @@ const TOKEN_BYTES_MIN: usize = 32;
 #[derive(Clone)]
 enum Named {
     Share(String),
-    Table {
-        schema: String,
-        name: String,
-        source: Option<Source>,
-    },
-    Token {
-        recipient: Uuid,
-    },
+    Table { schema: String, name: String, source: Option<Source> },
+    Token { recipient: Uuid },
     Recipient(Option<String>),
 }
 
@@ -60,12 +54,7 @@ pub(crate) struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     pub(crate) fn new(node: u64, views: Vec<&'a ControlView>, names: &'a Names) -> Self {
-        Self {
-            node,
-            views,
-            names,
-            seen: HashMap::new(),
-        }
+        Self { node, views, names, seen: HashMap::new() }
     }
 
     pub(crate) fn build(&mut self, kind: Kind, event: Event) -> AuditRecord {
@@ -118,10 +107,7 @@ impl<'a> Builder<'a> {
     }
 
     fn name_table(&mut self, event: &Event, record: &mut AuditRecord) {
-        let Some(grant) = event
-            .grant
-            .filter(|_| matches!(event.api, Api::File | Api::S3))
-        else {
+        let Some(grant) = event.grant.filter(|_| matches!(event.api, Api::File | Api::S3)) else {
             self.correct_names(event, record);
             return;
         };
@@ -160,9 +146,7 @@ impl<'a> Builder<'a> {
                 event.api != Api::Admin && event.share_id.is_some_and(|id| id != share.id);
             (!is_other).then_some(share)
         })?;
-        self.names
-            .0
-            .insert(share.id, Named::Share(share.name.clone()));
+        self.names.0.insert(share.id, Named::Share(share.name.clone()));
         (record.share, record.share_id) = (Some(share.name), Some(share.id.to_string()));
         let (schema, name) = (record.schema.as_deref()?, record.table.as_deref()?);
         let find = |view: &&ControlView| view.table(share.id, schema, name).ok()?;
@@ -220,12 +204,7 @@ fn named(view: &ControlView, table: SharedTable) -> Named {
 }
 
 fn set_table(found: Option<Named>, record: &mut AuditRecord) {
-    if let Some(Named::Table {
-        schema,
-        name,
-        source,
-    }) = found
-    {
+    if let Some(Named::Table { schema, name, source }) = found {
         (record.schema, record.table) = (Some(schema), Some(name));
         if let Some(source) = source {
             (record.source, record.source_id) = (Some(source.name), source.id);
@@ -272,13 +251,7 @@ fn api_of(event: &Event) -> &'static str {
         Api::Sharing => "sharing",
         Api::IcebergSharing => "iceberg-sharing",
         Api::Catalog => "catalog",
-        Api::Admin
-            if event
-                .login
-                .is_some_and(|login| login.starts_with("console:")) =>
-        {
-            "console"
-        }
+        Api::Admin if event.login.is_some_and(|login| login.starts_with("console:")) => "console",
         Api::Admin if event.login.is_some() => "sharing",
         Api::Admin => "admin",
     }
@@ -327,9 +300,7 @@ fn describe_path(event: &Event, record: &mut AuditRecord) {
         let parameter = part.strip_prefix('{').and_then(|p| p.strip_suffix('}'));
         let is_secret = |name: &&str| {
             name.starts_with('*')
-                || SECRET_PARAMETERS
-                    .iter()
-                    .any(|secret| name.starts_with(secret))
+                || SECRET_PARAMETERS.iter().any(|secret| name.starts_with(secret))
                 || (value.starts_with(TOKEN_PREFIX)
                     && value.len() >= TOKEN_BYTES_MIN
                     && is_word(value))
@@ -351,8 +322,7 @@ fn describe_path(event: &Event, record: &mut AuditRecord) {
 }
 
 fn is_word(text: &str) -> bool {
-    text.bytes()
-        .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
+    text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
 }
 
 fn cut(mut text: String, bytes_max: usize) -> String {
@@ -369,28 +339,18 @@ mod tests {
     use super::*;
 
     fn record(api: Api, route: Option<&str>, path: &str) -> AuditRecord {
-        let event = Event {
-            api,
-            route: route.map(Into::into),
-            path: path.to_owned(),
-            ..Event::default()
-        };
+        let event =
+            Event { api, route: route.map(Into::into), path: path.to_owned(), ..Event::default() };
         Builder::new(1, Vec::new(), &Names::new()).build(Kind::Metadata, event)
     }
 
     #[test]
     fn names_come_from_the_route() {
         let route = "/d/shares/{share}/schemas/{schema}/tables/{table}/queries/{query}";
-        let found = record(
-            Api::Sharing,
-            Some(route),
-            "/d//shares/a%20b/schemas/s/tables/t/queries/xyz",
-        );
+        let found =
+            record(Api::Sharing, Some(route), "/d//shares/a%20b/schemas/s/tables/t/queries/xyz");
         assert_eq!(found.share.as_deref(), Some("a b"));
-        assert_eq!(
-            (found.schema.as_deref(), found.table.as_deref()),
-            (Some("s"), Some("t"))
-        );
+        assert_eq!((found.schema.as_deref(), found.table.as_deref()), (Some("s"), Some("t")));
         let path = "/d/shares/a%20b/schemas/s/tables/t/queries/{query}";
         assert_eq!(found.path.as_deref(), Some(path));
     }
@@ -408,11 +368,7 @@ mod tests {
     #[test]
     fn outcomes() {
         let of = |kind, status, is_complete| {
-            let event = Event {
-                status,
-                is_complete,
-                ..Event::default()
-            };
+            let event = Event { status, is_complete, ..Event::default() };
             outcome(kind, &event).to_string()
         };
         assert_eq!(of(Kind::Admin, None, false), "unknown");

@@ -48,12 +48,8 @@ const VIEW_WAIT: Duration = Duration::from_secs(1);
 /// The changes in an intent, which is one line of a segment.
 const INTENT_BYTES: usize = 4 << 20;
 /// What S3 clients encode in a key.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
+const ENCODED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 const INTERRUPTED: &str =
     "the node stopped before the request ended: check whether the change took effect";
@@ -99,10 +95,7 @@ impl Queue {
             self.dropped.add(Extent::one(event.time_ms));
             return false;
         }
-        let denial = event
-            .denial
-            .as_ref()
-            .map_or(0, |denial| denial.resource.len());
+        let denial = event.denial.as_ref().map_or(0, |denial| denial.resource.len());
         let bytes = size_of::<Event>()
             + event.path.len()
             + event.user_agent.len()
@@ -229,12 +222,10 @@ impl Audit {
         let (ids, views) = (ids_of(&event), view.iter().collect());
         let mut record =
             Builder::new(self.0.node.0, views, &self.0.names).build(Kind::Admin, event);
-        record.reason = Some(
-            match changes::split(&mut record, ids, INTENT_BYTES).is_empty() {
-                true => INTERRUPTED.to_owned(),
-                false => format!("{INTERRUPTED}; only its first changes are listed"),
-            },
-        );
+        record.reason = Some(match changes::split(&mut record, ids, INTENT_BYTES).is_empty() {
+            true => INTERRUPTED.to_owned(),
+            false => format!("{INTERRUPTED}; only its first changes are listed"),
+        });
         let mut line = Vec::new();
         write_line(&mut line, &record);
         let written = self.0.journal.write_intent(&record.id, line.into()).await;
@@ -271,18 +262,13 @@ impl Writer {
     pub(crate) async fn open(audit: Audit) -> Self {
         let mut streams: [Unwritten; 3] = Default::default();
         let changes = &mut streams[Stream::Changes as usize];
-        for change in audit
-            .0
-            .journal
-            .open(audit.0.node.0, audit.0.has_run_before, audit.now_ms())
-            .await
+        for change in
+            audit.0.journal.open(audit.0.node.0, audit.0.has_run_before, audit.now_ms()).await
         {
             changes.lines.extend(change.line);
             changes.extent.add(Extent::one(change.time_ms));
             let files = change.intents.into_iter();
-            changes
-                .intents
-                .extend(files.map(|path| tokio::spawn(async { Some(path) })));
+            changes.intents.extend(files.map(|path| tokio::spawn(async { Some(path) })));
         }
         let mut writer = Self { audit, streams };
         writer.round(None).await;
@@ -313,11 +299,7 @@ impl Writer {
                 break;
             }
         }
-        for unwritten in self
-            .streams
-            .iter()
-            .filter(|stream| !stream.lines.is_empty())
-        {
+        for unwritten in self.streams.iter().filter(|stream| !stream.lines.is_empty()) {
             let n_records = unwritten.extent.n_records;
             tracing::error!(
                 n_records,
@@ -370,14 +352,8 @@ impl Writer {
         if !self.streams.iter().any(|stream| stream.has_failed) {
             audit.set_error(Sink::Local, None);
         }
-        self.streams
-            .iter_mut()
-            .for_each(|stream| stream.has_failed = false);
-        let n_unwritten = self
-            .streams
-            .iter()
-            .map(|stream| stream.extent.n_records)
-            .sum();
+        self.streams.iter_mut().for_each(|stream| stream.has_failed = false);
+        let n_unwritten = self.streams.iter().map(|stream| stream.extent.n_records).sum();
         shared.recorder.n_unwritten.store(n_unwritten, Relaxed);
         shared.recorder.is_flush_stalled.store(false, Relaxed);
         drop(queue.waiters);
@@ -399,9 +375,7 @@ impl Writer {
         }
         write_line(&mut unwritten.lines, record);
         unwritten.extent.add(time);
-        unwritten
-            .intents
-            .extend(intents.flatten().unwrap_or_default());
+        unwritten.intents.extend(intents.flatten().unwrap_or_default());
         true
     }
 
@@ -414,9 +388,8 @@ impl Writer {
                 continue;
             }
             let lines = Bytes::from(std::mem::take(&mut unwritten.lines));
-            if let Err(error) = journal
-                .append(stream, lines.clone(), unwritten.extent, now_ms)
-                .await
+            if let Err(error) =
+                journal.append(stream, lines.clone(), unwritten.extent, now_ms).await
             {
                 audit.set_error(Sink::Local, Some(error.to_string()));
                 (unwritten.lines, unwritten.has_failed) = (lines.into(), true);
@@ -456,10 +429,7 @@ mod tests {
             queue.push(Kind::Access, Event::default());
         }
         let n_anonymous = queue.events.len();
-        let read = Event {
-            token_id: Some(uuid::Uuid::max()),
-            ..Event::default()
-        };
+        let read = Event { token_id: Some(uuid::Uuid::max()), ..Event::default() };
         for _ in 0..2 * n_anonymous {
             queue.push(Kind::Read, read.clone());
         }

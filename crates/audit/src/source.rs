@@ -23,11 +23,7 @@ impl Source {
     pub fn folder(bucket: &str, path: &str) -> Self {
         let url = format!("s3://{bucket}/{path}");
         let name = url.trim_end_matches('/').to_owned();
-        Self {
-            location: Some(name.clone()),
-            name,
-            id: None,
-        }
+        Self { location: Some(name.clone()), name, id: None }
     }
 
     /// # Errors
@@ -86,10 +82,7 @@ impl SourceFilter {
     /// # Errors
     /// The catalog can't be read.
     pub fn new(view: &ControlView, text: &str) -> Result<Option<Self>, ReadError> {
-        let mut filter = Self {
-            name: normalised(text),
-            ..Self::default()
-        };
+        let mut filter = Self { name: normalised(text), ..Self::default() };
         if filter.name.starts_with("s3://") {
             filter.location = Some(filter.name.clone());
             return Ok(Some(filter));
@@ -133,8 +126,7 @@ impl SourceFilter {
     /// Also matches the records without a source that name this shared table, from when it was added.
     pub fn add_alias(&mut self, share: Uuid, (schema, table): (&str, &str), added_ms: u64) {
         let (share, added) = (share.to_string(), crate::times::print(added_ms));
-        self.aliases
-            .push([share, schema.to_owned(), table.to_owned(), added]);
+        self.aliases.push([share, schema.to_owned(), table.to_owned(), added]);
     }
 
     /// The IDs of the Iceberg tables that have its name in the changes of a record.

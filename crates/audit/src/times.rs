@@ -34,10 +34,7 @@ mod tests {
     fn round_trip() {
         assert_eq!(print(1_795_132_800_007), "2026-11-20T00:00:00.007Z");
         assert_eq!(print(u64::MAX), "9999-12-31T23:59:59.999Z");
-        assert_eq!(
-            parse("2026-11-20T01:00:00.007+01:00"),
-            Some(1_795_132_800_007)
-        );
+        assert_eq!(parse("2026-11-20T01:00:00.007+01:00"), Some(1_795_132_800_007));
         assert_eq!(parse("soon"), None);
     }
 }

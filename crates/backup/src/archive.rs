@@ -53,12 +53,7 @@ impl<'a> Writer<'a> {
         let (cipher, ephemeral) = recipient.new_cipher(random)?;
         Ok(Self {
             repository,
-            summary: Summary {
-                key_id: recipient.key_id(),
-                parts: 0,
-                bytes: 0,
-                ..summary
-            },
+            summary: Summary { key_id: recipient.key_id(), parts: 0, bytes: 0, ..summary },
             cipher: Arc::new(cipher),
             ephemeral,
             part: Vec::new(),
@@ -95,10 +90,8 @@ impl<'a> Writer<'a> {
         if !self.part.is_empty() {
             self.write_part().await?;
         }
-        let contents = Contents {
-            summary: self.summary,
-            sealing_keys: sealing_keys.expose().clone(),
-        };
+        let contents =
+            Contents { summary: self.summary, sealing_keys: sealing_keys.expose().clone() };
         let manifest = Manifest::encode(&contents, &self.cipher, &self.ephemeral)?;
         let summary = contents.summary;
         self.repository.write(&summary.id, None, manifest).await?;
@@ -112,10 +105,7 @@ impl<'a> Writer<'a> {
             let packed = zstd::bulk::compress(&plain, ZSTD_LEVEL);
             packed.map(|packed| cipher.seal(Slot::Part(number), packed))
         });
-        let sealed = sealing
-            .await
-            .map_err(Error::failed)?
-            .map_err(Error::failed)?;
+        let sealed = sealing.await.map_err(Error::failed)?.map_err(Error::failed)?;
         self.summary.parts += 1;
         self.summary.bytes += sealed.len() as u64;
         let id = &self.summary.id;
@@ -326,21 +316,13 @@ pub(crate) mod tests {
             (&format!("{id}/00000003"), None),
             (&manifest, Some(read(&format!("{other}.json")))),
             (&manifest, Some(text[..99].into())),
-            (
-                &manifest,
-                Some(text.replace("\"parts\": 4", "\"parts\": 3").into()),
-            ),
+            (&manifest, Some(text.replace("\"parts\": 4", "\"parts\": 3").into())),
         ];
         for (name, bytes) in changes {
             let (path, before) = (home.path().join(name), read(name));
-            bytes
-                .map_or_else(|| fs::remove_file(&path), |b| fs::write(&path, b))
-                .unwrap();
+            bytes.map_or_else(|| fs::remove_file(&path), |b| fs::write(&path, b)).unwrap();
             let result = verify(&repository, &id, &key(1)).await;
-            assert!(
-                matches!(result, Err(Error::Damaged { .. })),
-                "{name}: {result:?}"
-            );
+            assert!(matches!(result, Err(Error::Damaged { .. })), "{name}: {result:?}");
             fs::write(&path, before).unwrap();
         }
         check_frames(&repository, &id).await;

@@ -53,10 +53,7 @@ pub enum Error {
 impl Error {
     /// A precondition that does not hold.
     pub fn refused(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Refused {
-            message: message.into(),
-            remedy: remedy.into(),
-        }
+        Self::Refused { message: message.into(), remedy: remedy.into() }
     }
 
     /// Any other failure.

@@ -76,10 +76,7 @@ impl Recipient {
         let mut halves = [[0; 32]; 2];
         hex::decode_to_slice(text, halves.as_flattened_mut())
             .map_err(|_| Error::Invalid("the recipient must be 128 hexadecimal digits".into()))?;
-        Ok(Self {
-            public: halves[0],
-            authenticator: Secret::new(halves[1]),
-        })
+        Ok(Self { public: halves[0], authenticator: Secret::new(halves[1]) })
     }
 
     /// As 128 hexadecimal digits.

@@ -11,11 +11,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A validated location. Its serialised form contains the secret key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(
-    tag = "kind",
-    rename_all = "camelCase",
-    rename_all_fields = "camelCase"
-)]
+#[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
 #[allow(missing_docs)]
 pub enum Location {
     Folder {
@@ -58,13 +54,7 @@ impl Location {
                 "a backup location is an absolute path without '..', or s3://BUCKET/PREFIX",
             ));
         }
-        if s3
-            .endpoint
-            .or(s3.region)
-            .or(s3.access_key)
-            .or(s3.secret_key)
-            .is_some()
-        {
+        if s3.endpoint.or(s3.region).or(s3.access_key).or(s3.secret_key).is_some() {
             return Err(invalid(
                 "an endpoint, a region and credentials apply only to s3:// locations",
             ));
@@ -130,9 +120,7 @@ fn invalid(message: impl Into<String>) -> Error {
 fn check(what: &str, text: &str, is_allowed: impl Fn(u8) -> bool) -> Result<(), Error> {
     match (1..=TEXT_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
         true => Ok(()),
-        false => Err(invalid(format!(
-            "the {what} is empty, too long or has invalid characters"
-        ))),
+        false => Err(invalid(format!("the {what} is empty, too long or has invalid characters"))),
     }
 }
 

@@ -163,10 +163,9 @@ impl Manifest {
         let manifest: Self = serde_json::from_slice(bytes).map_err(invalid)?;
         match manifest.summary.id == *id {
             true => Ok(manifest),
-            false => Err(damaged(
-                id,
-                format!("its manifest belongs to backup {}", manifest.summary.id),
-            )),
+            false => {
+                Err(damaged(id, format!("its manifest belongs to backup {}", manifest.summary.id)))
+            }
         }
     }
 
@@ -191,8 +190,5 @@ impl Manifest {
 }
 
 pub(crate) fn damaged(id: &BackupId, what: impl Into<String>) -> Error {
-    Error::Damaged {
-        backup: id.to_string(),
-        what: what.into(),
-    }
+    Error::Damaged { backup: id.to_string(), what: what.into() }
 }

@@ -49,11 +49,7 @@ impl From<&Listed> for lakeport_admin_api::Backup {
                 key_id: summary.key_id.clone(),
                 error: None,
             },
-            Err(error) => Self {
-                id,
-                error: Some(error.to_string()),
-                ..Self::default()
-            },
+            Err(error) => Self { id, error: Some(error.to_string()), ..Self::default() },
         }
     }
 }
@@ -66,11 +62,7 @@ impl Repository {
     pub fn open(location: &Location, authorities: Option<&[u8]>) -> Result<Self, Error> {
         let opened = Self::connect(location, authorities);
         let (store, prefix) = opened.map_err(|error| failure(location, &error))?;
-        Ok(Self {
-            store,
-            prefix,
-            location: location.clone(),
-        })
+        Ok(Self { store, prefix, location: location.clone() })
     }
 
     /// The store and the prefix of a location.
@@ -86,14 +78,7 @@ impl Repository {
                 let folder = LocalFileSystem::new_with_prefix(path)?.with_fsync(true);
                 Ok((Box::new(folder), Path::default()))
             }
-            Location::S3 {
-                endpoint,
-                region,
-                bucket,
-                prefix,
-                access_key,
-                secret_key,
-            } => {
+            Location::S3 { endpoint, region, bucket, prefix, access_key, secret_key } => {
                 let mut client = ClientOptions::new()
                     .with_allow_http(endpoint.starts_with("http://"))
                     .with_timeout(REQUEST_TIMEOUT);
@@ -110,10 +95,7 @@ impl Repository {
                     .with_access_key_id(access_key)
                     .with_secret_access_key(secret_key)
                     .with_disable_bulk_delete(true)
-                    .with_retry(RetryConfig {
-                        max_retries: RETRIES,
-                        ..RetryConfig::default()
-                    });
+                    .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
                 Ok((Box::new(s3.build()?), Path::parse(prefix)?))
             }
         }
@@ -177,11 +159,7 @@ impl Repository {
         let found = newest_first.find(|id| cluster.is_none_or(|cluster| id.is_of(cluster)));
         found.ok_or_else(|| {
             let of = cluster.map(|cluster| format!(" of store {cluster}"));
-            Error::NotFound(format!(
-                "{} has no backup{}",
-                self.location,
-                of.unwrap_or_default()
-            ))
+            Error::NotFound(format!("{} has no backup{}", self.location, of.unwrap_or_default()))
         })
     }
 
@@ -333,10 +311,7 @@ mod tests {
         }
         std::fs::write(home.path().join("notes.json"), "{}").unwrap();
         let newest = repository.list().await.unwrap().pop().unwrap();
-        repository
-            .retain(&newest.summary.unwrap(), 2)
-            .await
-            .unwrap();
+        repository.retain(&newest.summary.unwrap(), 2).await.unwrap();
 
         let listed = repository.list().await.unwrap();
         let listed: Vec<&BackupId> = listed.iter().map(|backup| &backup.id).collect();

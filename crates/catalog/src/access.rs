@@ -70,10 +70,7 @@ impl Access {
             Ok(config) => Self::with(req, config, locations),
             Err(error) => {
                 tracing::debug!(%error, table = %name, "a table is returned without vended credentials");
-                Self {
-                    refusal: Some(refusal(&error)),
-                    ..Self::default()
-                }
+                Self { refusal: Some(refusal(&error)), ..Self::default() }
             }
         }
     }
@@ -101,10 +98,9 @@ impl Access {
         match &self.config {
             Value::Null => vec![("config", object!({}))],
             config if self.credentials.is_null() => vec![("config", config.clone())],
-            config => vec![
-                ("config", config.clone()),
-                ("storage-credentials", self.credentials.clone()),
-            ],
+            config => {
+                vec![("config", config.clone()), ("storage-credentials", self.credentials.clone())]
+            }
         }
     }
 }
@@ -156,9 +152,8 @@ fn wants_signing(req: &CatalogRequest) -> bool {
 
 fn accepts(req: &CatalogRequest, delegation: &str) -> bool {
     let headers = req.headers.get_all(DELEGATION).iter();
-    let mut accepted = headers
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|text| text.split(','));
+    let mut accepted =
+        headers.filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(','));
     accepted.any(|way| way.trim() == delegation)
 }
 
@@ -278,10 +273,7 @@ pub(crate) async fn credentials(req: &CatalogRequest) -> Result<(Value, TableLoc
         }
     };
     let config = vend(req, &name, &locations, uuid).await;
-    let config = config.map_err(|error| Error {
-        message: refusal(&error),
-        ..error.into()
-    })?;
+    let config = config.map_err(|error| Error { message: refusal(&error), ..error.into() })?;
     Ok((config, locations))
 }
 

@@ -36,9 +36,7 @@ pub struct Settings {
 impl Default for Settings {
     /// Five thousand tables of 10 KB, or fifty of 1 MB.
     fn default() -> Self {
-        Self {
-            cache_bytes: 256 * 1024 * 1024,
-        }
+        Self { cache_bytes: 256 * 1024 * 1024 }
     }
 }
 
@@ -224,9 +222,6 @@ impl Warehouse {
 
 /// The id in a row.
 pub fn id_of(what: &'static str, id: &[u8]) -> Result<Uuid, Error> {
-    let corrupt = |_| ReadError::Corrupt {
-        what,
-        key: id.to_vec(),
-    };
+    let corrupt = |_| ReadError::Corrupt { what, key: id.to_vec() };
     Ok(Uuid::from_slice(id).map_err(corrupt)?)
 }

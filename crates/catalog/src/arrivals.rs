@@ -116,10 +116,7 @@ impl CatalogApi {
             };
             let page = self.engine.list_versions(&request).await;
             let page = page.map_err(|error| Error::of_file(&error, &place.url()))?;
-            let mut markers = page
-                .versions
-                .iter()
-                .filter(|version| !version.delete_marker);
+            let mut markers = page.versions.iter().filter(|version| !version.delete_marker);
             if markers.any(|marker| marker.commit_order > commit_order) {
                 return Ok(true);
             }

@@ -56,13 +56,8 @@ impl Body {
         };
         let mut properties = Vec::with_capacity(object.iter().len());
         for (property, value) in object.iter() {
-            let value = value
-                .as_str()
-                .ok_or_else(|| expected(property, "a string"))?;
-            properties.push(Property {
-                name: property.to_owned(),
-                value: value.to_owned(),
-            });
+            let value = value.as_str().ok_or_else(|| expected(property, "a string"))?;
+            properties.push(Property { name: property.to_owned(), value: value.to_owned() });
         }
         properties.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(properties)
@@ -106,11 +101,9 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_named() {
-        for (body, named) in [
-            ("[]", "object"),
-            ("{", "JSON"),
-            (r#"{"a": "1", "a": "2"}"#, "duplicate key"),
-        ] {
+        for (body, named) in
+            [("[]", "object"), ("{", "JSON"), (r#"{"a": "1", "a": "2"}"#, "duplicate key")]
+        {
             let error = Body::parse(body.as_bytes()).map(|_| ()).unwrap_err();
             assert!(error.message.contains(named), "{error}");
         }

@@ -35,9 +35,7 @@ pub(crate) struct Claims {
 
 impl Claims {
     pub(crate) fn new(sealer: &Arc<Sealer>) -> Self {
-        Self {
-            sealer: Arc::clone(sealer),
-        }
+        Self { sealer: Arc::clone(sealer) }
     }
 
     /// The UUID of a table that `principal` may make at `place`, which is empty. `chance` is any new UUID.
@@ -57,10 +55,7 @@ impl Claims {
         let [a, b, c, d, e, f, ..] = *uuid.as_bytes();
         let made = u32::from_be_bytes([0, a, b, c]);
         // Three bytes of minutes begin again every 31 years.
-        #[allow(
-            clippy::cast_possible_truncation,
-            reason = "the lower bytes are wanted"
-        )]
+        #[allow(clippy::cast_possible_truncation, reason = "the lower bytes are wanted")]
         let now = ((now.0 / MINUTE_MS) as u32).wrapping_add(AHEAD_MINUTES);
         let age = now.wrapping_sub(made) & 0x00ff_ffff;
         let is_young = u64::from(age.saturating_sub(AHEAD_MINUTES)) * 60 <= STAGED_FOR.as_secs();
@@ -123,8 +118,7 @@ impl CatalogRequest {
             return Ok(None);
         }
         place.check_warehouse(warehouse.name())?;
-        self.may(A::CreateTable, On::New(warehouse.name(), name))
-            .await?;
+        self.may(A::CreateTable, On::New(warehouse.name(), name)).await?;
         Ok(Some((place, uuid)))
     }
 
@@ -194,10 +188,8 @@ mod tests {
     #[test]
     fn a_claim_is_for_one_principal_one_place_and_a_day() {
         let random = Arc::new(SeededRandom::new(1));
-        let claims = Claims::new(&Arc::new(Sealer::new(
-            &lakeport_types::Secret::new([7; 32]),
-            random,
-        )));
+        let claims =
+            Claims::new(&Arc::new(Sealer::new(&lakeport_types::Secret::new([7; 32]), random)));
         let place = |url| Place::parse(url).unwrap();
         // The last minute before the three bytes begin again.
         let then = TimestampMs(0x0200_0000 * MINUTE_MS - 1);

@@ -49,9 +49,8 @@ pub(crate) fn defaults(req: &CatalogRequest, view: &ControlView) -> Value {
 
 /// Clients write a warehouse by its name, as the place of its bucket, or as policies do.
 fn warehouse_name(text: &str) -> &str {
-    let rest = text
-        .strip_prefix("s3://")
-        .or_else(|| text.strip_prefix("arn:aws:s3tables:::bucket/"));
+    let rest =
+        text.strip_prefix("s3://").or_else(|| text.strip_prefix("arn:aws:s3tables:::bucket/"));
     rest.unwrap_or(text).trim_end_matches('/')
 }
 
@@ -67,12 +66,7 @@ mod tests {
 
     #[test]
     fn names_of_warehouses() {
-        for text in [
-            "lake",
-            "s3://lake",
-            "s3://lake/",
-            "arn:aws:s3tables:::bucket/lake",
-        ] {
+        for text in ["lake", "s3://lake", "s3://lake/", "arn:aws:s3tables:::bucket/lake"] {
             assert_eq!(warehouse_name(text), "lake", "{text}");
         }
     }

@@ -83,11 +83,7 @@ pub(crate) async fn registered(
     if changes.is_empty() {
         return Ok(view);
     }
-    let command = ChangeEntries {
-        warehouse_id: warehouse.row.warehouse_id,
-        changes,
-        once: None,
-    };
+    let command = ChangeEntries { warehouse_id: warehouse.row.warehouse_id, changes, once: None };
     preview(&req.api, &view, &Command::ChangeEntries(command))
 }
 
@@ -147,9 +143,7 @@ async fn check_file(
     let is_outside = locations.kind_of(key).is_none();
     if is_outside {
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
-        req.caller
-            .authorize_also(A::GetObject, &Resource::Object { bucket, key })
-            .await?;
+        req.caller.authorize_also(A::GetObject, &Resource::Object { bucket, key }).await?;
     }
     let key = ObjectKey::new(key).map_err(|error| Error::invalid(format!("{path}: {error}")))?;
     match site.engine.head(&GetRequest::new(site.bucket, key)).await {

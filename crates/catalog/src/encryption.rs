@@ -113,10 +113,7 @@ impl Request for SetTableKey<'_> {
         let (req, name) = (self.req, &self.name);
         let row = req.entry(view, self.warehouse, name, req.action).await?;
         let is_change = row.kms_key != self.key;
-        let set = Change::KmsKey(SetKmsKey {
-            uuid: row.uuid,
-            kms_key: self.key.to_owned(),
-        });
+        let set = Change::KmsKey(SetKmsKey { uuid: row.uuid, kms_key: self.key.to_owned() });
         Ok(Plan {
             files: Vec::new(),
             changes: is_change.then(|| change(name, set)).into_iter().collect(),

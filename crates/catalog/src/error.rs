@@ -323,11 +323,7 @@ mod tests {
         let check = |error: Error, status, kind, has_retry_after| {
             let response = error.response(true);
             let (_, found) = error.kind.wire(true);
-            assert_eq!(
-                (response.status().as_u16(), found),
-                (status, kind),
-                "{error:?}"
-            );
+            assert_eq!((response.status().as_u16(), found), (status, kind), "{error:?}");
             let retry_after = response.headers().contains_key("retry-after");
             assert_eq!(retry_after, has_retry_after, "{error:?}");
         };
@@ -338,14 +334,8 @@ mod tests {
         for unknown in [
             MetadataError::OutcomeUnknown { plane, reason },
             MetadataError::NoSuchGroup { plane },
-            MetadataError::Fatal {
-                plane,
-                reason: reason.into(),
-            },
-            MetadataError::Corrupt {
-                plane,
-                what: reason.into(),
-            },
+            MetadataError::Fatal { plane, reason: reason.into() },
+            MetadataError::Corrupt { plane, what: reason.into() },
         ] {
             check(unknown.into(), 500, "CommitStateUnknownException", false);
         }
@@ -354,26 +344,19 @@ mod tests {
         check(over_quota, 403, "ForbiddenException", false);
         let late = Error::new(Kind::TimedOut, UNKNOWN);
         check(late, 504, "CommitStateUnknownException", false);
-        let stale = lakeport_iceberg_format::Error::Stale {
-            action: "add-snapshot",
-            reason: reason.into(),
-        };
+        let stale =
+            lakeport_iceberg_format::Error::Stale { action: "add-snapshot", reason: reason.into() };
         check(stale.into(), 409, "CommitFailedException", false);
         let exists = lakeport_iceberg_format::Error::AlreadyExists;
         check(exists.into(), 409, "AlreadyExistsException", false);
-        let unknown_action = lakeport_iceberg_format::Error::UnknownAction {
-            action: reason.into(),
-        };
+        let unknown_action =
+            lakeport_iceberg_format::Error::UnknownAction { action: reason.into() };
         check(unknown_action.into(), 400, "BadRequestException", false);
     }
 
     #[test]
     fn who_sends_too_many_invalid_tokens_is_told_to_wait() {
-        let info = RequestInfo {
-            id: RequestId(7),
-            remote: [10, 0, 0, 1].into(),
-            secure: true,
-        };
+        let info = RequestInfo { id: RequestId(7), remote: [10, 0, 0, 1].into(), secure: true };
         let retry_after = Duration::from_secs(10);
         let response = unauthenticated(&AuthError::TooMany { retry_after }, &info);
         assert_eq!(response.status(), 429);

@@ -158,10 +158,8 @@ pub(crate) async fn update_properties(req: CatalogRequest) -> Result<Response, E
     let (set, unset) = (body.properties("updates")?, body.texts("removals")?);
     let unset: BTreeSet<String> = unset.into_iter().collect();
     if let Some(both) = set.iter().find(|p| unset.contains(&p.name)) {
-        let message = format!(
-            "Invalid simultaneous update and removal of property {:?}",
-            both.name
-        );
+        let message =
+            format!("Invalid simultaneous update and removal of property {:?}", both.name);
         return Err(Error::new(Kind::Contradiction, message));
     }
     let before = view.namespace(warehouse.id, &levels)?;
@@ -215,10 +213,7 @@ mod tests {
 
     #[test]
     fn what_became_of_properties() {
-        let property = |name: &str| Property {
-            name: name.into(),
-            value: "x".into(),
-        };
+        let property = |name: &str| Property { name: name.into(), value: "x".into() };
         let before = [property("a"), property("b")];
         let unset = ["b".to_owned(), "c".to_owned()].into();
         let expected = object!({"updated": ["a"], "removed": ["b"], "missing": ["c"]});

@@ -11,10 +11,7 @@ pub(crate) struct Observed {
 
 impl Observed {
     pub(crate) fn begin(route: &'static str) -> Self {
-        Self {
-            route,
-            began: Instant::now(),
-        }
+        Self { route, began: Instant::now() }
     }
 
     /// Counts the answer.

@@ -18,9 +18,7 @@ impl OwnedPlaces {
         let previous = previous.filter(|l| l.kind() == TableLocationKind::LocationPrevious);
         Ok(Self {
             current: place_of(row)?,
-            previous: previous
-                .map(|l| Place::parse(&l.location))
-                .collect::<Result<_, _>>()?,
+            previous: previous.map(|l| Place::parse(&l.location)).collect::<Result<_, _>>()?,
         })
     }
 
@@ -71,9 +69,7 @@ impl OwnedPlaces {
     /// # Errors
     /// As [`Place::inside`].
     pub(crate) fn check_updates(&self, updates: &[TableUpdate]) -> Result<(), Error> {
-        let others = updates
-            .iter()
-            .filter(|u| !matches!(u, TableUpdate::SetLocation(_)));
+        let others = updates.iter().filter(|u| !matches!(u, TableUpdate::SetLocation(_)));
         let mut paths = others.flat_map(TableUpdate::locations);
         paths.try_for_each(|path| self.inside(path).map(drop))
     }

@@ -53,11 +53,7 @@ impl Page {
             None | Some("") => None,
             Some(token) => Some(open(token, &scope)?),
         };
-        Ok(Self {
-            size: token.map(|_| size),
-            after,
-            scope,
-        })
+        Ok(Self { size: token.map(|_| size), after, scope })
     }
 
     /// The answer: the items under `field`, and where the next page begins.
@@ -202,10 +198,7 @@ mod tests {
     async fn a_list_that_breaks_off_never_looks_whole() {
         let items = Box::new(|after: Option<&str>, max| match after {
             None => numbers(PAGE_MAX)(None, max),
-            Some(_) => Err(ReadError::Corrupt {
-                what: "entry",
-                key: Vec::new(),
-            }),
+            Some(_) => Err(ReadError::Corrupt { what: "entry", key: Vec::new() }),
         });
         let page = Page::parse(None, None, "a".into()).unwrap();
         let response = page.answer("list", items).unwrap();

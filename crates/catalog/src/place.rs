@@ -38,11 +38,8 @@ impl Place {
     /// # Errors
     /// It is written in a way that readers may take for different places, or names a whole bucket.
     pub fn parse(location: &str) -> Result<Self, Error> {
-        let refused = |why: &str| {
-            Err(Error::invalid(format!(
-                "Invalid location {location:?}: it {why}"
-            )))
-        };
+        let refused =
+            |why: &str| Err(Error::invalid(format!("Invalid location {location:?}: it {why}")));
         let Some(rest) = SCHEMES.iter().find_map(|s| location.strip_prefix(s)) else {
             return refused("does not begin with s3://");
         };
@@ -61,10 +58,7 @@ impl Place {
         if key.split('/').any(|part| matches!(part, "" | "." | "..")) {
             return refused("must not have an empty, . or .. segment");
         }
-        Ok(Self {
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-        })
+        Ok(Self { bucket: bucket.to_owned(), key: key.to_owned() })
     }
 
     /// A place in a bucket.
@@ -159,12 +153,7 @@ mod tests {
 
     #[test]
     fn one_way_to_write_a_place() {
-        for same in [
-            "s3://lake/a/t",
-            "s3://lake/a/t/",
-            "s3a://lake/a/t",
-            "s3n://lake/a/t/",
-        ] {
+        for same in ["s3://lake/a/t", "s3://lake/a/t/", "s3a://lake/a/t", "s3n://lake/a/t/"] {
             assert_eq!(place(same).url(), "s3://lake/a/t");
         }
         assert_eq!(place("s3://lake/größe 1%/t").key(), "größe 1%/t");
@@ -196,13 +185,7 @@ mod tests {
     #[test]
     fn a_path_belongs_to_a_table_by_whole_parts() {
         let table = place("s3://lake/a/t");
-        for inside in [
-            "s3://lake/a/t",
-            "s3a://lake/a/t/data",
-            "data",
-            "data/",
-            "x/y.parquet",
-        ] {
+        for inside in ["s3://lake/a/t", "s3a://lake/a/t/data", "data", "data/", "x/y.parquet"] {
             assert!(table.inside(inside).is_ok(), "{inside}");
         }
         for outside in [

@@ -175,10 +175,7 @@ mod tests {
         let check = |path: &str, is_form, expected: &str| {
             let params = params(route, path, is_form).unwrap();
             let expected = [("prefix", "lake"), ("namespace", expected)];
-            assert_eq!(
-                params,
-                expected.map(|(n, v)| (String::from(n), String::from(v)))
-            );
+            assert_eq!(params, expected.map(|(n, v)| (String::from(n), String::from(v))));
         };
         check("/v1/lake/namespaces/a%20b%2Bc+d%2F", false, "a b+c+d/");
         check("/v1/lake/namespaces/a+b%2Bc%20d%2F", true, "a b+c d/");

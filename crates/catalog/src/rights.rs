@@ -65,11 +65,7 @@ impl<'a> Name<'a> {
 
     /// The name in a row.
     pub fn of(row: &'a EntryRow) -> Self {
-        Self {
-            kind: row.kind(),
-            levels: &row.levels,
-            name: &row.name,
-        }
+        Self { kind: row.kind(), levels: &row.levels, name: &row.name }
     }
 
     /// That there is none. Here and below the words are those of Iceberg's Java library, which users and tests look for.
@@ -92,10 +88,7 @@ impl<'a> Name<'a> {
 
     /// That it can't be renamed to `to`, which a table or view has, by `kind`.
     pub(crate) fn cannot_become(&self, to: &Self, kind: EntryKind) -> Error {
-        let message = format!(
-            "Cannot rename {self} to {to}. {} already exists",
-            word(kind)
-        );
+        let message = format!("Cannot rename {self} to {to}. {} already exists", word(kind));
         Error::new(Kind::AlreadyExists, message)
     }
 
@@ -138,10 +131,7 @@ impl CatalogRequest {
     /// [`Kind::Forbidden`]
     pub async fn may(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
-        Ok(self
-            .caller
-            .authorize_in(action, &resource, &context)
-            .await?)
+        Ok(self.caller.authorize_in(action, &resource, &context).await?)
     }
 
     /// Checks only that no policy explicitly denies something.
@@ -150,10 +140,7 @@ impl CatalogRequest {
     /// [`Kind::Forbidden`]
     pub(crate) async fn refuse_if_denied(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
-        Ok(self
-            .caller
-            .refuse_if_denied(action, &resource, &context)
-            .await?)
+        Ok(self.caller.refuse_if_denied(action, &resource, &context).await?)
     }
 
     fn resource(&self, on: On<'_>) -> Result<(Resource, Context), Error> {
@@ -162,10 +149,9 @@ impl CatalogRequest {
             On::Bucket(name) => Resource::Bucket(name.to_owned()),
             On::Objects(name) => Resource::folder(name, ""),
             On::Files(place) => Resource::folder(place.bucket(), place.key()),
-            On::File(place) => Resource::Object {
-                bucket: place.bucket().to_owned(),
-                key: place.key().to_owned(),
-            },
+            On::File(place) => {
+                Resource::Object { bucket: place.bucket().to_owned(), key: place.key().to_owned() }
+            }
             On::Warehouses => Resource::Warehouses,
             On::Warehouse(name) => Resource::Warehouse(name.to_owned()),
             On::Namespace(warehouse, levels) => {
@@ -235,8 +221,7 @@ impl CatalogRequest {
                 Ok(row)
             }
             None => {
-                self.may(action, On::Missing(warehouse.name(), name))
-                    .await?;
+                self.may(action, On::Missing(warehouse.name(), name)).await?;
                 Err(name.is_missing())
             }
         }

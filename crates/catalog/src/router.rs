@@ -146,11 +146,7 @@ impl Mounts {
     /// All of it, with `others` that need no proof, and with answers for what is not there.
     pub(crate) fn finish(self, api: &Arc<CatalogApi>, others: Router) -> Router {
         let Mount { base, body_max, .. } = self.mount;
-        let served = Served {
-            api: Arc::clone(api),
-            endpoints: self.endpoints.into(),
-            body_max,
-        };
+        let served = Served { api: Arc::clone(api), endpoints: self.endpoints.into(), body_max };
         let router = self.routes.with_state(served);
         let router = router.method_not_allowed_fallback(wrong_method);
         // Memory for the bodies of all requests to this mount. Half of it is for those with a bearer token, which is checked

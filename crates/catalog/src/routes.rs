@@ -31,12 +31,8 @@ use lakeport_iceberg_format::REQUEST_BYTES_MAX;
 use std::sync::Arc;
 
 /// Where warehouses are.
-const CATALOG: Mount = Mount {
-    base: BASE,
-    prefix: "{prefix}",
-    proof: Proof::Tables,
-    body_max: REQUEST_BYTES_MAX,
-};
+const CATALOG: Mount =
+    Mount { base: BASE, prefix: "{prefix}", proof: Proof::Tables, body_max: REQUEST_BYTES_MAX };
 
 /// All routes of the API: those to warehouses, and those by which recipients read shares.
 ///
@@ -158,11 +154,7 @@ fn unsupported(mut mounts: Mounts) -> Mounts {
         (M::DELETE, format!("{TABLE}/plan/{{plan}}"), A::GetTableData),
         (M::POST, format!("{TABLE}/tasks"), A::GetTableData),
         (M::GET, format!("{NAMESPACE}/functions"), A::ListFunctions),
-        (
-            M::GET,
-            format!("{NAMESPACE}/functions/{{function}}"),
-            A::GetFunction,
-        ),
+        (M::GET, format!("{NAMESPACE}/functions/{{function}}"), A::GetFunction),
     ] {
         mounts = mounts.on(method, &path, action, "other", not_implemented);
     }

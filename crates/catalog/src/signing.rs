@@ -57,11 +57,7 @@ pub(crate) async fn sign(req: CatalogRequest) -> Result<Response, Error> {
     let property = |name: &str| vended[name].as_str().unwrap_or_default();
     let request: SignRequest = serde_json::from_slice(&req.body)
         .map_err(|error| Error::malformed(format!("invalid sign request: {error}")))?;
-    if request
-        .provider
-        .as_ref()
-        .is_some_and(|name| !name.eq_ignore_ascii_case("s3"))
-    {
+    if request.provider.as_ref().is_some_and(|name| !name.eq_ignore_ascii_case("s3")) {
         return Err(Error::malformed("provider: only s3 is supported"));
     }
     let method = request.method.to_ascii_uppercase().parse::<Method>();
@@ -78,61 +74,36 @@ pub(crate) async fn sign(req: CatalogRequest) -> Result<Response, Error> {
         true => UNSIGNED_TRAILER,
         false => UNSIGNED_PAYLOAD,
     };
-    let payload = headers
-        .entry(CONTENT_SHA256.to_owned())
-        .or_insert_with(|| unsigned.to_owned())
-        .clone();
+    let payload =
+        headers.entry(CONTENT_SHA256.to_owned()).or_insert_with(|| unsigned.to_owned()).clone();
     headers.entry("host".to_owned()).or_insert(host);
     headers.insert("x-amz-date".to_owned(), date.clone());
-    headers.insert(
-        "x-amz-security-token".to_owned(),
-        property("s3.session-token").to_owned(),
-    );
+    headers.insert("x-amz-security-token".to_owned(), property("s3.session-token").to_owned());
     let mut headers: Vec<(String, String)> = headers.into_iter().collect();
 
     // Any region is good here, and only one that can't break the header is taken.
     let is_plain = |region: &String| {
         (1..=64).contains(&region.len())
-            && region
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || b == b'-')
+            && region.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
     };
     let scope = Scope {
         date: date.get(..8).unwrap_or_default().to_owned(),
-        region: request
-            .region
-            .filter(is_plain)
-            .unwrap_or_else(|| REGION.to_owned()),
+        region: request.region.filter(is_plain).unwrap_or_else(|| REGION.to_owned()),
         service: "s3".to_owned(),
     };
-    let canonical = canonical_request(
-        method.as_str(),
-        &path,
-        &canonical_query(&query),
-        &headers,
-        &payload,
-    );
+    let canonical =
+        canonical_request(method.as_str(), &path, &canonical_query(&query), &headers, &payload);
     let key = derive(property("s3.secret-access-key"), &scope);
-    let signature = authorization(
-        &key,
-        property("s3.access-key-id"),
-        &scope,
-        &date,
-        &headers,
-        &canonical,
-    );
+    let signature =
+        authorization(&key, property("s3.access-key-id"), &scope, &date, &headers, &canonical);
     headers.push(("authorization".to_owned(), signature));
 
-    let headers: BTreeMap<String, [String; 1]> = headers
-        .into_iter()
-        .map(|(name, value)| (name, [value]))
-        .collect();
+    let headers: BTreeMap<String, [String; 1]> =
+        headers.into_iter().map(|(name, value)| (name, [value])).collect();
     let mut response = json(&object!({"uri": request.uri, "headers": headers}));
     // Java's cache of signatures is shared by all users of a process.
     let no_cache = HeaderValue::from_static("no-cache");
-    response
-        .headers_mut()
-        .insert(header::CACHE_CONTROL, no_cache);
+    response.headers_mut().insert(header::CACHE_CONTROL, no_cache);
     Ok(response)
 }
 
@@ -157,9 +128,7 @@ fn signed_headers(all: BTreeMap<String, Vec<String>>) -> Result<BTreeMap<String,
         if name.starts_with("x-amz-") || matches!(name.as_str(), "host" | "content-md5") {
             let value = values.join(",");
             if name.parse::<HeaderName>().is_err() || HeaderValue::from_str(&value).is_err() {
-                return Err(Error::malformed(
-                    "headers: a name or value is not valid in HTTP",
-                ));
+                return Err(Error::malformed("headers: a name or value is not valid in HTTP"));
             }
             signed.insert(name, value);
         }

@@ -21,44 +21,30 @@ pub struct Heads(pub BTreeMap<u32, ChangePage>);
 impl Heads {
     /// The last rows.
     pub fn positions(&self) -> Positions {
-        self.0
-            .iter()
-            .map(|(group, page)| (*group, page.log.unwrap_or_default().last))
-            .collect()
+        self.0.iter().map(|(group, page)| (*group, page.log.unwrap_or_default().last)).collect()
     }
 
     /// A reader's cursor in each group that has one.
     pub fn cursors<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (u32, &'a LogCursor)> {
         self.0.iter().filter_map(move |(group, page)| {
-            Some((
-                *group,
-                page.cursors.iter().find(|cursor| cursor.name == name)?,
-            ))
+            Some((*group, page.cursors.iter().find(|cursor| cursor.name == name)?))
         })
     }
 
     /// The positions of these cursors.
     pub fn positions_of(&self, name: &str) -> Positions {
-        self.cursors(name)
-            .map(|(group, cursor)| (group, cursor.position))
-            .collect()
+        self.cursors(name).map(|(group, cursor)| (group, cursor.position)).collect()
     }
 
     /// Rows that a reader has not passed.
     pub fn backlog_of(&self, name: &str) -> u64 {
         let last = self.positions();
-        self.cursors(name)
-            .map(|(group, cursor)| last[&group].saturating_sub(cursor.position))
-            .sum()
+        self.cursors(name).map(|(group, cursor)| last[&group].saturating_sub(cursor.position)).sum()
     }
 
     /// The highest commit order of any group.
     pub fn last_order(&self) -> u64 {
-        self.0
-            .values()
-            .map(|page| page.last_order)
-            .max()
-            .unwrap_or(0)
+        self.0.values().map(|page| page.last_order).max().unwrap_or(0)
     }
 }
 
@@ -93,21 +79,14 @@ impl Logs {
 
     /// The heads of all groups of a view.
     pub async fn heads(&self, view: &ControlView) -> Result<Heads, MetadataError> {
-        let groups = view
-            .map()?
-            .map(|map| map.index_groups.keys().map(|group| group.0).collect());
+        let groups = view.map()?.map(|map| map.index_groups.keys().map(|group| group.0).collect());
         self.heads_of(groups.unwrap_or_default()).await
     }
 
     /// The heads of some groups.
     pub async fn heads_of(&self, groups: Vec<u32>) -> Result<Heads, MetadataError> {
-        let pages = try_join_all(
-            groups
-                .clone()
-                .into_iter()
-                .map(|group| self.read(group, 0, 0)),
-        )
-        .await?;
+        let pages =
+            try_join_all(groups.clone().into_iter().map(|group| self.read(group, 0, 0))).await?;
         Ok(Heads(groups.into_iter().zip(pages).collect()))
     }
 
@@ -129,11 +108,7 @@ impl Logs {
         let mut calls = Vec::new();
         for (&group, &position) in to {
             if from.get(&group).is_none_or(|from| *from < position) {
-                let cursor = LogCursor {
-                    name: name.to_owned(),
-                    position,
-                    ..LogCursor::default()
-                };
+                let cursor = LogCursor { name: name.to_owned(), position, ..LogCursor::default() };
                 calls.push(self.change(group, Kind::Advance(cursor)));
             }
         }
@@ -142,8 +117,5 @@ impl Logs {
 }
 
 fn unexpected(group: u32, what: &str) -> MetadataError {
-    MetadataError::Corrupt {
-        plane: Plane::Index(IndexGroupId(group)),
-        what: what.to_owned(),
-    }
+    MetadataError::Corrupt { plane: Plane::Index(IndexGroupId(group)), what: what.to_owned() }
 }

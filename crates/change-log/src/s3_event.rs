@@ -9,17 +9,11 @@ use time::macros::format_description;
 const NAMES: [(ChangeKind, &str); 11] = [
     (ChangeKind::Put, "s3:ObjectCreated:Put"),
     (ChangeKind::Copy, "s3:ObjectCreated:Copy"),
-    (
-        ChangeKind::Complete,
-        "s3:ObjectCreated:CompleteMultipartUpload",
-    ),
+    (ChangeKind::Complete, "s3:ObjectCreated:CompleteMultipartUpload"),
     (ChangeKind::Delete, "s3:ObjectRemoved:Delete"),
     (ChangeKind::Marker, "s3:ObjectRemoved:DeleteMarkerCreated"),
     (ChangeKind::Expired, "s3:LifecycleExpiration:Delete"),
-    (
-        ChangeKind::ExpiredMarker,
-        "s3:LifecycleExpiration:DeleteMarkerCreated",
-    ),
+    (ChangeKind::ExpiredMarker, "s3:LifecycleExpiration:DeleteMarkerCreated"),
     (ChangeKind::PutTags, "s3:ObjectTagging:Put"),
     (ChangeKind::DeleteTags, "s3:ObjectTagging:Delete"),
     (ChangeKind::Retention, "s3:ObjectCreated:PutRetention"),
@@ -38,15 +32,13 @@ pub fn parse_kinds<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u32, 
     let advice = "use s3:ObjectCreated:*, s3:ObjectRemoved:*, s3:ObjectTagging:* or s3:LifecycleExpiration:*";
     let mut kinds = 0;
     for wanted in names {
-        let found = NAMES
-            .iter()
-            .filter(|(kind, name)| match wanted.strip_suffix(":*") {
-                Some(family) => {
-                    name.rsplit_once(':').is_some_and(|(own, _)| own == family)
-                        && kind.bit() & LOCKS == 0
-                }
-                None => *name == wanted,
-            });
+        let found = NAMES.iter().filter(|(kind, name)| match wanted.strip_suffix(":*") {
+            Some(family) => {
+                name.rsplit_once(':').is_some_and(|(own, _)| own == family)
+                    && kind.bit() & LOCKS == 0
+            }
+            None => *name == wanted,
+        });
         match found.fold(0, |bits, (kind, _)| bits | kind.bit()) {
             0 if !SILENT.iter().any(|silent| wanted.starts_with(silent)) => {
                 return Err(format!("The event '{wanted}' is not supported: {advice}."));
@@ -55,19 +47,16 @@ pub fn parse_kinds<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u32, 
         }
     }
     match kinds {
-        0 => Err(format!(
-            "None of these events can occur, since reads are not reported: {advice}."
-        )),
+        0 => {
+            Err(format!("None of these events can occur, since reads are not reported: {advice}."))
+        }
         _ => Ok(kinds),
     }
 }
 
 /// The name with its `s3:`; empty if the change is no event.
 pub fn name_of(kind: ChangeKind) -> &'static str {
-    NAMES
-        .iter()
-        .find(|(known, _)| *known == kind)
-        .map_or("", |(_, name)| name)
+    NAMES.iter().find(|(known, _)| *known == kind).map_or("", |(_, name)| name)
 }
 
 /// UTC with milliseconds.
@@ -75,9 +64,7 @@ pub fn print_time(ms: u64) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000);
-    time.ok()
-        .and_then(|time| time.format(form).ok())
-        .unwrap_or_default()
+    time.ok().and_then(|time| time.format(form).ok()).unwrap_or_default()
 }
 
 /// An element of `Records`, as S3 writes it.

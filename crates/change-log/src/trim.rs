@@ -26,20 +26,11 @@ impl Logs {
         if log.limit != limit {
             self.change(group, Kind::Limit(limit)).await?;
         }
-        let read = head
-            .cursors
-            .iter()
-            .fold(through, |at, cursor| at.min(cursor.position));
-        let replicas = head
-            .cursors
-            .iter()
-            .filter(|cursor| cursor.scope() == LogScope::All);
+        let read = head.cursors.iter().fold(through, |at, cursor| at.min(cursor.position));
+        let replicas = head.cursors.iter().filter(|cursor| cursor.scope() == LogScope::All);
         let replicated = replicas.fold(log.last, |at, cursor| at.min(cursor.position));
-        let to_release = if log.n_retained > 0 {
-            replicated.saturating_sub(log.released)
-        } else {
-            0
-        };
+        let to_release =
+            if log.n_retained > 0 { replicated.saturating_sub(log.released) } else { 0 };
         let n_rows = read.saturating_sub(log.trimmed).max(to_release);
         for _ in 0..n_rows.div_ceil(TRIM_ROWS).min(PAGES_MAX) {
             self.change(group, Kind::Trim(through)).await?;

@@ -28,12 +28,7 @@ impl Watch {
     pub async fn begin(logs: Logs, bucket: String, id: BucketId) -> Result<Self, MetadataError> {
         let at = renew(&logs).await?.positions();
         let reader = Reader::new(&logs, at, Positions::new());
-        Ok(Self {
-            logs,
-            bucket: (bucket, id),
-            reader,
-            renewed: Instant::now(),
-        })
+        Ok(Self { logs, bucket: (bucket, id), reader, renewed: Instant::now() })
     }
 
     /// The next changes, which may be none. `None`: the bucket is gone, or the listener was away for longer than its lease.
@@ -52,9 +47,7 @@ impl Watch {
             return Ok(Some(page));
         }
         let view = self.logs.0.control(Freshness::Linearizable).await?;
-        let exists = view
-            .bucket(&self.bucket.0)?
-            .is_some_and(|bucket| bucket.id == self.bucket.1);
+        let exists = view.bucket(&self.bucket.0)?.is_some_and(|bucket| bucket.id == self.bucket.1);
         let end = self.logs.heads(&view).await?.positions();
         if &end != self.reader.positions() && self.logs.is_unchanged_since(&view).await? {
             self.reader = Reader::new(&self.logs, self.reader.positions().clone(), end);
@@ -64,8 +57,7 @@ impl Watch {
 
     async fn next(&mut self) -> Result<Option<Page>, MetadataError> {
         while let Some(mut page) = self.reader.next().await? {
-            page.changes
-                .retain(|change| change.bucket_id == self.bucket.1.0);
+            page.changes.retain(|change| change.bucket_id == self.bucket.1.0);
             if !page.changes.is_empty() || page.n_missed > 0 {
                 return Ok(Some(page));
             }
@@ -76,9 +68,7 @@ impl Watch {
 
 /// In all groups, since a range may move to any of them.
 async fn renew(logs: &Logs) -> Result<Heads, MetadataError> {
-    let heads = logs
-        .heads(&logs.0.control(Freshness::Linearizable).await?)
-        .await?;
+    let heads = logs.heads(&logs.0.control(Freshness::Linearizable).await?).await?;
     for group in heads.0.keys() {
         logs.change(*group, Kind::WatchMs(LEASE_MS)).await?;
     }

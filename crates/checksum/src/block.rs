@@ -66,11 +66,7 @@ pub fn verify_blocks(
     let blocks = bytes.len().div_ceil(BLOCK);
     if blocks != hashes.len() {
         let hashes = hashes.len();
-        return Err(Error::BlockCount {
-            shard,
-            hashes,
-            blocks,
-        });
+        return Err(Error::BlockCount { shard, hashes, blocks });
     }
     for ((block, bytes), expected) in (first_block..).zip(bytes.chunks(BLOCK)).zip(hashes) {
         if block_hash(&shard.write, shard.index, block, bytes) != *expected {
@@ -108,12 +104,7 @@ mod tests {
     use std::collections::HashSet;
 
     fn write(counter: u64) -> WriteId {
-        WriteId {
-            group: IndexGroupId(3),
-            epoch: 7,
-            incarnation: 11,
-            counter,
-        }
+        WriteId { group: IndexGroupId(3), epoch: 7, incarnation: 11, counter }
     }
 
     fn shard(counter: u64, index: u8) -> ShardId {
@@ -148,10 +139,7 @@ mod tests {
         let mismatch = |shard, block| Err(Error::BlockMismatch { shard, block });
         let swapped = [vec![2; BLOCK], vec![1; BLOCK]].concat();
         let check = |shard: ShardId, first, bytes: &[u8], hashes: &[Hash], block| {
-            assert_eq!(
-                verify_blocks(shard, first, bytes, hashes),
-                mismatch(shard, block)
-            );
+            assert_eq!(verify_blocks(shard, first, bytes, hashes), mismatch(shard, block));
         };
         // Swapped together with their hashes, of another shard, another write, another place.
         check(shard(1, 0), 5, &swapped, &[hashes[1], hashes[0]], 5);
@@ -161,11 +149,7 @@ mod tests {
         check(shard(1, 0), 5, &bytes[..2 * BLOCK - 1], &hashes, 6);
         assert_eq!(
             verify_blocks(shard(1, 0), 5, &bytes, &hashes[..1]),
-            Err(Error::BlockCount {
-                shard: shard(1, 0),
-                hashes: 1,
-                blocks: 2
-            })
+            Err(Error::BlockCount { shard: shard(1, 0), hashes: 1, blocks: 2 })
         );
     }
 

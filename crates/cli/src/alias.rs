@@ -78,14 +78,10 @@ pub fn run(args: AliasArgs, context: &Context) -> Task<'_> {
             Verb::Info { name } => list(Some(&name), context),
             Verb::Remove { name } => {
                 let removed = AliasFile::of_this_user()?.change(|aliases| {
-                    aliases
-                        .remove(&name)
-                        .ok_or_else(|| ClientError::NoSuchAlias(name.clone()))
+                    aliases.remove(&name).ok_or_else(|| ClientError::NoSuchAlias(name.clone()))
                 })?;
                 let object = json!({ "alias": name, "url": removed.url });
-                context
-                    .out
-                    .done("Alias", &object, &format!("Removed alias '{name}'."))
+                context.out.done("Alias", &object, &format!("Removed alias '{name}'."))
             }
         }
     })
@@ -111,17 +107,13 @@ async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
     }
     let rendered = json!({ "alias": args.name, "url": alias.url, "accessKey": alias.access_key });
     AliasFile::of_this_user()?.change(|aliases| Ok(aliases.insert(args.name.clone(), alias)))?;
-    context
-        .out
-        .done("Alias", &rendered, &format!("Added alias '{}'.", args.name))
+    context.out.done("Alias", &rendered, &format!("Added alias '{}'.", args.name))
 }
 
 fn check_name(name: &str) -> Result<(), ClientError> {
     let is_good = name.len() <= NAME_MAX
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
     if is_good {
         return Ok(());
     }
@@ -138,9 +130,7 @@ fn given_or_read(
 ) -> Result<String, ClientError> {
     let text = if given == "-" {
         let mut line = String::new();
-        input
-            .read_line(&mut line)
-            .map_err(|e| ClientError::local("standard input", e))?;
+        input.read_line(&mut line).map_err(|e| ClientError::local("standard input", e))?;
         line.trim_end_matches(['\n', '\r']).to_owned()
     } else {
         given
@@ -178,13 +168,9 @@ fn list(name: Option<&str>, context: &Context) -> Result<(), ClientError> {
         .into_iter()
         .map(|(name, a)| json!({ "alias": name, "url": a.url, "accessKey": a.access_key }))
         .collect();
-    context.out.list_or_item(
-        name,
-        "Alias",
-        &rendered,
-        &["ALIAS", "URL", "ACCESS KEY"],
-        |v| vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")],
-    )
+    context.out.list_or_item(name, "Alias", &rendered, &["ALIAS", "URL", "ACCESS KEY"], |v| {
+        vec![text(v, "alias"), text(v, "url"), text(v, "accessKey")]
+    })
 }
 
 #[cfg(test)]
@@ -205,19 +191,8 @@ mod tests {
     fn credentials_by_line() {
         let mut input = "KEY\r\nSECRET\n".as_bytes();
         assert_eq!(given_or_read("-".into(), "key", &mut input).unwrap(), "KEY");
-        assert_eq!(
-            given_or_read("given".into(), "key", &mut input).unwrap(),
-            "given"
-        );
-        assert_eq!(
-            given_or_read("-".into(), "key", &mut input).unwrap(),
-            "SECRET"
-        );
-        assert_eq!(
-            given_or_read("-".into(), "key", &mut input)
-                .unwrap_err()
-                .exit_code(),
-            2
-        );
+        assert_eq!(given_or_read("given".into(), "key", &mut input).unwrap(), "given");
+        assert_eq!(given_or_read("-".into(), "key", &mut input).unwrap(), "SECRET");
+        assert_eq!(given_or_read("-".into(), "key", &mut input).unwrap_err().exit_code(), 2);
     }
 }

@@ -51,11 +51,8 @@ pub(crate) struct AliasFile {
 impl AliasFile {
     /// In the configuration folder of this user.
     pub(crate) fn of_this_user() -> Result<Self, ClientError> {
-        let named = |name: &str| {
-            std::env::var_os(name)
-                .filter(|v| !v.is_empty())
-                .map(PathBuf::from)
-        };
+        let named =
+            |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
         let base = named("XDG_CONFIG_HOME").or_else(|| named("HOME").map(|h| h.join(".config")));
         let base = base.ok_or_else(|| {
             ClientError::usage(
@@ -63,9 +60,7 @@ impl AliasFile {
                 "set HOME or XDG_CONFIG_HOME",
             )
         })?;
-        Ok(Self {
-            folder: base.join("lakeport"),
-        })
+        Ok(Self { folder: base.join("lakeport") })
     }
 
     /// All aliases by name; none when there is no file.
@@ -85,19 +80,14 @@ impl AliasFile {
         let content: Content =
             serde_json::from_slice(&bytes).map_err(|e| malformed(e.to_string()))?;
         if content.version != VERSION {
-            return Err(malformed(format!(
-                "version {} is not supported",
-                content.version
-            )));
+            return Err(malformed(format!("version {} is not supported", content.version)));
         }
         Ok(content.aliases)
     }
 
     /// One alias.
     pub(crate) fn get(&self, name: &str) -> Result<Alias, ClientError> {
-        self.read()?
-            .remove(name)
-            .ok_or_else(|| ClientError::NoSuchAlias(name.to_owned()))
+        self.read()?.remove(name).ok_or_else(|| ClientError::NoSuchAlias(name.to_owned()))
     }
 
     /// Changes the aliases under the lock.
@@ -106,17 +96,9 @@ impl AliasFile {
         change: impl FnOnce(&mut BTreeMap<String, Alias>) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let fail = |e| ClientError::local(self.folder.display().to_string(), e);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.folder)
-            .map_err(fail)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder).map_err(fail)?;
         let mut owner_only = OpenOptions::new();
-        owner_only
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600);
+        owner_only.write(true).create(true).truncate(false).mode(0o600);
         let lock = owner_only.open(self.folder.join(LOCK)).map_err(fail)?;
         lock.lock().map_err(fail)?;
         let mut aliases = self.read()?;
@@ -133,16 +115,9 @@ impl AliasFile {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        let mut bytes = serde_json::to_vec_pretty(&Content {
-            version: VERSION,
-            aliases,
-        })?;
+        let mut bytes = serde_json::to_vec_pretty(&Content { version: VERSION, aliases })?;
         bytes.push(b'\n');
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&new)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
         fs::rename(&new, self.folder.join(FILE))?;
@@ -165,17 +140,13 @@ mod tests {
     }
 
     fn set(file: &AliasFile, name: &str, alias: Alias) {
-        file.change(|all| Ok(all.insert(name.to_owned(), alias)))
-            .map(drop)
-            .unwrap();
+        file.change(|all| Ok(all.insert(name.to_owned(), alias))).map(drop).unwrap();
     }
 
     #[test]
     fn set_get_remove() {
         let home = tempfile::tempdir().unwrap();
-        let file = AliasFile {
-            folder: home.path().join("config/lakeport"),
-        };
+        let file = AliasFile { folder: home.path().join("config/lakeport") };
         assert!(file.read().unwrap().is_empty());
         assert!(matches!(file.get("a"), Err(ClientError::NoSuchAlias(name)) if name == "a"));
         set(&file, "a", alias(1));
@@ -190,9 +161,7 @@ mod tests {
     fn the_file_of_version_1_is_read_for_ever() {
         let golden = include_str!("../tests/data/v1/aliases.json");
         let home = tempfile::tempdir().unwrap();
-        let file = AliasFile {
-            folder: home.path().to_owned(),
-        };
+        let file = AliasFile { folder: home.path().to_owned() };
         let path = home.path().join(FILE);
         fs::write(&path, golden).unwrap();
         let lake = file.get("lake").unwrap();
@@ -208,19 +177,14 @@ mod tests {
     #[test]
     fn others_cannot_read_it() {
         let home = tempfile::tempdir().unwrap();
-        let file = AliasFile {
-            folder: home.path().join("lakeport"),
-        };
+        let file = AliasFile { folder: home.path().join("lakeport") };
         // What a crash left behind, open to the world.
         fs::create_dir(&file.folder).unwrap();
         let left = file.folder.join("aliases.json.new");
         fs::write(&left, "x").unwrap();
         fs::set_permissions(&left, fs::Permissions::from_mode(0o666)).unwrap();
         set(&file, "a", alias(1));
-        let mode = fs::metadata(file.folder.join(FILE))
-            .unwrap()
-            .permissions()
-            .mode();
+        let mode = fs::metadata(file.folder.join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert!(!left.exists());
     }
@@ -228,9 +192,7 @@ mod tests {
     #[test]
     fn a_damaged_file_is_said_and_kept() {
         let home = tempfile::tempdir().unwrap();
-        let file = AliasFile {
-            folder: home.path().to_owned(),
-        };
+        let file = AliasFile { folder: home.path().to_owned() };
         for text in ["{", "{\"version\":2,\"aliases\":{}}"] {
             fs::write(home.path().join(FILE), text).unwrap();
             let changed = file.change(|all| Ok(all.insert("a".to_owned(), alias(1))));
@@ -242,9 +204,7 @@ mod tests {
     #[test]
     fn changes_at_the_same_time_all_stay() {
         let home = tempfile::tempdir().unwrap();
-        let file = AliasFile {
-            folder: home.path().to_owned(),
-        };
+        let file = AliasFile { folder: home.path().to_owned() };
         std::thread::scope(|scope| {
             for n in 0..8 {
                 let file = &file;

@@ -37,13 +37,7 @@ impl Api {
     /// Another address of the same store, with the same credentials.
     pub(crate) fn at(&self, url: &str, trust: &Trust) -> Result<Self, ClientError> {
         let url = url.to_owned();
-        Self::new(
-            Alias {
-                url,
-                ..self.store.alias().clone()
-            },
-            trust,
-        )
+        Self::new(Alias { url, ..self.store.alias().clone() }, trust)
     }
 
     /// Whether it is reached at this address.
@@ -93,9 +87,7 @@ impl Api {
         body: Vec<u8>,
         basis: Basis,
     ) -> Result<R, ClientError> {
-        let response = self
-            .send(route.method, route.path_with(params), body, basis)
-            .await?;
+        let response = self.send(route.method, route.path_with(params), body, basis).await?;
         if !route.has_response_body() {
             // `R` is `()`.
             return serde_json::from_str("null")
@@ -113,11 +105,7 @@ impl Api {
         &self,
         is_about_maintenance: bool,
     ) -> Result<HealthResponse, ClientError> {
-        let parameter = if is_about_maintenance {
-            "maintenance"
-        } else {
-            "jobs"
-        };
+        let parameter = if is_about_maintenance { "maintenance" } else { "jobs" };
         self.probe(&[(parameter, "true")]).await
     }
 
@@ -141,9 +129,7 @@ impl Api {
         let answer = self.store.send(ask).await?;
         match self.store.json(answer).await {
             // A node that starts says so in plain words.
-            Err(ClientError::Foreign {
-                status: 503, cause, ..
-            }) => Ok(HealthResponse::Starting {
+            Err(ClientError::Foreign { status: 503, cause, .. }) => Ok(HealthResponse::Starting {
                 ready: false,
                 cluster_ok: false,
                 reasons: vec![cause.trim().to_owned()],
@@ -231,10 +217,8 @@ mod tests {
     async fn failure(answer: String, method: Method) -> ClientError {
         let (alias, server) = serve(answer);
         let api = open(alias);
-        let error = api
-            .send(method, "/shares".to_owned(), Vec::new(), Basis::Any)
-            .await
-            .unwrap_err();
+        let error =
+            api.send(method, "/shares".to_owned(), Vec::new(), Basis::Any).await.unwrap_err();
         server.join().unwrap();
         error
     }
@@ -249,10 +233,7 @@ mod tests {
             request.starts_with("GET /_lakeport/admin/v1/shares/a%20b HTTP/1.1\r\n"),
             "{request}"
         );
-        assert!(
-            request.contains("AWS4-HMAC-SHA256 Credential=AKID/"),
-            "{request}"
-        );
+        assert!(request.contains("AWS4-HMAC-SHA256 Credential=AKID/"), "{request}");
         assert!(!request.contains("s3cr3t"));
         assert_eq!(request.matches("\r\nhost: ").count(), 1, "{request}");
     }
@@ -261,16 +242,8 @@ mod tests {
     async fn refusals_keep_the_servers_words() {
         let body = r#"{"error":{"code":"NoSuchShare","message":"no share","remedy":"do"}}"#;
         let error = failure(http("404 Not Found", body), Method::Post).await;
-        let seen = (
-            error.exit_code(),
-            error.code().to_owned(),
-            error.to_string(),
-            error.remedy(),
-        );
-        assert_eq!(
-            seen,
-            (5, "NoSuchShare".into(), "no share".into(), "do".into())
-        );
+        let seen = (error.exit_code(), error.code().to_owned(), error.to_string(), error.remedy());
+        assert_eq!(seen, (5, "NoSuchShare".into(), "no share".into(), "do".into()));
         let error = failure(http("403 Forbidden", "<html>\r\n"), Method::Get).await;
         assert_eq!((error.exit_code(), error.code()), (4, "NotLakeport"));
     }
@@ -289,10 +262,7 @@ mod tests {
         let cut = open(alias).call(&api::START_HEAL, [], &()).await;
         server.join().unwrap();
         assert_eq!(cut.unwrap_err().exit_code(), 1);
-        let closed = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let alias = Alias {
             url: format!("http://{closed}"),
             access_key: "k".into(),

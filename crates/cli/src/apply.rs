@@ -86,21 +86,13 @@ pub fn run(args: ApplyArgs, context: &Context) -> Task<'_> {
             });
         };
         let file = File::read(path)?;
-        let request = ApplyRequest {
-            config: file.parse()?,
-            dry_run: args.dry_run,
-            prune: args.prune,
-        };
+        let request =
+            ApplyRequest { config: file.parse()?, dry_run: args.dry_run, prune: args.prune };
         let result = store.call(&api::APPLY_SHARING, [], &request).await;
         let result = result.map_err(|error| file.locate(error))?;
-        context
-            .out
-            .result("Apply", &result, || result_text(&result))?;
+        context.out.result("Apply", &result, || result_text(&result))?;
         result.notes.iter().for_each(|note| context.out.note(note));
-        result
-            .warnings
-            .iter()
-            .for_each(|warning| context.out.warning(warning));
+        result.warnings.iter().for_each(|warning| context.out.warning(warning));
         context.out.widens(&result.widens);
         Ok(())
     })
@@ -111,10 +103,7 @@ fn only_alias() -> Result<String, ClientError> {
     match &names[..] {
         [only] => Ok(only.clone()),
         names => Err(ClientError::usage(
-            format!(
-                "the store is not named, and there are {} aliases",
-                names.len()
-            ),
+            format!("the store is not named, and there are {} aliases", names.len()),
             "write `lakeport apply ALIAS -f FILE`; `lakeport alias list` lists the aliases",
         )),
     }
@@ -131,13 +120,8 @@ fn result_text(result: &ApplyResult) -> String {
         lines.push(format!("{sign} {} {}", change.object, change.name));
         lines.extend(change.details.iter().map(|detail| format!("    {detail}")));
     }
-    let count = |action: &str| {
-        result
-            .changes
-            .iter()
-            .filter(|change| change.action == action)
-            .count()
-    };
+    let count =
+        |action: &str| result.changes.iter().filter(|change| change.action == action).count();
     let (created, updated, removed) = (count("create"), count("update"), count("remove"));
     lines.push(match (result.changes.is_empty(), result.dry_run) {
         (true, _) => "No changes.".to_owned(),
@@ -159,11 +143,7 @@ struct File {
 impl File {
     fn read(path: &Path) -> Result<Self, ClientError> {
         let is_stdin = path == Path::new("-");
-        let name = if is_stdin {
-            "standard input".to_owned()
-        } else {
-            path.display().to_string()
-        };
+        let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let (mut bytes, max) = (Vec::new(), FILE_BYTES_MAX as u64 + 1);
         let read = match is_stdin {
             true => std::io::stdin().take(max).read_to_end(&mut bytes),
@@ -178,9 +158,7 @@ impl File {
     /// UTF-8, or UTF-16 with a byte order mark, as PowerShell redirects an export.
     fn decode(name: String, bytes: &[u8]) -> Result<Self, ClientError> {
         if bytes.len() > FILE_BYTES_MAX {
-            return Err(invalid(format!(
-                "{name}: the file has more than {FILE_BYTES_MAX} bytes"
-            )));
+            return Err(invalid(format!("{name}: the file has more than {FILE_BYTES_MAX} bytes")));
         }
         let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
         if has_errors || text.contains('\0') {
@@ -191,10 +169,7 @@ impl File {
                 "save the file as UTF-8",
             ));
         }
-        Ok(Self {
-            name,
-            text: text.into_owned(),
-        })
+        Ok(Self { name, text: text.into_owned() })
     }
 
     fn parse(&self) -> Result<SharingConfig, ClientError> {
@@ -202,9 +177,7 @@ impl File {
             Some(at) => {
                 let (line, column, hint) = (at.line(), at.column(), self.hint(at.line()));
                 let cause =
-                    error
-                        .to_string()
-                        .replacen(&format!(" at line {line} column {column}"), "", 1);
+                    error.to_string().replacen(&format!(" at line {line} column {column}"), "", 1);
                 invalid(format!("{}:{line}:{column}: {cause}{hint}", self.name))
             }
             None => invalid(format!("{}: {error}", self.name)),
@@ -260,9 +233,7 @@ impl File {
     /// Adds the file and line to a server's error that begins with a path.
     fn locate(&self, mut error: ClientError) -> ClientError {
         if let ClientError::Refused { message, .. } = &mut error
-            && let Some(line) = message
-                .split_once(": ")
-                .and_then(|(path, _)| self.line_of(path))
+            && let Some(line) = message.split_once(": ").and_then(|(path, _)| self.line_of(path))
         {
             *message = format!("{}:{line}: {message}", self.name);
         }
@@ -271,20 +242,15 @@ impl File {
 
     /// The line of a path such as `shares[0].schemas[1]`.
     fn line_of(&self, path: &str) -> Option<usize> {
-        let steps: Vec<&str> = path
-            .split(['.', '[', ']'])
-            .filter(|step| !step.is_empty())
-            .collect();
+        let steps: Vec<&str> =
+            path.split(['.', '[', ']']).filter(|step| !step.is_empty()).collect();
         let found = Seek(&steps).deserialize(serde_norway::Deserializer::from_str(&self.text));
         Some(found.err()?.location()?.line())
     }
 }
 
 fn invalid(message: String) -> ClientError {
-    ClientError::usage(
-        message,
-        "nothing was changed; `lakeport apply --help` shows the format",
-    )
+    ClientError::usage(message, "nothing was changed; `lakeport apply --help` shows the format")
 }
 
 /// Follows keys and indexes, and fails where they end: the parser gives positions only with errors.
@@ -306,10 +272,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let (step, rest) = self
-            .0
-            .split_first()
-            .ok_or_else(|| de::Error::custom("found"))?;
+        let (step, rest) = self.0.split_first().ok_or_else(|| de::Error::custom("found"))?;
         while let Some(key) = map.next_key::<String>()? {
             match key == *step {
                 true => map.next_value_seed(Seek(rest))?,
@@ -320,10 +283,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let (step, rest) = self
-            .0
-            .split_first()
-            .ok_or_else(|| de::Error::custom("found"))?;
+        let (step, rest) = self.0.split_first().ok_or_else(|| de::Error::custom("found"))?;
         for _ in 0..step.parse::<usize>().unwrap_or(0) {
             items.next_element::<IgnoredAny>()?;
         }
@@ -361,25 +321,14 @@ mod tests {
     #[test]
     fn a_key_without_a_value_is_refused_with_its_line() {
         for (old, new, expected) in [
-            (
-                "limits: {requestsPerSecond: 50}",
-                "allowedAddresses:",
-                "f:21:",
-            ),
-            (
-                "options: {history: true, startVersion: current}",
-                "options:",
-                "f:8:",
-            ),
+            ("limits: {requestsPerSecond: 50}", "allowedAddresses:", "f:21:"),
+            ("options: {history: true, startVersion: current}", "options:", "f:8:"),
             ("exclude: [customer, \"tmp_*\"]", "exclude:", "f:17:"),
             ("exclude: [customer, \"tmp_*\"]", "exclude: [~]", "f:17:"),
         ] {
             let error = file(sample().replace(old, new).as_bytes()).parse();
             let error = error.unwrap_err().to_string();
-            assert!(
-                error.contains("has no value") && error.contains(expected),
-                "{error}"
-            );
+            assert!(error.contains("has no value") && error.contains(expected), "{error}");
         }
         let tagged = "shares: [{name: !!str 7, description: !note text, schemas: }]";
         assert!(file(tagged.as_bytes()).parse().is_ok());
@@ -395,15 +344,9 @@ mod tests {
     fn invisible_characters_are_named() {
         for (old, new, cause) in [
             ("    schemas", "\tschemas", "tabs"),
-            (
-                "schemas:\n",
-                "description:\u{a0}x\n    schemas:\n",
-                "no-break",
-            ),
+            ("schemas:\n", "description:\u{a0}x\n    schemas:\n", "no-break"),
         ] {
-            let error = file(sample().replace(old, new).as_bytes())
-                .parse()
-                .unwrap_err();
+            let error = file(sample().replace(old, new).as_bytes()).parse().unwrap_err();
             assert!(error.to_string().contains(cause), "{error}");
         }
     }

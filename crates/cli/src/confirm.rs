@@ -7,10 +7,7 @@ use std::io::{IsTerminal, Write};
 pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {
     let unsaid = |what: &str| {
         let remedy = format!("pass {flag} to skip the confirmation prompt");
-        Err(ClientError::usage(
-            format!("{what}: nothing was done"),
-            remedy,
-        ))
+        Err(ClientError::usage(format!("{what}: nothing was done"), remedy))
     };
     if !std::io::stdin().is_terminal() {
         return unsaid("confirmation is required, but standard input is not a terminal");

@@ -57,29 +57,18 @@ pub(crate) async fn run(mut args: DoctorArgs, context: &Context) -> Result<(), C
         }
         _ => args.profile.clone(),
     };
-    let mut printer = Printer {
-        out: context.out,
-        alias: None,
-        n_warnings: 0,
-        n_failed: 0,
-        error: None,
-    };
+    let mut printer =
+        Printer { out: context.out, alias: None, n_warnings: 0, n_failed: 0, error: None };
     if let Some(file) = file {
         if args.from_server || args.recipient.is_some() {
             let message = "--from-server and --recipient don't apply to a profile file";
-            return Err(ClientError::usage(
-                message,
-                "write ALIAS/SHARE instead of the file",
-            ));
+            return Err(ClientError::usage(message, "write ALIAS/SHARE instead of the file"));
         }
         let (profile, options) = (read_profile(&file)?, options(&args, None, &context.trust)?);
         examine(&profile, &options, &mut |finding| printer.print(finding)).await;
     } else {
-        let (name, _) = parse_share(
-            &args.words,
-            0,
-            "share doctor ALIAS/SHARE, or share doctor PROFILE-FILE",
-        )?;
+        let (name, _) =
+            parse_share(&args.words, 0, "share doctor ALIAS/SHARE, or share doctor PROFILE-FILE")?;
         crate::share::names::replace_paths(&mut args.table, &name, context).await?;
         printer.alias = Some(name.alias.clone());
         check_share(&args, &name, context, &mut printer).await?;
@@ -95,59 +84,31 @@ async fn check_share(
 ) -> Result<(), ClientError> {
     let store = context.api(&name.alias)?;
     if args.from_server {
-        let request = DoctorRequest {
-            tables: args.table.clone(),
-        };
-        let report = store
-            .call(&api::RUN_DOCTOR, [&name.share], &request)
-            .await?;
-        report
-            .findings
-            .into_iter()
-            .for_each(|finding| printer.print(finding));
+        let request = DoctorRequest { tables: args.table.clone() };
+        let report = store.call(&api::RUN_DOCTOR, [&name.share], &request).await?;
+        report.findings.into_iter().for_each(|finding| printer.print(finding));
         return Ok(());
     }
     let mut trust = context.trust.clone();
     trust.ca_file = trust.ca_file.or(crate::alias_of(&name.alias)?.ca_file);
     let options = options(args, Some(&name.share), &trust)?;
-    let (description, expires) = (
-        TOKEN_DESCRIPTION.to_owned(),
-        Some(format!("{}s", TOKEN_TTL.as_secs())),
-    );
+    let (description, expires) =
+        (TOKEN_DESCRIPTION.to_owned(), Some(format!("{}s", TOKEN_TTL.as_secs())));
     let (id, profile) = if let Some(recipient) = &args.recipient {
-        let request = api::RecipientTokenRequest {
-            description,
-            expires,
-            ..Default::default()
-        };
-        let issued = store
-            .call(&api::CREATE_RECIPIENT_TOKEN, [recipient], &request)
-            .await?;
+        let request = api::RecipientTokenRequest { description, expires, ..Default::default() };
+        let issued = store.call(&api::CREATE_RECIPIENT_TOKEN, [recipient], &request).await?;
         (issued.token_id, issued.profile.unwrap_or_default())
     } else {
-        let request = api::TokenRequest {
-            description,
-            expires,
-            ..Default::default()
-        };
-        let issued = store
-            .call(&api::CREATE_TOKEN, [&name.share], &request)
-            .await?;
+        let request = api::TokenRequest { description, expires, ..Default::default() };
+        let issued = store.call(&api::CREATE_TOKEN, [&name.share], &request).await?;
         (issued.token_id, issued.profile)
     };
-    let _token = TemporaryToken {
-        id,
-        alias: &name.alias,
-        context,
-    };
+    let _token = TemporaryToken { id, alias: &name.alias, context };
     let profile = serde_json::to_value(profile)
         .map_err(|error| error.to_string())
         .and_then(Profile::from_json);
     let profile = profile.map_err(|why| ClientError::malformed("the server's profile", why))?;
-    examine(&profile.temporary(), &options, &mut |finding| {
-        printer.print(finding)
-    })
-    .await;
+    examine(&profile.temporary(), &options, &mut |finding| printer.print(finding)).await;
     Ok(())
 }
 
@@ -156,12 +117,7 @@ fn options(args: &DoctorArgs, share: Option<&str>, trust: &Trust) -> Result<Opti
         read_authorities(path).map_err(|why| ClientError::malformed(path.display(), why))
     };
     Ok(Options {
-        authorities: trust
-            .ca_file
-            .as_ref()
-            .map(read)
-            .transpose()?
-            .unwrap_or_default(),
+        authorities: trust.ca_file.as_ref().map(read).transpose()?.unwrap_or_default(),
         insecure: trust.insecure,
         share: share.map(str::to_owned),
         tables: args.table.clone(),
@@ -175,8 +131,7 @@ fn read_profile(file: &Path) -> Result<Profile, ClientError> {
         .and_then(|file| file.take(PROFILE_BYTES_MAX).read_to_end(&mut content));
     read.map_err(|error| ClientError::local(path.clone(), error))?;
     let json = serde_json::from_slice(&content).map_err(|error| format!("it is not JSON: {error}"));
-    json.and_then(Profile::from_json)
-        .map_err(|message| ClientError::Malformed { path, message })
+    json.and_then(Profile::from_json).map_err(|message| ClientError::Malformed { path, message })
 }
 
 /// Removes a token when it is dropped, which also happens on Ctrl-C.
@@ -227,9 +182,7 @@ impl Printer {
             return;
         }
         let is_colored = !self.out.no_color && std::io::stdout().is_terminal();
-        let printed = self
-            .out
-            .result("Finding", &finding, || text(&finding, is_colored));
+        let printed = self.out.result("Finding", &finding, || text(&finding, is_colored));
         self.error = self.error.take().or(printed.err());
     }
 
@@ -248,13 +201,7 @@ impl Printer {
 }
 
 fn text(finding: &Finding, is_colored: bool) -> String {
-    let Finding {
-        check,
-        subject,
-        result,
-        message,
-        remedy,
-    } = finding;
+    let Finding { check, subject, result, message, remedy } = finding;
     let color = match result {
         CheckResult::Ok => "32",
         CheckResult::Warning => "33",
@@ -262,21 +209,8 @@ fn text(finding: &Finding, is_colored: bool) -> String {
         CheckResult::Skipped | CheckResult::Other(_) => "2",
     };
     let result = format!("{:<8}", result.as_str());
-    let result = if is_colored {
-        format!("\x1b[{color}m{result}\x1b[0m")
-    } else {
-        result
-    };
-    let subject = if subject.is_empty() {
-        String::new()
-    } else {
-        format!("{subject}: ")
-    };
-    let remedy = remedy
-        .as_ref()
-        .map(|remedy| format!("\n{:INDENT$}fix: {remedy}", ""));
-    format!(
-        "{result} {check:<11} {subject}{message}{}",
-        remedy.unwrap_or_default()
-    )
+    let result = if is_colored { format!("\x1b[{color}m{result}\x1b[0m") } else { result };
+    let subject = if subject.is_empty() { String::new() } else { format!("{subject}: ") };
+    let remedy = remedy.as_ref().map(|remedy| format!("\n{:INDENT$}fix: {remedy}", ""));
+    format!("{result} {check:<11} {subject}{message}{}", remedy.unwrap_or_default())
 }

@@ -110,10 +110,7 @@ pub enum ClientError {
 impl ClientError {
     /// A command that is written wrongly.
     pub(crate) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Usage {
-            message: message.into(),
-            remedy: remedy.into(),
-        }
+        Self::Usage { message: message.into(), remedy: remedy.into() }
     }
 
     /// A command whose arguments do not have its `form`.
@@ -123,10 +120,7 @@ impl ClientError {
 
     /// A failure of a file or stream.
     pub(crate) fn local(what: impl Into<String>, source: std::io::Error) -> Self {
-        Self::Local {
-            what: what.into(),
-            source,
-        }
+        Self::Local { what: what.into(), source }
     }
 
     /// A file of this machine that can't be understood.
@@ -348,12 +342,7 @@ mod tests {
 
     fn refused(status: u16, code: &str) -> ClientError {
         let (code, message) = (code.to_owned(), "m".to_owned());
-        ClientError::Refused {
-            status,
-            code,
-            message,
-            remedy: String::new(),
-        }
+        ClientError::Refused { status, code, message, remedy: String::new() }
     }
 
     #[test]
@@ -375,17 +364,10 @@ mod tests {
             (504, "CommitStateUnknownException", 1),
             (507, "OutOfSpace", 1),
         ] {
-            assert_eq!(
-                refused(status, code).exit_code(),
-                expected,
-                "{status} {code}"
-            );
+            assert_eq!(refused(status, code).exit_code(), expected, "{status} {code}");
         }
         let (url, cause) = (String::new(), String::new());
-        let network = ClientError::Network {
-            url: url.clone(),
-            cause: cause.clone(),
-        };
+        let network = ClientError::Network { url: url.clone(), cause: cause.clone() };
         assert_eq!(network.exit_code(), 3);
         assert_eq!(ClientError::OutcomeUnknown { url, cause }.exit_code(), 1);
         assert_eq!(ClientError::usage("x", "y").exit_code(), 2);
@@ -407,10 +389,7 @@ mod tests {
         };
         check("UnknownIssuer", "with --ca-file FILE");
         check("Other(OtherError(CaUsedAsEndEntity))", "CA:FALSE");
-        check(
-            "certificate not valid for name \"localhost\"",
-            "subjectAltName",
-        );
+        check("certificate not valid for name \"localhost\"", "subjectAltName");
         check("certificate expired: verification time", "renew");
     }
 
@@ -430,11 +409,6 @@ mod tests {
         assert_eq!(line["error"]["cause"]["message"], "m");
         assert_eq!(line["error"]["exitCode"], 5);
         let line = refused(403, "SignatureDoesNotMatch").to_json();
-        assert!(
-            line["error"]["remedy"]
-                .as_str()
-                .unwrap()
-                .contains("alias set")
-        );
+        assert!(line["error"]["remedy"].as_str().unwrap().contains("alias set"));
     }
 }

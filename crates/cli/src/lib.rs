@@ -82,9 +82,7 @@ fn alias_of(name: &str) -> Result<Alias, ClientError> {
 fn block_on(work: impl Future<Output = Result<(), ClientError>>) -> Result<(), ClientError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
-    runtime
-        .map_err(|error| ClientError::local("the runtime", error))?
-        .block_on(work)
+    runtime.map_err(|error| ClientError::local("the runtime", error))?.block_on(work)
 }
 
 /// Runs a command to its end or to Ctrl-C, prints its error, and returns the exit code.

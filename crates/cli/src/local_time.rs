@@ -25,9 +25,7 @@ where
     Z::Offset: std::fmt::Display,
 {
     match DateTime::parse_from_rfc3339(at) {
-        Ok(moment) => moment
-            .with_timezone(zone)
-            .to_rfc3339_opts(SecondsFormat::Secs, true),
+        Ok(moment) => moment.with_timezone(zone).to_rfc3339_opts(SecondsFormat::Secs, true),
         Err(_) => at.to_owned(),
     }
 }
@@ -40,14 +38,8 @@ mod tests {
     #[test]
     fn zones() {
         let chicago = FixedOffset::west_opt(6 * 3_600).unwrap();
-        assert_eq!(
-            in_zone("2026-02-13T16:22:05Z", &chicago),
-            "2026-02-13T10:22:05-06:00"
-        );
-        assert_eq!(
-            in_zone("2026-02-13T16:22:05Z", &Utc),
-            "2026-02-13T16:22:05Z"
-        );
+        assert_eq!(in_zone("2026-02-13T16:22:05Z", &chicago), "2026-02-13T10:22:05-06:00");
+        assert_eq!(in_zone("2026-02-13T16:22:05Z", &Utc), "2026-02-13T16:22:05Z");
         assert_eq!(in_zone("soon", &Utc), "soon");
     }
 

@@ -36,11 +36,7 @@ impl Output {
         object: &impl Serialize,
         text: impl FnOnce() -> String,
     ) -> Result<(), ClientError> {
-        if self.json {
-            self.line(kind, object)
-        } else {
-            print(&text())
-        }
+        if self.json { self.line(kind, object) } else { print(&text()) }
     }
 
     /// Prints what was done: text unless `--quiet`, an object in any case.
@@ -84,15 +80,8 @@ impl Output {
         cells: &[String],
     ) -> Result<(), ClientError> {
         self.result(kind, item, || {
-            let width = headings
-                .iter()
-                .map(|heading| heading.len())
-                .max()
-                .unwrap_or(0);
-            let filled = headings
-                .iter()
-                .zip(cells)
-                .filter(|(_, cell)| !cell.is_empty());
+            let width = headings.iter().map(|heading| heading.len()).max().unwrap_or(0);
+            let filled = headings.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
             Vec::from_iter(
                 filled.map(|(heading, cell)| format!("{heading:width$}  {}", escaped(cell, &[]))),
             )
@@ -112,17 +101,10 @@ impl Output {
         let Some(name) = name else {
             return self.list(kind, items, headings, row);
         };
-        let item = items
-            .iter()
-            .find(|item| row(item)[0] == name)
-            .ok_or_else(|| {
-                ClientError::refused(
-                    404,
-                    &format!("NoSuch{kind}"),
-                    &format!("'{name}' does not exist"),
-                )
+        let item = items.iter().find(|item| row(item)[0] == name).ok_or_else(|| {
+            ClientError::refused(404, &format!("NoSuch{kind}"), &format!("'{name}' does not exist"))
                 .with_remedy("the `list` command shows what there is")
-            })?;
+        })?;
         self.item(kind, item, headings, &row(item))
     }
 
@@ -135,21 +117,13 @@ impl Output {
 
     /// Says a warning on stderr, in any case.
     pub(crate) fn warning(&self, text: &str) {
-        complain(&format!(
-            "{} {}",
-            self.paint("33", "warning:"),
-            printable(text)
-        ));
+        complain(&format!("{} {}", self.paint("33", "warning:"), printable(text)));
     }
 
     /// Says on stderr how a command widens access, unless asked to be quiet. JSON has all lines, and text the first.
     pub(crate) fn widens(&self, lines: &[String]) {
         for line in lines.iter().take(WIDENINGS_MAX) {
-            self.note(&format!(
-                "{} {}",
-                self.paint("33", "widens access:"),
-                escaped(line, &[])
-            ));
+            self.note(&format!("{} {}", self.paint("33", "widens access:"), escaped(line, &[])));
         }
         if lines.len() > WIDENINGS_MAX {
             let more = lines.len() - WIDENINGS_MAX;
@@ -191,11 +165,7 @@ impl Output {
 
     fn paint(&self, code: &str, text: &str) -> String {
         let is_colored = !self.no_color && io::stderr().is_terminal();
-        if is_colored {
-            format!("\x1b[{code}m{text}\x1b[0m")
-        } else {
-            text.to_owned()
-        }
+        if is_colored { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
 }
 
@@ -246,10 +216,7 @@ pub(crate) fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) 
         column.set_padding((0, 2));
     });
     let text = table.to_string();
-    text.lines()
-        .map(str::trim_end)
-        .collect::<Vec<_>>()
-        .join("\n")
+    text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
 fn print(text: &str) -> Result<(), ClientError> {
@@ -277,13 +244,7 @@ mod tests {
         assert_eq!(line["status"], "success");
         assert_eq!(line["tokenId"], "x");
         assert_eq!(line["kind"], "Token");
-        let rows = [
-            vec!["a".to_owned(), "bb".to_owned()],
-            vec!["ccc".to_owned(), "d".to_owned()],
-        ];
-        assert_eq!(
-            table(&["X", "Y"], rows.into_iter()),
-            "X    Y\na    bb\nccc  d"
-        );
+        let rows = [vec!["a".to_owned(), "bb".to_owned()], vec!["ccc".to_owned(), "d".to_owned()]];
+        assert_eq!(table(&["X", "Y"], rows.into_iter()), "X    Y\na    bb\nccc  d");
     }
 }

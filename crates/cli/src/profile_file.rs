@@ -55,10 +55,7 @@ impl ProfileFile {
         };
         write().map_err(|error| {
             ClientError::local(
-                format!(
-                    "token {id} was created, but not saved as {}",
-                    path.display()
-                ),
+                format!("token {id} was created, but not saved as {}", path.display()),
                 error,
             )
         })?;

@@ -179,10 +179,8 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
             }
             Verb::Publish(args) => {
                 let name = args.parse("table share publish ALIAS/SHARE")?;
-                let share = context
-                    .api(&name.alias)?
-                    .call(&api::PUBLISH_SHARE, [&name.share], &())
-                    .await?;
+                let share =
+                    context.api(&name.alias)?.call(&api::PUBLISH_SHARE, [&name.share], &()).await?;
                 done(&share, "published", context)
             }
             Verb::Preview(args) => preview::run(args, context).await,
@@ -194,10 +192,7 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 if let Some(note) = history_note(&share) {
                     context.out.note(note);
                 }
-                for line in removed_lines(&name.alias, &share)
-                    .iter()
-                    .chain(&share.warnings)
-                {
+                for line in removed_lines(&name.alias, &share).iter().chain(&share.warnings) {
                     context.out.warning(line);
                 }
                 Ok(())
@@ -208,9 +203,7 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 let store = context.api(&name.alias)?;
                 store.call(&api::DELETE_SHARE, [&name.share], &()).await?;
                 let text = format!("Share '{}' removed with its tokens.", name.share);
-                context
-                    .out
-                    .done("ShareRemoved", &json!({ "name": name.share }), &text)
+                context.out.done("ShareRemoved", &json!({ "name": name.share }), &text)
             }
             Verb::EraseCopies(args) => copies::erase(args, context).await,
             Verb::Token(args) => token::run(args, context).await,
@@ -227,10 +220,8 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         return Err(ClientError::wrong_form("arguments are missing", form));
     };
     args.options.refuse_empty_filters()?;
-    let (mut spec, options) = (
-        parse_spec(&to_spec(spec, &name.alias, context).await?)?,
-        args.options.options(),
-    );
+    let (mut spec, options) =
+        (parse_spec(&to_spec(spec, &name.alias, context).await?)?, args.options.options());
     let store = context.api(&name.alias)?;
     if let Spec::Source(source) = &spec
         && let Some(table) = asterisk::table_at(&store, source).await
@@ -242,21 +233,14 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     if !matches!(spec, Spec::Source(_)) && !args.options.exclude.is_empty() {
         return Err(exclusion_without_source());
     }
-    let mut schema = SchemaView {
-        name: schema.clone(),
-        ..SchemaView::default()
-    };
+    let mut schema = SchemaView { name: schema.clone(), ..SchemaView::default() };
     match spec {
         Spec::Table(table) => schema.tables.push(api::TableView { options, ..table }),
         Spec::Volume(_) if has_options => return Err(options_without_table()),
         Spec::Volume(volume) => schema.volumes.push(volume),
         Spec::Source(source) => {
             let exclude = args.options.exclude;
-            schema.source = Some(api::SourceView {
-                exclude,
-                options,
-                ..source
-            });
+            schema.source = Some(api::SourceView { exclude, options, ..source });
         }
     }
     let request = ShareView {
@@ -304,9 +288,7 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
     }
     let store = context.api(&name.alias)?;
     asterisk::resolve(&store, &name.share, &mut change).await?;
-    let share = store
-        .call(&api::UPDATE_SHARE, [&name.share], &change)
-        .await?;
+    let share = store.call(&api::UPDATE_SHARE, [&name.share], &change).await?;
     done(&share, "updated", context)
 }
 
@@ -341,27 +323,11 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
     for text in &args.add {
         match parse_add(text)? {
             (schema, Spec::Table(table)) => {
-                change.alter.push(Alteration {
-                    exclude: Vec::new(),
-                    ..of(&schema, &table.name)
-                });
+                change.alter.push(Alteration { exclude: Vec::new(), ..of(&schema, &table.name) });
                 change.add.push(TableChange { schema, table });
             }
-            (
-                schema,
-                Spec::Volume(api::VolumeView {
-                    name,
-                    bucket,
-                    location,
-                    ..
-                }),
-            ) => {
-                change.add_volumes.push(VolumeChange {
-                    schema,
-                    name,
-                    bucket,
-                    location,
-                });
+            (schema, Spec::Volume(api::VolumeView { name, bucket, location, .. })) => {
+                change.add_volumes.push(VolumeChange { schema, name, bucket, location });
             }
             (schema, Spec::Source(mut source)) => {
                 (source.options, source.exclude) = (all.options.clone(), all.exclude.clone());
@@ -370,9 +336,7 @@ fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
         }
     }
     for name in parse_names("--table", &args.table)? {
-        change
-            .alter
-            .extend(name.split_once('/').map(|(schema, name)| of(schema, name)));
+        change.alter.extend(name.split_once('/').map(|(schema, name)| of(schema, name)));
     }
     if all == Alteration::default() {
         if !args.table.is_empty() {
@@ -412,17 +376,15 @@ fn options_without_table() -> ClientError {
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
     let list = context.api(alias)?.get(&api::LIST_SHARES, []).await?;
     let headings = ["SHARE", "SCHEMAS", "TABLES", "CREATED", "DESCRIPTION"];
-    context
-        .out
-        .list("Share", &list.shares, &headings, |share| {
-            vec![
-                share.name.clone(),
-                share.schemas.len().to_string(),
-                n_tables(share).to_string(),
-                share.created_at.clone(),
-                share.description.clone(),
-            ]
-        })?;
+    context.out.list("Share", &list.shares, &headings, |share| {
+        vec![
+            share.name.clone(),
+            share.schemas.len().to_string(),
+            n_tables(share).to_string(),
+            share.created_at.clone(),
+            share.description.clone(),
+        ]
+    })?;
     for share in &list.shares {
         for warning in &share.warnings {
             context.out.warning(warning);

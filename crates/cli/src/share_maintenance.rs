@@ -21,10 +21,7 @@ pub(crate) struct MaintenanceArgs {
 pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse("share maintenance ALIAS/SHARE")?;
     let store = context.api(&name.alias)?;
-    let tables = store
-        .get(&api::GET_SHARE_MAINTENANCE, [&name.share])
-        .await?
-        .tables;
+    let tables = store.get(&api::GET_SHARE_MAINTENANCE, [&name.share]).await?.tables;
     if tables.is_empty() {
         context.out.note(&format!(
             "no table has scheduled maintenance: `lakeport table share update {}/{} --maintenance 6h` turns it on",
@@ -32,41 +29,27 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
         ));
         return Ok(());
     }
-    let headings = [
-        "TABLE",
-        "EVERY",
-        "STATE",
-        "STARTED",
-        "COMPACTED",
-        "CHECKPOINT",
-    ];
-    context
-        .out
-        .list("TableMaintenance", &tables, &headings, |table| {
-            let compacted = (table.removed_files > 0)
-                .then(|| format!("{} files into {}", table.removed_files, table.added_files));
-            let optional = [
-                table.started_at.clone(),
-                compacted,
-                table.checkpoint.map(|version| version.to_string()),
-            ];
-            let every = crate::delta_maintenance::format_duration(std::time::Duration::from_secs(
-                table.interval_seconds,
-            ));
-            let mut row = vec![
-                format!("{}/{}", table.schema, table.name),
-                every,
-                table.state.to_string(),
-            ];
-            row.extend(optional.map(|text| text.unwrap_or_else(|| "-".to_owned())));
-            row
-        })?;
+    let headings = ["TABLE", "EVERY", "STATE", "STARTED", "COMPACTED", "CHECKPOINT"];
+    context.out.list("TableMaintenance", &tables, &headings, |table| {
+        let compacted = (table.removed_files > 0)
+            .then(|| format!("{} files into {}", table.removed_files, table.added_files));
+        let optional = [
+            table.started_at.clone(),
+            compacted,
+            table.checkpoint.map(|version| version.to_string()),
+        ];
+        let every = crate::delta_maintenance::format_duration(std::time::Duration::from_secs(
+            table.interval_seconds,
+        ));
+        let mut row =
+            vec![format!("{}/{}", table.schema, table.name), every, table.state.to_string()];
+        row.extend(optional.map(|text| text.unwrap_or_else(|| "-".to_owned())));
+        row
+    })?;
     for table in tables.iter().filter(|_| !context.out.json) {
         if let Some(message) = &table.message {
             let message = message.replace(char::is_control, " ");
-            context
-                .out
-                .warning(&format!("{}/{}: {message}", table.schema, table.name));
+            context.out.warning(&format!("{}/{}: {message}", table.schema, table.name));
         }
     }
     Ok(())

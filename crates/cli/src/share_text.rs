@@ -7,30 +7,16 @@ use lakeport_admin_api::{
 
 /// What `share info` prints.
 pub(crate) fn info_text(share: &ShareView) -> String {
-    let mut lines = vec![
-        format!("Share: {}", share.name),
-        format!("ID: {}", share.id),
-    ];
+    let mut lines = vec![format!("Share: {}", share.name), format!("ID: {}", share.id)];
     if !share.description.is_empty() {
         lines.push(format!("Description: {}", share.description));
     }
     lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
     lines.push(format!("Created: {}", share.created_at));
     lines.push(format!("Updated: {}", share.updated_at));
-    lines.push(
-        if share.schemas.is_empty() {
-            "Schemas: none"
-        } else {
-            "Schemas:"
-        }
-        .to_owned(),
-    );
+    lines.push(if share.schemas.is_empty() { "Schemas: none" } else { "Schemas:" }.to_owned());
     for (branch, trunk, schema) in branches(&share.schemas) {
-        lines.push(format!(
-            "{branch}{} ({} tables)",
-            schema.name,
-            schema.tables.len()
-        ));
+        lines.push(format!("{branch}{} ({} tables)", schema.name, schema.tables.len()));
         for (twig, stem, (title, fields)) in branches(&entries(share, schema)) {
             lines.push(format!("{trunk}{twig}{title}"));
             lines.extend(fields.iter().map(|(k, v)| format!("{trunk}{stem}{k}: {v}")));
@@ -69,9 +55,7 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
         if !is_plain(table) {
             fields.extend(option_fields(&table.options));
         }
-        let published = share
-            .published_versions
-            .get(&format!("{}.{}", schema.name, table.name));
+        let published = share.published_versions.get(&format!("{}.{}", schema.name, table.name));
         fields.extend(published.map(|version| ("Published version", version.to_string())));
         if table.discovered {
             fields.push(("Discovered", "yes".to_owned()));
@@ -83,10 +67,7 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
         entries.push((format!("{} [{kind}]", table.name), fields));
     }
     for volume in &schema.volumes {
-        let fields = vec![
-            ("Bucket", volume.bucket.clone()),
-            ("Location", volume.location.clone()),
-        ];
+        let fields = vec![("Bucket", volume.bucket.clone()), ("Location", volume.location.clone())];
         entries.push((format!("{} [Volume]", volume.name), fields));
     }
     entries
@@ -94,10 +75,7 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
 
 /// Whether a table is shared in full, without options. It is printed as before there were any, for scripts that parse it.
 fn is_plain(table: &TableView) -> bool {
-    let plain = TableOptionsView {
-        history: Some(true),
-        ..TableOptionsView::default()
-    };
+    let plain = TableOptionsView { history: Some(true), ..TableOptionsView::default() };
     table.options.without(&plain).is_empty()
 }
 
@@ -114,51 +92,36 @@ fn option_fields(options: &TableOptionsView) -> Fields {
     let list = |values: &Option<Vec<String>>| values.as_ref().map(|values| values.join(", "));
     let fields = [
         ("History", switch(options.history)),
-        (
-            "Start version",
-            options.start_version.map(|start| start.to_string()),
-        ),
+        ("Start version", options.start_version.map(|start| start.to_string())),
         ("By name", switch(options.by_name)),
         ("Rewrite", switch(options.rewrite)),
         ("Self-contained", switch(options.self_contained)),
         ("Columns", list(&options.columns)),
         (
             "Masks",
-            list(&options.masks.as_ref().map(|all| {
-                all.iter()
-                    .map(|(column, mask)| format!("{column}={mask}"))
-                    .collect()
-            })),
+            list(
+                &options.masks.as_ref().map(|all| {
+                    all.iter().map(|(column, mask)| format!("{column}={mask}")).collect()
+                }),
+            ),
         ),
         ("Row filter", options.row_filter.clone()),
         ("Partition filter", options.partition_filter.clone()),
         ("Allowed locations", list(&options.allowed_locations)),
         ("Directory access", switch(options.directory_access)),
         ("Delete protection", switch(options.delete_protection)),
-        (
-            "Maintenance",
-            options
-                .maintenance
-                .as_ref()
-                .map(|interval| format!("every {interval}")),
-        ),
+        ("Maintenance", options.maintenance.as_ref().map(|interval| format!("every {interval}"))),
     ];
-    fields
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect()
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 /// Each item with what stands before it, and before what belongs to it.
 fn branches<T>(items: &[T]) -> impl Iterator<Item = (&'static str, &'static str, &T)> {
     let last = items.len().saturating_sub(1);
-    items.iter().enumerate().map(move |(i, item)| {
-        if i == last {
-            ("└─ ", "   ", item)
-        } else {
-            ("├─ ", "│  ", item)
-        }
-    })
+    items
+        .iter()
+        .enumerate()
+        .map(move |(i, item)| if i == last { ("└─ ", "   ", item) } else { ("├─ ", "│  ", item) })
 }
 
 fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
@@ -166,17 +129,9 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
         TableRef::Delta { bucket, location } => {
             ("Delta", vec![("Bucket", bucket), ("Location", location)])
         }
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            leave_out_columns,
-        } => {
-            let mut facts = vec![
-                ("Warehouse", warehouse.as_str()),
-                ("Namespace", namespace),
-                ("Table", table),
-            ];
+        TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
+            let mut facts =
+                vec![("Warehouse", warehouse.as_str()), ("Namespace", namespace), ("Table", table)];
             if *leave_out_columns {
                 facts.push(("Columns", "only those that recipients can read"));
             }
@@ -218,15 +173,8 @@ pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String,
         true => "Iceberg table, shared as",
         false => "Delta",
     };
-    let line = format!(
-        "checked {}: {format} version {}, {readers}",
-        check.table, check.version
-    );
-    let warnings = check
-        .warnings
-        .iter()
-        .map(|w| format!("{}: {w}", check.table))
-        .collect();
+    let line = format!("checked {}: {format} version {}, {readers}", check.table, check.version);
+    let warnings = check.warnings.iter().map(|w| format!("{}: {w}", check.table)).collect();
     (line, warnings)
 }
 
@@ -291,10 +239,7 @@ mod tests {
     }
 
     fn orders() -> TableView {
-        let source = TableRef::Delta {
-            bucket: "testdelta".into(),
-            location: "tpch/orders".into(),
-        };
+        let source = TableRef::Delta { bucket: "testdelta".into(), location: "tpch/orders".into() };
         table("orders", source)
     }
 
@@ -309,11 +254,7 @@ mod tests {
     }
 
     fn schema(name: &str, tables: Vec<TableView>) -> SchemaView {
-        SchemaView {
-            name: name.into(),
-            tables,
-            ..SchemaView::default()
-        }
+        SchemaView { name: name.into(), tables, ..SchemaView::default() }
     }
 
     fn share(description: &str, schemas: Vec<SchemaView>) -> ShareView {
@@ -370,16 +311,10 @@ mod tests {
 
     #[test]
     fn a_table_that_was_removed() {
-        let gone = TableView {
-            removed: true,
-            ..customer()
-        };
+        let gone = TableView { removed: true, ..customer() };
         let share = share("", vec![schema("tpch", vec![orders(), gone])]);
         let text = info_text(&share);
-        assert!(
-            text.ends_with("Removed: recipients can't read it"),
-            "{text}"
-        );
+        assert!(text.ends_with("Removed: recipients can't read it"), "{text}");
         insta::assert_snapshot!(removed_lines("here", &share).join("\n"), @r#"
         tpch.customer was removed from the catalog. To share the table that now has this name:
           lakeport table share update here/test --remove "tpch/customer" --add "tpch:customer:uniform:testice:tpch:customer"
@@ -419,11 +354,7 @@ mod tests {
             "readable by Spark, Python\n  not readable by A, B: Some(false)\n  may not be readable by C: None"
         );
         check.parquet_clients = false;
-        assert!(
-            check_lines(&share, &check)
-                .0
-                .contains("responseFormat=delta")
-        );
+        assert!(check_lines(&share, &check).0.contains("responseFormat=delta"));
         check.table = "hr.customer".into();
         let (line, _) = check_lines(&share, &check);
         assert!(line.starts_with("checked hr.customer: Iceberg table, shared as version 3,"));

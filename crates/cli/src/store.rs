@@ -29,11 +29,7 @@ pub(crate) const ANSWER_MAX_BYTES: usize = 256 << 20;
 /// How much of an answer that can't be read is shown.
 const DISPLAY_MAX_CHARS: usize = 120;
 /// Signature Version 4 encodes all but the unreserved characters of RFC 3986.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
 /// How to trust a server.
@@ -103,17 +99,10 @@ impl Store {
             let certs = certs.map_err(|e| ClientError::malformed(rendered, chain(&e)))?;
             builder = builder.tls_certs_merge(certs);
         }
-        let http = builder.build().map_err(|e| ClientError::Network {
-            url: alias.url.clone(),
-            cause: chain(&e),
-        })?;
-        Ok(Self {
-            http,
-            url,
-            alias,
-            region: REGION.to_owned(),
-            clock: SystemClock::new(),
-        })
+        let http = builder
+            .build()
+            .map_err(|e| ClientError::Network { url: alias.url.clone(), cause: chain(&e) })?;
+        Ok(Self { http, url, alias, region: REGION.to_owned(), clock: SystemClock::new() })
     }
 
     /// For a store that accepts only signatures for its own region.
@@ -185,10 +174,7 @@ impl Store {
         // URLs resolve `.` and `..`, so the request would be signed and sent for another name.
         if url.path() != ask.path {
             let message = format!("the path '{}' has a segment '.' or '..'", ask.path);
-            return Err(ClientError::usage(
-                message,
-                "check the names in the command",
-            ));
+            return Err(ClientError::usage(message, "check the names in the command"));
         }
         if !ask.query.is_empty() {
             let pairs = ask.query.iter();
@@ -211,10 +197,7 @@ impl Store {
         // The signer panics on a key that cannot be sent.
         if HeaderValue::from_str(&self.alias.access_key).is_err() {
             let remedy = "set the alias again: `lakeport alias set NAME URL KEY SECRET`";
-            return Err(ClientError::usage(
-                "the access key contains control characters",
-                remedy,
-            ));
+            return Err(ClientError::usage("the access key contains control characters", remedy));
         }
         let credential = AwsCredential {
             key_id: self.alias.access_key.clone(),
@@ -227,12 +210,9 @@ impl Store {
         };
         let failed =
             |cause: String| ClientError::local("signing the request", std::io::Error::other(cause));
-        let request = http::Request::builder()
-            .method(ask.method.clone())
-            .uri(url.as_str());
-        let mut request = request
-            .body(ask.body.clone().into())
-            .map_err(|e| failed(e.to_string()))?;
+        let request = http::Request::builder().method(ask.method.clone()).uri(url.as_str());
+        let mut request =
+            request.body(ask.body.clone().into()).map_err(|e| failed(e.to_string()))?;
         for (name, value) in headers {
             if name.as_str().starts_with("x-amz-") {
                 request.headers_mut().insert(name.clone(), value.clone());
@@ -273,25 +253,17 @@ impl Store {
             .map(|c| if c.is_control() { ' ' } else { c })
             .take(DISPLAY_MAX_CHARS)
             .collect();
-        ClientError::Foreign {
-            url: self.alias.url.clone(),
-            status,
-            cause,
-        }
+        ClientError::Foreign { url: self.alias.url.clone(), status, cause }
     }
 
     /// Reads an answer to its end.
     pub(crate) async fn body(&self, mut answer: Response) -> Result<Vec<u8>, ClientError> {
-        let lost = |cause: String| ClientError::OutcomeUnknown {
-            url: self.alias.url.clone(),
-            cause,
-        };
+        let lost =
+            |cause: String| ClientError::OutcomeUnknown { url: self.alias.url.clone(), cause };
         let mut body = Vec::new();
         while let Some(piece) = answer.chunk().await.map_err(|e| lost(chain(&e)))? {
             if body.len() + piece.len() > ANSWER_MAX_BYTES {
-                return Err(lost(format!(
-                    "the response is longer than {ANSWER_MAX_BYTES} bytes"
-                )));
+                return Err(lost(format!("the response is longer than {ANSWER_MAX_BYTES} bytes")));
             }
             body.extend_from_slice(&piece);
         }
@@ -337,8 +309,7 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, ClientError> {
 /// The `host` header: the port only where it is not the scheme's own.
 pub(crate) fn authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
-    url.port()
-        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+    url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
 /// The causes of an error. The outermost says only that sending failed, which is known.
@@ -402,12 +373,8 @@ pub(crate) mod tests {
             socket.write_all(answer.as_bytes()).unwrap();
             request
         });
-        let alias = Alias {
-            url,
-            access_key: "AKID".into(),
-            secret_key: "s3cr3t".into(),
-            ca_file: None,
-        };
+        let alias =
+            Alias { url, access_key: "AKID".into(), secret_key: "s3cr3t".into(), ca_file: None };
         (alias, server)
     }
 

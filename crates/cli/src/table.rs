@@ -97,9 +97,7 @@ pub(crate) struct OtherArgs {
 impl OtherArgs {
     pub(crate) fn refused(self) -> ClientError {
         drop(self.words);
-        ClientError::NotImplemented {
-            what: "tags and replication of tables",
-        }
+        ClientError::NotImplemented { what: "tags and replication of tables" }
     }
 }
 

@@ -52,10 +52,7 @@ fn joined(words: &[String]) -> String {
 }
 
 pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
-    let (is_url, path) = (
-        args.words[0].starts_with(SCHEME),
-        with_alias(&joined(&args.words))?,
-    );
+    let (is_url, path) = (args.words[0].starts_with(SCHEME), with_alias(&joined(&args.words))?);
     let parts: Vec<&str> = path.split('/').collect();
     let mut found = match parts.len() > 2 && !is_url {
         true => match iceberg::list(&args.words, context).await {
@@ -69,14 +66,9 @@ pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), Clien
         false => inventory(&parts, context).await?,
     };
     found.retain(|item| !is_url || item.kind == "delta");
-    context
-        .out
-        .list("InventoryItem", &found, &["TABLE", "FORMAT"], |item| {
-            vec![
-                format!("{}/{}/{}", parts[0], item.bucket, item.path.join("/")),
-                item.kind.clone(),
-            ]
-        })
+    context.out.list("InventoryItem", &found, &["TABLE", "FORMAT"], |item| {
+        vec![format!("{}/{}/{}", parts[0], item.bucket, item.path.join("/")), item.kind.clone()]
+    })
 }
 
 /// The tables below an alias, a bucket and folders.
@@ -86,11 +78,7 @@ async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryIte
         bucket: parts.get(1).map(|name| (*name).to_owned()),
         ..InventoryQuery::default()
     };
-    let below: Vec<String> = parts
-        .iter()
-        .skip(2)
-        .map(|part| (*part).to_owned())
-        .collect();
+    let below: Vec<String> = parts.iter().skip(2).map(|part| (*part).to_owned()).collect();
     loop {
         let page = store.call(&api::LIST_INVENTORY, [], &query).await?;
         found.extend(page.items.into_iter().filter(|item| {
@@ -105,9 +93,7 @@ async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryIte
         }
     }
     if is_denied {
-        context
-            .out
-            .warning("tables that you may not list are left out");
+        context.out.warning("tables that you may not list are left out");
     }
     Ok(found)
 }
@@ -132,22 +118,14 @@ async fn delta_info(path: &str, context: &Context) -> Result<(), ClientError> {
     let store = context.api(&alias)?;
     let described = store.call(&api::DESCRIBE_TABLE, [], &table).await?;
     let counted = store
-        .call(
-            &api::GET_TABLE_STATISTICS,
-            [],
-            &StatisticsQuery {
-                tables: vec![table],
-            },
-        )
+        .call(&api::GET_TABLE_STATISTICS, [], &StatisticsQuery { tables: vec![table] })
         .await?
         .tables
         .pop()
         .unwrap_or_default();
     let mut object = json!(described);
     (object["rows"], object["updatedAt"]) = (json!(counted.rows), json!(counted.updated_at));
-    context.out.result("DeltaTable", &object, || {
-        delta_text(path, &described, &counted)
-    })
+    context.out.result("DeltaTable", &object, || delta_text(path, &described, &counted))
 }
 
 fn delta_text(path: &str, described: &TableDescription, counted: &TableStatistics) -> String {
@@ -159,29 +137,19 @@ fn delta_text(path: &str, described: &TableDescription, counted: &TableStatistic
         ("Rows", counted.rows.map(|n| n.to_string())),
         ("Files", described.files.map(|n| n.to_string())),
         ("Size", described.bytes.map(human_bytes)),
-        (
-            "Partitioned by",
-            Some(described.partition_columns.join(", ")),
-        ),
+        ("Partitioned by", Some(described.partition_columns.join(", "))),
         ("Features", Some(described.features.join(", "))),
     ];
     let lines = facts.into_iter().filter_map(|(label, value)| {
-        Some(format!(
-            "{label}: {}",
-            escaped(&value.filter(|text| !text.is_empty())?, &[])
-        ))
+        Some(format!("{label}: {}", escaped(&value.filter(|text| !text.is_empty())?, &[])))
     });
     let schema: Value = serde_json::from_str(&described.schema_string).unwrap_or_default();
-    let columns = schema["fields"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|field| {
-            let kind = field["type"].get("type").unwrap_or(&field["type"]);
-            [&field["name"], kind, &field["metadata"]["comment"]]
-                .map(|text| text.as_str().unwrap_or_default().to_owned())
-                .to_vec()
-        });
+    let columns = schema["fields"].as_array().into_iter().flatten().map(|field| {
+        let kind = field["type"].get("type").unwrap_or(&field["type"]);
+        [&field["name"], kind, &field["metadata"]["comment"]]
+            .map(|text| text.as_str().unwrap_or_default().to_owned())
+            .to_vec()
+    });
     format!(
         "{}\n\n{}",
         Vec::from_iter(lines).join("\n"),
@@ -191,13 +159,10 @@ fn delta_text(path: &str, described: &TableDescription, counted: &TableStatistic
 
 pub(crate) async fn preview(args: &PreviewArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, table) = resolve(&joined(&args.table.words), context).await?;
-    let mut preview = context
-        .api(&alias)?
-        .call(&api::PREVIEW_TABLE, [], &table)
-        .await?;
+    let mut preview = context.api(&alias)?.call(&api::PREVIEW_TABLE, [], &table).await?;
     preview.complete &= preview.rows.len() <= args.rows.into();
     preview.rows.truncate(args.rows.into());
-    context.out.result("TablePreview", &preview, || {
-        crate::share::preview::text(&table.name, &preview)
-    })
+    context
+        .out
+        .result("TablePreview", &preview, || crate::share::preview::text(&table.name, &preview))
 }

@@ -18,10 +18,7 @@ pub(crate) fn with_alias(word: &str) -> Result<String, ClientError> {
     };
     let mut known = AliasFile::of_this_user()?.read()?.into_keys();
     let only = known.next().filter(|_| known.len() == 0);
-    let alias = std::env::var("LAKEPORT_ALIAS")
-        .ok()
-        .filter(|name| !name.is_empty())
-        .or(only);
+    let alias = std::env::var("LAKEPORT_ALIAS").ok().filter(|name| !name.is_empty()).or(only);
     alias.map(|alias| format!("{alias}/{path}")).ok_or_else(|| {
         ClientError::usage(
             format!("'{word}' does not say which store it is in"),
@@ -35,34 +32,16 @@ pub(crate) fn delta_at(word: &str) -> Result<(String, TableView), ClientError> {
     let path = with_alias(word)?;
     let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
     let [alias, bucket, folders @ ..] = &parts[..] else {
-        return Err(ClientError::wrong_form(
-            format!("'{word}' is not the path of a table"),
-            FORM,
-        ));
+        return Err(ClientError::wrong_form(format!("'{word}' is not the path of a table"), FORM));
     };
-    parts
-        .iter()
-        .try_for_each(|part| check_word("bucket or folder", part))?;
-    let source = TableRef::Delta {
-        bucket: (*bucket).to_owned(),
-        location: folders.join("/"),
-    };
-    Ok((
-        (*alias).to_owned(),
-        TableView::new(folders.last().unwrap_or(bucket), source),
-    ))
+    parts.iter().try_for_each(|part| check_word("bucket or folder", part))?;
+    let source = TableRef::Delta { bucket: (*bucket).to_owned(), location: folders.join("/") };
+    Ok(((*alias).to_owned(), TableView::new(folders.last().unwrap_or(bucket), source)))
 }
 
 /// Whether an error of the catalog, or of reading a name for it, leaves it open that the path is a Delta table's.
 pub(crate) fn is_not_in_catalog(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Usage { .. }
-            | ClientError::Refused {
-                status: 400 | 404,
-                ..
-            }
-    )
+    matches!(error, ClientError::Usage { .. } | ClientError::Refused { status: 400 | 404, .. })
 }
 
 /// The Iceberg table whose location is at `ALIAS/BUCKET/PATH` or `s3://BUCKET/PATH`.
@@ -70,26 +49,12 @@ pub(crate) async fn iceberg_at(
     word: &str,
     context: &Context,
 ) -> Result<Option<Entry>, ClientError> {
-    let (
-        alias,
-        TableView {
-            source: TableRef::Delta { bucket, location },
-            ..
-        },
-    ) = delta_at(word)?
+    let (alias, TableView { source: TableRef::Delta { bucket, location }, .. }) = delta_at(word)?
     else {
         return Ok(None);
     };
-    let query = InventoryQuery {
-        bucket: Some(bucket),
-        location: Some(location),
-        page_token: None,
-    };
-    let found = match context
-        .api(&alias)?
-        .call(&api::LIST_INVENTORY, [], &query)
-        .await
-    {
+    let query = InventoryQuery { bucket: Some(bucket), location: Some(location), page_token: None };
+    let found = match context.api(&alias)?.call(&api::LIST_INVENTORY, [], &query).await {
         // An older server.
         Err(error) if is_not_in_catalog(&error) => None,
         page => page?.items.pop(),
@@ -97,11 +62,7 @@ pub(crate) async fn iceberg_at(
     Ok(found.and_then(|mut item| {
         Some(Entry {
             name: item.path.pop()?,
-            namespace: Namespace {
-                alias,
-                warehouse: item.bucket,
-                levels: item.path,
-            },
+            namespace: Namespace { alias, warehouse: item.bucket, levels: item.path },
         })
     }))
 }
@@ -163,14 +124,10 @@ pub(crate) async fn resolve_in(
     word: &str,
     context: &Context,
 ) -> Result<TableView, ClientError> {
-    let (_, table) = match word
-        .strip_prefix(SCHEME)
-        .map(|path| format!("{alias}/{path}"))
-    {
-        Some(path) => iceberg_at(&path, context)
-            .await?
-            .map(view_of)
-            .map_or_else(|| delta_at(&path), Ok)?,
+    let (_, table) = match word.strip_prefix(SCHEME).map(|path| format!("{alias}/{path}")) {
+        Some(path) => {
+            iceberg_at(&path, context).await?.map(view_of).map_or_else(|| delta_at(&path), Ok)?
+        }
         None => resolve(word, context).await?,
     };
     Ok(table)
@@ -193,10 +150,7 @@ pub(crate) async fn existing(
     let found = async {
         let (alias, table) = resolve(word, context).await?;
         if matches!(table.source, TableRef::Delta { .. }) {
-            context
-                .api(&alias)?
-                .call(&api::DESCRIBE_TABLE, [], &table)
-                .await?;
+            context.api(&alias)?.call(&api::DESCRIBE_TABLE, [], &table).await?;
         }
         Ok(table.source)
     };
@@ -209,23 +163,20 @@ pub(crate) async fn to_source(
     alias: &str,
     context: &Context,
 ) -> Result<Option<String>, ClientError> {
-    let Some((path, rest)) = word
-        .as_deref()
-        .and_then(|path| Some((path, path.strip_prefix(alias)?.strip_prefix('/')?)))
+    let Some((path, rest)) =
+        word.as_deref().and_then(|path| Some((path, path.strip_prefix(alias)?.strip_prefix('/')?)))
     else {
         return Ok(word);
     };
-    let warehouse = context
-        .catalog(alias)?
-        .get(&["warehouses", alias], &[])
-        .await;
+    let warehouse = context.catalog(alias)?.get(&["warehouses", alias], &[]).await;
     if !warehouse.as_ref().is_err_and(is_not_in_catalog) {
         return unless_refused(warehouse).map(|_| word);
     }
-    Ok(Some(existing(path, context).await?.map_or_else(
-        || rest.to_owned(),
-        |source| crate::share::names::place(&source),
-    )))
+    Ok(Some(
+        existing(path, context)
+            .await?
+            .map_or_else(|| rest.to_owned(), |source| crate::share::names::place(&source)),
+    ))
 }
 
 /// Turns a path into a TABLE-SPEC for a share of this alias. A spec has a colon before any slash, and stays as it is.
@@ -253,11 +204,9 @@ pub(crate) async fn to_spec(
         {
             Ok(format!("{name}:delta:{bucket}:{location}"))
         }
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            ..
-        } if name != "*" && !(name.contains(':') || namespace.contains(':')) => {
+        TableRef::Uniform { warehouse, namespace, .. }
+            if name != "*" && !(name.contains(':') || namespace.contains(':')) =>
+        {
             Ok(format!("{name}:iceberg:{warehouse}:{namespace}:{name}"))
         }
         _ => Err(ClientError::usage(

@@ -47,9 +47,9 @@ pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
                 location: path.to_owned(),
             }))
         }
-        [_, "volume", ..] => Err(wrong(
-            "NAME:volume:BUCKET:PATH, with the path / for a whole bucket",
-        )),
+        [_, "volume", ..] => {
+            Err(wrong("NAME:volume:BUCKET:PATH, with the path / for a whole bucket"))
+        }
         ["*", "delta", bucket, prefix]
             if !bucket.is_empty() && !bucket.contains('/') && !prefix.is_empty() =>
         {
@@ -65,14 +65,9 @@ pub(crate) fn parse_spec(spec: &str) -> Result<Spec, ClientError> {
         ["*", "uniform" | "iceberg", warehouse, namespace]
             if !warehouse.is_empty() && !namespace.is_empty() =>
         {
-            let namespace = NamespaceRef {
-                warehouse: warehouse.to_owned(),
-                namespace: namespace.to_owned(),
-            };
-            Ok(Spec::Source(SourceView {
-                iceberg: Some(namespace),
-                ..SourceView::default()
-            }))
+            let namespace =
+                NamespaceRef { warehouse: warehouse.to_owned(), namespace: namespace.to_owned() };
+            Ok(Spec::Source(SourceView { iceberg: Some(namespace), ..SourceView::default() }))
         }
         ["*", ..] => Err(wrong(
             "\"*:iceberg:WAREHOUSE:NAMESPACE\" or \"*:delta:BUCKET:PREFIX\", with the prefix / for a whole bucket",
@@ -93,10 +88,7 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
             let (bucket, location) = rest
                 .split_once(':')
                 .ok_or_else(|| wrong("expected BUCKET:PATH after ':delta:'"))?;
-            TableRef::Delta {
-                bucket: bucket.to_owned(),
-                location: location.to_owned(),
-            }
+            TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() }
         }
         "uniform" | "iceberg" => {
             let (rest, leave_out_columns) = match rest.strip_suffix(":readable") {
@@ -106,9 +98,7 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
             };
             let fields: Vec<&str> = rest.split(':').collect();
             let [warehouse, namespace, table] = fields[..] else {
-                return Err(wrong(&format!(
-                    "expected WAREHOUSE:NAMESPACE:TABLE after ':{kind}:'"
-                )));
+                return Err(wrong(&format!("expected WAREHOUSE:NAMESPACE:TABLE after ':{kind}:'")));
             };
             TableRef::Uniform {
                 warehouse: warehouse.to_owned(),
@@ -127,14 +117,9 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
         TableRef::Delta { bucket, location } => {
             !bucket.is_empty() && !location.trim_matches('/').is_empty()
         }
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            ..
-        } => [warehouse, namespace, table]
-            .iter()
-            .all(|field| !field.is_empty()),
+        TableRef::Uniform { warehouse, namespace, table, .. } => {
+            [warehouse, namespace, table].iter().all(|field| !field.is_empty())
+        }
         TableRef::Other(_) => false,
     };
     if name.is_empty() || !is_whole {
@@ -145,18 +130,14 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
 
 /// Reads `SCHEMA:SPEC`.
 pub(crate) fn parse_add(text: &str) -> Result<(String, Spec), ClientError> {
-    let (schema, spec) = text
-        .split_once(':')
-        .filter(|(schema, _)| !schema.is_empty())
-        .ok_or_else(|| {
+    let (schema, spec) =
+        text.split_once(':').filter(|(schema, _)| !schema.is_empty()).ok_or_else(|| {
             let remedy = "write SCHEMA:TABLE-SPEC, such as \"HR:sales:delta:analytics:sales/\"";
             ClientError::usage(format!("--add '{text}': the schema is missing"), remedy)
         })?;
     // Forgetting the schema is the usual slip: what is left then has one field too few.
-    if matches!(
-        spec.split(':').next(),
-        Some("delta" | "uniform" | "iceberg" | "volume")
-    ) && parse_spec(spec).is_err()
+    if matches!(spec.split(':').next(), Some("delta" | "uniform" | "iceberg" | "volume"))
+        && parse_spec(spec).is_err()
     {
         return Err(ClientError::usage(
             format!("--add '{text}': the schema is missing"),
@@ -176,10 +157,7 @@ pub(crate) fn parse_names(option: &str, texts: &[String]) -> Result<Vec<String>,
             });
             if !is_pair {
                 let remedy = "write SCHEMA/TABLE[,SCHEMA/TABLE...], such as \"HR/sales\"";
-                return Err(ClientError::usage(
-                    format!("{option} '{item}': not a table"),
-                    remedy,
-                ));
+                return Err(ClientError::usage(format!("{option} '{item}': not a table"), remedy));
             }
             tables.push(item.to_owned());
         }
@@ -192,10 +170,7 @@ mod tests {
     use super::*;
 
     fn delta(name: &str, bucket: &str, location: &str) -> Option<TableView> {
-        let source = TableRef::Delta {
-            bucket: bucket.into(),
-            location: location.into(),
-        };
+        let source = TableRef::Delta { bucket: bucket.into(), location: location.into() };
         Some(TableView::new(name, source))
     }
 
@@ -209,10 +184,7 @@ mod tests {
             "employees:delta:analytics:employees/",
             delta("employees", "analytics", "employees/"),
         );
-        check(
-            "orders:delta:testdelta:tpch/orders",
-            delta("orders", "testdelta", "tpch/orders"),
-        );
+        check("orders:delta:testdelta:tpch/orders", delta("orders", "testdelta", "tpch/orders"));
         check("t:delta:b:a:b:c", delta("t", "b", "a:b:c"));
         check("t:delta:b:uniform:x", delta("t", "b", "uniform:x"));
         check("delta:delta:b:p", delta("delta", "b", "p"));
@@ -227,10 +199,7 @@ mod tests {
         };
         let spec = "customer:uniform:testice:tpch";
         check(&format!("{spec}:customer"), uniform("customer", false));
-        check(
-            &format!("{spec}:customer:readable"),
-            uniform("customer", true),
-        );
+        check(&format!("{spec}:customer:readable"), uniform("customer", true));
         check(&format!("{spec}:readable"), uniform("readable", false));
         for bad in [
             "",
@@ -255,16 +224,9 @@ mod tests {
     #[test]
     fn additions() {
         let sales = Spec::Table(delta("sales", "analytics", "sales/").unwrap());
-        assert_eq!(
-            parse_add("HR:sales:delta:analytics:sales/").unwrap(),
-            ("HR".to_owned(), sales)
-        );
+        assert_eq!(parse_add("HR:sales:delta:analytics:sales/").unwrap(), ("HR".to_owned(), sales));
         let error = parse_add("sales:delta:analytics:sales/").unwrap_err();
-        assert!(
-            error.remedy().starts_with("write SCHEMA:sales"),
-            "{}",
-            error.remedy()
-        );
+        assert!(error.remedy().starts_with("write SCHEMA:sales"), "{}", error.remedy());
         for bad in ["", "HR", ":t:delta:b:p", "HR:t", "HR:t:delta:b"] {
             assert!(parse_add(bad).is_err(), "{bad}");
         }
@@ -282,14 +244,9 @@ mod tests {
         assert!(
             matches!(parse_spec("*:iceberg:w:a.b"), Ok(Spec::Source(s)) if s.iceberg.is_some())
         );
-        for bad in [
-            "docs:volume:b:",
-            "docs:volume:b",
-            "*:delta:b:",
-            "*:delta:b",
-            "*:iceberg:w",
-            "*",
-        ] {
+        for bad in
+            ["docs:volume:b:", "docs:volume:b", "*:delta:b:", "*:delta:b", "*:iceberg:w", "*"]
+        {
             assert!(parse_spec(bad).is_err(), "{bad}");
         }
     }
@@ -297,10 +254,7 @@ mod tests {
     #[test]
     fn removals() {
         let texts = ["HR/sales,HR/staff".to_owned(), "x/y".to_owned()];
-        assert_eq!(
-            parse_names("--remove", &texts).unwrap(),
-            ["HR/sales", "HR/staff", "x/y"]
-        );
+        assert_eq!(parse_names("--remove", &texts).unwrap(), ["HR/sales", "HR/staff", "x/y"]);
         for bad in ["", "HR", "HR/", "/sales", "a/b/c", "a/b,"] {
             assert!(parse_names("--remove", &[bad.to_owned()]).is_err(), "{bad}");
         }

@@ -48,25 +48,17 @@ pub(crate) fn parse_share(
     let (alias, share, rest) = match first.split_once('/') {
         Some((alias, share)) => (alias, share, &words[1..]),
         None => {
-            let share = words
-                .get(1)
-                .ok_or_else(|| wrong("missing share name".to_owned()))?;
+            let share = words.get(1).ok_or_else(|| wrong("missing share name".to_owned()))?;
             (first, share.as_str(), &words[2..])
         }
     };
     if rest.len() != n_rest {
-        let what = format!(
-            "expected {n_rest} arguments after the share, but got {}",
-            rest.len()
-        );
+        let what = format!("expected {n_rest} arguments after the share, but got {}", rest.len());
         return Err(wrong(what));
     }
     check_word("alias", alias)?;
     check_word("share", share)?;
-    let name = ShareName {
-        alias: alias.to_owned(),
-        share: share.to_owned(),
-    };
+    let name = ShareName { alias: alias.to_owned(), share: share.to_owned() };
     Ok((name, rest.to_vec()))
 }
 
@@ -126,14 +118,8 @@ mod tests {
         let words: Vec<String> = words.iter().map(|w| (*w).to_owned()).collect();
         let got = parse_share(&words, n_rest, "ALIAS/SHARE").ok();
         let expected = expected.map(|(alias, share, rest)| {
-            let name = ShareName {
-                alias: alias.to_owned(),
-                share: share.to_owned(),
-            };
-            (
-                name,
-                rest.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(),
-            )
+            let name = ShareName { alias: alias.to_owned(), share: share.to_owned() };
+            (name, rest.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>())
         });
         assert_eq!(got, expected, "{words:?}");
     }
@@ -144,25 +130,11 @@ mod tests {
         check(&["a/s/"], 0, Some(("a", "s", &[])));
         check(&["a", "s"], 0, Some(("a", "s", &[])));
         check(&["a/", "s"], 0, Some(("a", "s", &[])));
-        check(
-            &["a/s", "HR", "t:delta:b:p/q"],
-            2,
-            Some(("a", "s", &["HR", "t:delta:b:p/q"])),
-        );
-        check(
-            &["a", "s", "HR", "t:delta:b:p/q"],
-            2,
-            Some(("a", "s", &["HR", "t:delta:b:p/q"])),
-        );
-        for bad in [
-            &[][..],
-            &["a"],
-            &["/s"],
-            &["a/s/t"],
-            &["a/.."],
-            &["a/s", "x"],
-            &["a", "s", "x"],
-        ] {
+        check(&["a/s", "HR", "t:delta:b:p/q"], 2, Some(("a", "s", &["HR", "t:delta:b:p/q"])));
+        check(&["a", "s", "HR", "t:delta:b:p/q"], 2, Some(("a", "s", &["HR", "t:delta:b:p/q"])));
+        for bad in
+            [&[][..], &["a"], &["/s"], &["a/s/t"], &["a/.."], &["a/s", "x"], &["a", "s", "x"]]
+        {
             check(bad, 0, None);
         }
     }

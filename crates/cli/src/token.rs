@@ -96,14 +96,8 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
             let name = share.parse("table share token list ALIAS/SHARE")?;
             let api = context.api(&name.alias)?;
             let list = api.get(&api::LIST_TOKENS, [&name.share]).await?;
-            let headings = [
-                "TOKEN ID",
-                "CREATED",
-                "EXPIRES",
-                "DESCRIPTION",
-                "LAST USED",
-                "RECIPIENT",
-            ];
+            let headings =
+                ["TOKEN ID", "CREATED", "EXPIRES", "DESCRIPTION", "LAST USED", "RECIPIENT"];
             warn_of_expiry(&list.tokens, context);
             context.out.list("Token", &list.tokens, &headings, |token| {
                 let expires = local_or_never(token.expires_at.as_deref());
@@ -119,11 +113,7 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
             })
         }
         Verb::Info { alias, token_id } => info(&context.api(&alias)?, &token_id, context).await,
-        Verb::Update {
-            alias,
-            token_id,
-            change,
-        } => {
+        Verb::Update { alias, token_id, change } => {
             let api = context.api(&alias)?;
             update(&api, &token_id, change, context).await
         }
@@ -135,12 +125,7 @@ pub(crate) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                     "`lakeport table share token list ALIAS/SHARE` lists the IDs",
                 ));
             }
-            remove(
-                &context.api_for(&alias, "token", &token_id)?,
-                &token_id,
-                context,
-            )
-            .await
+            remove(&context.api_for(&alias, "token", &token_id)?, &token_id, context).await
         }
     }
 }
@@ -155,9 +140,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         limits: args.limits.over(Limits::default()),
     };
     let api = context.api(&name.alias)?;
-    let issued = api
-        .call(&api::CREATE_TOKEN, [&name.share], &request)
-        .await?;
+    let issued = api.call(&api::CREATE_TOKEN, [&name.share], &request).await?;
     context.out.widens(&issued.widens);
     if issued.expires_at.is_none() {
         context.out.note(NEVER_EXPIRES);
@@ -168,9 +151,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     if let Some(file) = file {
         return file.save(&issued.token_id, &issued, context.out);
     }
-    context.out.result("Token", &issued, || {
-        created_text(&name.share, &issued, local)
-    })
+    context.out.result("Token", &issued, || created_text(&name.share, &issued, local))
 }
 
 /// Where recipients are sent when nobody has said where they should be.
@@ -183,10 +164,7 @@ fn endpoint_note(alias: &str, endpoint: &str) -> String {
 
 /// What `token create` prints. `local` puts a time into the zone of the reader.
 fn created_text(share: &str, issued: &TokenIssued, local: impl Fn(&str) -> String) -> String {
-    let expires = issued
-        .expires_at
-        .as_deref()
-        .map_or_else(|| "never".to_owned(), local);
+    let expires = issued.expires_at.as_deref().map_or_else(|| "never".to_owned(), local);
     let mut lines = vec![
         format!("Token created successfully for share '{share}'."),
         format!("Token ID: {}", issued.token_id),
@@ -221,11 +199,7 @@ mod tests {
             token_id: "238fe2ac-2ed6-4c2d-b7f3-6119049d08ba".into(),
             token: TOKEN.into(),
             expires_at: expires.then(|| "2026-02-13T16:22:05Z".into()),
-            description: if expires {
-                "test token".into()
-            } else {
-                String::new()
-            },
+            description: if expires { "test token".into() } else { String::new() },
             profile: serde_json::from_value(profile).unwrap(),
             guessed_endpoint: None,
             widens: Vec::new(),

@@ -37,16 +37,9 @@ fn bootstrap() -> Bootstrap {
         feature_level: 1,
         ..NodeRow::default()
     };
-    let pool = PoolRow {
-        pool_id: 1,
-        name: "default".into(),
-        ..PoolRow::default()
-    };
-    let group = |index_group| IndexGroupRow {
-        index_group,
-        voters: vec![1],
-        ..IndexGroupRow::default()
-    };
+    let pool = PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() };
+    let group =
+        |index_group| IndexGroupRow { index_group, voters: vec![1], ..IndexGroupRow::default() };
     Bootstrap {
         node: NodeId(1),
         command: Initialize {
@@ -189,17 +182,9 @@ async fn list(client: &Arc<dyn MetadataClient>, keys: u64) {
     let (started, cpu) = (Instant::now(), cpu_ticks());
     let (mut found, mut after, mut took) = (0, String::new(), Vec::new());
     loop {
-        let query = ListObjects {
-            bucket_id: 1,
-            after,
-            max_keys: 1000,
-            ..ListObjects::default()
-        };
+        let query = ListObjects { bucket_id: 1, after, max_keys: 1000, ..ListObjects::default() };
         let begin = Instant::now();
-        let answer = client
-            .query_index(GROUP, Query::ListObjects(query))
-            .await
-            .expect("answered");
+        let answer = client.query_index(GROUP, Query::ListObjects(query)).await.expect("answered");
         took.push(begin.elapsed());
         let Answer::Objects(page) = answer else {
             panic!("a page is due, {answer:?} came");
@@ -272,11 +257,8 @@ async fn main() {
             let client = client.clone();
             let n = next.fetch_add(7919, Ordering::Relaxed) % written;
             async move {
-                let lookup = Lookup {
-                    bucket_id: 1,
-                    key: format!("key-{n:012}"),
-                    ..Lookup::default()
-                };
+                let lookup =
+                    Lookup { bucket_id: 1, key: format!("key-{n:012}"), ..Lookup::default() };
                 let answer = client.query_index(GROUP, Query::Lookup(lookup)).await;
                 answer.expect("answered");
             }
@@ -301,15 +283,8 @@ async fn main() {
     let begin = Instant::now();
     let node = ClusterNode::start(settings(guard.as_deref()), deps).await;
     let node = node.expect("the node starts again");
-    let lookup = Lookup {
-        bucket_id: 1,
-        key: "key-000000000001".into(),
-        ..Lookup::default()
-    };
-    let answer = node
-        .client()
-        .query_index(GROUP, Query::Lookup(lookup))
-        .await;
+    let lookup = Lookup { bucket_id: 1, key: "key-000000000001".into(), ..Lookup::default() };
+    let answer = node.client().query_index(GROUP, Query::Lookup(lookup)).await;
     answer.expect("answered");
     println!(
         "restart of 9 groups until a read is answered: {:.0} ms",

@@ -33,19 +33,12 @@ pub(crate) struct FatalHook {
 
 impl FatalHook {
     pub(crate) fn new(callback: OnFatal) -> Arc<Self> {
-        Arc::new(Self {
-            callback,
-            first: OnceLock::new(),
-        })
+        Arc::new(Self { callback, first: OnceLock::new() })
     }
 
     /// Reports; only the first report counts.
     pub(crate) fn report(&self, plane: Option<Plane>, reason: impl Into<String>) {
-        self.tell(FatalReport {
-            plane,
-            reason: reason.into(),
-            taken_out: false,
-        });
+        self.tell(FatalReport { plane, reason: reason.into(), taken_out: false });
     }
 
     /// Reports that this node was taken out.
@@ -59,9 +52,7 @@ impl FatalHook {
 
     fn tell(&self, report: FatalReport) {
         let mut report = Some(report);
-        let first = self
-            .first
-            .get_or_init(|| report.take().expect("taken at most once"));
+        let first = self.first.get_or_init(|| report.take().expect("taken at most once"));
         if let Some(later) = report {
             tracing::error!(error = %later, "another fatal error");
             return;

@@ -139,10 +139,7 @@ pub(crate) fn membership(
     let (applied, stored) = state.applied();
     let from = applied.map_or(0, |id| id.index + 1);
     let entries = log.read(from, u64::MAX, usize::MAX);
-    let entries = entries.map_err(|error| Error::Raft {
-        plane,
-        reason: error.to_string(),
-    })?;
+    let entries = entries.map_err(|error| Error::Raft { plane, reason: error.to_string() })?;
     let mut newest = entries.into_iter().rev();
     let newest = newest.find_map(|entry| match entry.payload {
         Payload::Membership(membership) => Some(membership),
@@ -180,10 +177,7 @@ pub fn plan(left: &[NodeCopies]) -> Result<RecoveryPlan, PlanError> {
     }
     let all: BTreeSet<u32> = left.iter().flat_map(|n| n.index_groups.clone()).collect();
     let lost = all.into_iter().filter(|id| !best.contains_key(&Some(*id)));
-    let mut plan = RecoveryPlan {
-        steps: Vec::new(),
-        lost_index_groups: lost.collect(),
-    };
+    let mut plan = RecoveryPlan { steps: Vec::new(), lost_index_groups: lost.collect() };
     for (index_group, (copy, node)) in best {
         let lost_voters: BTreeSet<u64> = copy.voters.difference(&survivors).copied().collect();
         if 2 * lost_voters.len() >= copy.voters.len() {
@@ -249,11 +243,7 @@ pub(crate) fn go_on_alone(
     let staged = log.stage(vec![entry]);
     let (mut batch, _) = staged.map_err(|e| failed(e.to_string()))?;
     let vote = Vote::new(leader.term, me.0);
-    batch.put(
-        keys::META,
-        keys::meta(plane, MetaTag::Vote),
-        encode_vote(plane, &vote),
-    );
+    batch.put(keys::META, keys::meta(plane, MetaTag::Vote), encode_vote(plane, &vote));
     kv.write(batch, Durability::Synced)?;
     Ok(true)
 }
@@ -263,39 +253,17 @@ mod tests {
     use super::*;
 
     fn copy(index_group: Option<u32>, term: u64, index: u64, voters: &[u64]) -> GroupCopy {
-        GroupCopy {
-            index_group,
-            term,
-            index,
-            voters: voters.iter().copied().collect(),
-        }
+        GroupCopy { index_group, term, index, voters: voters.iter().copied().collect() }
     }
 
     fn node(node: u64, copies: Vec<GroupCopy>) -> NodeCopies {
-        NodeCopies {
-            cluster: Uuid::from_u128(1),
-            node,
-            copies,
-            index_groups: vec![1, 2, 3],
-        }
+        NodeCopies { cluster: Uuid::from_u128(1), node, copies, index_groups: vec![1, 2, 3] }
     }
 
     #[test]
     fn the_newest_copy_goes_on_where_a_majority_is_lost() {
-        let three = node(
-            3,
-            vec![
-                copy(None, 5, 90, &[1, 2, 3]),
-                copy(Some(1), 2, 7, &[2, 3, 4]),
-            ],
-        );
-        let four = node(
-            4,
-            vec![
-                copy(None, 5, 91, &[1, 2, 3]),
-                copy(Some(1), 2, 9, &[2, 3, 4]),
-            ],
-        );
+        let three = node(3, vec![copy(None, 5, 90, &[1, 2, 3]), copy(Some(1), 2, 7, &[2, 3, 4])]);
+        let four = node(4, vec![copy(None, 5, 91, &[1, 2, 3]), copy(Some(1), 2, 9, &[2, 3, 4])]);
         let plan = super::plan(&[three.clone(), four.clone()]).unwrap();
         let survivors = BTreeSet::from([3, 4]);
         let control = RecoveryStep {

@@ -78,11 +78,7 @@ impl Default for Timing {
     /// So 0.5 s are left for a busy machine. The minimum is ten times what an append takes on a slow drive, and
     /// nobody stands for election before a lease and that have passed.
     fn default() -> Self {
-        Self {
-            heartbeat_ms: 200,
-            election_min_ms: 600,
-            election_max_ms: 1_000,
-        }
+        Self { heartbeat_ms: 200, election_min_ms: 600, election_max_ms: 1_000 }
     }
 }
 
@@ -103,11 +99,7 @@ impl Default for KeptLog {
     /// and a leader has two entries in flight. Fewer when they are large, or a store of many small objects
     /// would hold all of them twice; but never fewer than a thousand times what is in flight.
     fn default() -> Self {
-        Self {
-            entries: 50_000,
-            entries_min: 5_000,
-            bytes: 1024 * 1024 * 1024,
-        }
+        Self { entries: 50_000, entries_min: 5_000, bytes: 1024 * 1024 * 1024 }
     }
 }
 

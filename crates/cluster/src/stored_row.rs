@@ -62,10 +62,7 @@ impl StoredRow {
         if family == keys::META && key == keys::IDENTITY {
             return Ok(Self::Identity);
         }
-        let misplaced = FormatError::Malformed {
-            what: "row",
-            field: "key",
-        };
+        let misplaced = FormatError::Malformed { what: "row", field: "key" };
         let (plane, rest) = keys::split(key).ok_or_else(|| misplaced.clone())?;
         let mark = |tag| decode_log_id(plane, tag, value);
         match (family, rest) {
@@ -79,11 +76,7 @@ impl StoredRow {
                     Payload::Blank | Payload::Normal(_) => None,
                 };
                 let id = entry.log_id;
-                let entry = LoggedEntry {
-                    id,
-                    content,
-                    voters,
-                };
+                let entry = LoggedEntry { id, content, voters };
                 Ok(Self::Entry(plane, entry))
             }
             (keys::META, [tag]) => match *tag {
@@ -130,41 +123,20 @@ mod tests {
 
     #[test]
     fn rows_are_what_was_written() {
-        let leader_id = LeaderId {
-            term: 2,
-            node_id: 1,
-        };
+        let leader_id = LeaderId { term: 2, node_id: 1 };
         let id = LogId::new(leader_id, 7);
-        let blank = Entry {
-            log_id: id,
-            payload: Payload::Blank,
-        };
+        let blank = Entry { log_id: id, payload: Payload::Blank };
         let content = encode_entry(PLANE, &blank, 0).0;
         let counted = encode_entry(PLANE, &blank, 1000).0;
-        let entry = LoggedEntry {
-            id,
-            content,
-            voters: None,
-        };
+        let entry = LoggedEntry { id, content, voters: None };
         let entry = StoredRow::Entry(PLANE, entry);
         check(keys::LOG, &keys::log(PLANE, 7), counted, entry);
-        let vote = Vote {
-            leader_id,
-            committed: false,
-        };
+        let vote = Vote { leader_id, committed: false };
         let row = crate::format::encode_vote(PLANE, &vote);
         let key = keys::meta(PLANE, MetaTag::Vote);
         check(keys::META, &key, row, StoredRow::Vote(PLANE, vote));
-        let applied = Applied {
-            log_id: Some(id),
-            generation: 4,
-            ..Applied::default()
-        };
-        let mark = AppliedMark {
-            upto: Some(id),
-            generation: 4,
-            ..AppliedMark::default()
-        };
+        let applied = Applied { log_id: Some(id), generation: 4, ..Applied::default() };
+        let mark = AppliedMark { upto: Some(id), generation: 4, ..AppliedMark::default() };
         let row = applied.encode(PLANE);
         let key = keys::applied(PLANE);
         check(keys::ROWS, &key, row, StoredRow::Applied(PLANE, mark));

@@ -93,15 +93,9 @@ impl CommandBatch {
     /// On more than [`COMMANDS_PER_ENTRY_MAX`] commands, or more bytes than an entry holds: the
     /// proposer counts both.
     pub(crate) fn encode(stamp: TimestampMs, commands: &[Bytes]) -> Self {
-        assert!(
-            commands.len() <= COMMANDS_PER_ENTRY_MAX,
-            "too many commands"
-        );
+        assert!(commands.len() <= COMMANDS_PER_ENTRY_MAX, "too many commands");
         let bytes: usize = commands.iter().map(|c| c.len() + 4).sum();
-        assert!(
-            BATCH_HEADER_LEN + bytes <= BATCH_BYTES_MAX,
-            "too many bytes"
-        );
+        assert!(BATCH_HEADER_LEN + bytes <= BATCH_BYTES_MAX, "too many bytes");
         let mut out = BytesMut::with_capacity(BATCH_HEADER_LEN + bytes);
         out.put_u64(stamp.0);
         out.put_u32(u32::try_from(commands.len()).expect("checked above"));
@@ -109,9 +103,7 @@ impl CommandBatch {
             out.put_u32(u32::try_from(command.len()).expect("checked above"));
             out.put_slice(command);
         }
-        Self {
-            encoded: out.freeze(),
-        }
+        Self { encoded: out.freeze() }
     }
 
     /// Takes an encoded batch; `None` unless it is exactly well formed.

@@ -55,10 +55,8 @@ pub(crate) fn portal() -> Router {
         };
         // Objects are served from the same origin, and a page among them must not reach this one's window.
         let isolation = [("cross-origin-opener-policy", "same-origin")];
-        router = router.route(
-            &path,
-            get(move || async move { (isolation, secured(file(name, text))) }),
-        );
+        router =
+            router.route(&path, get(move || async move { (isolation, secured(file(name, text))) }));
     }
     router
 }

@@ -41,9 +41,7 @@ pub struct ConsoleSettings {
 
 /// A provider's name as it is written in the name of an environment variable.
 pub fn secret_name(provider: &str) -> String {
-    provider
-        .to_ascii_uppercase()
-        .replace(|c: char| !c.is_ascii_alphanumeric(), "_")
+    provider.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
 /// The console of one node.
@@ -85,10 +83,7 @@ impl Console {
         apis: &Dispatch,
     ) -> Result<Response, response::Refusal> {
         let path = request.uri().path();
-        if !["/api/", "/download/", "/oidc/"]
-            .iter()
-            .any(|prefix| path.starts_with(prefix))
-        {
+        if !["/api/", "/download/", "/oidc/"].iter().any(|prefix| path.starts_with(prefix)) {
             return Ok(assets::serve(&request));
         }
         match (request.method().as_str(), path) {
@@ -120,34 +115,22 @@ impl Console {
     /// Redirects a browser that has opened the root of the APIs to the console at `port`.
     pub fn redirect<B>(&self, request: &Request<B>, port: u16) -> Option<Response> {
         let has = |name, text| {
-            let value = request
-                .headers()
-                .get(name)
-                .and_then(|value| value.to_str().ok());
+            let value = request.headers().get(name).and_then(|value| value.to_str().ok());
             value.is_some_and(|value| value.contains(text))
         };
         let is_browser = request.method() == Method::GET
-            && request
-                .uri()
-                .path_and_query()
-                .is_some_and(|target| target == "/")
+            && request.uri().path_and_query().is_some_and(|target| target == "/")
             && !request.headers().contains_key(AUTHORIZATION)
             && has(ACCEPT, "text/html")
             && has(USER_AGENT, "Mozilla");
         let url = is_browser.then(|| self.url_for(request, Some(port)))??;
         let response = Response::builder().status(StatusCode::TEMPORARY_REDIRECT);
-        response
-            .header(LOCATION, format!("{url}/"))
-            .body(Body::empty())
-            .ok()
+        response.header(LOCATION, format!("{url}/")).body(Body::empty()).ok()
     }
 }
 
 fn is_secure<B>(request: &Request<B>) -> bool {
-    request
-        .extensions()
-        .get::<RequestInfo>()
-        .is_some_and(|info| info.secure)
+    request.extensions().get::<RequestInfo>().is_some_and(|info| info.secure)
 }
 
 fn authority_of<B>(request: &Request<B>) -> Option<Authority> {

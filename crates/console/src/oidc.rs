@@ -19,9 +19,7 @@ const ATTEMPT_S: u64 = 600;
 
 fn parameter(request: &Request<()>, name: &str) -> Option<String> {
     let mut pairs = form_urlencoded::parse(request.uri().query()?.as_bytes());
-    pairs
-        .find(|(key, _)| key == name)
-        .map(|(_, value)| value.into_owned())
+    pairs.find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 /// A failure is a page of its own, as text: the console would show what a link says as its own message.
@@ -44,14 +42,10 @@ impl Console {
             .take(address)
             .map_err(|_| "too many attempts; wait a few seconds")?;
         let view = self.gateway.metadata().control(Freshness::Confirmed).await;
-        let provider = view
-            .map_err(|error| error.to_string())?
-            .identity_provider(name);
+        let provider = view.map_err(|error| error.to_string())?.identity_provider(name);
         let provider = provider.ok().flatten().filter(|provider| provider.enabled);
         let provider = provider.ok_or("there is no such identity provider")?;
-        let url = self
-            .url_for(request, None)
-            .ok_or("the request has no valid Host header")?;
+        let url = self.url_for(request, None).ok_or("the request has no valid Host header")?;
         Ok((provider, format!("{url}/oidc/callback")))
     }
 }
@@ -61,14 +55,8 @@ pub(crate) async fn start(console: &Console, request: &Request<()>) -> Response 
         let name = parameter(request, "provider").unwrap_or_default();
         let (provider, redirect_uri) = console.prepare(request, &name).await?;
         let seed = hex::encode(console.gateway.random().uuid_bytes());
-        let sign_in = SignIn {
-            provider: &provider,
-            redirect_uri: &redirect_uri,
-            seed: &seed,
-        };
-        let url = sign_in
-            .url(&console.gateway, &console.settings.oidc_scopes)
-            .await?;
+        let sign_in = SignIn { provider: &provider, redirect_uri: &redirect_uri, seed: &seed };
+        let url = sign_in.url(&console.gateway, &console.settings.oidc_scopes).await?;
         let mut response = Redirect::to(&url).into_response();
         let attempt = format!("{seed}:{}", provider.name);
         console.set_cookie(
@@ -91,42 +79,29 @@ pub(crate) async fn finish(
     }
     audit::login("console:SignInWithOidc");
     let request = request.map(drop);
-    let mut response = exchange(&console, &request)
-        .await
-        .unwrap_or_else(|message| {
-            audit::reason(&message);
-            failed(&message)
-        });
+    let mut response = exchange(&console, &request).await.unwrap_or_else(|message| {
+        audit::reason(&message);
+        failed(&message)
+    });
     console.set_cookie(&mut response, (Cookie::SignIn, ""), 0, is_secure(&request));
     response
 }
 
 async fn exchange(console: &Console, request: &Request<()>) -> Result<Response, String> {
-    let attempt = console
-        .cookie(request, Cookie::SignIn)
-        .and_then(|attempt| attempt.split_once(':'));
+    let attempt =
+        console.cookie(request, Cookie::SignIn).and_then(|attempt| attempt.split_once(':'));
     let (seed, name) =
         attempt.ok_or("it took more than ten minutes, or was started at another address")?;
     let (Some(state), Some(code)) = (parameter(request, "state"), parameter(request, "code"))
     else {
         let error = parameter(request, "error").unwrap_or_default();
-        let error: String = error
-            .chars()
-            .filter(|c| c.is_ascii_lowercase() || *c == '_')
-            .take(40)
-            .collect();
+        let error: String =
+            error.chars().filter(|c| c.is_ascii_lowercase() || *c == '_').take(40).collect();
         return Err(format!("the provider refused it ({error})"));
     };
     let (provider, redirect_uri) = console.prepare(request, name).await?;
-    let sign_in = SignIn {
-        provider: &provider,
-        redirect_uri: &redirect_uri,
-        seed,
-    };
-    let secret = console
-        .settings
-        .client_secrets
-        .get(&secret_name(&provider.name));
+    let sign_in = SignIn { provider: &provider, redirect_uri: &redirect_uri, seed };
+    let secret = console.settings.client_secrets.get(&secret_name(&provider.name));
     let address = address_of(request).map_err(|refusal| refusal.message)?;
     let principal = sign_in.finish(
         &console.gateway,
@@ -136,10 +111,6 @@ async fn exchange(console: &Console, request: &Request<()>) -> Result<Response, 
     );
     let principal = principal.await?;
     let mut response = Redirect::to("/").into_response();
-    let started = console
-        .start_session(&principal, &mut response, is_secure(request))
-        .await;
-    started
-        .map(|()| response)
-        .map_err(|refusal| refusal.message)
+    let started = console.start_session(&principal, &mut response, is_secure(request)).await;
+    started.map(|()| response).map_err(|refusal| refusal.message)
 }

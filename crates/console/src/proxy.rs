@@ -22,14 +22,8 @@ const MOUNTS: [(&str, &str); 4] = [
     ("/api/s3", ""),
     (DOWNLOAD, ""),
 ];
-const REQUEST_HEADERS: [HeaderName; 6] = [
-    CONTENT_LENGTH,
-    CONTENT_TYPE,
-    IF_MATCH,
-    IF_NONE_MATCH,
-    RANGE,
-    USER_AGENT,
-];
+const REQUEST_HEADERS: [HeaderName; 6] =
+    [CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, RANGE, USER_AGENT];
 /// An object's other headers are chosen by whoever uploaded it.
 static RESPONSE_HEADERS: [HeaderName; 11] = [
     HeaderName::from_static("x-amz-server-side-encryption"),
@@ -50,9 +44,7 @@ static RESPONSE_HEADERS: [HeaderName; 11] = [
 pub(crate) struct FromConsole;
 
 fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
-    let kept = names
-        .iter()
-        .filter_map(|name| Some((name.clone(), headers.get(name)?.clone())));
+    let kept = names.iter().filter_map(|name| Some((name.clone(), headers.get(name)?.clone())));
     kept.collect()
 }
 
@@ -88,11 +80,7 @@ pub(crate) async fn to_api(
     let (parts, body) = request.into_parts();
     let mut request = Request::from_parts(parts, ());
     let mounted = MOUNTS.iter().find_map(|(mount, base)| {
-        let rest = request
-            .uri()
-            .path()
-            .strip_prefix(mount)
-            .filter(|rest| rest.starts_with('/'))?;
+        let rest = request.uri().path().strip_prefix(mount).filter(|rest| rest.starts_with('/'))?;
         Some((*mount, base.is_empty(), format!("{base}{rest}")))
     });
     let (mount, is_s3, path) = mounted.ok_or_else(Refusal::not_found)?;
@@ -104,24 +92,15 @@ pub(crate) async fn to_api(
     }
     let api_host = authority_of(&request)
         .map(|authority| format!("{}:{}", authority.host(), console.settings.api_port));
-    request.extensions_mut().insert(ConsoleCaller {
-        principal,
-        api_host,
-    });
+    request.extensions_mut().insert(ConsoleCaller { principal, api_host });
     *request.headers_mut() = only(request.headers(), &REQUEST_HEADERS);
     // The console's host name may look like a bucket's.
-    request
-        .headers_mut()
-        .insert(HOST, HeaderValue::from_static("localhost"));
+    request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
     retarget(&mut request, &path)?;
 
     let mut response = apis(request.map(|()| body)).await;
     let mut headers = only(response.headers(), &RESPONSE_HEADERS);
-    let content_type = if is_s3 {
-        "application/octet-stream"
-    } else {
-        "application/json"
-    };
+    let content_type = if is_s3 { "application/octet-stream" } else { "application/json" };
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if is_s3 {
         headers.insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));

@@ -29,12 +29,7 @@ impl Refusal {
         message: impl Into<String>,
         remedy: &'static str,
     ) -> Self {
-        Self {
-            status,
-            code,
-            message: message.into(),
-            remedy,
-        }
+        Self { status, code, message: message.into(), remedy }
     }
 
     pub(crate) fn cross_origin() -> Self {
@@ -48,21 +43,11 @@ impl Refusal {
     }
 
     pub(crate) fn not_found() -> Self {
-        Self::new(
-            StatusCode::NOT_FOUND,
-            "NotFound",
-            "there is no such path",
-            "",
-        )
+        Self::new(StatusCode::NOT_FOUND, "NotFound", "there is no such path", "")
     }
 
     pub(crate) fn unavailable(cause: &dyn std::fmt::Display) -> Self {
-        Self::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Unavailable",
-            cause.to_string(),
-            "try again",
-        )
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "Unavailable", cause.to_string(), "try again")
     }
 
     /// `message` is for credentials that are wrong, whatever the reason.
@@ -91,23 +76,15 @@ impl Refusal {
 
 pub(crate) fn secured(mut response: Response) -> Response {
     let headers = response.headers_mut();
-    for (name, value) in [
-        (CONTENT_SECURITY_POLICY, INERT),
-        (CACHE_CONTROL, "no-store"),
-    ] {
-        headers
-            .entry(name)
-            .or_insert(HeaderValue::from_static(value));
+    for (name, value) in [(CONTENT_SECURITY_POLICY, INERT), (CACHE_CONTROL, "no-store")] {
+        headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
     for (name, value) in [
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (X_FRAME_OPTIONS, "DENY"),
         // With `no-referrer` browsers send `Origin: null`.
         (REFERRER_POLICY, "same-origin"),
-        (
-            HeaderName::from_static("cross-origin-resource-policy"),
-            "same-origin",
-        ),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }

@@ -49,9 +49,8 @@ impl Console {
     pub(crate) fn cookie<'a, B>(&self, request: &'a Request<B>, cookie: Cookie) -> Option<&'a str> {
         let name = self.cookie_name(cookie);
         let headers = request.headers().get_all(COOKIE).iter();
-        let pairs = headers
-            .filter_map(|value| value.to_str().ok())
-            .flat_map(|value| value.split(';'));
+        let pairs =
+            headers.filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(';'));
         let mut values =
             pairs.filter_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='));
         values.next().filter(|_| values.next().is_none())
@@ -69,12 +68,8 @@ impl Console {
             Cookie::Session => "Path=/; SameSite=Strict",
             Cookie::SignIn => "Path=/oidc/; SameSite=Lax",
         };
-        let is_secure = is_secure
-            || self
-                .settings
-                .url
-                .as_ref()
-                .is_some_and(|url| url.starts_with("https:"));
+        let is_secure =
+            is_secure || self.settings.url.as_ref().is_some_and(|url| url.starts_with("https:"));
         let secure = if is_secure { "; Secure" } else { "" };
         let text = format!(
             "{}={value}; Max-Age={ttl_s}; HttpOnly; {scope}{secure}",
@@ -94,9 +89,7 @@ impl Console {
     }
 
     pub(crate) fn has_csrf_token<B>(&self, request: &Request<B>) -> bool {
-        let given = self
-            .cookie(request, Cookie::Session)
-            .zip(request.headers().get(CSRF_HEADER));
+        let given = self.cookie(request, Cookie::Session).zip(request.headers().get(CSRF_HEADER));
         given.is_some_and(|(session, given)| {
             verify_slices_are_equal(self.csrf_token(session).as_bytes(), given.as_bytes()).is_ok()
         })
@@ -105,11 +98,7 @@ impl Console {
     /// Who is signed in.
     pub(crate) async fn principal(&self, request: &Request<()>) -> Result<Principal, Refusal> {
         let principal = match self.cookie(request, Cookie::Session) {
-            Some(token) => {
-                self.gateway
-                    .console_session(token, address_of(request)?)
-                    .await
-            }
+            Some(token) => self.gateway.console_session(token, address_of(request)?).await,
             None => Err(AuthError::Missing),
         };
         principal.map_err(|error| {
@@ -136,41 +125,26 @@ impl Console {
                 "ask an administrator for fewer",
             ));
         }
-        let ttl_s = ends
-            .secs()
-            .saturating_sub(self.gateway.clock().wall().secs());
-        self.set_cookie(
-            response,
-            (Cookie::Session, token.expose()),
-            ttl_s.max(1),
-            is_secure,
-        );
+        let ttl_s = ends.secs().saturating_sub(self.gateway.clock().wall().secs());
+        self.set_cookie(response, (Cookie::Session, token.expose()), ttl_s.max(1), is_secure);
         Ok(())
     }
 }
 
 pub(crate) fn address_of<B>(request: &Request<B>) -> Result<IpAddr, Refusal> {
-    request
-        .extensions()
-        .get::<RequestInfo>()
-        .map(|info| info.remote)
-        .ok_or_else(Refusal::not_found)
+    request.extensions().get::<RequestInfo>().map(|info| info.remote).ok_or_else(Refusal::not_found)
 }
 
 /// False if the browser says that another origin made the request. It sends `Sec-Fetch-Site` only to TLS and loopback
 /// addresses, and `Origin` with everything but a GET.
 pub(crate) fn is_same_origin<B>(request: &Request<B>) -> bool {
-    let header = |name: &str| {
-        request
-            .headers()
-            .get(name)
-            .map(|value| value.to_str().unwrap_or_default())
-    };
+    let header =
+        |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
     match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        (None, Some(origin)) => origin
-            .split_once("://")
-            .is_some_and(|(_, host)| Some(host) == request_host(request)),
+        (None, Some(origin)) => {
+            origin.split_once("://").is_some_and(|(_, host)| Some(host) == request_host(request))
+        }
         (None, None) => true,
     }
 }
@@ -187,15 +161,9 @@ pub(crate) async fn describe(
             "version": env!("CARGO_PKG_VERSION"),
         }),
         Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => {
-            let view = console
-                .gateway
-                .metadata()
-                .control(Freshness::Confirmed)
-                .await;
-            let providers = view
-                .ok()
-                .and_then(|view| view.identity_providers().ok())
-                .unwrap_or_default();
+            let view = console.gateway.metadata().control(Freshness::Confirmed).await;
+            let providers =
+                view.ok().and_then(|view| view.identity_providers().ok()).unwrap_or_default();
             let names = providers
                 .into_iter()
                 .filter(|provider| provider.enabled)
@@ -222,24 +190,18 @@ pub(crate) async fn sign_in(
         return Refusal::not_found().into_response();
     }
     audit::login("console:SignIn");
-    with_access_key(&console, request)
-        .await
-        .unwrap_or_else(|refusal| {
-            audit::reason(&refusal.message);
-            refusal.into_response()
-        })
+    with_access_key(&console, request).await.unwrap_or_else(|refusal| {
+        audit::reason(&refusal.message);
+        refusal.into_response()
+    })
 }
 
 async fn with_access_key(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
     let (address, is_secure) = (address_of(&request)?, is_secure(&request));
     let body = axum::body::to_bytes(request.into_body(), SIGN_IN_BYTES_MAX);
-    let body = tokio::time::timeout(BODY_TIME_MAX, body)
-        .await
-        .ok()
-        .and_then(Result::ok);
-    let key: AccessKey = body
-        .and_then(|body| serde_json::from_slice(&body).ok())
-        .ok_or_else(|| {
+    let body = tokio::time::timeout(BODY_TIME_MAX, body).await.ok().and_then(Result::ok);
+    let key: AccessKey =
+        body.and_then(|body| serde_json::from_slice(&body).ok()).ok_or_else(|| {
             Refusal::new(
                 StatusCode::BAD_REQUEST,
                 "InvalidArgument",
@@ -247,17 +209,12 @@ async fn with_access_key(console: &Console, request: Request<Body>) -> Result<Re
                 "",
             )
         })?;
-    let principal = console
-        .gateway
-        .check_secret(&key.access_key, &key.secret_key, address)
-        .await;
+    let principal = console.gateway.check_secret(&key.access_key, &key.secret_key, address).await;
     let principal = principal.map_err(|error| {
         Refusal::of_credentials(&error, "the access key or the secret key is wrong")
     })?;
     let mut response = StatusCode::NO_CONTENT.into_response();
-    console
-        .start_session(&principal, &mut response, is_secure)
-        .await?;
+    console.start_session(&principal, &mut response, is_secure).await?;
     Ok(response)
 }
 

@@ -49,10 +49,8 @@ impl Session<'_> {
             let headers = response.headers().clone();
             let page = json(response).await?;
             items.extend(page["items"].as_array().into_iter().flatten().cloned());
-            page_token = page["nextPageToken"]
-                .as_str()
-                .filter(|token| !token.is_empty())
-                .map(str::to_owned);
+            page_token =
+                page["nextPageToken"].as_str().filter(|token| !token.is_empty()).map(str::to_owned);
             if page_token.is_none() || items.len() >= LISTED_MAX {
                 return Ok((items, headers));
             }
@@ -72,27 +70,17 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
     {
         return None;
     }
-    let endpoint = format!(
-        "{}{}",
-        profile.endpoint.origin().ascii_serialization(),
-        profile.endpoint.path()
-    );
+    let endpoint =
+        format!("{}{}", profile.endpoint.origin().ascii_serialization(), profile.endpoint.path());
     let check = Check("token", &endpoint);
     let options = run.options;
     let signed_in = async {
         let client = http::client(options)?;
         let token = access_token(&client, &profile.credential).await?;
-        let mut session = Session {
-            profile,
-            client,
-            token,
-            shares: Vec::new(),
-        };
+        let mut session = Session { profile, client, token, shares: Vec::new() };
         let (shares, headers) = session.list(&["shares"]).await?;
-        session.shares = shares
-            .iter()
-            .filter_map(|share| share["name"].as_str().map(str::to_owned))
-            .collect();
+        session.shares =
+            shares.iter().filter_map(|share| share["name"].as_str().map(str::to_owned)).collect();
         Ok::<_, Failure>((session, headers))
     };
     let (mut session, headers) = match signed_in.await {
@@ -103,9 +91,7 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
         }
     };
     if let Some(wanted) = &options.share {
-        session
-            .shares
-            .retain(|share| share.to_lowercase() == wanted.to_lowercase());
+        session.shares.retain(|share| share.to_lowercase() == wanted.to_lowercase());
     }
     let wanted = shell_word(options.share.as_deref().unwrap_or("SHARE"));
     run.add(match session.shares.len() {
@@ -123,21 +109,16 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
 async fn access_token(client: &Client, credential: &Credential) -> Result<String, Failure> {
     let (url, id, secret, scope) = match credential {
         Credential::Bearer(token) => return Ok(token.clone()),
-        Credential::Client {
-            token_endpoint,
-            id,
-            secret,
-            scope,
-        } => (token_endpoint, id, secret, scope),
+        Credential::Client { token_endpoint, id, secret, scope } => {
+            (token_endpoint, id, secret, scope)
+        }
     };
     let form = url::form_urlencoded::Serializer::new(String::new())
         .append_pair("grant_type", "client_credentials")
         .extend_pairs(scope.iter().map(|scope| ("scope", scope)))
         .finish();
     let request = client.post(url.clone()).basic_auth(id, Some(secret));
-    let request = request
-        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-        .body(form);
+    let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
     let response = json(send(request).await?).await?;
     let token = response["access_token"].as_str().map(str::to_owned);
     token
@@ -170,9 +151,8 @@ fn not_signed_in(check: Check<'_>, failure: &Failure) -> Finding {
 fn check_clock(headers: &HeaderMap) -> Finding {
     const REMEDY: &str = "synchronise the clocks of the nodes, the proxy and this machine with NTP: timedatectl set-ntp true";
     let check = Check("clock", "");
-    let date = headers
-        .get(DATE)
-        .and_then(|value| httpdate::parse_http_date(value.to_str().ok()?).ok());
+    let date =
+        headers.get(DATE).and_then(|value| httpdate::parse_http_date(value.to_str().ok()?).ok());
     let Some(server) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) else {
         return check.skipped("the response has no Date header");
     };
@@ -182,10 +162,9 @@ fn check_clock(headers: &HeaderMap) -> Finding {
     let message = format!("the server is {skew} s {side} this machine");
     match skew {
         0..=SKEW_WARNING_S => check.ok(format!("within {} s of the server's", skew + 1)),
-        _ if skew <= SKEW_MAX_S => check.warning(
-            format!("{message}, so clients renew URLs too early or too late"),
-            REMEDY,
-        ),
+        _ if skew <= SKEW_MAX_S => {
+            check.warning(format!("{message}, so clients renew URLs too early or too late"), REMEDY)
+        }
         _ => check.failed(format!("{message}, so signed requests are refused"), REMEDY),
     }
 }
@@ -205,10 +184,9 @@ pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
             Err(failure) if failure.status() == Some(404) => {
                 check.skipped("this server has no probe for it")
             }
-            Err(failure) => check.failed(
-                format!("a streamed response failed: {failure}"),
-                failure.remedy(),
-            ),
+            Err(failure) => {
+                check.failed(format!("a streamed response failed: {failure}"), failure.remedy())
+            }
         };
         break;
     }
@@ -219,12 +197,7 @@ pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
 async fn probe(session: &Session<'_>) -> Result<Duration, Failure> {
     let mut base = session.profile.endpoint.clone();
     // The probe is not below the endpoint of an OIDC token, `…/v1/federation/ID`.
-    if let Some((before, _)) = session
-        .profile
-        .endpoint
-        .path()
-        .rsplit_once("/v1/federation/")
-    {
+    if let Some((before, _)) = session.profile.endpoint.path().rsplit_once("/v1/federation/") {
         base.set_path(&format!("{before}/v1"));
     }
     let url = below(&base, &[STREAM_PROBE_PATH.trim_start_matches('/')]);

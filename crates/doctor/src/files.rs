@@ -30,9 +30,7 @@ pub(crate) async fn check_read(
     hosts: &mut Hosts,
     run: &mut Run<'_>,
 ) {
-    let url = Url::parse(url)
-        .ok()
-        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let Some(url) = url else {
         run.add(check.failed("a file's URL is not an HTTP URL", network::SET_ENDPOINT));
         return;
@@ -88,11 +86,7 @@ async fn read(
     url: &Url,
     size: u64,
 ) -> Result<Finding, Failure> {
-    let range = format!(
-        "bytes={}-{}",
-        size.saturating_sub(4),
-        size.saturating_sub(1)
-    );
+    let range = format!("bytes={}-{}", size.saturating_sub(4), size.saturating_sub(1));
     let response = send(session.client.get(url.clone()).header(RANGE, range)).await?;
     if response.status() != StatusCode::PARTIAL_CONTENT {
         return Ok(check.failed(
@@ -102,25 +96,15 @@ async fn read(
     }
     if !MAGIC.contains(&&http::body(response).await?[..]) {
         let remedy = "restore the file if it was overwritten, which --delete-protection on prevents; else turn the proxy's cache off";
-        return Ok(check.failed(
-            "a data file does not end as a Parquet file of its listed size",
-            remedy,
-        ));
+        return Ok(
+            check.failed("a data file does not end as a Parquet file of its listed size", remedy)
+        );
     }
     let head = send(session.client.head(url.clone())).await.ok();
-    let length = head.and_then(|head| {
-        head.headers()
-            .get(CONTENT_LENGTH)?
-            .to_str()
-            .ok()?
-            .parse::<u64>()
-            .ok()
-    });
+    let length = head
+        .and_then(|head| head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok());
     Ok(match length == Some(size) {
         true => check.ok("HEAD and a ranged GET of a data file work"),
-        false => check.warning(
-            "a HEAD request does not return a data file's size",
-            FORWARD_RANGES,
-        ),
+        false => check.warning("a HEAD request does not return a data file's size", FORWARD_RANGES),
     })
 }

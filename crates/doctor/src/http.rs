@@ -41,13 +41,7 @@ impl Failure {
 
     /// Whether Lakeport responded, and not something on the way to it.
     pub(crate) fn is_from_server(&self) -> bool {
-        matches!(
-            self,
-            Self::Status {
-                message: Some(_),
-                ..
-            }
-        )
+        matches!(self, Self::Status { message: Some(_), .. })
     }
 
     /// The remedy for the causes that all requests have in common.
@@ -82,14 +76,10 @@ impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Transport(why) => f.write_str(why),
-            Self::Status {
-                status,
-                message: None,
-            } => write!(f, "{status}, not from Lakeport"),
-            Self::Status {
-                status,
-                message: Some(message),
-            } => write!(f, "{message} ({})", status.as_u16()),
+            Self::Status { status, message: None } => write!(f, "{status}, not from Lakeport"),
+            Self::Status { status, message: Some(message) } => {
+                write!(f, "{message} ({})", status.as_u16())
+            }
         }
     }
 }
@@ -98,20 +88,12 @@ impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
         let error = error.without_url();
         let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-        Self::Transport(
-            causes
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(": "),
-        )
+        Self::Transport(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
     }
 }
 
 pub(crate) fn client(options: &Options) -> Result<Client, Failure> {
-    let authorities = options
-        .authorities
-        .iter()
-        .map(|der| Certificate::from_der(der));
+    let authorities = options.authorities.iter().map(|der| Certificate::from_der(der));
     let builder = Client::builder()
         .user_agent(concat!("lakeport-doctor/", env!("CARGO_PKG_VERSION")))
         .http1_only()
@@ -171,10 +153,7 @@ fn message_of(body: &str) -> Option<String> {
             &json["error_description"],
             &json["error"],
         ];
-        return places
-            .into_iter()
-            .find_map(Value::as_str)
-            .map(str::to_owned);
+        return places.into_iter().find_map(Value::as_str).map(str::to_owned);
     }
     let (_, rest) = body.split_once("<Error><Code>")?;
     Some(rest.split_once("</Code>")?.0.to_owned())
@@ -184,9 +163,7 @@ pub(crate) async fn body(mut response: Response) -> Result<Vec<u8>, Failure> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > BODY_MAX {
-            return Err(Failure::Transport(format!(
-                "the response has more than {BODY_MAX} bytes"
-            )));
+            return Err(Failure::Transport(format!("the response has more than {BODY_MAX} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
@@ -197,8 +174,5 @@ pub(crate) async fn body(mut response: Response) -> Result<Vec<u8>, Failure> {
 pub(crate) async fn json(response: Response) -> Result<Value, Failure> {
     let status = response.status();
     let json = serde_json::from_slice(&body(response).await?).ok();
-    json.filter(Value::is_object).ok_or(Failure::Status {
-        status,
-        message: None,
-    })
+    json.filter(Value::is_object).ok_or(Failure::Status { status, message: None })
 }

@@ -116,11 +116,7 @@ impl Check<'_> {
     }
 
     fn warning(self, message: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
-        self.finding(
-            CheckResult::Warning,
-            message.as_ref(),
-            Some(remedy.as_ref()),
-        )
+        self.finding(CheckResult::Warning, message.as_ref(), Some(remedy.as_ref()))
     }
 
     fn failed(self, message: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {

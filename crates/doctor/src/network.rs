@@ -19,9 +19,7 @@ pub(crate) const SET_ENDPOINT: &str =
 /// Checks the host of a URL, and returns whether requests may be sent to it.
 pub(crate) async fn check_host(url: &Url, run: &mut Run<'_>) -> bool {
     let origin = url.origin().ascii_serialization();
-    let is_proxied = origin
-        .parse()
-        .is_ok_and(|uri| Matcher::from_env().intercept(&uri).is_some());
+    let is_proxied = origin.parse().is_ok_and(|uri| Matcher::from_env().intercept(&uri).is_some());
     if is_proxied {
         let message = "DNS, TCP and TLS are left to the HTTP proxy of the environment; set NO_PROXY to check them";
         return run.add(Check("connect", &origin).skipped(message));
@@ -63,27 +61,22 @@ async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketA
             return None;
         }
     };
-    let listed: Vec<String> = addresses
-        .iter()
-        .map(|address| address.ip().to_string())
-        .collect();
+    let listed: Vec<String> = addresses.iter().map(|address| address.ip().to_string()).collect();
     let listed = listed.join(", ");
     let remedy = format!("for recipients elsewhere, give the store a public name: {SET_ENDPOINT}");
-    run.add(
-        if addresses.iter().all(|address| address.ip().is_loopback()) {
-            check.warning(
-                format!("loopback address ({listed}), which only this machine can reach"),
-                remedy,
-            )
-        } else if addresses.iter().all(|address| is_private(address.ip())) {
-            check.warning(
-                format!("private address ({listed}), which only this network can reach"),
-                remedy,
-            )
-        } else {
-            check.ok(listed)
-        },
-    );
+    run.add(if addresses.iter().all(|address| address.ip().is_loopback()) {
+        check.warning(
+            format!("loopback address ({listed}), which only this machine can reach"),
+            remedy,
+        )
+    } else if addresses.iter().all(|address| is_private(address.ip())) {
+        check.warning(
+            format!("private address ({listed}), which only this network can reach"),
+            remedy,
+        )
+    } else {
+        check.ok(listed)
+    });
     Some(addresses)
 }
 
@@ -102,14 +95,9 @@ fn is_private(address: IpAddr) -> bool {
 }
 
 async fn connect(origin: &str, addresses: &[SocketAddr], run: &mut Run<'_>) -> Option<TcpStream> {
-    let attempts = addresses
-        .iter()
-        .map(|address| timeout(STEP_TIME, TcpStream::connect(*address)));
+    let attempts = addresses.iter().map(|address| timeout(STEP_TIME, TcpStream::connect(*address)));
     let (mut stream, mut failures) = (None, Vec::new());
-    for (address, attempt) in addresses
-        .iter()
-        .zip(futures::future::join_all(attempts).await)
-    {
+    for (address, attempt) in addresses.iter().zip(futures::future::join_all(attempts).await) {
         match attempt {
             Ok(Ok(connected)) => stream = stream.or(Some(connected)),
             Ok(Err(error)) => failures.push(format!("{address}: {error}")),

@@ -20,12 +20,7 @@ pub struct Profile {
 
 pub(crate) enum Credential {
     Bearer(String),
-    Client {
-        token_endpoint: Url,
-        id: String,
-        secret: String,
-        scope: Option<String>,
-    },
+    Client { token_endpoint: Url, id: String, secret: String, scope: Option<String> },
 }
 
 #[derive(Deserialize)]
@@ -59,9 +54,7 @@ impl Profile {
     pub fn from_json(json: Value) -> Result<Self, String> {
         let fields: Fields = serde_json::from_value(json)
             .map_err(|_| "it is not a profile: expected a JSON object with `endpoint` and `bearerToken` as strings")?;
-        let endpoint = fields
-            .endpoint
-            .ok_or("it is not a profile: `endpoint` is missing")?;
+        let endpoint = fields.endpoint.ok_or("it is not a profile: `endpoint` is missing")?;
         let credential = match (
             fields.bearer_token,
             fields.token_endpoint,
@@ -85,12 +78,9 @@ impl Profile {
                     .to_owned(),
             ),
         };
-        let expires = fields
-            .expiration_time
-            .and_then(|text| OffsetDateTime::parse(&text, &Rfc3339).ok());
-        let iceberg = fields
-            .iceberg_endpoint
-            .map(|url| parse_url("icebergEndpoint", &url));
+        let expires =
+            fields.expiration_time.and_then(|text| OffsetDateTime::parse(&text, &Rfc3339).ok());
+        let iceberg = fields.iceberg_endpoint.map(|url| parse_url("icebergEndpoint", &url));
         Ok(Self {
             endpoint: parse_url("endpoint", &endpoint)?,
             iceberg_endpoint: iceberg.transpose()?,

@@ -49,11 +49,7 @@ const CLIENTS: [Client; 5] = [
         capabilities: "responseformat=parquet",
         agent: Some("Delta-Sharing-Tableau/0 (lakeport-doctor)"),
     },
-    Client {
-        name: "parquet-format clients",
-        capabilities: "responseformat=parquet",
-        agent: None,
-    },
+    Client { name: "parquet-format clients", capabilities: "responseformat=parquet", agent: None },
 ];
 
 struct Table {
@@ -125,10 +121,10 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
                 name: item["name"].as_str().unwrap_or_default().to_owned(),
             })),
             Err(failure) => {
-                run.add(check.failed(
-                    format!("its tables can't be listed: {failure}"),
-                    failure.remedy(),
-                ));
+                run.add(
+                    check
+                        .failed(format!("its tables can't be listed: {failure}"), failure.remedy()),
+                );
             }
         }
     }
@@ -136,10 +132,7 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
     let is_named = |table: &Table, name: &str| {
         format!("{}/{}", table.schema, table.name).to_lowercase() == name.to_lowercase()
     };
-    for name in wanted
-        .iter()
-        .filter(|name| !tables.iter().any(|table| is_named(table, name)))
-    {
+    for name in wanted.iter().filter(|name| !tables.iter().any(|table| is_named(table, name))) {
         let remedy = "write SCHEMA/TABLE as `lakeport table share info ALIAS/SHARE` lists it";
         run.add(Check("table", name).failed("no such table is shared", remedy));
     }
@@ -160,10 +153,7 @@ async fn check_table(
     for client in CLIENTS {
         match query(session, table, client, listed.is_none()).await {
             Ok(found) => {
-                if names
-                    .iter()
-                    .all(|name| unsendable_name(client.name, name).is_none())
-                {
+                if names.iter().all(|name| unsendable_name(client.name, name).is_none()) {
                     readers.push(client.name);
                 }
                 listed.get_or_insert(found);
@@ -195,10 +185,7 @@ async fn check_table(
         run.add(match failure.status() {
             Some(400) => check.warning(
                 message,
-                format!(
-                    "have the server rewrite its files: {}",
-                    table.update("--rewrite on")
-                ),
+                format!("have the server rewrite its files: {}", table.update("--rewrite on")),
             ),
             _ => check.failed(message, failure.remedy()),
         });
@@ -210,10 +197,7 @@ async fn check_table(
             }
             _ => failure.remedy(),
         };
-        run.add(check.warning(
-            format!("not readable by Iceberg clients: {failure}"),
-            remedy,
-        ));
+        run.add(check.warning(format!("not readable by Iceberg clients: {failure}"), remedy));
     }
     run.add(check_sizes(Check("file-sizes", &name), table, &listed));
     if let Some((url, size)) = &listed.first {
@@ -246,19 +230,11 @@ fn unreadable_remedy(table: &Table, failure: &Failure) -> String {
 }
 
 fn check_sizes(check: Check<'_>, table: &Table, listed: &Listed) -> Finding {
-    let Listed {
-        n_files, n_small, ..
-    } = *listed;
-    let first = if n_files >= FILES_MAX {
-        "the first "
-    } else {
-        ""
-    };
+    let Listed { n_files, n_small, .. } = *listed;
+    let first = if n_files >= FILES_MAX { "the first " } else { "" };
     if n_small - (listed.partitions.len() as u64) < SAVED_FILES_MIN {
         let plural = if n_files == 1 { "" } else { "s" };
-        return check.ok(format!(
-            "{first}{n_files} file{plural}, no need for compaction"
-        ));
+        return check.ok(format!("{first}{n_files} file{plural}, no need for compaction"));
     }
     check.warning(
         format!("{n_small} of {first}{n_files} files are below {} MiB, and each costs clients several requests", SMALL_BYTES >> 20),
@@ -276,19 +252,9 @@ async fn query(
     client: Client,
     all_files: bool,
 ) -> Result<Listed, Failure> {
-    let path = [
-        "shares",
-        &table.share,
-        "schemas",
-        &table.schema,
-        "tables",
-        &table.name,
-        "query",
-    ];
-    let request = session
-        .client
-        .post(below(&session.profile.endpoint, &path))
-        .bearer_auth(&session.token);
+    let path = ["shares", &table.share, "schemas", &table.schema, "tables", &table.name, "query"];
+    let request =
+        session.client.post(below(&session.profile.endpoint, &path)).bearer_auth(&session.token);
     let mut request = request.header(
         "delta-sharing-capabilities",
         format!("{};includeendstreamaction=true", client.capabilities),
@@ -296,25 +262,15 @@ async fn query(
     if let Some(agent) = client.agent {
         request = request.header(USER_AGENT, agent);
     }
-    let body = if all_files {
-        json!({})
-    } else {
-        json!({"limitHint": 1})
-    };
+    let body = if all_files { json!({}) } else { json!({"limitHint": 1}) };
     let mut response = send(request.json(&body)).await?;
     let (mut listed, mut pending, hasher) = (Listed::default(), Vec::new(), RandomState::new());
     let broken = |what: &str| Failure::Transport(format!("the response {what}"));
     let mut has_metadata = false;
     while let Some(chunk) = response.chunk().await? {
         pending.extend_from_slice(&chunk);
-        let whole = pending
-            .iter()
-            .rposition(|b| *b == b'\n')
-            .map_or(0, |at| at + 1);
-        for line in pending[..whole]
-            .split(|b| *b == b'\n')
-            .filter(|line| !line.is_empty())
-        {
+        let whole = pending.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
+        for line in pending[..whole].split(|b| *b == b'\n').filter(|line| !line.is_empty()) {
             let line: Value =
                 serde_json::from_slice(line).map_err(|_| broken("is not JSON lines"))?;
             if let Some(error) = line["endStreamAction"]["errorMessage"].as_str() {
@@ -331,20 +287,14 @@ async fn query(
             return Err(broken("has a line that does not end"));
         }
     }
-    has_metadata
-        .then_some(listed)
-        .ok_or_else(|| broken("has no table metadata"))
+    has_metadata.then_some(listed).ok_or_else(|| broken("has no table metadata"))
 }
 
 impl Listed {
     /// Counts a `file` of either response format.
     fn add(&mut self, file: &Value, hasher: &RandomState) {
         let add = &file["deltaSingleAction"]["add"];
-        let (file, url) = if add.is_object() {
-            (add, &add["path"])
-        } else {
-            (file, &file["url"])
-        };
+        let (file, url) = if add.is_object() { (add, &add["path"]) } else { (file, &file["url"]) };
         let (Some(url), Some(size)) = (url.as_str(), file["size"].as_u64()) else {
             return;
         };
@@ -352,8 +302,7 @@ impl Listed {
         self.first.get_or_insert_with(|| (url.to_owned(), size));
         if size < SMALL_BYTES {
             self.n_small += 1;
-            self.partitions
-                .insert(hasher.hash_one(file["partitionValues"].to_string()));
+            self.partitions.insert(hasher.hash_one(file["partitionValues"].to_string()));
         }
     }
 }
@@ -361,11 +310,7 @@ impl Listed {
 /// Loads the table from the share's Iceberg catalog; `None` if the profile names none.
 async fn load_as_iceberg(session: &Session<'_>, table: &Table) -> Option<Result<(), Failure>> {
     let same_host = |url: &&url::Url| url.origin() == session.profile.endpoint.origin();
-    let base = session
-        .profile
-        .iceberg_endpoint
-        .as_ref()
-        .filter(same_host)?;
+    let base = session.profile.iceberg_endpoint.as_ref().filter(same_host)?;
     let load = async {
         let mut url = below(base, &["v1", "config"]);
         url.query_pairs_mut().append_pair("warehouse", &table.share);

@@ -41,31 +41,20 @@ pub(crate) async fn check(
         let verifier =
             Verifier::new_with_extra_roots(authorities.iter().cloned(), Arc::clone(&provider))?;
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s.unsigned_abs()));
-        verifier
-            .verify_server_cert(leaf, intermediates, &server, &[], at)
-            .map(drop)
+        verifier.verify_server_cert(leaf, intermediates, &server, &[], at).map(drop)
     };
     let now = now_s();
     if let Err(error) = verify(&options.authorities, now) {
         return refused(check, name, &chain, &error);
     }
     let ends = chain.iter().filter_map(|der| certificate_ends_at(der));
-    let end = ends
-        .filter(|end| *end >= now)
-        .min()
-        .map(date)
-        .unwrap_or_default();
+    let end = ends.filter(|end| *end >= now).min().map(date).unwrap_or_default();
     if verify(&options.authorities, now + EXPIRY_WARNING_S).is_err() {
-        return check.warning(
-            format!("a certificate of the chain expires soon, on {end}"),
-            RENEW,
-        );
+        return check.warning(format!("a certificate of the chain expires soon, on {end}"), RENEW);
     }
     if !options.authorities.is_empty() && verify(&[], now).is_err() {
-        return check.warning(
-            format!("valid until {end}, but trusted only through --ca-file"),
-            PRIVATE_CA,
-        );
+        return check
+            .warning(format!("valid until {end}, but trusted only through --ca-file"), PRIVATE_CA);
     }
     check.ok(format!("trusted, valid until {end}"))
 }
@@ -77,15 +66,10 @@ fn refused(
     error: &Error,
 ) -> Finding {
     use CertificateError as E;
-    let leaf = chain
-        .first()
-        .and_then(|der| webpki::EndEntityCert::try_from(der).ok());
+    let leaf = chain.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
     let is_self_signed = leaf.is_some_and(|leaf| leaf.issuer() == leaf.subject());
     let untrusted = |what: &str| {
-        check.failed(
-            what,
-            format!("{PRIVATE_CA}. To check with that CA, pass --ca-file"),
-        )
+        check.failed(what, format!("{PRIVATE_CA}. To check with that CA, pass --ca-file"))
     };
     let Error::InvalidCertificate(why) = error else {
         return untrusted(&format!("the certificate can't be validated: {error}"));
@@ -132,15 +116,9 @@ async fn handshake(
         .with_custom_certificate_verifier(Arc::new(ValidatedLater(Arc::clone(provider))))
         .with_no_client_auth();
     let connecting = TlsConnector::from(Arc::new(config)).connect(server.clone(), stream);
-    let connected = timeout(STEP_TIME, Box::pin(connecting))
-        .await
-        .map_err(|_| "timed out")?;
+    let connected = timeout(STEP_TIME, Box::pin(connecting)).await.map_err(|_| "timed out")?;
     let connected = connected.map_err(|error| error.to_string())?;
-    let chain = connected
-        .get_ref()
-        .1
-        .peer_certificates()
-        .unwrap_or_default();
+    let chain = connected.get_ref().1.peer_certificates().unwrap_or_default();
     Ok((server, chain.to_vec()))
 }
 

@@ -53,16 +53,12 @@ impl Answer {
 
     /// Nothing known, for a reason.
     pub fn unknown(reason: impl fmt::Display) -> Self {
-        Self::Unknown {
-            reason: reason.to_string(),
-        }
+        Self::Unknown { reason: reason.to_string() }
     }
 
     /// Failed, for a reason.
     pub fn failed(reason: impl fmt::Display) -> Self {
-        Self::Failed {
-            reason: reason.to_string(),
-        }
+        Self::Failed { reason: reason.to_string() }
     }
 
     /// Whether this says that the shard is not on the drive.

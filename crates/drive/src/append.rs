@@ -49,9 +49,7 @@ impl Drive {
     ) -> Result<Reservation, Error> {
         let most = Segment::largest_footprint(self.sizes.segment_bytes, record.encoded_len());
         if record.footprint() > most {
-            return Err(Error::Misuse {
-                rule: "an extent fits into a segment",
-            });
+            return Err(Error::Misuse { rule: "an extent fits into a segment" });
         }
         let mut lane = self.lanes.of(taker).lock().await;
         loop {
@@ -126,9 +124,7 @@ impl Drive {
             len: self.sizes.segment_bytes,
         };
         let row = SegmentRow::new(header.incarnation);
-        self.map
-            .change(move |map| map.put_segment(number, row))
-            .await?;
+        self.map.change(move |map| map.put_segment(number, row)).await?;
         let name = file_name(number);
         // After any failure the next start removes the row and the file, if they are still there.
         let file = match self.device.create(&name, header.len).await {
@@ -194,8 +190,7 @@ impl Drive {
             let (file, offset) = (reserved.segment.file(), reserved.record.location.offset);
             let undone = self.device.write(file, offset, AlignedBuf::zeroed(ALIGN));
             if let Err(error) = undone.await {
-                self.health
-                    .fail(format!("a failed write could not be undone: {error}"));
+                self.health.fail(format!("a failed write could not be undone: {error}"));
             }
         }
         result
@@ -222,8 +217,7 @@ impl Drive {
         payload.pad_to_page();
         let (head, body) = tokio::join!(
             self.device.write(segment.file(), offset, header),
-            self.device
-                .write(segment.file(), record.payload_offset(), payload),
+            self.device.write(segment.file(), record.payload_offset(), payload),
         );
         head.and(body)
     }

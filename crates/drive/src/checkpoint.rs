@@ -37,14 +37,7 @@ impl Drive {
                     continue;
                 }
                 segment.flush(&self.device).await?;
-                let mark = Mark {
-                    used,
-                    upto,
-                    end: upto,
-                    sealed: false,
-                    gaps: 0,
-                    trimmed: 0,
-                };
+                let mark = Mark { used, upto, end: upto, sealed: false, gaps: 0, trimmed: 0 };
                 self.map.change(move |map| map.mark(mark)).await?;
             }
             self.map.change(|map| map.flush()).await

@@ -43,9 +43,7 @@ impl Drive {
             let deleting = tokio::spawn(async move { drive.delete_all(shards).await });
             match deleting.await {
                 Ok(result) => result,
-                Err(error) => Err(Error::OutcomeUnknown {
-                    reason: error.to_string(),
-                }),
+                Err(error) => Err(Error::OutcomeUnknown { reason: error.to_string() }),
             }
         })
     }
@@ -55,9 +53,7 @@ impl Drive {
         let most = MAX_TOMBSTONES.min(self.largest_payload() / SHARD_KEY_BYTES);
         for some in targets.chunks(most) {
             let number = self.numbers.next();
-            let written = self
-                .write_tombstones(some, number, 0, Taker::Delete)
-                .await?;
+            let written = self.write_tombstones(some, number, 0, Taker::Delete).await?;
             written.segment.flush(&self.device).await?;
             let deleted = some.to_vec();
             let deleting = self.map.change(move |map| map.delete(&deleted, number));
@@ -96,10 +92,7 @@ impl Drive {
             packed: false,
             shard: ExtentRecord::NO_SHARD,
             instance: number,
-            place: ShardPlace {
-                placement_group: PlacementGroupId(0),
-                group_epoch: 0,
-            },
+            place: ShardPlace { placement_group: PlacementGroupId(0), group_epoch: 0 },
             sequence: 0,
             relocation,
             at: shards.len() as u64,
@@ -108,10 +101,7 @@ impl Drive {
             trailer_len: 0,
             shard_len: 0,
             location: Location::default(),
-            hashes: (!payload.is_empty())
-                .then(|| payload_hash(payload))
-                .into_iter()
-                .collect(),
+            hashes: (!payload.is_empty()).then(|| payload_hash(payload)).into_iter().collect(),
         };
         let reserved = self.reserve(record, taker).await?;
         let payload = AlignedBuf::from_slice(payload);
@@ -140,8 +130,6 @@ impl Drive {
         let record = ExtentRecord::FIXED_BYTES + 32;
         let most = Segment::largest_footprint(self.sizes.segment_bytes, record);
         let most = usize::try_from(most).unwrap_or(MAX_EXTENT_BYTES);
-        (most / ALIGN * ALIGN)
-            .saturating_sub(ALIGN)
-            .min(MAX_EXTENT_BYTES)
+        (most / ALIGN * ALIGN).saturating_sub(ALIGN).min(MAX_EXTENT_BYTES)
     }
 }

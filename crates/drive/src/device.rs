@@ -47,10 +47,7 @@ enum Op {
 
 /// A file system that is full, or can't do something, is not a faulty one.
 fn is_no_fault(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::Unsupported
-    )
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::Unsupported)
 }
 
 impl Meters {
@@ -77,12 +74,7 @@ impl Meters {
 
 impl Device {
     pub(crate) fn new(io: Arc<dyn DriveIo>, health: Arc<Health>, label: &str) -> Self {
-        Self {
-            io,
-            health,
-            meters: Arc::new(Meters::new(label)),
-            under_way: UnderWay::default(),
-        }
+        Self { io, health, meters: Arc::new(Meters::new(label)), under_way: UnderWay::default() }
     }
 
     pub(crate) fn health(&self) -> &Health {
@@ -116,9 +108,7 @@ impl Device {
         buf: AlignedBuf,
     ) -> Result<AlignedBuf, Error> {
         let read = self.io.read_at(file, offset, buf);
-        let (result, buf) = self
-            .timed_apart(Op::Read, read, |(result, _)| result)
-            .await?;
+        let (result, buf) = self.timed_apart(Op::Read, read, |(result, _)| result).await?;
         match result {
             Ok(()) => Ok(buf),
             Err(error) => {
@@ -137,9 +127,7 @@ impl Device {
             Ok(()) => Ok(()),
             Err(error) => {
                 self.health.fail(format!("a sync failed: {error}"));
-                Err(Error::OutcomeUnknown {
-                    reason: format!("sync failed: {error}"),
-                })
+                Err(Error::OutcomeUnknown { reason: format!("sync failed: {error}") })
             }
         }
     }
@@ -211,8 +199,7 @@ impl Device {
         let result = self.timed(Op::Space, self.io.space(), |r| r).await;
         result.map_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
-                self.health
-                    .fail(format!("the drive's directory no longer exists: {error}"));
+                self.health.fail(format!("the drive's directory no longer exists: {error}"));
             }
             Error::io("space", &error)
         })
@@ -226,8 +213,7 @@ impl Device {
         };
         let errors = self.health.write_errors.fetch_add(1, Ordering::Relaxed) + 1;
         if errors >= MAX_WRITE_ERRORS {
-            self.health
-                .fail(format!("{errors} writes in a row failed: {error}"));
+            self.health.fail(format!("{errors} writes in a row failed: {error}"));
         }
     }
 
@@ -267,9 +253,9 @@ impl Device {
         // Its time counts from now, and what is complete needs no task.
         match poll_fn(|cx| Poll::Ready(timed.as_mut().poll(cx))).await {
             Poll::Ready(done) => Ok(done),
-            Poll::Pending => AbortOnDropHandle::new(tokio::spawn(timed))
-                .await
-                .map_err(|_| Error::Closed),
+            Poll::Pending => {
+                AbortOnDropHandle::new(tokio::spawn(timed)).await.map_err(|_| Error::Closed)
+            }
         }
     }
 
@@ -299,21 +285,15 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_caller_that_pauses_does_not_make_the_device_slow() {
-        let (device, (answer, answered)) = (
-            device_over(SimDrive::new(1 << 20)),
-            tokio::sync::oneshot::channel(),
-        );
+        let (device, (answer, answered)) =
+            (device_over(SimDrive::new(1 << 20)), tokio::sync::oneshot::channel());
         let is_waiting = || device.under_way.longest(Instant::now()).is_some();
         let mut read = Box::pin(device.timed_apart(
             Op::Read,
             async { answered.await.map_err(io::Error::other) },
             |r| r,
         ));
-        assert!(
-            poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx)))
-                .await
-                .is_pending()
-        );
+        assert!(poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx))).await.is_pending());
         assert!(is_waiting());
         answer.send(7).unwrap();
         // The runtime has one thread, so this runs the task.

@@ -106,10 +106,7 @@ impl Drive {
             };
             SuperblockFile::format(&device, first).await?;
             // What is in the store is of another time; an open would see that too.
-            let empty = MapIdentity {
-                drive: identity.drive,
-                complete: true,
-            };
+            let empty = MapIdentity { drive: identity.drive, complete: true };
             let map = ExtentMap::new(kv, health);
             map.change(move |map| map.reset(empty)).await
         })
@@ -139,10 +136,7 @@ impl Drive {
             let is_expected = identity.cluster == expect.cluster
                 && expect.drive.is_none_or(|drive| drive == identity.drive);
             if !is_expected {
-                return Err(Error::Foreign {
-                    cluster: identity.cluster,
-                    drive: identity.drive,
-                });
+                return Err(Error::Foreign { cluster: identity.cluster, drive: identity.drive });
             }
             let label = identity.drive.to_string();
             let health = Arc::new(Health::starting(label.clone()));
@@ -151,19 +145,14 @@ impl Drive {
             superblock.update(&device, |s| s.boot += 1).await?;
             let current = superblock.current().clone();
             if current.boot >= MAX_BOOTS {
-                return Err(Error::Corrupt {
-                    what: "the superblock's start counter",
-                });
+                return Err(Error::Corrupt { what: "the superblock's start counter" });
             }
             let drive = Arc::new(Self {
                 identity,
                 map: ExtentMap::new(kv, health.clone()),
                 device,
                 health,
-                keyring: Keyring {
-                    drive: identity.drive,
-                    mac_key: current.mac_key,
-                },
+                keyring: Keyring { drive: identity.drive, mac_key: current.mac_key },
                 sizes: current.sizes,
                 superblock: tokio::sync::Mutex::new(superblock),
                 epochs: RwLock::new(current.epochs),
@@ -276,8 +265,7 @@ impl Drive {
     /// How it is. Asks nobody, so it answers for a drive that hangs too.
     pub fn state(&self) -> DriveState {
         let waiting = self.device.owes_answer_for();
-        self.health
-            .state_when_waiting(waiting, self.settings.slow_after)
+        self.health.state_when_waiting(waiting, self.settings.slow_after)
     }
 
     /// How much there is and how much of it is in use, as of the last look.

@@ -33,9 +33,7 @@ impl Drive {
                 });
             }
             let table = next.clone();
-            superblock
-                .update(&self.device, |s| s.epochs = table)
-                .await?;
+            superblock.update(&self.device, |s| s.epochs = table).await?;
             *self.epochs.write() = next;
             Ok(())
         })
@@ -56,9 +54,7 @@ impl Drive {
             if next != superblock.current().epochs {
                 self.health.check_writable()?;
                 let table = next.clone();
-                superblock
-                    .update(&self.device, |s| s.epochs = table)
-                    .await?;
+                superblock.update(&self.device, |s| s.epochs = table).await?;
                 *self.epochs.write() = next;
             }
             Ok(())

@@ -107,10 +107,7 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn io(operation: &'static str, error: &std::io::Error) -> Self {
-        Self::Io {
-            operation,
-            reason: error.to_string(),
-        }
+        Self::Io { operation, reason: error.to_string() }
     }
 }
 

@@ -26,10 +26,7 @@ use uuid::Uuid;
 fn check(name: &str, written_now: &[u8]) {
     let path = PathBuf::from("tests/data/v1").join(name);
     let golden = std::fs::read(&path).unwrap();
-    assert!(
-        golden == written_now,
-        "{name} differs from what version 1 wrote"
-    );
+    assert!(golden == written_now, "{name} differs from what version 1 wrote");
 }
 
 fn drive() -> DriveId {
@@ -69,10 +66,7 @@ fn superblock() -> Superblock {
         mac_key: key(),
         generation: 5,
         boot: 3,
-        sizes: Sizes {
-            segment_bytes: 256 << 20,
-            reserve_bytes: 1 << 30,
-        },
+        sizes: Sizes { segment_bytes: 256 << 20, reserve_bytes: 1 << 30 },
         epochs: [(PlacementGroupId(1), 2), (PlacementGroupId(300), 1 << 40)].into(),
     }
 }
@@ -89,11 +83,7 @@ const SEGMENT_LEN: u64 = 64 * 1024;
 const INCARNATION: u64 = 0x0300_0000_0007;
 
 fn header() -> SegmentHeader {
-    SegmentHeader {
-        number: 9,
-        incarnation: INCARNATION,
-        len: SEGMENT_LEN,
-    }
+    SegmentHeader { number: 9, incarnation: INCARNATION, len: SEGMENT_LEN }
 }
 
 fn trailer() -> Trailer {
@@ -106,17 +96,9 @@ fn trailer() -> Trailer {
 
 /// A shard with its trailer in the header, a trailer as a payload of its own, and tombstones.
 fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
-    let data: Vec<u8> = (0..5000_u32)
-        .map(|i| u8::try_from(i % 251).unwrap())
-        .collect();
+    let data: Vec<u8> = (0..5000_u32).map(|i| u8::try_from(i % 251).unwrap()).collect();
     let trailer_bytes = encode_trailer(&trailer());
-    let gone = [
-        shard(),
-        ShardId {
-            index: 4,
-            ..shard()
-        },
-    ];
+    let gone = [shard(), ShardId { index: 4, ..shard() }];
     let tombstones = encode_tombstones(&gone);
     let base = ExtentRecord {
         kind: Kind::Data,
@@ -131,11 +113,7 @@ fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
         inline_len: u32::try_from(trailer_bytes.len()).unwrap(),
         trailer_len: u32::try_from(trailer_bytes.len()).unwrap(),
         shard_len: 5000,
-        location: Location {
-            segment: 9,
-            incarnation: INCARNATION,
-            offset: 4096,
-        },
+        location: Location { segment: 9, incarnation: INCARNATION, offset: 4096 },
         hashes: block_hashes(&shard().write, shard().index, 0, &data),
     };
     let trailer_alone = ExtentRecord {
@@ -151,10 +129,7 @@ fn extents() -> Vec<(ExtentRecord, Vec<u8>, Vec<u8>)> {
         kind: Kind::Tombstones,
         shard: ExtentRecord::NO_SHARD,
         instance: 0x0300_0000_000a,
-        place: ShardPlace {
-            placement_group: PlacementGroupId(0),
-            group_epoch: 0,
-        },
+        place: ShardPlace { placement_group: PlacementGroupId(0), group_epoch: 0 },
         at: 2,
         len: 0,
         inline_len: u32::try_from(tombstones.len()).unwrap(),
@@ -182,10 +157,7 @@ async fn segments() {
     let device = crate::device::tests::device_over(sim.clone());
     let handle = device.create("a", SEGMENT_LEN).await.unwrap();
     let file = handle.id;
-    let keyring = Keyring {
-        drive: drive(),
-        mac_key: key(),
-    };
+    let keyring = Keyring { drive: drive(), mac_key: key() };
     let page = encode_segment_header(&header(), &key(), drive());
     device.write(file, 0, page).await.unwrap();
     let mut records = Vec::new();
@@ -194,27 +166,20 @@ async fn segments() {
         encode_header(&mut whole, &key(), drive(), &record, &inline, &payload);
         whole[ALIGN..ALIGN + payload.len()].copy_from_slice(&payload);
         let buf = AlignedBuf::from_slice(&whole);
-        device
-            .write(file, record.location.offset, buf)
-            .await
-            .unwrap();
+        device.write(file, record.location.offset, buf).await.unwrap();
         records.push(record);
     }
     let end = records[2].end();
     let segment = crate::segment::Segment::empty(header(), handle);
-    write_directory(&device, &keyring, &segment, &records, end)
-        .await
-        .unwrap();
+    write_directory(&device, &keyring, &segment, &records, end).await.unwrap();
     let len = usize::try_from(SEGMENT_LEN).unwrap();
     let bytes = sim.peek("a", 0, len);
     check("segment.bin", &bytes);
 
     let found = decode_segment_header(&bytes[..ALIGN], &key(), drive());
     assert_eq!(found, Some(header()));
-    let (footer, directory) = read_directory(&device, &keyring, header(), file)
-        .await
-        .unwrap()
-        .unwrap();
+    let (footer, directory) =
+        read_directory(&device, &keyring, header(), file).await.unwrap().unwrap();
     assert_eq!((footer.used, directory), (end, records));
     for (record, inline, payload) in extents() {
         let at = usize::try_from(record.location.offset).unwrap();
@@ -227,13 +192,7 @@ async fn segments() {
             Kind::Data => assert_eq!(decode_trailer(&inline), Some(trailer())),
             Kind::Trailer => assert_eq!(decode_trailer(stored), Some(trailer())),
             Kind::Tombstones => {
-                let gone = vec![
-                    shard(),
-                    ShardId {
-                        index: 4,
-                        ..shard()
-                    },
-                ];
+                let gone = vec![shard(), ShardId { index: 4, ..shard() }];
                 assert_eq!(decode_tombstones(&inline, 2), Some(gone));
             }
         }
@@ -260,24 +219,13 @@ fn packed_extents() {
 fn map_rows() {
     let mut text = String::new();
     let mut row = |family: lakeport_kv::Family, key: &[u8], value: &[u8]| {
-        let hex = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(String::new(), |s, b| format!("{s}{b:02x}"))
-        };
+        let hex = |bytes: &[u8]| bytes.iter().fold(String::new(), |s, b| format!("{s}{b:02x}"));
         writeln!(text, "{} {} {}", family.0, hex(key), hex(value)).unwrap();
     };
-    let live = crate::map::LiveShard {
-        instance: 0x0300_0000_0001,
-        place: place(),
-        shard_len: 5000,
-    };
+    let live =
+        crate::map::LiveShard { instance: 0x0300_0000_0001, place: place(), shard_len: 5000 };
     let shard_rows = [
-        ShardRow {
-            live: Some(live),
-            tombstone: None,
-            stale: [].into(),
-        },
+        ShardRow { live: Some(live), tombstone: None, stale: [].into() },
         ShardRow {
             live: None,
             tombstone: Some(0x0300_0000_000a),
@@ -286,28 +234,18 @@ fn map_rows() {
     ];
     for shard_row in &shard_rows {
         row(keys::SHARDS, &keys::shard(shard()), &shard_row.encode());
-        assert_eq!(
-            ShardRow::decode(&shard_row.encode()).as_ref(),
-            Some(shard_row)
-        );
+        assert_eq!(ShardRow::decode(&shard_row.encode()).as_ref(), Some(shard_row));
     }
     for (record, _, _) in extents() {
         let value = record.to_bytes();
-        assert_eq!(
-            ExtentRecord::decode(&mut &value[..]).as_ref(),
-            Some(&record)
-        );
+        assert_eq!(ExtentRecord::decode(&mut &value[..]).as_ref(), Some(&record));
         match record.kind {
             Kind::Tombstones => {
                 let key = keys::staged_tombstone(shard(), record.instance);
                 row(keys::STAGED, &key, &[]);
             }
             kind => {
-                row(
-                    keys::EXTENTS,
-                    &keys::extent(shard(), kind, record.at),
-                    &value,
-                );
+                row(keys::EXTENTS, &keys::extent(shard(), kind, record.at), &value);
                 row(keys::STAGED, &keys::staged(&record), &value);
             }
         }
@@ -325,10 +263,7 @@ fn map_rows() {
         trimmed: 6,
     };
     row(keys::SEGMENTS, &keys::segment(9), &segment_row.encode());
-    let identity = MapIdentity {
-        drive: drive(),
-        complete: true,
-    };
+    let identity = MapIdentity { drive: drive(), complete: true };
     row(keys::META, keys::IDENTITY_KEY, &identity.encode());
     check("extent-map.txt", text.as_bytes());
 }

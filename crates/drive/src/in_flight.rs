@@ -73,9 +73,7 @@ impl Flight {
 impl Drop for Flight {
     fn drop(&mut self) {
         if !self.1 {
-            self.0.end(Err(Error::OutcomeUnknown {
-                reason: "a write was aborted".into(),
-            }));
+            self.0.end(Err(Error::OutcomeUnknown { reason: "a write was aborted".into() }));
         }
     }
 }

@@ -97,9 +97,5 @@ pub(crate) fn parse_staged(key: &[u8]) -> Option<(ShardId, u64, bool)> {
     let (id, rest) = key.split_at_checked(SHARD_KEY_BYTES)?;
     let number = rest.first_chunk::<8>()?;
     let kind = *rest.get(8)?;
-    Some((
-        parse_shard(id)?,
-        u64::from_be_bytes(*number),
-        kind == Kind::Tombstones as u8,
-    ))
+    Some((parse_shard(id)?, u64::from_be_bytes(*number), kind == Kind::Tombstones as u8))
 }

@@ -20,10 +20,7 @@ pub(crate) struct Losses {
 
 impl Losses {
     pub(crate) fn new(is_unchecked: bool) -> Self {
-        Self {
-            unchecked: is_unchecked.then_some(Unchecked(0)),
-            corrupt: Vec::new(),
-        }
+        Self { unchecked: is_unchecked.then_some(Unchecked(0)), corrupt: Vec::new() }
     }
 }
 

@@ -63,8 +63,7 @@ impl Drive {
         let superblock = self.superblock.lock().await;
         let probed = superblock.probe(&self.device).await;
         if let Err(error) = &probed {
-            self.health
-                .fail(format!("the superblock is no longer readable: {error}"));
+            self.health.fail(format!("the superblock is no longer readable: {error}"));
         }
         self.health.read_failed.store(false, Ordering::Relaxed);
         probed
@@ -77,10 +76,7 @@ impl Drive {
         for used in self.map.take_ended() {
             state.forget(used);
         }
-        let did = |moved_bytes| MaintenanceRound {
-            moved_bytes,
-            is_unfinished: true,
-        };
+        let did = |moved_bytes| MaintenanceRound { moved_bytes, is_unfinished: true };
         let is_tight = self.space.is_tight();
         let now = (self.map.with_segments(|rows| rows.version()), is_tight);
         if state.idle_at == Some(now) {

@@ -50,10 +50,7 @@ impl Drive {
                 shard_len: self.stat(shard).await?.shard_len,
             });
         }
-        let look = || {
-            self.map
-                .look(move |rows| rows.blocks(shard, first_block, n_blocks))
-        };
+        let look = || self.map.look(move |rows| rows.blocks(shard, first_block, n_blocks));
         for _ in 0..MAX_LOOKS {
             let moves = self.moves.load(Ordering::SeqCst);
             let lookup = look().await?;
@@ -70,9 +67,7 @@ impl Drive {
                 _ => {}
             }
         }
-        Err(Answer::unknown(
-            "the shard kept moving during the read; retry",
-        ))
+        Err(Answer::unknown("the shard kept moving during the read; retry"))
     }
 
     async fn read_blocks(
@@ -113,11 +108,7 @@ impl Drive {
                 all
             }
         };
-        Ok(Blocks {
-            data,
-            hashes,
-            shard_len: lookup.shard_len,
-        })
+        Ok(Blocks { data, hashes, shard_len: lookup.shard_len })
     }
 
     /// Bytes `[from, to)` of an extent's payload, in one device read.
@@ -174,9 +165,7 @@ impl Drive {
                     _ => {}
                 }
             }
-            Err(Answer::unknown(
-                "the shard kept moving during the read; retry",
-            ))
+            Err(Answer::unknown("the shard kept moving during the read; retry"))
         })
     }
 
@@ -221,11 +210,7 @@ impl Drive {
         };
         let inline = inline.to_vec();
         let record = with_payload.then_some(record);
-        Ok(ReadExtent {
-            inline,
-            whole,
-            record,
-        })
+        Ok(ReadExtent { inline, whole, record })
     }
 
     /// Whether a finished shard is here, from the map alone. Cancel safe.
@@ -248,9 +233,7 @@ impl Drive {
     ) -> BoxFuture<'_, Result<Vec<(ShardId, ShardStat)>, Answer>> {
         Box::pin(async move {
             self.check_readable()?;
-            self.map
-                .look(move |rows| rows.shards_of(group, after, max))
-                .await
+            self.map.look(move |rows| rows.shards_of(group, after, max)).await
         })
     }
 
@@ -284,9 +267,7 @@ impl Drive {
                     _ => {}
                 }
             }
-            Err(Answer::unknown(
-                "the shard kept moving during the read; retry",
-            ))
+            Err(Answer::unknown("the shard kept moving during the read; retry"))
         })
     }
 
@@ -305,10 +286,8 @@ impl Drive {
             hashes.extend_from_slice(&extent.hashes);
         }
         let root = shard_root(&shard.write, shard.index, lookup.shard_len, &hashes);
-        let mut trailer_lookup = Lookup {
-            shard_len: lookup.shard_len,
-            extents: lookup.extents.clone(),
-        };
+        let mut trailer_lookup =
+            Lookup { shard_len: lookup.shard_len, extents: lookup.extents.clone() };
         trailer_lookup.extents.retain(|e| e.trailer_len > 0);
         let trailer = self.read_trailer(&trailer_lookup).await?;
         match trailer.roots.get(usize::from(shard.index)) == Some(&root) {

@@ -44,11 +44,7 @@ impl Drive {
             return Ok(());
         }
         let contents = match segment.records() {
-            Some(records) => Contents {
-                records,
-                end: segment.used(),
-                gaps: Vec::new(),
-            },
+            Some(records) => Contents { records, end: segment.used(), gaps: Vec::new() },
             None => self.contents_left_over(segment).await?,
         };
         let (records, end) = (&contents.records, contents.end);
@@ -92,11 +88,8 @@ impl Drive {
         let found = report.found;
         let asking = self.map.ask(move |map| known_extents(map, found));
         let (records, live) = asking.await?;
-        let mut contents = Contents {
-            records: Vec::new(),
-            end: report.end.max(segment.used()),
-            gaps: Vec::new(),
-        };
+        let mut contents =
+            Contents { records: Vec::new(), end: report.end.max(segment.used()), gaps: Vec::new() };
         let mut reached = FIRST_EXTENT;
         for record in records {
             contents.add_gap(reached, record.location.offset);
@@ -110,10 +103,7 @@ impl Drive {
         let all_found = self.map.segment(used).is_some_and(|row| row.live == live);
         if !all_found {
             self.device.count_bitrot();
-            tracing::warn!(
-                segment = segment.number(),
-                "live extents have damaged headers"
-            );
+            tracing::warn!(segment = segment.number(), "live extents have damaged headers");
             contents.gaps.clear();
         }
         Ok(contents)

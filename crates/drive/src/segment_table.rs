@@ -130,24 +130,19 @@ impl SegmentTable {
 impl Drive {
     /// A segment in a certain use. If it is sealed, its file may not be open.
     pub(crate) fn segment(&self, used: SegmentUse) -> Option<Arc<Segment>> {
-        self.segments
-            .find(used, || self.load_sealed(used), Arc::clone)
+        self.segments.find(used, || self.load_sealed(used), Arc::clone)
     }
 
     /// As [`Self::segment`], and keeps the segment's bytes in place for a reader.
     pub(crate) fn pin_segment(&self, used: SegmentUse) -> Option<Pin> {
-        self.segments
-            .find(used, || self.load_sealed(used), Segment::pin)
+        self.segments.find(used, || self.load_sealed(used), Segment::pin)
     }
 
     /// A release marks the row before it empties the table, so nothing is loaded behind its back.
     fn load_sealed(&self, used: SegmentUse) -> Option<Arc<Segment>> {
         let row = self.map.segment(used)?;
-        let header = SegmentHeader {
-            number: used.0,
-            incarnation: used.1,
-            len: self.sizes.segment_bytes,
-        };
+        let header =
+            SegmentHeader { number: used.0, incarnation: used.1, len: self.sizes.segment_bytes };
         (row.status == SegmentStatus::Sealed).then(|| Segment::unopened(header, row.used))
     }
 

@@ -82,16 +82,12 @@ impl Settings {
         const MIB: u64 = 1 << 20;
         // Space is taken by whole segments, up to four at once by a drive that hardly holds
         // anything: a 2048th each, so that folders on a laptop stay small. On large drives a new one is made a few times a second.
-        let scaled = (space.total / 2048)
-            .checked_ilog2()
-            .map_or(0, |log| 1 << log);
+        let scaled = (space.total / 2048).checked_ilog2().map_or(0, |log| 1 << log);
         // The stores on the drive refuse writes under a floor, deletes with them. A drive full of
         // segments must leave them that, and room to grow.
         let floor = default_free_floor(space.total);
         let sizes = Sizes {
-            segment_bytes: self
-                .segment_bytes
-                .unwrap_or(scaled.clamp(4 * MIB, 256 * MIB)),
+            segment_bytes: self.segment_bytes.unwrap_or(scaled.clamp(4 * MIB, 256 * MIB)),
             reserve_bytes: self
                 .reserve_bytes
                 .unwrap_or(floor + (space.total / 32).clamp(4 * MIB, 16 * 1024 * MIB)),
@@ -104,9 +100,7 @@ impl Settings {
                 rule: "the segment size must be a multiple of 4 KiB between 64 KiB and 1 GiB",
             });
         }
-        let needed = sizes
-            .reserve_bytes
-            .checked_add(MIN_SHARES * share_bytes(space.total, size));
+        let needed = sizes.reserve_bytes.checked_add(MIN_SHARES * share_bytes(space.total, size));
         if needed.is_none_or(|n| n > space.free) {
             return Err(Error::BadSettings {
                 rule: "too little free space: a drive needs its metadata reserve plus 1/8 of its size (at most 2 GiB, at least 8 segments)",
@@ -126,10 +120,7 @@ mod tests {
         let check = |total: u64, segment, reserve| {
             let space = Space { total, free: total };
             let sizes = Settings::default().sizes(space).unwrap();
-            assert_eq!(
-                (sizes.segment_bytes, sizes.reserve_bytes),
-                (segment, reserve)
-            );
+            assert_eq!((sizes.segment_bytes, sizes.reserve_bytes), (segment, reserve));
         };
         const MIB: u64 = 1 << 20;
         check(64 * MIB, 4 * MIB, (4 + 4) * MIB);
@@ -137,10 +128,7 @@ mod tests {
         check(100 * GIB, 32 * MIB, (512 + 3200) * MIB);
         check(512 * GIB, 256 * MIB, 16 * GIB + 512 * MIB);
         check(16_000 * GIB, 256 * MIB, 16 * GIB + 512 * MIB);
-        let space = Space {
-            total: 16 << 20,
-            free: 16 << 20,
-        };
+        let space = Space { total: 16 << 20, free: 16 << 20 };
         assert!(Settings::default().sizes(space).is_err());
     }
 }

@@ -65,12 +65,7 @@ const MAX_READY: usize = 2;
 
 impl SpaceWatch {
     pub(crate) fn new(sizes: Sizes) -> Self {
-        Self {
-            sizes,
-            total: AtomicU64::new(0),
-            free: AtomicU64::new(0),
-            ready: Mutex::default(),
-        }
+        Self { sizes, total: AtomicU64::new(0), free: AtomicU64::new(0), ready: Mutex::default() }
     }
 
     /// Asks the file system. To be called after space was taken or given, and now and then, as

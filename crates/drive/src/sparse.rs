@@ -37,11 +37,7 @@ pub fn add_sparse_segments<'a>(
         for number in (last.map_or(0, |last| last + 1)..).take(count as usize) {
             // Numbers of boot 0, which no open drive gives out.
             let incarnation = u64::from(number) + 1;
-            let header = SegmentHeader {
-                number,
-                incarnation,
-                len,
-            };
+            let header = SegmentHeader { number, incarnation, len };
             let page = encode_segment_header(&header, key, drive);
             make_file(&file_name(number), len, &page).map_err(|e| Error::io("create", &e))?;
             let used = len - 2 * ALIGN as u64;

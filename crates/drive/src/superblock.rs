@@ -100,9 +100,8 @@ impl Superblock {
         let unchecked = at.get_u32_le() != 0;
         let segment_bytes = at.get_u64_le();
         let reserve_bytes = at.get_u64_le();
-        let mut table = bytes[ALIGN..]
-            .get(..n_groups.saturating_mul(12))
-            .ok_or(NotASuperblock::Damaged)?;
+        let mut table =
+            bytes[ALIGN..].get(..n_groups.saturating_mul(12)).ok_or(NotASuperblock::Damaged)?;
         let mut epochs = BTreeMap::new();
         while table.has_remaining() {
             epochs.insert(PlacementGroupId(table.get_u32_le()), table.get_u64_le());
@@ -113,10 +112,7 @@ impl Superblock {
             generation,
             boot,
             unchecked,
-            sizes: Sizes {
-                segment_bytes,
-                reserve_bytes,
-            },
+            sizes: Sizes { segment_bytes, reserve_bytes },
             epochs,
         })
     }
@@ -166,10 +162,7 @@ mod tests {
             generation,
             boot: 4,
             unchecked: true,
-            sizes: Sizes {
-                segment_bytes: 5 << 20,
-                reserve_bytes: 6 << 20,
-            },
+            sizes: Sizes { segment_bytes: 5 << 20, reserve_bytes: 6 << 20 },
             epochs,
         }
     }

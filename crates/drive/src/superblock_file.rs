@@ -90,9 +90,7 @@ impl SuperblockFile {
         next.generation += 1;
         if let Err(error) = write_both(device, &self.files, &next).await {
             device.health().fail(format!("superblock: {error}"));
-            return Err(Error::OutcomeUnknown {
-                reason: error.to_string(),
-            });
+            return Err(Error::OutcomeUnknown { reason: error.to_string() });
         }
         self.current = next;
         Ok(())
@@ -136,10 +134,7 @@ async fn read_copy(device: &Device, name: &str) -> Result<Option<AlignedBuf>, Er
 /// Opens both files, after making those that are missing or were cut off while being made.
 async fn make_files(device: &Device) -> Result<Files, Error> {
     let [first, second] = SUPERBLOCK_NAMES;
-    Ok([
-        make_file(device, first).await?,
-        make_file(device, second).await?,
-    ])
+    Ok([make_file(device, first).await?, make_file(device, second).await?])
 }
 
 async fn make_file(device: &Device, name: &str) -> Result<Arc<FileHandle>, Error> {

@@ -29,10 +29,7 @@ impl UnderWay {
         let number = state.next;
         state.next += 1;
         state.begun.insert(number, now);
-        IoGuard {
-            under_way: self.clone(),
-            number,
-        }
+        IoGuard { under_way: self.clone(), number }
     }
 
     /// For how long the device has owed the oldest answer; `None` when it owes none.

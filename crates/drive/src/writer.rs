@@ -114,11 +114,7 @@ impl ShardWriter {
         let was_ended = std::mem::replace(&mut self.ended, true);
         debug_assert!(!was_ended, "checked above");
         let is_whole = data.len().is_multiple_of(BLOCK);
-        let mut append = Append {
-            data,
-            hashes,
-            place: None,
-        };
+        let mut append = Append { data, hashes, place: None };
         if let Some(held) = self.held.take() {
             self.send_data(held, &[]).await?;
         }
@@ -164,9 +160,7 @@ impl ShardWriter {
             let finishing = tokio::spawn(async move { self.run_to_end(&trailer).await });
             match finishing.await {
                 Ok(result) => result,
-                Err(error) => Err(Error::OutcomeUnknown {
-                    reason: error.to_string(),
-                }),
+                Err(error) => Err(Error::OutcomeUnknown { reason: error.to_string() }),
             }
         })
     }
@@ -189,10 +183,7 @@ impl ShardWriter {
         self.in_flight.wait().await?;
         self.flush_segments().await?;
         let (shard, instance) = (self.shard, self.instance);
-        let finishing = self
-            .drive
-            .map
-            .change(move |map| map.finish(shard, instance));
+        let finishing = self.drive.map.change(move |map| map.finish(shard, instance));
         match finishing.await {
             Ok(Finished::Live) => Ok(()),
             Ok(Finished::Deleted) => Err(Error::Deleted),
@@ -242,17 +233,14 @@ impl ShardWriter {
         };
         if bytes.len() <= INLINE_BYTES {
             let record = closing(self.record(Kind::Trailer, 0, 0), self.len);
-            return self
-                .send(record, bytes.to_vec(), AlignedBuf::zeroed(0))
-                .await;
+            return self.send(record, bytes.to_vec(), AlignedBuf::zeroed(0)).await;
         }
         let most = self.drive.largest_payload();
         for (n, part) in bytes.chunks(most).enumerate() {
             let at = (n * most) as u64;
             let mut record = closing(self.record(Kind::Trailer, at, part.len()), self.len);
             record.hashes = vec![payload_hash(part)];
-            self.send(record, Vec::new(), AlignedBuf::from_slice(part))
-                .await?;
+            self.send(record, Vec::new(), AlignedBuf::from_slice(part)).await?;
         }
         Ok(())
     }

@@ -48,10 +48,7 @@ impl AlignedBuf {
     }
 
     fn cleared(len: usize) -> Self {
-        Self {
-            pages: vec![Page::zeroed(); len.div_ceil(ALIGN)],
-            len,
-        }
+        Self { pages: vec![Page::zeroed(); len.div_ceil(ALIGN)], len }
     }
 
     /// A copy of `bytes`, zero-filled up to the capacity.
@@ -72,10 +69,7 @@ impl AlignedBuf {
             last.0[..rest.len()].copy_from_slice(rest);
             pages.push(last);
         }
-        Self {
-            pages,
-            len: bytes.len(),
-        }
+        Self { pages, len: bytes.len() }
     }
 
     /// Bytes that fit; a multiple of [`ALIGN`].
@@ -90,11 +84,7 @@ impl AlignedBuf {
 
     /// Changes the length. Panics when it is above the capacity.
     pub fn set_len(&mut self, len: usize) {
-        assert!(
-            len <= self.capacity(),
-            "length {len} above capacity {}",
-            self.capacity()
-        );
+        assert!(len <= self.capacity(), "length {len} above capacity {}", self.capacity());
         self.len = len;
     }
 

@@ -22,9 +22,7 @@ pub struct SystemClock {
 impl SystemClock {
     /// The machine's clocks; the monotonic one counts from now.
     pub fn new() -> Self {
-        Self {
-            origin: since_boot(),
-        }
+        Self { origin: since_boot() }
     }
 }
 
@@ -43,14 +41,9 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn wall(&self) -> TimestampMs {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "the one place that reads the wall clock"
-        )]
+        #[expect(clippy::disallowed_methods, reason = "the one place that reads the wall clock")]
         let now = std::time::SystemTime::now();
-        let since = now
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or_default();
+        let since = now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         TimestampMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
@@ -68,9 +61,7 @@ pub struct ManualClock {
 impl ManualClock {
     /// A clock that stands at `wall`.
     pub fn at(wall: TimestampMs) -> Self {
-        Self {
-            state: Mutex::new((wall, Duration::ZERO)),
-        }
+        Self { state: Mutex::new((wall, Duration::ZERO)) }
     }
 
     /// Lets time pass on both clocks.

@@ -50,25 +50,17 @@ impl<T: Send + 'static> DriveCall<T> {
         let (thread, report) = (Arc::downgrade(&counters), done.clone());
         let started = match is_backing_off(&path) {
             true => Err(hung(&path)),
-            false => std::thread::Builder::new()
-                .name("drive-call".into())
-                .spawn(move || {
-                    if let Ok(file) = File::open("/proc/thread-self/io") {
-                        let _ = counters.set(file);
-                    }
-                    let _ = report.send(Ok(work()));
-                }),
+            false => std::thread::Builder::new().name("drive-call".into()).spawn(move || {
+                if let Ok(file) = File::open("/proc/thread-self/io") {
+                    let _ = counters.set(file);
+                }
+                let _ = report.send(Ok(work()));
+            }),
         };
         if let Err(error) = started {
             let _ = done.send(Err(error));
         }
-        Self {
-            path,
-            result,
-            thread,
-            counted: Vec::new(),
-            progressed: Instant::now(),
-        }
+        Self { path, result, thread, counted: Vec::new(), progressed: Instant::now() }
     }
 
     /// The result, or `None` while the call is under way. Does not block.
@@ -145,9 +137,8 @@ pub fn has_hung_drive() -> bool {
 fn is_backing_off(path: &Path) -> bool {
     let mut abandoned = ABANDONED.lock();
     abandoned.retain(|call| call.thread.strong_count() > 0);
-    let here = abandoned
-        .iter()
-        .filter(|call| call.path.starts_with(path) || path.starts_with(&call.path));
+    let here =
+        abandoned.iter().filter(|call| call.path.starts_with(path) || path.starts_with(&call.path));
     let mut pauses = here.zip(0..);
     pauses.any(|(call, n)| call.at.elapsed() < STALL_LIMIT.saturating_mul(2u32.saturating_pow(n)))
 }
@@ -172,10 +163,7 @@ mod tests {
         let (release, blocked) = channel::<()>();
         let call = DriveCall::start("/hung/d1/meta", move || blocked.recv().is_ok());
         let error = wait_within(vec![call], Duration::ZERO).remove(0);
-        assert_eq!(
-            error.unwrap_err().to_string(),
-            "/hung/d1/meta does not respond"
-        );
+        assert_eq!(error.unwrap_err().to_string(), "/hung/d1/meta does not respond");
         assert!(has_hung_drive());
         let refused = result_of("/hung/d1").unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::TimedOut);

@@ -27,19 +27,12 @@ struct Pool {
 
 impl Pool {
     const fn new() -> Self {
-        Self {
-            buffers: VecDeque::new(),
-            pooled_pages: 0,
-            used_pages: 0,
-        }
+        Self { buffers: VecDeque::new(), pooled_pages: 0, used_pages: 0 }
     }
 
     fn take(&mut self, n_pages: usize) -> Option<Vec<Page>> {
         self.used_pages += n_pages;
-        let at = self
-            .buffers
-            .iter()
-            .rposition(|pages| pages.capacity() == n_pages)?;
+        let at = self.buffers.iter().rposition(|pages| pages.capacity() == n_pages)?;
         self.pooled_pages -= n_pages;
         self.buffers.remove(at)
     }
@@ -98,9 +91,6 @@ mod tests {
                 assert_eq!(pool.buffers.len() * n_pages, kept);
             }
         }
-        assert_eq!(
-            pool.take(8 * BLOCK_PAGES).unwrap().capacity(),
-            8 * BLOCK_PAGES
-        );
+        assert_eq!(pool.take(8 * BLOCK_PAGES).unwrap().capacity(), 8 * BLOCK_PAGES);
     }
 }

@@ -53,18 +53,13 @@ impl Subject {
 
     /// A drive, and what must live as long (a temporary directory).
     pub fn keeping(io: Arc<dyn DriveIo>, keep: impl Any + Send) -> Self {
-        Self {
-            io,
-            _keep: Box::new(keep),
-        }
+        Self { io, _keep: Box::new(keep) }
     }
 }
 
 /// Runs one function of the suite, and panics when it hangs.
 pub async fn within_limit(test: impl Future<Output = ()>) {
-    tokio::time::timeout(HANGING_AFTER, test)
-        .await
-        .expect("an operation never completed");
+    tokio::time::timeout(HANGING_AFTER, test).await.expect("an operation never completed");
 }
 
 /// One `#[tokio::test]` for each function of the suite and each backend.

@@ -34,9 +34,7 @@ fn measure(geometry: Geometry, cell: usize) -> (f64, f64) {
     let data: Vec<AlignedBuf> = (0..n_stripes * geometry.k())
         .map(|n| AlignedBuf::from_slice(&vec![n.to_le_bytes()[0] | 1; cell]))
         .collect();
-    let mut parity: Vec<AlignedBuf> = (0..geometry.m())
-        .map(|_| AlignedBuf::zeroed(cell))
-        .collect();
+    let mut parity: Vec<AlignedBuf> = (0..geometry.m()).map(|_| AlignedBuf::zeroed(cell)).collect();
     let mut parity: Vec<&mut [u8]> = parity.iter_mut().map(|p| &mut **p).collect();
     let stripes = median(data.len() * cell, || {
         for stripe in data.chunks(geometry.k()) {

@@ -92,18 +92,8 @@ impl Codec {
         assert!(data.iter().all(|cell| cell.len() <= len));
 
         let stripe_bytes = len.saturating_mul(usize::from(geometry.width()));
-        let mode = if stripe_bytes > STREAM_ABOVE_BYTES {
-            Mode::Stream
-        } else {
-            Mode::Write
-        };
-        apply(
-            self.inner.kernel,
-            &self.inner.parity_rows,
-            data,
-            parity,
-            mode,
-        );
+        let mode = if stripe_bytes > STREAM_ABOVE_BYTES { Mode::Stream } else { Mode::Write };
+        apply(self.inner.kernel, &self.inner.parity_rows, data, parity, mode);
     }
 
     /// Adds one data cell to the parity of its stripe. After every data cell was added once, in any

@@ -125,10 +125,7 @@ impl Kernel {
         assert!(outs.iter().all(|out| out.len() == len));
         assert!(srcs.iter().all(|src| src.len() == len));
 
-        for (rows, outs) in rows
-            .chunks(OUTPUTS_PER_PASS)
-            .zip(outs.chunks_mut(OUTPUTS_PER_PASS))
-        {
+        for (rows, outs) in rows.chunks(OUTPUTS_PER_PASS).zip(outs.chunks_mut(OUTPUTS_PER_PASS)) {
             match self.0 {
                 Form::Scalar => scalar::pass(rows, srcs, outs, mode),
                 #[cfg(target_arch = "x86_64")]

@@ -84,11 +84,7 @@ impl Layout {
                 size,
             });
         }
-        Ok(Self {
-            geometry,
-            cell_bytes,
-            size,
-        })
+        Ok(Self { geometry, cell_bytes, size })
     }
 
     /// The cell size for an object of `size` bytes over `k` data shards: as large as lets all shards

@@ -62,17 +62,14 @@ fn layout() {
 
 #[test]
 fn stripe() {
-    let cells: Vec<Vec<u8>> = lines(include_str!("data/v1/stripe.txt"))
-        .map(|line| bytes(line[0]))
-        .collect();
+    let cells: Vec<Vec<u8>> =
+        lines(include_str!("data/v1/stripe.txt")).map(|line| bytes(line[0])).collect();
     let codec = Codec::new(Geometry::new(4, 2).unwrap());
     let mut present: Vec<Option<&[u8]>> = cells.iter().map(|cell| Some(&cell[..])).collect();
     present[0] = None;
     present[2] = None;
     let (mut first, mut third) = (vec![0; 100], vec![0; 37]);
-    codec
-        .reconstruct(&present, &mut [(0, &mut first), (2, &mut third)])
-        .unwrap();
+    codec.reconstruct(&present, &mut [(0, &mut first), (2, &mut third)]).unwrap();
     assert_eq!((&first, &third), (&cells[0], &cells[2]));
 }
 

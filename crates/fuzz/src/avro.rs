@@ -7,11 +7,7 @@ use lakeport_iceberg_format::{
 };
 use std::io::Read;
 
-pub(crate) const TARGET: Target = Target {
-    name: "avro",
-    run,
-    seeds,
-};
+pub(crate) const TARGET: Target = Target { name: "avro", run, seeds };
 
 const SYNC: [u8; 16] = *b"0123456789abcdef";
 const PARTITION: &str = r#"{"type":"record","name":"r102","fields":[{"name":"p","type":["null","string"],"field-id":1000}]}"#;
@@ -64,15 +60,8 @@ fn manifest_and_list(format_version: u8) -> [Vec<u8>; 2] {
     // The second branch of the union, and the string "a".
     writer.add(&file, b"\x02\x02a", Some(1));
     let (manifest, listed) = writer.finish("s3://b/t/metadata/m.avro".to_owned(), 1);
-    let list = ManifestList {
-        format_version,
-        snapshot_id: 7,
-        parent_id: None,
-        sequence_number: 1,
-    };
-    let list = list
-        .write(&[listed], SYNC)
-        .expect("the manifest has counts");
+    let list = ManifestList { format_version, snapshot_id: 7, parent_id: None, sequence_number: 1 };
+    let list = list.write(&[listed], SYNC).expect("the manifest has counts");
     [manifest, list]
 }
 

@@ -2,11 +2,8 @@
 
 use crate::Target;
 
-pub(crate) const TARGET: Target = Target {
-    name: "extent",
-    run: lakeport_drive::fuzz_extent,
-    seeds,
-};
+pub(crate) const TARGET: Target =
+    Target { name: "extent", run: lakeport_drive::fuzz_extent, seeds };
 
 fn seeds() -> Vec<Vec<u8>> {
     let pages = include_bytes!("../../drive/tests/data/v1/segment.bin").chunks(4096);

@@ -6,11 +6,8 @@ use arrow::datatypes::Int32Type;
 use parquet::arrow::ArrowWriter;
 use std::sync::Arc;
 
-pub(crate) const TARGET: Target = Target {
-    name: "footer",
-    run: lakeport_table_write::import::fuzz_footer,
-    seeds,
-};
+pub(crate) const TARGET: Target =
+    Target { name: "footer", run: lakeport_table_write::import::fuzz_footer, seeds };
 
 fn seeds() -> Vec<Vec<u8>> {
     let list = ListArray::from_iter_primitive::<Int32Type, _, _>([Some([Some(1), None])]);

@@ -5,11 +5,7 @@ use lakeport_table_read::{Pruning, TableMetadata, TableSchema};
 use serde_json::json;
 use std::sync::LazyLock;
 
-pub(crate) const TARGET: Target = Target {
-    name: "hints",
-    run,
-    seeds,
-};
+pub(crate) const TARGET: Target = Target { name: "hints", run, seeds };
 
 const COLUMNS: [(&str, &str); 10] = [
     ("b", "boolean"),
@@ -46,11 +42,8 @@ fn seeds() -> Vec<Vec<u8>> {
         "d = DATE '2024-02-29' AND t < TIMESTAMP '2024-02-29 10:00:00.123456+01:00'",
         "n IN (1, 2) AND z > '2024-01-01 00:00:00' AND i = 1",
     ];
-    let json = [
-        ("n", "long", "5"),
-        ("x", "double", "1e3"),
-        ("t", "timestamp", "2024-02-29T10:00:00Z"),
-    ];
+    let json =
+        [("n", "long", "5"), ("x", "double", "1e3"), ("t", "timestamp", "2024-02-29T10:00:00Z")];
     let json = json.map(|(name, kind, value)| {
         let column = json!({"op": "column", "name": name, "valueType": kind});
         let literal = json!({"op": "literal", "value": value, "valueType": kind});

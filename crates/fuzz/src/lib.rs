@@ -21,14 +21,8 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 6] = [
-    avro::TARGET,
-    extent::TARGET,
-    footer::TARGET,
-    hints::TARGET,
-    jwt::TARGET,
-    sigv4::TARGET,
-];
+pub const TARGETS: [Target; 6] =
+    [avro::TARGET, extent::TARGET, footer::TARGET, hints::TARGET, jwt::TARGET, sigv4::TARGET];
 
 #[cfg(test)]
 mod tests {

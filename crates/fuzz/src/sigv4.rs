@@ -5,11 +5,7 @@ use http::request::Parts;
 use lakeport_gateway::sigv4::{keys::derive, verify::parse_claim};
 use lakeport_types::TimestampMs;
 
-pub(crate) const TARGET: Target = Target {
-    name: "sigv4",
-    run,
-    seeds,
-};
+pub(crate) const TARGET: Target = Target { name: "sigv4", run, seeds };
 
 fn run(input: &[u8]) -> bool {
     let Some(parts) = request(input) else {

@@ -219,21 +219,13 @@ impl Gateway {
     ) -> Result<Claimed, AuthError> {
         let claim = parse_claim(parts)?;
         if !services.contains(&claim.scope.service.as_str()) {
-            return Err(AuthError::Malformed(
-                "the request is signed for a different service",
-            ));
+            return Err(AuthError::Malformed("the request is signed for a different service"));
         }
         claim.check_time(self.clock.wall())?;
         let token = claim.session_token.as_ref().map(|t| t.expose().as_str());
         let credential = self.credential(&claim.access_key, token).await?;
-        let key = self
-            .keys
-            .get(&claim.access_key, &credential.secret, &claim.scope);
-        Ok(Claimed {
-            claim,
-            key,
-            principal: credential.principal,
-        })
+        let key = self.keys.get(&claim.access_key, &credential.secret, &claim.scope);
+        Ok(Claimed { claim, key, principal: credential.principal })
     }
 
     /// What conditions may know about a request.

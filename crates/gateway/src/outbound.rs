@@ -20,15 +20,11 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// A message for the operator, which repeats neither the URL nor the token.
 pub fn validate(what: &str, url: &str, token: Option<&str>) -> Result<String, String> {
     if url.len().max(token.map_or(0, str::len)) > TEXT_BYTES_MAX {
-        return Err(format!(
-            "the URL and the token may have {TEXT_BYTES_MAX} bytes each"
-        ));
+        return Err(format!("the URL and the token may have {TEXT_BYTES_MAX} bytes each"));
     }
     let url = Url::parse(url).map_err(|error| format!("invalid {what} URL: {error}"))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(format!(
-            "the {what} URL must begin with https:// or http://"
-        ));
+        return Err(format!("the {what} URL must begin with https:// or http://"));
     }
     if !url.username().is_empty() || url.password().is_some() {
         return Err(format!(
@@ -59,9 +55,7 @@ pub fn authorization(token: &str) -> Result<HeaderValue, String> {
         true => token.to_owned(),
         false => format!("Bearer {token}"),
     };
-    let value = HeaderValue::from_str(&text)
-        .ok()
-        .filter(|_| !token.is_empty());
+    let value = HeaderValue::from_str(&text).ok().filter(|_| !token.is_empty());
     let mut value = value.ok_or("the token must be one line of text, and not empty")?;
     value.set_sensitive(true);
     Ok(value)

@@ -214,10 +214,7 @@ impl Run<'_> {
     async fn heal(&self, write: &WriteRef) {
         self.count(|report| report.writes += 1);
         let need = match self.scope == Scope::HealBacklog {
-            true => Ok(Need {
-                heal: write.backlog(),
-                unknown: 0,
-            }),
+            true => Ok(Need { heal: write.backlog(), unknown: 0 }),
             false => self.need_of(write).await,
         };
         let engine = &self.shared.engine;

@@ -30,10 +30,7 @@ pub(crate) fn count(census: &mut Census, found: &[ShardFinding], needed: usize) 
             ShardFinding::Unknown => Some(&mut census.unknown),
         };
         census.shards += 1;
-        good += usize::from(matches!(
-            finding,
-            ShardFinding::Good | ShardFinding::OnPrevious
-        ));
+        good += usize::from(matches!(finding, ShardFinding::Good | ShardFinding::OnPrevious));
         if let Some(counter) = counter {
             *counter += 1;
         }
@@ -48,11 +45,7 @@ pub(crate) fn count(census: &mut Census, found: &[ShardFinding], needed: usize) 
         None => census.unreadable += 1,
     }
     let margin = margin.and_then(|m| i64::try_from(m).ok()).unwrap_or(-1);
-    census.least_margin = Some(
-        census
-            .least_margin
-            .map_or(margin, |least| least.min(margin)),
-    );
+    census.least_margin = Some(census.least_margin.map_or(margin, |least| least.min(margin)));
 }
 
 /// Adds the counts of a batch.
@@ -69,11 +62,7 @@ pub(crate) fn merge(total: &mut Census, part: &Census) {
     for (sum, n) in total.margins.iter_mut().zip(&part.margins) {
         *sum += n;
     }
-    total.least_margin = total
-        .least_margin
-        .into_iter()
-        .chain(part.least_margin)
-        .min();
+    total.least_margin = total.least_margin.into_iter().chain(part.least_margin).min();
 }
 
 /// Shows what was found in the metrics of this node.
@@ -143,10 +132,7 @@ impl Shared {
             job.update(|view| view.groups_total = (done.len() + groups.len()) as u64);
             done.extend(groups.iter().copied());
             let homes: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
-            let pass = Pass {
-                shared: self,
-                scope: Scope::Verify,
-            };
+            let pass = Pass { shared: self, scope: Scope::Verify };
             let counted = pass.dispatch(&map, groups, &homes, job).await;
             counted.map_err(|error| error.to_string())?;
         }
@@ -199,10 +185,7 @@ mod tests {
         check(&mut view, [Good, Missing, Damaged, Unknown], -1);
         check(&mut view, [Good; 4], -1);
         assert_eq!(view.margins, [1, 1, 3]);
-        assert_eq!(
-            (view.missing, view.damaged, view.unknown, view.on_previous),
-            (2, 2, 2, 1)
-        );
+        assert_eq!((view.missing, view.damaged, view.unknown, view.on_previous), (2, 2, 2, 1));
         assert_eq!((view.shards, view.unreadable), (23, 1));
     }
 }

@@ -97,10 +97,7 @@ impl Shared {
             let mut lacking: Vec<(WriteRef, u32)> = page.writes.into_iter().zip(missing).collect();
             lacking.retain(|(_, bits)| *bits != 0);
             let damage: Vec<_> = lacking.iter().map(|(w, bits)| (w.id(), *bits)).collect();
-            n_missing += damage
-                .iter()
-                .map(|(_, bits)| u64::from(bits.count_ones()))
-                .sum::<u64>();
+            n_missing += damage.iter().map(|(_, bits)| u64::from(bits.count_ones())).sum::<u64>();
             if !damage.is_empty() && !patiently(|| engine.record_damage(&damage)).await? {
                 // Below feature level 11 the mark on the drive is the only record, so the repair can't wait.
                 for (write, bits) in &lacking {
@@ -219,10 +216,7 @@ fn urgency(write: &WriteRef, map: &ClusterMap) -> Option<usize> {
     for (position, shard) in group.positions.iter().zip(0u32..) {
         if write.backlog() & (1 << shard) != 0 {
             is_healable |= !map.is_known_down(position.drive);
-        } else if map
-            .source(position)
-            .is_some_and(|d| !map.is_known_down(d.id))
-        {
+        } else if map.source(position).is_some_and(|d| !map.is_known_down(d.id)) {
             n_good += 1;
         }
     }

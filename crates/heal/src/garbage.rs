@@ -65,8 +65,7 @@ impl Shared {
                 let kept_since = hold.map_or(Ok(None), |hold| hold(&view))?;
                 drop(view);
                 pause = space.pause(self.settings.garbage_every);
-                self.garbage_round(&map, (space.grace(usual), kept_since), &mut walked)
-                    .await
+                self.garbage_round(&map, (space.grace(usual), kept_since), &mut walked).await
             })
             .await;
         }
@@ -133,11 +132,7 @@ impl Shared {
             let step = self.engine.garbage_step(&mut walk, max).await?;
             metrics::counter!("lakeport_garbage_writes_total").increment(step.dropped as u64);
             if !step.more {
-                return Ok(Walked {
-                    walk,
-                    until,
-                    full_at,
-                });
+                return Ok(Walked { walk, until, full_at });
             }
         }
     }
@@ -191,10 +186,7 @@ impl Shared {
     async fn orphans_of(&self, drive: DriveId, group: PlacementGroupId) -> Result<(), Error> {
         let mut after = None;
         loop {
-            let step = self
-                .engine
-                .orphan_step(drive, group, after, ORPHANS_STEP)
-                .await?;
+            let step = self.engine.orphan_step(drive, group, after, ORPHANS_STEP).await?;
             if step.reported > 0 {
                 tracing::info!(%drive, %group, n = step.reported, "orphans reported");
                 metrics::counter!("lakeport_orphans_total").increment(step.reported as u64);

@@ -36,10 +36,7 @@ impl Shared {
     }
 
     async fn heal(&self, job: &Job) {
-        let pass = Pass {
-            shared: self,
-            scope: Scope::Everything,
-        };
+        let pass = Pass { shared: self, scope: Scope::Everything };
         loop {
             let state = match catch_panic(self.heal_once(&pass, job)).await.flatten() {
                 Ok(()) => JobState::Done,

@@ -39,10 +39,7 @@ impl FromStr for JobId {
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.split_once('-');
         let parsed = parts.and_then(|(incarnation, number)| {
-            Some(Self {
-                incarnation: incarnation.parse().ok()?,
-                number: number.parse().ok()?,
-            })
+            Some(Self { incarnation: incarnation.parse().ok()?, number: number.parse().ok()? })
         });
         parsed.ok_or_else(|| format!("invalid job id '{text}': expected an id such as 7-3"))
     }
@@ -125,10 +122,7 @@ impl Jobs {
     pub(crate) fn begin_as(&self, trigger: Trigger, kind: JobKind, now: TimestampMs) -> Job {
         let mut inner = self.inner.lock();
         inner.last += 1;
-        let id = JobId {
-            incarnation: inner.incarnation,
-            number: inner.last,
-        };
+        let id = JobId { incarnation: inner.incarnation, number: inner.last };
         let stop = Arc::new(Notify::new());
         let view = JobView {
             id: id.to_string(),
@@ -137,12 +131,7 @@ impl Jobs {
             started_ms: now.0,
             ..JobView::default()
         };
-        inner.jobs.push_back(Entry {
-            id,
-            view,
-            trigger,
-            stop: Arc::clone(&stop),
-        });
+        inner.jobs.push_back(Entry { id, view, trigger, stop: Arc::clone(&stop) });
         // One that runs for weeks does not keep those that ended since.
         let ended = |job: &Entry| job.view.state != JobState::Running;
         while inner.jobs.len() > FINISHED_MAX
@@ -236,9 +225,7 @@ impl Job {
             view.groups_done += 1;
             let elapsed_ms = now.0.saturating_sub(view.started_ms);
             let left = view.groups_total.saturating_sub(view.groups_done);
-            view.eta_s = elapsed_ms
-                .checked_mul(left)
-                .map(|t| t / view.groups_done / 1_000);
+            view.eta_s = elapsed_ms.checked_mul(left).map(|t| t / view.groups_done / 1_000);
         });
         self.publish();
     }
@@ -263,11 +250,7 @@ impl Job {
         };
         let (view, work) = (&job.view, job.view.kind.to_string());
         let (is_over, total) = (view.ended_ms != 0, view.groups_total.max(1));
-        let part = if is_over {
-            1.0
-        } else {
-            view.groups_done as f64 / total as f64
-        };
+        let part = if is_over { 1.0 } else { view.groups_done as f64 / total as f64 };
         metrics::gauge!("lakeport_job_progress_ratio", "work" => work.clone()).set(part);
         let to_go = view.eta_s.unwrap_or(0);
         metrics::gauge!("lakeport_job_eta_seconds", "work" => work).set(to_go as f64);
@@ -315,8 +298,7 @@ mod tests {
         job.end(JobState::Done, TimestampMs(4_000));
         assert_eq!(jobs.views()[1].state, JobState::Done);
         for n in 0..100 {
-            jobs.begin(JobKind::HealBacklog, TimestampMs(n))
-                .end(JobState::Done, TimestampMs(n));
+            jobs.begin(JobKind::HealBacklog, TimestampMs(n)).end(JobState::Done, TimestampMs(n));
         }
         assert!(jobs.views().len() <= FINISHED_MAX + 1);
     }
@@ -338,13 +320,9 @@ mod tests {
     fn a_job_whose_worker_is_gone_has_failed() {
         let jobs = Jobs::default();
         drop(jobs.begin(JobKind::Scrub, TimestampMs(7)));
-        jobs.begin(JobKind::Scrub, TimestampMs(7))
-            .end(JobState::Done, TimestampMs(8));
+        jobs.begin(JobKind::Scrub, TimestampMs(7)).end(JobState::Done, TimestampMs(8));
         let views = jobs.views();
-        assert_eq!(
-            [&views[0].state, &views[1].state],
-            [&JobState::Failed, &JobState::Done]
-        );
+        assert_eq!([&views[0].state, &views[1].state], [&JobState::Failed, &JobState::Done]);
         assert!(views[0].ended_ms >= 7 && views[0].message.contains("interrupted"));
     }
 
@@ -367,10 +345,7 @@ mod tests {
         busy.end(JobState::Done, now);
         assert_eq!(jobs.views().len(), 1);
         assert_eq!(jobs.stop(busy.id()), Ok(()), "it has ended");
-        let unknown = JobId {
-            incarnation: 0,
-            number: 9,
-        };
+        let unknown = JobId { incarnation: 0, number: 9 };
         assert_eq!(jobs.stop(unknown), Err(NotStopped::Unknown));
         let routine = jobs.begin(JobKind::Move, now);
         assert_eq!(jobs.stop(routine.id()), Err(NotStopped::ByItself));

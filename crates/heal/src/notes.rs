@@ -88,15 +88,10 @@ impl Shared {
         let map = self.map().await?;
         let homes = map.index_groups.keys().copied();
         let homes: Vec<_> = homes.filter(|home| self.duties.tends(*home)).collect();
-        let pass = Pass {
-            shared: self,
-            scope: Scope::HealBacklog,
-        };
+        let pass = Pass { shared: self, scope: Scope::HealBacklog };
         // Most rounds find nothing, and are not shown.
         let now = self.clock.wall();
-        let job = self
-            .jobs
-            .begin_as(Trigger::Quiet, JobKind::HealBacklog, now);
+        let job = self.jobs.begin_as(Trigger::Quiet, JobKind::HealBacklog, now);
         self.heal_least_redundant(&map, &homes, &job).await;
         let passed = pass.run(&map, &homes, &job).await;
         let found = job.view();

@@ -33,9 +33,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_election_ends_nothing() {
-        let away = || Error::Unavailable {
-            what: "index 3".to_owned(),
-        };
+        let away = || Error::Unavailable { what: "index 3".to_owned() };
         let requested = Cell::new(0);
         let answer = patiently(|| async {
             requested.set(requested.get() + 1);

@@ -147,9 +147,7 @@ impl Shared {
     async fn remove_objects(&self, mut removal: Removal<'_>) -> Result<u64, Error> {
         let mut after: Option<String> = None;
         loop {
-            let buckets = self
-                .engine
-                .list_buckets("", after.as_deref(), BUCKETS, |_| true);
+            let buckets = self.engine.list_buckets("", after.as_deref(), BUCKETS, |_| true);
             let page = buckets.await?;
             for entry in page.buckets {
                 let Ok(name) = BucketName::stored(entry.name) else {
@@ -183,9 +181,7 @@ impl Shared {
                     what: "restriping was disabled, or free space is low".to_owned(),
                 });
             }
-            let page = self
-                .engine
-                .held_writes((bucket, removal.home), removal.groups, after, PAGE);
+            let page = self.engine.held_writes((bucket, removal.home), removal.groups, after, PAGE);
             let page = page.await?;
             let (job, copies) = (removal.job, &removal.copies);
             let writes = futures::stream::iter(page.writes);
@@ -233,9 +229,7 @@ fn outdated(map: &ClusterMap) -> Vec<PlacementGroupId> {
     let groups = map.placement_groups.values();
     let outdated = groups.filter(|group| {
         let is_of_today = of_today.contains(&(&group.storage_class, group.geometry));
-        let has_successor = of_today
-            .iter()
-            .any(|(class, _)| **class == group.storage_class);
+        let has_successor = of_today.iter().any(|(class, _)| **class == group.storage_class);
         !group.open && !is_of_today && has_successor
     });
     outdated.map(|group| group.id).collect()

@@ -43,11 +43,7 @@ struct Schedule {
 impl Schedule {
     fn at(now: TimestampMs, every: Duration, n_groups: u64) -> Self {
         let next = u128::from(now.0) * u128::from(n_groups) / every.as_millis().max(1);
-        Self {
-            every,
-            n_groups,
-            next: u64::try_from(next).unwrap_or(u64::MAX),
-        }
+        Self { every, n_groups, next: u64::try_from(next).unwrap_or(u64::MAX) }
     }
 
     /// The turns that are due when it is `now`'s, as places in the order of groups. Who is behind by more
@@ -93,10 +89,7 @@ impl Shared {
             false => Round::of(self.scrub_groups(due, &map, every).await),
         };
         metrics::gauge!("lakeport_scrub_behind_seconds").set(0.0);
-        *schedule = Some(Schedule {
-            next: now.next + 1,
-            ..now
-        });
+        *schedule = Some(Schedule { next: now.next + 1, ..now });
         Ok(round)
     }
 
@@ -140,10 +133,7 @@ impl Shared {
     }
 
     async fn scrub_batches(&self, batch: Batch, job: &Job) -> Result<(), Error> {
-        let pass = Pass {
-            shared: self,
-            scope: batch.scope,
-        };
+        let pass = Pass { shared: self, scope: batch.scope };
         let mut rest = Some(batch);
         while let Some(batch) = rest {
             rest = pass.run_here(batch, job).await?;
@@ -204,10 +194,7 @@ mod tests {
         let now = at(1_795_132_800_000 + 7 * 3_600_000, 24);
         assert_eq!(places(now, now), [usize::try_from(now.next % 24).unwrap()]);
         // A turn was done: nothing is due before the next one.
-        let done = Schedule {
-            next: now.next + 1,
-            ..now
-        };
+        let done = Schedule { next: now.next + 1, ..now };
         assert_eq!(places(done, now), Vec::<usize>::new());
         // After weeks behind, all of them once.
         let long_ago = Schedule { next: 3, ..now };

@@ -64,11 +64,7 @@ impl Default for Workers {
 impl Workers {
     /// Only the first call has an effect.
     pub(crate) fn join(&self, node: NodeId, peers: Arc<dyn BatchPeers>) {
-        self.cluster.get_or_init(|| Cluster {
-            node,
-            peers,
-            runtime: Handle::current(),
-        });
+        self.cluster.get_or_init(|| Cluster { node, peers, runtime: Handle::current() });
     }
 
     pub(crate) fn cluster(&self) -> Option<&Cluster> {

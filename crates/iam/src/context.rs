@@ -44,10 +44,7 @@ impl EvalContext {
 
     /// Sets a tag of the kind [`crate::EXISTING_OBJECT_TAG`] or [`crate::REQUEST_OBJECT_TAG`].
     pub fn set_tag(&mut self, kind: &'static str, tag: &str, value: &str) -> &mut Self {
-        self.values.insert(
-            canonical_key(&format!("{kind}/{tag}")),
-            vec![value.to_owned()],
-        );
+        self.values.insert(canonical_key(&format!("{kind}/{tag}")), vec![value.to_owned()]);
         self
     }
 
@@ -58,11 +55,7 @@ impl EvalContext {
     }
 
     pub(crate) fn is_unknown(&self, canonical_key: &str) -> bool {
-        self.unknown.contains(
-            canonical_key
-                .split_once('/')
-                .map_or(canonical_key, |(kind, _)| kind),
-        )
+        self.unknown.contains(canonical_key.split_once('/').map_or(canonical_key, |(kind, _)| kind))
     }
 
     /// Sets the time of the request, for `aws:CurrentTime` and `aws:EpochTime`.

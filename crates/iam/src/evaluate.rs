@@ -58,9 +58,7 @@ pub fn evaluate_prefix<'p>(
     context: &EvalContext,
 ) -> Decision {
     let action = Names::of(action);
-    decide(numbered(policies), |s| {
-        s.applies_below(action, prefix, context)
-    })
+    decide(numbered(policies), |s| s.applies_below(action, prefix, context))
 }
 
 /// Evaluates an action on at least one of the shares or recipients whose ARNs begin with `prefix`. It only admits a
@@ -72,9 +70,7 @@ pub fn evaluate_some<'p>(
     context: &EvalContext,
 ) -> Decision {
     let action = Names::of(action);
-    decide(numbered(policies), |s| {
-        s.applies_to_some(action, prefix, context)
-    })
+    decide(numbered(policies), |s| s.applies_to_some(action, prefix, context))
 }
 
 fn numbered<'p>(
@@ -131,11 +127,7 @@ fn decide<'p>(
         if !applies(found) {
             continue;
         }
-        let by = StatementRef {
-            policy,
-            statement,
-            sid: found.sid.clone(),
-        };
+        let by = StatementRef { policy, statement, sid: found.sid.clone() };
         match found.effect {
             Effect::Deny => return Decision::ExplicitDeny { by },
             Effect::Allow => allow = Some(by),

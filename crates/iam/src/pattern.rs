@@ -66,11 +66,7 @@ impl Pattern {
     /// A pattern of an action: wildcards, no variables, no regard to case.
     pub(crate) fn action(text: &str) -> Self {
         let tokens = text.to_lowercase().chars().map(wild).collect();
-        Self {
-            tokens,
-            has_variables: false,
-            ignore_case: true,
-        }
+        Self { tokens, has_variables: false, ignore_case: true }
     }
 
     /// A pattern with variables; without `wildcards`, `*` and `?` stand for themselves.
@@ -100,11 +96,7 @@ impl Pattern {
             tokens = tokens.into_iter().flat_map(fold).collect();
         }
         let has_variables = tokens.iter().any(|t| matches!(t, Token::Variable(_)));
-        Ok(Self {
-            tokens,
-            has_variables,
-            ignore_case,
-        })
+        Ok(Self { tokens, has_variables, ignore_case })
     }
 
     /// Whether the pattern writes out `text` at its beginning, letter by letter.
@@ -143,21 +135,14 @@ impl Pattern {
                 _ => return Verdict::No,
             }
         }
-        if unknown {
-            Verdict::Unknown
-        } else {
-            Verdict::Yes
-        }
+        if unknown { Verdict::Unknown } else { Verdict::Yes }
     }
 
     /// Whether every text that begins with `prefix` matches. For patterns that regard case.
     pub(crate) fn matches_every(&self, prefix: &str, context: &EvalContext) -> Verdict {
         let (tokens, unknown) = self.resolved(context);
         // A match survives any suffix only if a `*` follows the pattern's last literal character.
-        let mut tail = tokens
-            .iter()
-            .rev()
-            .take_while(|t| !matches!(t, Token::Char(_)));
+        let mut tail = tokens.iter().rev().take_while(|t| !matches!(t, Token::Char(_)));
         let is_open = tail.any(|token| *token == Token::Any);
         match is_open && fits(&tokens, &prefix.chars().collect::<Vec<_>>()) {
             true if unknown => Verdict::Unknown,
@@ -242,9 +227,7 @@ fn fits(tokens: &[Token], text: &[char]) -> bool {
         t = any_at + 1;
         c = taken_to + 1;
     }
-    tokens[t.min(tokens.len())..]
-        .iter()
-        .all(|token| *token == Token::Any)
+    tokens[t.min(tokens.len())..].iter().all(|token| *token == Token::Any)
 }
 
 #[cfg(test)]
@@ -256,11 +239,7 @@ mod tests {
         let mut context = EvalContext::new();
         context.set("aws:username", "an*a");
         let pattern_read = Pattern::with_variables(pattern, true, false).unwrap();
-        assert_eq!(
-            pattern_read.matches(text, &context),
-            expected,
-            "{pattern} on {text}"
-        );
+        assert_eq!(pattern_read.matches(text, &context), expected, "{pattern} on {text}");
     }
 
     #[test]
@@ -298,14 +277,7 @@ mod tests {
             pattern.unwrap().begins_with(text)
         };
         assert!(begins("lake/t/*", "lake/t/") && begins("lake/${*}/x", "lake/*/"));
-        for pattern in [
-            "*",
-            "lake/*",
-            "lake/t*",
-            "lake/?/x",
-            "lake/t",
-            "lake/${aws:username}/x",
-        ] {
+        for pattern in ["*", "lake/*", "lake/t*", "lake/?/x", "lake/t", "lake/${aws:username}/x"] {
             assert!(!begins(pattern, "lake/t/"), "{pattern}");
         }
     }

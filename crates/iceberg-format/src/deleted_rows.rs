@@ -70,12 +70,8 @@ impl DeletedRows {
     /// It is malformed, or does not match its checksum.
     pub fn from_blob(blob: &[u8]) -> Result<Self, FileError> {
         let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
-        let (len, rest) = blob
-            .split_first_chunk()
-            .ok_or_else(|| invalid("is truncated"))?;
-        let (vector, checksum) = rest
-            .split_last_chunk()
-            .ok_or_else(|| invalid("is truncated"))?;
+        let (len, rest) = blob.split_first_chunk().ok_or_else(|| invalid("is truncated"))?;
+        let (vector, checksum) = rest.split_last_chunk().ok_or_else(|| invalid("is truncated"))?;
         if usize::try_from(u32::from_be_bytes(*len)) != Ok(vector.len()) {
             return Err(invalid("does not match its declared length"));
         }
@@ -97,9 +93,7 @@ impl DeletedRows {
 
     fn from_vector(vector: &[u8]) -> Result<Self, FileError> {
         let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
-        let bitmap = vector
-            .strip_prefix(&MAGIC)
-            .ok_or_else(|| invalid("has an unknown format"))?;
+        let bitmap = vector.strip_prefix(&MAGIC).ok_or_else(|| invalid("has an unknown format"))?;
         let rows = RoaringTreemap::deserialize_from(bitmap);
         rows.map(Self).map_err(|_| invalid("has an invalid bitmap"))
     }

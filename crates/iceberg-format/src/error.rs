@@ -79,10 +79,7 @@ pub enum Error {
 impl Error {
     /// An invalid field at `path`.
     pub(crate) fn invalid(path: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self::Invalid {
-            path: path.into(),
-            reason: reason.into(),
-        }
+        Self::Invalid { path: path.into(), reason: reason.into() }
     }
 
     /// Prefixes the error's path with that of the enclosing field.
@@ -93,15 +90,8 @@ impl Error {
             inner => format!("{outer}.{inner}"),
         };
         match self {
-            Self::Invalid { path, reason } => Self::Invalid {
-                path: join(path),
-                reason,
-            },
-            Self::TooMany { path, found, max } => Self::TooMany {
-                path: join(path),
-                found,
-                max,
-            },
+            Self::Invalid { path, reason } => Self::Invalid { path: join(path), reason },
+            Self::TooMany { path, found, max } => Self::TooMany { path: join(path), found, max },
             other => other,
         }
     }

@@ -103,9 +103,8 @@ impl<'a> Ancestry<'a> {
         let max_age_ms = max_age_ms.unwrap_or(retention.max_age_ms);
         let oldest_ms = retention.now_ms.saturating_sub(max_age_ms);
         let min_to_keep = branch.retention("min-snapshots-to-keep");
-        let min_to_keep = min_to_keep.map_or(retention.min_to_keep, |n| {
-            usize::try_from(n).unwrap_or(usize::MAX)
-        });
+        let min_to_keep =
+            min_to_keep.map_or(retention.min_to_keep, |n| usize::try_from(n).unwrap_or(usize::MAX));
         let mut kept = Vec::new();
         for snapshot in self.ancestors(branch.snapshot_id) {
             let is_known = !visited.insert((snapshot.id, oldest_ms));

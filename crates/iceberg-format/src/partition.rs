@@ -40,23 +40,12 @@ impl PartitionSpec {
             let reason = format!("duplicate partition field id {}", twice.id);
             return Err(Error::invalid("fields", reason));
         }
-        Ok(Self {
-            id: json.need("spec-id")?,
-            fields,
-            json: Arc::new(json),
-        })
+        Ok(Self { id: json.need("spec-id")?, fields, json: Arc::new(json) })
     }
 
     pub(crate) fn unpartitioned() -> Self {
-        let json = [
-            ("spec-id", Json::int(0)),
-            ("fields", Json::Array(Vec::new())),
-        ];
-        Self {
-            id: 0,
-            fields: Vec::new(),
-            json: Arc::new(json.into()),
-        }
+        let json = [("spec-id", Json::int(0)), ("fields", Json::Array(Vec::new()))];
+        Self { id: 0, fields: Vec::new(), json: Arc::new(json.into()) }
     }
 
     /// Its id, unique in its table.

@@ -38,23 +38,12 @@ impl SnapshotRef {
                 Some(_) => return Err(Error::invalid(name, "must be greater than 0")),
             }
         }
-        Ok(Self {
-            snapshot_id: json.need("snapshot-id")?,
-            is_tag,
-            json: Arc::new(json),
-        })
+        Ok(Self { snapshot_id: json.need("snapshot-id")?, is_tag, json: Arc::new(json) })
     }
 
     pub(crate) fn branch(snapshot_id: i64) -> Self {
-        let json = [
-            ("snapshot-id", Json::int(snapshot_id)),
-            ("type", Json::text("branch")),
-        ];
-        Self {
-            snapshot_id,
-            is_tag: false,
-            json: Arc::new(json.into()),
-        }
+        let json = [("snapshot-id", Json::int(snapshot_id)), ("type", Json::text("branch"))];
+        Self { snapshot_id, is_tag: false, json: Arc::new(json.into()) }
     }
 
     /// One of its retention settings.

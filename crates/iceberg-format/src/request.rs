@@ -75,16 +75,8 @@ impl TableCommit {
         let others = updates.iter();
         let others = others.filter(|u| !matches!(u, TableUpdate::RemoveSnapshots(_)));
         match others.count() {
-            0..=UPDATES_MAX => Ok(Self {
-                identifier,
-                requirements,
-                updates,
-            }),
-            found => Err(Error::TooMany {
-                path: "updates".to_owned(),
-                found,
-                max: UPDATES_MAX,
-            }),
+            0..=UPDATES_MAX => Ok(Self { identifier, requirements, updates }),
+            found => Err(Error::TooMany { path: "updates".to_owned(), found, max: UPDATES_MAX }),
         }
     }
 }

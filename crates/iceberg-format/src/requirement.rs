@@ -97,11 +97,7 @@ fn same_id(what: &str, expected: i32, found: i32) -> Result<(), Error> {
 /// `expected` is `None` for a branch or tag that must not exist.
 fn same_ref(table: &TableMetadata, name: &str, expected: Option<i64>) -> Result<(), Error> {
     let found = table.refs.get(name);
-    let kind = if found.is_some_and(|found| found.is_tag) {
-        "tag"
-    } else {
-        "branch"
-    };
+    let kind = if found.is_some_and(|found| found.is_tag) { "tag" } else { "branch" };
     let reason = match (expected, found.map(|found| found.snapshot_id)) {
         (None, Some(_)) => format!("{kind} {name} was created concurrently"),
         (Some(expected), None) => format!("branch or tag {name} is missing, expected {expected}"),

@@ -110,10 +110,7 @@ impl Snapshot {
         if let Some(summary) = json.get_mut("summary").and_then(Json::as_object_mut) {
             summary.retain(|name, value| name == "operation" || is_count(name, value));
         }
-        Self {
-            json: Arc::new(json),
-            ..self.clone()
-        }
+        Self { json: Arc::new(json), ..self.clone() }
     }
 
     /// The snapshot as tables of format version 1 store it.
@@ -127,11 +124,7 @@ impl Snapshot {
     pub(crate) fn with_schema_id(&self, id: i32) -> Self {
         let mut json = Object::clone(&self.json);
         json.set("schema-id", Json::int(id));
-        Self {
-            schema_id: Some(id),
-            json: Arc::new(json),
-            ..self.clone()
-        }
+        Self { schema_id: Some(id), json: Arc::new(json), ..self.clone() }
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -158,10 +151,7 @@ impl StatisticsFile {
     pub(crate) fn read(json: Object) -> Result<Self, Error> {
         json.need::<&str>("statistics-path")?;
         json.need::<i64>("file-size-in-bytes")?;
-        Ok(Self {
-            snapshot_id: json.need("snapshot-id")?,
-            json: Arc::new(json),
-        })
+        Ok(Self { snapshot_id: json.need("snapshot-id")?, json: Arc::new(json) })
     }
 
     /// `statistics-path`

@@ -33,24 +33,13 @@ impl SortOrder {
         json.set("order-id", Json::int(id));
         json.need::<&[Json]>("fields")?;
         let fields = json.list("fields", SPEC_FIELDS_MAX, read_field)?;
-        Ok(Self {
-            id,
-            fields,
-            json: Arc::new(json),
-        })
+        Ok(Self { id, fields, json: Arc::new(json) })
     }
 
     /// The unsorted order. Its id is 0 in every table.
     pub(crate) fn unsorted() -> Self {
-        let json = [
-            ("order-id", Json::int(0)),
-            ("fields", Json::Array(Vec::new())),
-        ];
-        Self {
-            id: 0,
-            fields: Vec::new(),
-            json: Arc::new(json.into()),
-        }
+        let json = [("order-id", Json::int(0)), ("fields", Json::Array(Vec::new()))];
+        Self { id: 0, fields: Vec::new(), json: Arc::new(json.into()) }
     }
 
     /// Its id, unique in its table.
@@ -71,11 +60,7 @@ impl SortOrder {
     pub(crate) fn with_id(&self, id: i32) -> Self {
         let mut json = Object::clone(&self.json);
         json.set("order-id", Json::int(id));
-        Self {
-            id,
-            fields: self.fields.clone(),
-            json: Arc::new(json),
-        }
+        Self { id, fields: self.fields.clone(), json: Arc::new(json) }
     }
 
     /// Checks that new files can be written in this order.

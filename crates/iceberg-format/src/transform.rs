@@ -70,16 +70,8 @@ pub(crate) fn check_historical(
 }
 
 /// Types that the `bucket` transform does not accept.
-const NOT_HASHED: [&str; 8] = [
-    "boolean",
-    "float",
-    "double",
-    "geometry",
-    "geography",
-    "unknown",
-    "variant",
-    NESTED,
-];
+const NOT_HASHED: [&str; 8] =
+    ["boolean", "float", "double", "geometry", "geography", "unknown", "variant", NESTED];
 
 fn takes(transform: &str, type_name: &str) -> Result<bool, String> {
     let base = type_name.split(['(', '[']).next().unwrap_or_default();

@@ -112,9 +112,7 @@ impl TableUpdate {
             }
             Self::SetStatistics(file) | Self::SetPartitionStatistics(file) => vec![file.path()],
             Self::SetProperties(properties) => {
-                let locations = properties
-                    .iter()
-                    .filter(|(name, _)| is_location_property(name));
+                let locations = properties.iter().filter(|(name, _)| is_location_property(name));
                 locations.map(|(_, value)| value.as_str()).collect()
             }
             _ => Vec::new(),

@@ -31,19 +31,12 @@ impl Runner {
     /// `exit` must end the process; it is called when an essential job has panicked. Each name in `injected_panics`
     /// makes one round of that job panic, for tests.
     pub fn new(exit: impl Fn() + Send + Sync + 'static, injected_panics: Vec<String>) -> Self {
-        Self(Arc::new(Registry {
-            jobs: Mutex::default(),
-            exit: Box::new(exit),
-            injected_panics,
-        }))
+        Self(Arc::new(Registry { jobs: Mutex::default(), exit: Box::new(exit), injected_panics }))
     }
 
     /// An empty set of jobs.
     pub fn job_set(&self) -> JobSet {
-        JobSet {
-            runner: self.clone(),
-            tasks: Vec::new(),
-        }
+        JobSet { runner: self.clone(), tasks: Vec::new() }
     }
 
     /// The jobs that have neither finished nor been stopped, by name.
@@ -139,14 +132,12 @@ impl JobSet {
     {
         let (runner, entry) = (self.runner.clone(), self.runner.register(name));
         let running = run(Job(Arc::clone(&entry))).boxed();
-        self.tasks
-            .push(tokio::spawn(exit_on_panic(runner, entry, running)));
+        self.tasks.push(tokio::spawn(exit_on_panic(runner, entry, running)));
     }
 
     fn supervise(&mut self, name: &str, may_finish: bool, start: Start) {
         let entry = self.runner.register(name);
-        self.tasks
-            .push(tokio::spawn(restart_on_end(entry, may_finish, start)));
+        self.tasks.push(tokio::spawn(restart_on_end(entry, may_finish, start)));
     }
 
     /// Cancels the jobs at their next `.await`, without waiting for that.

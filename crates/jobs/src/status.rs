@@ -72,10 +72,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(injected_panics: usize) -> Self {
-        Self {
-            injected_panics,
-            ..Self::default()
-        }
+        Self { injected_panics, ..Self::default() }
     }
 
     pub(crate) fn record(&mut self, job: &str, outcome: Result<Round, Failure>) {

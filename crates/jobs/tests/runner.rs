@@ -68,9 +68,7 @@ async fn the_back_off_doubles_up_to_a_minute_and_starts_over_after_a_stable_run(
     let gaps = starts.windows(2).map(|w| (w[1] - w[0]).as_millis());
     assert_eq!(
         gaps.take(11).collect::<Vec<_>>(),
-        [
-            500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 600_500, 1_000
-        ]
+        [500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 600_500, 1_000]
     );
 }
 
@@ -95,9 +93,7 @@ async fn a_job_is_failing_from_five_minutes_of_failures_until_a_round_completes(
     let outcome = Arc::new(Mutex::new(Ok(Round::Pending)));
     let runner = Runner::default();
     let mut jobs = runner.job_set();
-    jobs.every("flaky", MINUTE, &outcome, |outcome| {
-        std::future::ready(outcome.lock().clone())
-    });
+    jobs.every("flaky", MINUTE, &outcome, |outcome| std::future::ready(outcome.lock().clone()));
     sleep(MOMENT).await;
     let run = async |rounds: u32, result: Result<Round, Failure>| {
         *outcome.lock() = result;
@@ -115,10 +111,7 @@ async fn a_job_is_failing_from_five_minutes_of_failures_until_a_round_completes(
     assert_eq!(run(1, failed()).await, (State::Ok, 7, Some(1)));
     assert_eq!(run(9, Ok(Round::Pending)).await, (State::Ok, 7, Some(10)));
     assert_eq!(run(1, failed()).await, (State::Failing, 8, Some(11)));
-    assert_eq!(
-        run(1, Ok(Round::Pending)).await,
-        (State::Failing, 8, Some(12))
-    );
+    assert_eq!(run(1, Ok(Round::Pending)).await, (State::Failing, 8, Some(12)));
     assert_eq!(run(1, Ok(Round::Done)).await, (State::Ok, 8, Some(0)));
     assert_eq!(status(&runner).restarts, 0);
 }

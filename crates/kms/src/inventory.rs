@@ -231,11 +231,7 @@ impl Kms {
                 Presence::Unknown(_) if is_remote => outage = Some(presence.clone()),
                 Presence::Missing(_) | Presence::Unknown(_) => {}
             }
-            inventory.needed.push(Needed {
-                version,
-                n_buckets,
-                presence,
-            });
+            inventory.needed.push(Needed { version, n_buckets, presence });
         }
         self.remember(&inventory, admitted);
         inventory
@@ -267,9 +263,7 @@ impl Kms {
         if inventory.failure.is_some() || inventory.unknown().is_some() {
             // What could not be checked stays as it was.
             let unchecked = before.into_iter();
-            known
-                .missing
-                .extend(unchecked.filter(|(version, _)| !admitted.contains_key(version)));
+            known.missing.extend(unchecked.filter(|(version, _)| !admitted.contains_key(version)));
             known.admitted.extend(admitted);
         } else {
             known.admitted = admitted;

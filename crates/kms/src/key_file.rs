@@ -58,17 +58,11 @@ impl KeyFile {
     ) -> Result<Self, String> {
         let keys = match &path {
             Ok(path) => {
-                read(path)
-                    .map_err(|error| format!("key file {}: {error}", path.display()))?
-                    .1
+                read(path).map_err(|error| format!("key file {}: {error}", path.display()))?.1
             }
             Err(_) => Keys::new(),
         };
-        Ok(Self {
-            path,
-            keys: Mutex::new(keys),
-            peers,
-        })
+        Ok(Self { path, keys: Mutex::new(keys), peers })
     }
 
     /// Where it is.
@@ -85,8 +79,7 @@ impl KeyFile {
     /// # Errors
     /// The file can't be written.
     pub async fn merge(&self, keys: &Secret<String>) -> Result<Secret<String>, Error> {
-        self.store(parse(keys.expose()).map_err(Error::Unavailable)?)
-            .await?;
+        self.store(parse(keys.expose()).map_err(Error::Unavailable)?).await?;
         Ok(self.encode())
     }
 
@@ -105,9 +98,8 @@ impl KeyFile {
         let write = move || {
             extend_file(&path, new).map_err(|error| format!("key file {}: {error}", path.display()))
         };
-        let all = tokio::task::spawn_blocking(write)
-            .await
-            .unwrap_or_else(|error| Err(error.to_string()));
+        let all =
+            tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.to_string()));
         self.keys.lock().extend(all.map_err(Error::Unavailable)?);
         Ok(())
     }
@@ -121,10 +113,7 @@ impl KeyFile {
         let Some(peers) = &self.peers else {
             return Ok(());
         };
-        let responses = peers
-            .exchange(&self.encode())
-            .await
-            .map_err(Error::Unavailable)?;
+        let responses = peers.exchange(&self.encode()).await.map_err(Error::Unavailable)?;
         let n_nodes = responses.len() + 1;
         let (mut theirs, mut failures) = (Keys::new(), Vec::new());
         for response in responses {
@@ -151,9 +140,7 @@ impl KeyFile {
 
     pub(crate) async fn version(&self, name: &str) -> Result<u64, Error> {
         self.synchronize().await?;
-        let (version, ..) = self
-            .newest(name)
-            .ok_or_else(|| Error::NoSuchKey(name.to_owned()))?;
+        let (version, ..) = self.newest(name).ok_or_else(|| Error::NoSuchKey(name.to_owned()))?;
         Ok(version)
     }
 
@@ -188,14 +175,9 @@ impl KeyFile {
     pub(crate) async fn list(&self) -> Result<Vec<KeyInfo>, Error> {
         self.synchronize().await?;
         let keys = self.keys.lock();
-        let newest: BTreeMap<_, _> = keys
-            .keys()
-            .map(|(name, version, _)| (name.clone(), *version))
-            .collect();
-        Ok(newest
-            .into_iter()
-            .map(|(name, version)| KeyInfo { name, version })
-            .collect())
+        let newest: BTreeMap<_, _> =
+            keys.keys().map(|(name, version, _)| (name.clone(), *version)).collect();
+        Ok(newest.into_iter().map(|(name, version)| KeyInfo { name, version }).collect())
     }
 
     pub(crate) async fn wrap(&self, name: &str, key: &Key) -> Result<String, Error> {
@@ -221,11 +203,7 @@ impl KeyFile {
         let [_, version, print, text] = wrapped.split(':').collect::<Vec<_>>()[..] else {
             return Err(damaged());
         };
-        let id = (
-            name.to_owned(),
-            version.parse().map_err(|_| damaged())?,
-            print.to_owned(),
-        );
+        let id = (name.to_owned(), version.parse().map_err(|_| damaged())?, print.to_owned());
         let is_known = self.keys.lock().contains_key(&id);
         let synchronized = match is_known {
             true => Ok(()),
@@ -247,9 +225,7 @@ impl KeyFile {
         let key = cipher(&master)?
             .open_in_place(nonce, Aad::from(name), sealed)
             .map_err(|_| damaged())?;
-        <[u8; 32]>::try_from(&*key)
-            .map(Secret::new)
-            .map_err(|_| damaged())
+        <[u8; 32]>::try_from(&*key).map(Secret::new).map_err(|_| damaged())
     }
 }
 
@@ -282,16 +258,9 @@ fn parse(text: &str) -> Result<Keys, String> {
         let mut key = [0; 32];
         hex::decode_to_slice(digits, &mut key).ok()?;
         check_name(name).ok()?;
-        Some((
-            (name.to_owned(), version.parse().ok()?, fingerprint(&key)),
-            Secret::new(key),
-        ))
+        Some(((name.to_owned(), version.parse().ok()?, fingerprint(&key)), Secret::new(key)))
     };
-    let lines = text
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .map(str::trim)
-        .zip(1..);
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
     lines
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
         .map(|(line, number)| {
@@ -326,12 +295,8 @@ fn extend_file(path: &Path, new: Keys) -> io::Result<Keys> {
     let (text, mut keys) = read(&path)?;
     let added = lines(new.iter().filter(|(id, _)| !keys.contains_key(*id)));
     let fresh = path.with_added_extension("new");
-    let mut file = File::options()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&fresh)?;
+    let mut file =
+        File::options().create(true).truncate(true).write(true).mode(0o600).open(&fresh)?;
     file.write_all(format!("{}\n{added}", text.trim_end()).as_bytes())?;
     file.sync_all()?;
     std::fs::rename(&fresh, &path)?;
@@ -392,10 +357,7 @@ mod tests {
     async fn a_key_is_used_only_once_a_majority_has_it() {
         let (dir, key) = (tempfile::tempdir().expect("a folder"), Secret::new([7; 32]));
         let alone = open(dir.path(), "a", vec![None, None]);
-        assert!(matches!(
-            alone.add_version("k", true, 0).await,
-            Err(Error::Unavailable(_))
-        ));
+        assert!(matches!(alone.add_version("k", true, 0).await, Err(Error::Unavailable(_))));
         let b = open(dir.path(), "b", Vec::new());
         let a = open(dir.path(), "a", vec![Some(Arc::clone(&b)), None]);
         a.add_version("k", true, 0).await.expect("created");

@@ -265,10 +265,7 @@ pub fn key_name(id: &str) -> Result<&str, Error> {
         }
         _ => id,
     };
-    let name = ["key/", "alias/"]
-        .iter()
-        .find_map(|kind| name.strip_prefix(kind))
-        .unwrap_or(name);
+    let name = ["key/", "alias/"].iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
     check_name(name).map(|()| name)
 }
 
@@ -276,8 +273,6 @@ pub fn key_name(id: &str) -> Result<&str, Error> {
 fn check_name(name: &str) -> Result<(), Error> {
     let is_valid = name.len() <= 128
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
     is_valid.then_some(()).ok_or(Error::InvalidName)
 }

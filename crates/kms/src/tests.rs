@@ -44,10 +44,7 @@ impl Ledger for Store {
 
 impl Store {
     fn new() -> Self {
-        Self {
-            dir: tempfile::tempdir().unwrap(),
-            rows: parking_lot::Mutex::default(),
-        }
+        Self { dir: tempfile::tempdir().unwrap(), rows: parking_lot::Mutex::default() }
     }
 
     fn path(&self) -> PathBuf {
@@ -160,23 +157,11 @@ async fn the_successor_of_a_forgotten_version_has_a_higher_number() {
 
 #[test]
 fn key_ids_of_all_clients_name_the_same_key() {
-    for id in [
-        "pii",
-        "alias/pii",
-        "arn:aws:kms:pii",
-        "arn:aws:kms:us-east-1:123456789012:key/pii",
-    ] {
+    for id in ["pii", "alias/pii", "arn:aws:kms:pii", "arn:aws:kms:us-east-1:123456789012:key/pii"]
+    {
         assert_eq!(key_name(id), Ok("pii"));
     }
-    for id in [
-        "",
-        "..",
-        "a/../b",
-        "a b",
-        "arn:aws:kms:",
-        "arn:aws:kms:\n:1:key/pii",
-        "a?b",
-    ] {
+    for id in ["", "..", "a/../b", "a b", "arn:aws:kms:", "arn:aws:kms:\n:1:key/pii", "a?b"] {
         assert_eq!(key_name(id), Err(Error::InvalidName), "{id:?}");
     }
 }

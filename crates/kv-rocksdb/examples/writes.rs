@@ -38,17 +38,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         for dir in &copies {
             std::fs::create_dir(dir)?;
         }
-        let options = MirrorOptions {
-            initialize_if_blank: true,
-            ..MirrorOptions::default()
-        };
+        let options = MirrorOptions { initialize_if_blank: true, ..MirrorOptions::default() };
         let (kv, _) = open_mirror(
             copies.clone(),
             &[F],
-            RocksMirrorOptions {
-                mirror: options,
-                ..RocksMirrorOptions::default()
-            },
+            RocksMirrorOptions { mirror: options, ..RocksMirrorOptions::default() },
         )?;
         measure(&name, &kv);
         drop(kv);
@@ -71,11 +65,7 @@ fn measure(name: &str, kv: &dyn Kv) {
                     while !stop.load(Ordering::Relaxed) {
                         let mut batch = WriteBatch::new();
                         // Spread over the key space, as hashes of names are.
-                        batch.put(
-                            F,
-                            n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes(),
-                            VALUE,
-                        );
+                        batch.put(F, n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes(), VALUE);
                         let began = Instant::now();
                         kv.write(batch, Durability::Synced).expect("write");
                         times.push(u64::try_from(began.elapsed().as_micros()).expect("short"));

@@ -4,6 +4,5 @@ use std::sync::Arc;
 
 /// Returns RocksDB's handle of a family.
 pub(crate) fn column<'a>(db: &'a DB, family: Family) -> Result<Arc<BoundColumnFamily<'a>>, Error> {
-    db.cf_handle(family.0)
-        .ok_or(Error::UnknownFamily { family: family.0 })
+    db.cf_handle(family.0).ok_or(Error::UnknownFamily { family: family.0 })
 }

@@ -32,9 +32,7 @@ pub(crate) fn read_small_file(dir: &Path, name: &str) -> Result<Option<Vec<u8>>,
         Err(error) => return Err(failed(error)),
     };
     let mut content = Vec::new();
-    file.take(MAX_SMALL_FILE_BYTES)
-        .read_to_end(&mut content)
-        .map_err(failed)?;
+    file.take(MAX_SMALL_FILE_BYTES).read_to_end(&mut content).map_err(failed)?;
     Ok(Some(content))
 }
 

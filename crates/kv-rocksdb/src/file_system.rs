@@ -20,11 +20,7 @@ impl Usage {
     /// writes will tell.
     pub(crate) fn of(dir: &Path) -> Self {
         let Ok(stat) = rustix::fs::statvfs(dir) else {
-            return Self {
-                total: u64::MAX,
-                free: u64::MAX,
-                usable: u64::MAX,
-            };
+            return Self { total: u64::MAX, free: u64::MAX, usable: u64::MAX };
         };
         let reserved = (stat.f_blocks / EXT4_RESERVED_PART).min(EXT4_RESERVED_BLOCKS_MAX);
         let usable = match rustix::process::geteuid().is_root() {
@@ -32,11 +28,7 @@ impl Usage {
             false => stat.f_bavail,
         };
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Self {
-            total: bytes(stat.f_blocks),
-            free: bytes(stat.f_bavail),
-            usable: bytes(usable),
-        }
+        Self { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail), usable: bytes(usable) }
     }
 }
 

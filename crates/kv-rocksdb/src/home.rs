@@ -58,11 +58,7 @@ impl Home {
             Some(bytes) => Some(Pointer::decode(&dir.display().to_string(), &bytes)?),
             None => None,
         };
-        let home = Self {
-            dir: dir.to_owned(),
-            pointer: Mutex::new(pointer),
-            _lock: lock,
-        };
+        let home = Self { dir: dir.to_owned(), pointer: Mutex::new(pointer), _lock: lock };
         home.clear_unfinished()?;
         Ok(home)
     }
@@ -73,11 +69,7 @@ impl Home {
         let clear = || -> io::Result<()> {
             for entry in fs::read_dir(dir)? {
                 let entry = entry?;
-                if entry
-                    .file_name()
-                    .to_string_lossy()
-                    .starts_with(STORE_PREFIX)
-                {
+                if entry.file_name().to_string_lossy().starts_with(STORE_PREFIX) {
                     fs::remove_dir_all(entry.path())?;
                 }
             }
@@ -107,10 +99,7 @@ impl Home {
     pub(crate) fn active(&self) -> Option<Site> {
         let pointer = self.pointer.lock();
         let pointer = pointer.as_ref().filter(|p| p.active != 0)?;
-        let evidence = Evidence {
-            reach: pointer.reach,
-            manifest: pointer.manifest,
-        };
+        let evidence = Evidence { reach: pointer.reach, manifest: pointer.manifest };
         Some(self.site(pointer, pointer.active, evidence))
     }
 
@@ -124,13 +113,7 @@ impl Home {
         let mut pointer = slot.clone().unwrap_or_else(|| {
             let mut secret = [0; 32];
             random.fill(&mut secret);
-            Pointer {
-                secret,
-                active: 0,
-                building: 0,
-                reach: 0,
-                manifest: ManifestSeal::default(),
-            }
+            Pointer { secret, active: 0, building: 0, reach: 0, manifest: ManifestSeal::default() }
         });
         let left = pointer.building;
         pointer.building = pointer.active.max(pointer.building) + 1;
@@ -262,18 +245,12 @@ impl Home {
     }
 
     fn io_error(&self, error: &io::Error) -> Error {
-        Error::Open {
-            store: self.name(),
-            reason: error.to_string(),
-        }
+        Error::Open { store: self.name(), reason: error.to_string() }
     }
 }
 
 fn lock(dir: &Path) -> Result<File, Error> {
-    let refused = |reason: String| Error::Open {
-        store: dir.display().to_string(),
-        reason,
-    };
+    let refused = |reason: String| Error::Open { store: dir.display().to_string(), reason };
     let path = dir.join(LOCK_FILE);
     let file = File::options()
         .create(true)
@@ -283,9 +260,7 @@ fn lock(dir: &Path) -> Result<File, Error> {
         .map_err(|error| refused(error.to_string()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Error::InUse {
-            store: dir.display().to_string(),
-        }),
+        Err(TryLockError::WouldBlock) => Err(Error::InUse { store: dir.display().to_string() }),
         Err(TryLockError::Error(error)) => Err(refused(error.to_string())),
     }
 }

@@ -36,11 +36,7 @@ pub fn open_mirror(
 ) -> Result<(MirroredKv, MirrorReport), Error> {
     let place = |dir| RocksKv::copy_place(dir, families, options.rocks.clone());
     let places = copies.into_iter().map(place).collect();
-    let witnesses = options
-        .witness_dirs
-        .into_iter()
-        .map(RocksKv::witness_place)
-        .collect();
+    let witnesses = options.witness_dirs.into_iter().map(RocksKv::witness_place).collect();
     MirroredKv::open_places(places, witnesses, families, options.mirror)
 }
 
@@ -74,10 +70,7 @@ impl RocksKv {
 }
 
 fn failed_in(dir: &Path, error: &io::Error) -> Error {
-    Error::Open {
-        store: dir.display().to_string(),
-        reason: error.to_string(),
-    }
+    Error::Open { store: dir.display().to_string(), reason: error.to_string() }
 }
 
 /// A directory, on a drive that may come and go, for a copy in RocksDB. The directory itself is
@@ -111,10 +104,7 @@ impl RocksPlace {
         Self {
             witness: WitnessDir::new(dir),
             families,
-            options: RocksOptions {
-                reclaims_space: true,
-                ..options
-            },
+            options: RocksOptions { reclaims_space: true, ..options },
             state: Mutex::new(State::default()),
         }
     }
@@ -156,10 +146,8 @@ impl WitnessPlace for WitnessDir {
     }
 
     fn write_witness(&self, content: &[u8]) -> Result<(), Error> {
-        swap_file(&self.dir, WITNESS_FILE, content).map_err(|error| Error::Open {
-            store: self.name(),
-            reason: error.to_string(),
-        })
+        swap_file(&self.dir, WITNESS_FILE, content)
+            .map_err(|error| Error::Open { store: self.name(), reason: error.to_string() })
     }
 }
 
@@ -188,9 +176,7 @@ impl CopyPlace for RocksPlace {
         match looked {
             Ok(look) => look,
             Err(Error::InUse { store }) => Look::Busy { reason: store },
-            Err(error) => Look::Damaged {
-                reason: error.to_string(),
-            },
+            Err(error) => Look::Damaged { reason: error.to_string() },
         }
     }
 

@@ -31,19 +31,13 @@ pub struct RocksMemory {
 impl RocksMemory {
     /// Returns a new cache. A store flushes when its memtables reach `write_buffer_bytes`.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
-        Self {
-            cache: Cache::new_lru_cache(cache_bytes),
-            write_buffer_bytes,
-        }
+        Self { cache: Cache::new_lru_cache(cache_bytes), write_buffer_bytes }
     }
 
     /// Returns the same cache with another bound on memtables.
     #[must_use]
     pub fn with_write_buffer(&self, write_buffer_bytes: usize) -> Self {
-        Self {
-            cache: self.cache.clone(),
-            write_buffer_bytes,
-        }
+        Self { cache: self.cache.clone(), write_buffer_bytes }
     }
 }
 

@@ -164,10 +164,7 @@ impl Reclaimer {
         let Ok(cf) = column(db, family) else { return };
         // All families, so that the write-ahead log is freed too.
         let families: Vec<Family> = self.deleted.lock().keys().copied().collect();
-        let all: Vec<_> = families
-            .iter()
-            .filter_map(|f| column(db, *f).ok())
-            .collect();
+        let all: Vec<_> = families.iter().filter_map(|f| column(db, *f).ok()).collect();
         let deleted = self.deleted.lock().insert(family, Deleted::default());
         let all: Vec<_> = all.iter().collect();
         if let Err(error) = db.flush_cfs_opt(&all, &FlushOptions::default()) {
@@ -213,10 +210,7 @@ mod tests {
             deleted_range_bytes: 1 << 30,
         };
         assert!(!few.is_due(&RELAXED) && few.is_due(&SHORT_OF_SPACE));
-        let emptied = Sizes {
-            live_keys: 0,
-            ..few
-        };
+        let emptied = Sizes { live_keys: 0, ..few };
         assert!(emptied.is_due(&RELAXED));
         assert_eq!(emptied.live_bytes(), 0);
     }

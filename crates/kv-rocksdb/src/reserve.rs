@@ -18,11 +18,7 @@ pub(crate) struct Reserve {
 impl Reserve {
     pub(crate) fn in_dir(dir: &Path) -> Self {
         let path = dir.join(FILE_NAME);
-        Self {
-            held: path.metadata().map_or(0, |found| found.len()),
-            path,
-            is_supported: true,
-        }
+        Self { held: path.metadata().map_or(0, |found| found.len()), path, is_supported: true }
     }
 
     pub(crate) fn held(&self) -> u64 {

@@ -96,11 +96,7 @@ impl RocksKv {
         let site = home.active().ok_or_else(|| no_store(home))?;
         let store = Store::open(home.clone(), site, families, options, false)?;
         let store = Arc::new(store);
-        Ok(Self {
-            store,
-            created: false,
-            refuses: false,
-        })
+        Ok(Self { store, created: false, refuses: false })
     }
 
     /// Makes an empty store beside the one in use, as a copy; [`Home::activate`] puts it in use.
@@ -112,11 +108,7 @@ impl RocksKv {
         let site = home.begin_building(&*options.random)?;
         let store = Store::open(home.clone(), site, families, options, true)?;
         let store = Arc::new(store);
-        Ok(Self {
-            store,
-            created: false,
-            refuses: false,
-        })
+        Ok(Self { store, created: false, refuses: false })
     }
 }
 
@@ -142,11 +134,7 @@ impl Kv for RocksKv {
             Durability::Buffered => (false, "buffered"),
         };
         if batch.is_empty() {
-            return if synced {
-                self.flush()
-            } else {
-                self.store.check()
-            };
+            return if synced { self.flush() } else { self.store.check() };
         }
         if self.refuses {
             self.check_space()?;
@@ -183,14 +171,10 @@ impl Kv for RocksKv {
             return table_bytes(db, family);
         };
         let cf = column(db, family).ok()?;
-        db.get_approximate_sizes_cf(&cf, &[Range::new(from, to)])
-            .pop()
+        db.get_approximate_sizes_cf(&cf, &[Range::new(from, to)]).pop()
     }
 }
 
 fn no_store(home: &Home) -> Error {
-    Error::Open {
-        store: home.name(),
-        reason: "there is no store".into(),
-    }
+    Error::Open { store: home.name(), reason: "there is no store".into() }
 }

@@ -39,20 +39,12 @@ pub(crate) struct SnapshotRows {
 
 impl LiveRows {
     pub(crate) fn new(store: Arc<Store>, family: Family) -> Self {
-        Self {
-            store,
-            family,
-            tier: ReadTier::All,
-        }
+        Self { store, family, tier: ReadTier::All }
     }
 
     /// Only memtables and the block cache.
     pub(crate) fn in_memory(store: Arc<Store>, family: Family) -> Self {
-        Self {
-            store,
-            family,
-            tier: ReadTier::BlockCache,
-        }
+        Self { store, family, tier: ReadTier::BlockCache }
     }
 }
 
@@ -61,11 +53,7 @@ impl SnapshotRows {
         store.check()?;
         column(&store.db, family)?;
         let pinned = Pinned::new(store, |store| store.db.snapshot());
-        Ok(Self {
-            pinned: Arc::new(pinned),
-            family,
-            tier: ReadTier::All,
-        })
+        Ok(Self { pinned: Arc::new(pinned), family, tier: ReadTier::All })
     }
 }
 
@@ -80,16 +68,10 @@ impl Rows for LiveRows {
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
-        scan(
-            &self.store,
-            self.family,
-            (from, to),
-            dir,
-            |cf, mut options, mode| {
-                options.set_read_tier(self.tier);
-                self.store.db.iterator_cf_opt(cf, options, mode)
-            },
-        )
+        scan(&self.store, self.family, (from, to), dir, |cf, mut options, mode| {
+            options.set_read_tier(self.tier);
+            self.store.db.iterator_cf_opt(cf, options, mode)
+        })
     }
 }
 
@@ -99,10 +81,7 @@ impl Rows for SnapshotRows {
         let cf = column(&store.db, self.family)?;
         let mut options = ReadOptions::default();
         options.set_read_tier(self.tier);
-        let found = self
-            .pinned
-            .borrow_dependent()
-            .get_pinned_cf_opt(&cf, key, options);
+        let found = self.pinned.borrow_dependent().get_pinned_cf_opt(&cf, key, options);
         let found = found.map_err(|error| read_error(&store.name, &error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -110,16 +89,10 @@ impl Rows for SnapshotRows {
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
         let store = self.pinned.borrow_owner();
         let snapshot = self.pinned.borrow_dependent();
-        scan(
-            store,
-            self.family,
-            (from, to),
-            dir,
-            |cf, mut options, mode| {
-                options.set_read_tier(self.tier);
-                snapshot.iterator_cf_opt(cf, options, mode)
-            },
-        )
+        scan(store, self.family, (from, to), dir, |cf, mut options, mode| {
+            options.set_read_tier(self.tier);
+            snapshot.iterator_cf_opt(cf, options, mode)
+        })
     }
 
     fn cached(&self) -> Option<Arc<dyn Rows>> {

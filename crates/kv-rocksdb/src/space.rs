@@ -95,13 +95,8 @@ impl SpaceWatch {
         };
         if is_full || state.unseen_bytes >= LOOK_EVERY_BYTES || state.looked.elapsed() >= LOOK_EVERY
         {
-            let slack = state
-                .written_when_full
-                .saturating_mul(SLACK_PER_WRITTEN_BYTE);
-            self.look(
-                &mut state,
-                SLACK_BYTES + 2 * bytes + slack.min(RESERVE_BYTES_MAX),
-            );
+            let slack = state.written_when_full.saturating_mul(SLACK_PER_WRITTEN_BYTE);
+            self.look(&mut state, SLACK_BYTES + 2 * bytes + slack.min(RESERVE_BYTES_MAX));
         }
     }
 

@@ -127,16 +127,11 @@ impl Store {
             mark_key: site.mark_key,
             // Recovery has written all it found into flushed tables.
             flushed_through: AtomicU64::new(recovered),
-            background: Mutex::new(Background {
-                looked: Instant::now(),
-                sealed: (0, 0),
-            }),
+            background: Mutex::new(Background { looked: Instant::now(), sealed: (0, 0) }),
             _open: open,
         };
         store.seal(&mut store.background.lock())?;
-        store
-            .start_tickers()
-            .map_err(|e| io_error(&store.home, &e))?;
+        store.start_tickers().map_err(|e| io_error(&store.home, &e))?;
         Ok(store)
     }
 
@@ -144,8 +139,7 @@ impl Store {
     fn start_tickers(&mut self) -> io::Result<()> {
         let (db, condition) = (self.db.clone(), self.condition.clone());
         let refresh = move || condition.refresh(&db);
-        self.tickers
-            .push(Ticker::start("kv-space", LOOK_EVERY, refresh)?);
+        self.tickers.push(Ticker::start("kv-space", LOOK_EVERY, refresh)?);
         if let Some(reclaimer) = self.reclaimer.clone() {
             let (db, condition) = (self.db.clone(), self.condition.clone());
             let reclaim = move || {
@@ -153,8 +147,7 @@ impl Store {
                     reclaimer.run(&db, &condition.space);
                 }
             };
-            self.tickers
-                .push(Ticker::start("kv-reclaim", LOOK_EVERY, reclaim)?);
+            self.tickers.push(Ticker::start("kv-reclaim", LOOK_EVERY, reclaim)?);
         }
         Ok(())
     }
@@ -170,18 +163,13 @@ impl Store {
         let mut raw = self.raw_batch(batch)?;
         self.condition.space.before_write(raw.size_in_bytes());
         self.look_at_background();
-        raw.put_log_data(
-            self.mark_key
-                .mark(self.flushed_through.load(Ordering::Acquire)),
-        );
+        raw.put_log_data(self.mark_key.mark(self.flushed_through.load(Ordering::Acquire)));
         let mut options = WriteOptions::default();
         options.set_sync(synced);
         // The batch gets numbers above every one given out before, so that when it is flushed,
         // at least these are.
         let through = self.db.latest_sequence_number() + batch.len() as u64;
-        self.db
-            .write_opt(raw, &options)
-            .map_err(|error| self.suspend_or_fail(&error))?;
+        self.db.write_opt(raw, &options).map_err(|error| self.suspend_or_fail(&error))?;
         if let Some(reclaimer) = &self.reclaimer {
             reclaimer.note(batch);
         }
@@ -206,10 +194,7 @@ impl Store {
     pub(crate) fn check(&self) -> Result<(), Error> {
         match self.condition.failed.get() {
             None => Ok(()),
-            Some(reason) => Err(Error::Failed {
-                store: self.name.clone(),
-                reason: reason.clone(),
-            }),
+            Some(reason) => Err(Error::Failed { store: self.name.clone(), reason: reason.clone() }),
         }
     }
 
@@ -280,10 +265,7 @@ impl Store {
 
     fn seal(&self, background: &mut Background) -> Result<(), Error> {
         let manifest = ManifestSeal::of(&self.database).map_err(|e| io_error(&self.home, &e))?;
-        let evidence = Evidence {
-            reach: self.flushed_through.load(Ordering::Acquire),
-            manifest,
-        };
+        let evidence = Evidence { reach: self.flushed_through.load(Ordering::Acquire), manifest };
         self.home.record(self.number, evidence)?;
         background.sealed = (manifest.number, manifest.len);
         Ok(())
@@ -304,10 +286,7 @@ impl Store {
     /// Every other write error is final: RocksDB's memory and log may differ from now on.
     fn fail(&self, error: &rocksdb::Error) -> Error {
         self.condition.mark_failed(error.to_string());
-        Error::WriteUnknown {
-            store: self.name.clone(),
-            reason: error.to_string(),
-        }
+        Error::WriteUnknown { store: self.name.clone(), reason: error.to_string() }
     }
 }
 
@@ -333,10 +312,7 @@ fn find_reach(home: &Home, site: &Site) -> Result<u64, Error> {
     let Evidence { reach, manifest } = site.evidence;
     let contradiction = manifest.contradiction(&site.database);
     if let Some(reason) = contradiction.map_err(|e| io_error(home, &e))? {
-        return Err(Error::Corrupt {
-            store: home.name(),
-            reason,
-        });
+        return Err(Error::Corrupt { store: home.name(), reason });
     }
     let marked = highest_mark(&site.database, &site.mark_key).map_err(|e| io_error(home, &e))?;
     let reach = marked.unwrap_or(0).max(reach);
@@ -360,9 +336,7 @@ pub(crate) fn family_names(
     options: &RocksOptions,
 ) -> Result<Vec<String>, Error> {
     let refused = |error: rocksdb::Error| open_error(name, &error);
-    let database = options
-        .database(false, options.sizes(&site.database))
-        .map_err(refused)?;
+    let database = options.database(false, options.sizes(&site.database)).map_err(refused)?;
     DB::list_cf(&database, &site.database).map_err(refused)
 }
 
@@ -390,9 +364,8 @@ fn open_database(
             });
         }
     }
-    let columns = families
-        .iter()
-        .map(|family| ColumnFamilyDescriptor::new(family.0, options.family(sizes)));
+    let columns =
+        families.iter().map(|family| ColumnFamilyDescriptor::new(family.0, options.family(sizes)));
     let default = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.family(sizes));
     DB::open_cf_descriptors(&database, &site.database, columns.chain([default])).map_err(refused)
 }

@@ -157,18 +157,12 @@ impl WriteBatch {
     /// [`Error::BatchTooLarge`].
     pub fn check_size(&self) -> Result<(), Error> {
         if self.bytes > MAX_BATCH_BYTES {
-            return Err(Error::BatchTooLarge {
-                bytes: self.bytes,
-                limit: MAX_BATCH_BYTES,
-            });
+            return Err(Error::BatchTooLarge { bytes: self.bytes, limit: MAX_BATCH_BYTES });
         }
         Ok(())
     }
 
     fn count(&mut self, payload: usize) {
-        self.bytes = self
-            .bytes
-            .saturating_add(payload)
-            .saturating_add(OP_OVERHEAD_BYTES);
+        self.bytes = self.bytes.saturating_add(payload).saturating_add(OP_OVERHEAD_BYTES);
     }
 }

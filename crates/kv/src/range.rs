@@ -13,18 +13,12 @@ pub struct OwnedRange {
 impl OwnedRange {
     /// Copies the bounds.
     pub fn new(from: Bound<&[u8]>, to: Bound<&[u8]>) -> Self {
-        Self {
-            from: from.map(Bytes::copy_from_slice),
-            to: to.map(Bytes::copy_from_slice),
-        }
+        Self { from: from.map(Bytes::copy_from_slice), to: to.map(Bytes::copy_from_slice) }
     }
 
     /// Borrows the bounds.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        (
-            self.from.as_ref().map(AsRef::as_ref),
-            self.to.as_ref().map(AsRef::as_ref),
-        )
+        (self.from.as_ref().map(AsRef::as_ref), self.to.as_ref().map(AsRef::as_ref))
     }
 
     /// Whether no key can lie in it. `BTreeMap::range` panics on such ranges, and RocksDB takes

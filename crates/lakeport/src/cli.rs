@@ -50,13 +50,7 @@ struct GlobalArgs {
     #[arg(long, global = true)]
     insecure: bool,
     /// PEM file with additional CA certificates to trust (or set LAKEPORT_CA_FILE)
-    #[arg(
-        long,
-        global = true,
-        env = "LAKEPORT_CA_FILE",
-        hide_env = true,
-        value_name = "FILE"
-    )]
+    #[arg(long, global = true, env = "LAKEPORT_CA_FILE", hide_env = true, value_name = "FILE")]
     ca_file: Option<PathBuf>,
 }
 
@@ -130,10 +124,9 @@ pub(crate) fn run() -> ExitCode {
         Command::Apply(args) => client::run(out, client::apply::run(args, &context)),
         Command::Migrate(args) => client::run(out, client::migrate::run(args, &context)),
         Command::Share(args) => client::run(out, client::share::run(args, &context)),
-        Command::Admin(args) => client::run(
-            out,
-            client::admin::run(args, &context, &server::LocalRestorer),
-        ),
+        Command::Admin(args) => {
+            client::run(out, client::admin::run(args, &context, &server::LocalRestorer))
+        }
     };
     ExitCode::from(code)
 }
@@ -150,20 +143,13 @@ fn end(done: anyhow::Result<()>) -> ! {
 fn refuse(error: &clap::Error) -> ExitCode {
     // Nowhere is left to say that the stream is gone.
     let _ = error.print();
-    if matches!(
-        error.kind(),
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
-    ) {
+    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         return ExitCode::SUCCESS;
     }
     let is_json = is_json_by_environment() || has_json_word();
     if is_json {
         let text = error.render().to_string();
-        let lines: Vec<&str> = text
-            .lines()
-            .take_while(|l| !l.is_empty())
-            .map(str::trim)
-            .collect();
+        let lines: Vec<&str> = text.lines().take_while(|l| !l.is_empty()).map(str::trim).collect();
         let message = lines.join(" ");
         let usage = ClientError::Usage {
             message: message.trim_start_matches("error: ").to_owned(),
@@ -178,10 +164,9 @@ fn complete(shell: clap_complete::Shell) -> Result<(), ClientError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(), "lakeport", &mut script);
     match std::io::stdout().write_all(&script) {
-        Err(e) if e.kind() != std::io::ErrorKind::BrokenPipe => Err(ClientError::Local {
-            what: "standard output".to_owned(),
-            source: e,
-        }),
+        Err(e) if e.kind() != std::io::ErrorKind::BrokenPipe => {
+            Err(ClientError::Local { what: "standard output".to_owned(), source: e })
+        }
         _ => Ok(()),
     }
 }
@@ -208,12 +193,7 @@ mod tests {
     fn check(line: &str, is_good: bool) {
         let words = std::iter::once("lakeport").chain(line.split_whitespace());
         let parsed = Cli::try_parse_from(words);
-        assert_eq!(
-            parsed.is_ok(),
-            is_good,
-            "{line}: {:?}",
-            parsed.err().map(|e| e.to_string())
-        );
+        assert_eq!(parsed.is_ok(), is_good, "{line}: {:?}", parsed.err().map(|e| e.to_string()));
     }
 
     #[test]

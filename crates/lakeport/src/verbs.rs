@@ -25,9 +25,7 @@ pub(crate) fn with_standard_verbs(noun: Command) -> Command {
             .filter(|word| noun.find_subcommand(word).is_none())
             .partition(|word| *word == standard);
         noun = noun.mut_subcommands(|verb| match verb.get_name() == own {
-            true => verb
-                .visible_aliases(visible.clone())
-                .aliases(hidden.clone()),
+            true => verb.visible_aliases(visible.clone()).aliases(hidden.clone()),
             false => verb,
         });
     }

@@ -99,9 +99,7 @@ impl Status {
     /// As it was last saved.
     pub fn of(settings: &BucketSettings) -> Self {
         let saved = settings.documents.get(STATUS);
-        saved
-            .and_then(|json| serde_json::from_slice(json).ok())
-            .unwrap_or_default()
+        saved.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default()
     }
 }
 
@@ -135,17 +133,13 @@ impl Lifecycle {
                 sleep((idle * PAUSE_PER_ROUND).clamp(shortest, Duration::from_hours(1))).await;
             }
             let (started, mut busy) = (Instant::now(), Duration::ZERO);
-            job.round(self.round(&*is_mine, &mut busy, &mut has_work))
-                .await;
+            job.round(self.round(&*is_mine, &mut busy, &mut has_work)).await;
             idle = round_cost(idle, started.elapsed().saturating_sub(busy));
         }
     }
 
     fn enabled_rules(&self, settings: &BucketSettings) -> Vec<Rule> {
-        (self.rules_of)(settings)
-            .into_iter()
-            .filter(|rule| rule.is_enabled)
-            .collect()
+        (self.rules_of)(settings).into_iter().filter(|rule| rule.is_enabled).collect()
     }
 
     fn upload_expiries(&self, settings: &BucketSettings) -> Vec<UploadExpiry> {
@@ -155,18 +149,13 @@ impl Lifecycle {
                 prefix: rule.filter.prefix,
             })
         };
-        self.enabled_rules(settings)
-            .into_iter()
-            .filter_map(expiry)
-            .collect()
+        self.enabled_rules(settings).into_iter().filter_map(expiry).collect()
     }
 
     /// `None` while nothing may expire.
     async fn interval(&self) -> Result<Option<Duration>, Error> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
-        Ok(LIFECYCLE_INTERVAL
-            .try_get(&view)?
-            .filter(|_| !view.is_maintenance_suspended()))
+        Ok(LIFECYCLE_INTERVAL.try_get(&view)?.filter(|_| !view.is_maintenance_suspended()))
     }
 
     /// The cluster's time; `None` while it can't be trusted, and nothing may expire.
@@ -187,19 +176,12 @@ impl Lifecycle {
             let detail = format!("action=abort-upload startedMs={}", upload.created.0);
             (self.audit)(bucket.name.as_str(), &upload.key, detail);
         };
-        let expired = self
-            .engine
-            .expire_uploads(is_mine, &rules_of, &aborted)
-            .await;
+        let expired = self.engine.expire_uploads(is_mine, &rules_of, &aborted).await;
         let mut result = expired.map_err(Failure::from);
         let buckets =
-            self.metadata
-                .control(Freshness::Confirmed)
-                .await?
-                .buckets("", None, usize::MAX)?;
-        for bucket in buckets
-            .iter()
-            .filter(|bucket| bucket.is_visible() && is_mine(bucket.index_group))
+            self.metadata.control(Freshness::Confirmed).await?.buckets("", None, usize::MAX)?;
+        for bucket in
+            buckets.iter().filter(|bucket| bucket.is_visible() && is_mine(bucket.index_group))
         {
             let Ok(name) = BucketName::new(&bucket.name) else {
                 continue;
@@ -220,11 +202,7 @@ impl Lifecycle {
     /// Returns whether there is more to do.
     async fn run_slice(&self, bucket: &BucketHandle) -> Result<bool, Error> {
         let until = Instant::now() + TIME_SLICE;
-        let mut is_counted = bucket
-            .settings
-            .usage
-            .as_ref()
-            .is_none_or(|usage| usage.is_complete);
+        let mut is_counted = bucket.settings.usage.as_ref().is_none_or(|usage| usage.is_complete);
         while !is_counted && Instant::now() < until {
             is_counted = self.engine.count_usage(bucket).await?;
         }
@@ -233,10 +211,8 @@ impl Lifecycle {
         }
         let settings = self.engine.bucket_settings(bucket).await?;
         let (mut status, rules) = (Status::of(&settings), self.enabled_rules(&settings));
-        let Some(interval) = self
-            .interval()
-            .await?
-            .filter(|_| rules.iter().any(Rule::expires_versions))
+        let Some(interval) =
+            self.interval().await?.filter(|_| rules.iter().any(Rule::expires_versions))
         else {
             return Ok(!is_counted);
         };
@@ -252,16 +228,11 @@ impl Lifecycle {
             None if status.configuration == configuration && !is_due => return Ok(!is_counted),
             _ => {
                 (status.cursor, status.configuration) = (Cursor::default(), configuration);
-                Report {
-                    started_ms: now.0,
-                    ..Report::default()
-                }
+                Report { started_ms: now.0, ..Report::default() }
             }
         };
         let mut scan = self.scan(bucket, rules);
-        let result = self
-            .advance(&mut scan, bucket, &mut status, &mut report, until)
-            .await;
+        let result = self.advance(&mut scan, bucket, &mut status, &mut report, until).await;
         status.error = result.as_ref().err().map(ToString::to_string);
         if let Ok(true) = result {
             report.finished_ms = self.now().await?.unwrap_or(now).0;
@@ -272,13 +243,8 @@ impl Lifecycle {
         } else {
             status.running = Some(report);
         }
-        let (name, body) = (
-            STATUS.to_owned(),
-            serde_json::to_vec(&status).ok().map(Into::into),
-        );
-        self.engine
-            .set_bucket_settings(bucket, 0, SettingsChange::Document { name, body })
-            .await?;
+        let (name, body) = (STATUS.to_owned(), serde_json::to_vec(&status).ok().map(Into::into));
+        self.engine.set_bucket_settings(bucket, 0, SettingsChange::Document { name, body }).await?;
         Ok(!result? || !is_counted)
     }
 
@@ -311,9 +277,7 @@ impl Lifecycle {
                 let rate =
                     LIFECYCLE_RATE.try_get(&self.metadata.control(Freshness::Confirmed).await?)?;
                 let rate = u32::try_from(rate).ok().filter(|rate| *rate > 0);
-                let n = rest
-                    .len()
-                    .min(rate.map_or(BATCH, |rate| BATCH.min(rate as usize)));
+                let n = rest.len().min(rate.map_or(BATCH, |rate| BATCH.min(rate as usize)));
                 let (batch, later) = std::mem::take(&mut rest).split_at_mut(n);
                 let began = Instant::now();
                 scan.spare(batch, now).await?;
@@ -351,22 +315,15 @@ impl Lifecycle {
         report: &mut Report,
     ) -> Result<u64, Error> {
         use lakeport_object::Error::{Locked, OutcomeUnknown, PreconditionFailed};
-        let (spared, due): (Vec<_>, Vec<_>) = findings
-            .iter()
-            .partition(|finding| finding.spared_for.is_some());
+        let (spared, due): (Vec<_>, Vec<_>) =
+            findings.iter().partition(|finding| finding.spared_for.is_some());
         metrics::counter!("lakeport_lifecycle_spared_total").increment(spared.len() as u64);
         spared.into_iter().for_each(|finding| report.add(finding));
-        let (items, due): (Vec<_>, Vec<&Finding>) = due
-            .into_iter()
-            .filter_map(|finding| Some((item(finding, revision)?, finding)))
-            .unzip();
+        let (items, due): (Vec<_>, Vec<&Finding>) =
+            due.into_iter().filter_map(|finding| Some((item(finding, revision)?, finding))).unzip();
         let (n_tried, mut failure) = (items.len() as u64, None);
-        for (outcome, finding) in self
-            .engine
-            .delete_many(bucket, items, OWNER)
-            .await?
-            .into_iter()
-            .zip(due)
+        for (outcome, finding) in
+            self.engine.delete_many(bucket, items, OWNER).await?.into_iter().zip(due)
         {
             let audit = |outcome: &str| {
                 let (version, action) = (&finding.version, finding.action.as_str());
@@ -404,10 +361,8 @@ fn item(finding: &Finding, revision: Option<u64>) -> Option<DeleteItem> {
         precondition: Precondition {
             if_commit_order: version.commit_order,
             if_noncurrent: finding.action == Action::DeleteNoncurrent,
-            if_expired: revision.map(|bucket_revision| Expiration {
-                bucket_revision,
-                ..finding.facts.clone()
-            }),
+            if_expired: revision
+                .map(|bucket_revision| Expiration { bucket_revision, ..finding.facts.clone() }),
             ..Precondition::default()
         },
         bypass_governance: false,

@@ -104,14 +104,7 @@ mod tests {
 
     #[test]
     fn size_limits_are_exclusive() {
-        let filter = Filter {
-            larger_than: Some(1),
-            smaller_than: Some(3),
-            ..Filter::default()
-        };
-        assert_eq!(
-            [1, 2, 3].map(|size| filter.selects("k", size)),
-            [false, true, false]
-        );
+        let filter = Filter { larger_than: Some(1), smaller_than: Some(3), ..Filter::default() };
+        assert_eq!([1, 2, 3].map(|size| filter.selects("k", size)), [false, true, false]);
     }
 }

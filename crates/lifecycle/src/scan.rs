@@ -119,9 +119,7 @@ impl Scan<'_> {
         if self.rules.is_empty() {
             return Ok(page);
         }
-        let listed = self
-            .list(self.common_prefix(), &cursor.key, &cursor.version, PAGE)
-            .await?;
+        let listed = self.list(self.common_prefix(), &cursor.key, &cursor.version, PAGE).await?;
         for (at, version) in listed.versions.iter().enumerate() {
             page.n_scanned += 1;
             let action = match (version.is_latest, version.delete_marker) {
@@ -137,22 +135,15 @@ impl Scan<'_> {
                 cursor.newest = version.commit_order;
             }
             if let Some(action) = action {
-                page.findings
-                    .extend(self.due(version, action, &cursor, now).await?);
+                page.findings.extend(self.due(version, action, &cursor, now).await?);
             }
             cursor.successor_ms = version.modified.0;
             cursor.n_noncurrent = match version.is_latest {
                 true => 0,
-                false => cursor
-                    .n_noncurrent
-                    .saturating_add(u32::from(!version.delete_marker)),
+                false => cursor.n_noncurrent.saturating_add(u32::from(!version.delete_marker)),
             };
         }
-        page.next = listed.next.map(|(key, version)| Cursor {
-            key,
-            version,
-            ..cursor
-        });
+        page.next = listed.next.map(|(key, version)| Cursor { key, version, ..cursor });
         Ok(page)
     }
 
@@ -165,25 +156,19 @@ impl Scan<'_> {
         if findings.is_empty() {
             return Ok(());
         }
-        let view = self
-            .lifecycle
-            .metadata
-            .control(Freshness::Linearizable)
-            .await?;
+        let view = self.lifecycle.metadata.control(Freshness::Linearizable).await?;
         self.tables.begin_batch();
         for finding in findings {
             let version = &finding.version;
             finding.spared_for = match finding.action {
-                Action::Expire => match self
-                    .tables
-                    .needing(&view, self.bucket, version, now)
-                    .await?
-                {
-                    None if !finding.expires_delta_tables => {
-                        self.tables.delta_table(self.bucket, &version.key).await?
+                Action::Expire => {
+                    match self.tables.needing(&view, self.bucket, version, now).await? {
+                        None if !finding.expires_delta_tables => {
+                            self.tables.delta_table(self.bucket, &version.key).await?
+                        }
+                        reason => reason,
                     }
-                    reason => reason,
-                },
+                }
                 // A dry run may look ahead to the end of a retention.
                 _ => {
                     let ends_ahead = view.cluster_time().is_ok_and(|today| today < now)
@@ -223,10 +208,7 @@ impl Scan<'_> {
             if tags.is_none() && !rule.filter.tags.is_empty() {
                 tags = Some(self.tags(version).await?);
             }
-            if !rule
-                .filter
-                .selects_tags(tags.as_deref().unwrap_or_default())
-            {
+            if !rule.filter.selects_tags(tags.as_deref().unwrap_or_default()) {
                 continue;
             }
             let wanted = rule.filter.tags.iter().cloned();
@@ -255,12 +237,7 @@ impl Scan<'_> {
         let Ok(key) = ObjectKey::new(&version.key) else {
             return Ok(Vec::new());
         };
-        match self
-            .lifecycle
-            .engine
-            .tags(self.bucket, &key, Some(&version.version_id))
-            .await
-        {
+        match self.lifecycle.engine.tags(self.bucket, &key, Some(&version.version_id)).await {
             Ok(found) => Ok(found.tags),
             Err(NoSuchKey { .. } | NoSuchVersion | IsDeleteMarker { .. }) => Ok(Vec::new()),
             Err(error) => Err(error.into()),
@@ -297,11 +274,7 @@ impl Scan<'_> {
     fn common_prefix(&self) -> String {
         let prefixes = self.rules.iter().map(|rule| rule.filter.prefix.clone());
         let common = |a: String, b: String| {
-            a.chars()
-                .zip(b.chars())
-                .take_while(|(a, b)| a == b)
-                .map(|(a, _)| a)
-                .collect()
+            a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a).collect()
         };
         prefixes.reduce(common).unwrap_or_default()
     }

@@ -41,13 +41,7 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) fn new(engine: Engine, source: Arc<dyn ImportedFiles>) -> Self {
-        Self {
-            engine,
-            source,
-            shared: None,
-            imported: None,
-            logs: HashMap::new(),
-        }
+        Self { engine, source, shared: None, imported: None, logs: HashMap::new() }
     }
 
     /// Starts a batch of keys: a Delta table may have been created since the last one.
@@ -64,11 +58,7 @@ impl Tables {
         now: TimestampMs,
     ) -> Result<Option<String>, Error> {
         let (name, key) = (bucket.name.as_str(), object.key.as_str());
-        if self
-            .shared
-            .as_ref()
-            .is_none_or(|(at, _)| *at != view.sharing_revision())
-        {
+        if self.shared.as_ref().is_none_or(|(at, _)| *at != view.sharing_revision()) {
             self.shared = Some((view.sharing_revision(), shared_folders(view, name)?));
         }
         let shared = folders_of(key)
@@ -79,18 +69,11 @@ impl Tables {
         if let Some(table) = catalog_table_at(view, bucket, key, now)? {
             return Ok(Some(table));
         }
-        if self
-            .imported
-            .as_ref()
-            .is_none_or(|(at, _)| *at != view.catalog_revision())
-        {
+        if self.imported.as_ref().is_none_or(|(at, _)| *at != view.catalog_revision()) {
             let files = self.source.in_bucket(name).await.map_err(Error::Tables)?;
             self.imported = Some((view.catalog_revision(), files));
         }
-        Ok(self
-            .imported
-            .as_ref()
-            .and_then(|(_, reason)| reason(object)))
+        Ok(self.imported.as_ref().and_then(|(_, reason)| reason(object)))
     }
 
     /// The Delta table in whose folder the key is, as the reason to keep it.
@@ -116,10 +99,7 @@ impl Tables {
 /// The folders around a key, the outermost first: the empty one, and then each with its final slash.
 pub fn folders_of(key: &str) -> std::vec::IntoIter<&str> {
     let inner = key.match_indices('/').map(|(at, _)| &key[..=at]);
-    [""].into_iter()
-        .chain(inner)
-        .collect::<Vec<_>>()
-        .into_iter()
+    [""].into_iter().chain(inner).collect::<Vec<_>>().into_iter()
 }
 
 /// Whether one of [`folders_of`] has anything in a `_delta_log`.
@@ -153,9 +133,7 @@ pub fn catalog_table_at(
     now: TimestampMs,
 ) -> Result<Option<String>, ReadError> {
     let name = bucket.name.as_str();
-    let warehouse = view
-        .warehouse(name)?
-        .filter(|warehouse| warehouse.bucket_id == bucket.id.0);
+    let warehouse = view.warehouse(name)?.filter(|warehouse| warehouse.bucket_id == bucket.id.0);
     let Some(id) = warehouse.and_then(|warehouse| Uuid::from_slice(&warehouse.warehouse_id).ok())
     else {
         return Ok(None);
@@ -169,19 +147,11 @@ pub fn catalog_table_at(
         && let Some(table) = view.retained_table_at(id, &path)?.and_then(|row| row.entry)
     {
         let (namespace, name) = (table.levels.join("."), table.name);
-        return Ok(Some(format!(
-            "dropped table {namespace}.{name}, which can be undropped"
-        )));
+        return Ok(Some(format!("dropped table {namespace}.{name}, which can be undropped")));
     }
     Ok(match entry {
-        Some(entry) => Some(format!(
-            "catalog table {}.{}",
-            entry.levels.join("."),
-            entry.name
-        )),
-        None => view
-            .is_staged(id, &path, now)?
-            .then(|| "a table that is being created".to_owned()),
+        Some(entry) => Some(format!("catalog table {}.{}", entry.levels.join("."), entry.name)),
+        None => view.is_staged(id, &path, now)?.then(|| "a table that is being created".to_owned()),
     })
 }
 
@@ -197,15 +167,9 @@ fn shared_folders(view: &ControlView, bucket: &str) -> Result<HashMap<String, St
             let path = url.split_once("://")?.1;
             Some(path.split_once('/').unwrap_or((path, "")))
         });
-        for (_, folder) in own
-            .into_iter()
-            .chain(allowed)
-            .filter(|(found, _)| *found == bucket)
-        {
+        for (_, folder) in own.into_iter().chain(allowed).filter(|(found, _)| *found == bucket) {
             let name = || format!("{}.{}.{}", share.name, table.schema, table.name);
-            folders
-                .entry(folder.trim_end_matches('/').to_owned())
-                .or_insert_with(name);
+            folders.entry(folder.trim_end_matches('/').to_owned()).or_insert_with(name);
         }
     })?;
     Ok(folders)

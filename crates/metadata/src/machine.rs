@@ -87,18 +87,12 @@ pub enum ApplyError {
 impl ApplyError {
     /// A message that does not decode.
     pub fn corrupt_message(what: &'static str) -> Self {
-        Self::Corrupt {
-            what,
-            key: Vec::new(),
-        }
+        Self::Corrupt { what, key: Vec::new() }
     }
 
     /// A row that does not decode, or that contradicts another.
     pub fn corrupt_row(what: &'static str, key: &[u8]) -> Self {
-        Self::Corrupt {
-            what,
-            key: key.to_vec(),
-        }
+        Self::Corrupt { what, key: key.to_vec() }
     }
 }
 
@@ -134,12 +128,7 @@ const CHANGE_OVERHEAD_BYTES: usize = 32;
 impl<'a> Overlay<'a> {
     /// No change yet.
     pub fn new(base: &'a dyn Rows) -> Self {
-        Self {
-            base,
-            changes: BTreeMap::new(),
-            bytes: 0,
-            n_writes: 0,
-        }
+        Self { base, changes: BTreeMap::new(), bytes: 0, n_writes: 0 }
     }
 
     /// Sets a row.
@@ -218,11 +207,7 @@ pub(crate) fn scan_changed<'a>(
     if changes.clone().next().is_none() {
         return base;
     }
-    Box::new(Merged {
-        changes,
-        base: base.peekable(),
-        direction,
-    })
+    Box::new(Merged { changes, base: base.peekable(), direction })
 }
 
 /// Whether no key lies between the bounds. `BTreeMap::range` panics on those.

@@ -79,9 +79,7 @@ impl MemoryMetadata {
 
     fn group(&self, group: IndexGroupId) -> Result<&Store, MetadataError> {
         let at = usize::try_from(group.0).unwrap_or(usize::MAX);
-        self.groups.get(at).ok_or(MetadataError::NoSuchGroup {
-            plane: Plane::Index(group),
-        })
+        self.groups.get(at).ok_or(MetadataError::NoSuchGroup { plane: Plane::Index(group) })
     }
 }
 
@@ -99,16 +97,10 @@ impl MetadataClient for MemoryMetadata {
         let store = self.group(group)?;
         let fault = self.faults.lock().pop_front();
         let plane = store.plane;
-        let unknown = MetadataError::OutcomeUnknown {
-            plane,
-            reason: "injected",
-        };
+        let unknown = MetadataError::OutcomeUnknown { plane, reason: "injected" };
         match fault {
             Some(Fault::Unavailable) => {
-                return Err(MetadataError::Unavailable {
-                    plane,
-                    reason: "injected",
-                });
+                return Err(MetadataError::Unavailable { plane, reason: "injected" });
             }
             Some(Fault::UnknownLost) => return Err(unknown),
             Some(Fault::UnknownApplied) | None => {}
@@ -135,25 +127,16 @@ impl MetadataClient for MemoryMetadata {
         &self,
         command: control::command::Kind,
     ) -> Result<control::outcome::Kind, MetadataError> {
-        let outcome = self
-            .control
-            .propose(&ControlMachine::encode(command), self.clock.wall())?;
+        let outcome = self.control.propose(&ControlMachine::encode(command), self.clock.wall())?;
         ControlMachine::decode_outcome(&outcome).map_err(|e| self.control.failed(&e))
     }
 
     async fn control(&self, _freshness: Freshness) -> Result<ControlView, MetadataError> {
         // The lock keeps the applied index and the snapshot together.
         let state = self.control.state.lock();
-        let rows = self
-            .control
-            .kv
-            .snapshot(ROWS)
-            .map_err(|e| self.control.failed(&e.into()))?;
+        let rows = self.control.kv.snapshot(ROWS).map_err(|e| self.control.failed(&e.into()))?;
         let view = ControlView::new(rows, state.index).map(|view| view.with_clock(&self.guard));
-        view.map_err(|e| MetadataError::Corrupt {
-            plane: Plane::Control,
-            what: e.to_string(),
-        })
+        view.map_err(|e| MetadataError::Corrupt { plane: Plane::Control, what: e.to_string() })
     }
 }
 
@@ -175,21 +158,13 @@ struct Applied {
 
 impl Store {
     fn new(plane: Plane, machine: Box<dyn StateMachine>) -> Self {
-        Self {
-            plane,
-            machine,
-            kv: MemKv::new(),
-            state: Mutex::default(),
-        }
+        Self { plane, machine, kv: MemKv::new(), state: Mutex::default() }
     }
 
     fn propose(&self, command: &[u8], now: TimestampMs) -> Result<Vec<u8>, MetadataError> {
         let mut state = self.state.lock();
         if let Some(reason) = &state.stopped {
-            return Err(MetadataError::Fatal {
-                plane: self.plane,
-                reason: reason.clone(),
-            });
+            return Err(MetadataError::Fatal { plane: self.plane, reason: reason.clone() });
         }
         let applied = self.apply(&mut state, command, now);
         applied.map_err(|e| {
@@ -231,10 +206,7 @@ impl Store {
     }
 
     fn failed(&self, e: &ApplyError) -> MetadataError {
-        MetadataError::Corrupt {
-            plane: self.plane,
-            what: e.to_string(),
-        }
+        MetadataError::Corrupt { plane: self.plane, what: e.to_string() }
     }
 }
 

@@ -173,11 +173,7 @@ impl WriteIds {
     fn group(&self, id: IndexGroupId) -> Arc<Group> {
         let mut groups = self.groups.lock();
         let group = groups.entry(id).or_insert_with(|| {
-            Arc::new(Group {
-                id,
-                opening: tokio::sync::Mutex::default(),
-                state: Mutex::default(),
-            })
+            Arc::new(Group { id, opening: tokio::sync::Mutex::default(), state: Mutex::default() })
         });
         group.clone()
     }
@@ -194,10 +190,7 @@ impl WriteIds {
             incarnation: self.incarnation,
             counter: self.counter.fetch_add(1, Ordering::Relaxed) + 1,
         };
-        Some(WriteIdGuard {
-            id,
-            group: group.clone(),
-        })
+        Some(WriteIdGuard { id, group: group.clone() })
     }
 
     fn open<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, Result<(), MetadataError>> {
@@ -216,10 +209,7 @@ impl WriteIds {
                     Ok(())
                 }
                 Outcome::Refused(Refused { detail, .. }) => Err(unexpected(group.id, &detail)),
-                _ => Err(unexpected(
-                    group.id,
-                    "unexpected outcome of opening an incarnation",
-                )),
+                _ => Err(unexpected(group.id, "unexpected outcome of opening an incarnation")),
             }
         })
     }
@@ -263,19 +253,13 @@ impl WriteIds {
                 group.state.lock().epoch = None;
                 Ok(())
             }
-            _ => Err(unexpected(
-                group.id,
-                "unexpected outcome of renewing an epoch",
-            )),
+            _ => Err(unexpected(group.id, "unexpected outcome of renewing an epoch")),
         }
     }
 }
 
 fn unexpected(group: IndexGroupId, what: &str) -> MetadataError {
-    MetadataError::Corrupt {
-        plane: Plane::Index(group),
-        what: what.into(),
-    }
+    MetadataError::Corrupt { plane: Plane::Index(group), what: what.into() }
 }
 
 #[cfg(test)]
@@ -329,10 +313,7 @@ mod tests {
         }
         assert!(fence(&*client).await > used);
         let next = ids.next(GROUP).await.unwrap().id().epoch;
-        assert!(
-            next <= used + u64::from(IDLE_RENEWALS) + 1,
-            "{next} after {used}"
-        );
+        assert!(next <= used + u64::from(IDLE_RENEWALS) + 1, "{next} after {used}");
     }
 
     /// One node that had nothing more to write kept the garbage of all others from going, for ever.

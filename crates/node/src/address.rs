@@ -6,14 +6,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 /// `:9000`, `127.0.0.1:9000`, `[::1]:9000`, `host:9000`.
 pub(crate) fn parse(text: &str) -> Result<SocketAddr> {
     if let Some(port) = text.strip_prefix(':') {
-        let port = port
-            .parse()
-            .with_context(|| format!("'{text}': invalid port number"))?;
-        let any = if has_ipv6() {
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED)
-        } else {
-            IpAddr::from([0, 0, 0, 0])
-        };
+        let port = port.parse().with_context(|| format!("'{text}': invalid port number"))?;
+        let any =
+            if has_ipv6() { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::from([0, 0, 0, 0]) };
         return Ok(SocketAddr::new(any, port));
     }
     text.to_socket_addrs()
@@ -49,13 +44,7 @@ mod tests {
         for bad in ["", "9000", ":x", "127.0.0.1"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
-        assert_eq!(
-            endpoint(parse(":9000").unwrap(), false),
-            "http://localhost:9000"
-        );
-        assert_eq!(
-            endpoint(parse("10.1.2.3:9000").unwrap(), true),
-            "https://10.1.2.3:9000"
-        );
+        assert_eq!(endpoint(parse(":9000").unwrap(), false), "http://localhost:9000");
+        assert_eq!(endpoint(parse("10.1.2.3:9000").unwrap(), true), "https://10.1.2.3:9000");
     }
 }

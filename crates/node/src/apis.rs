@@ -50,9 +50,7 @@ pub(crate) fn catalog(
     (links, node): (Option<&Links>, &Arc<ClusterNode>),
     budgets: &Budgets,
 ) -> (Maintenance, Router, Arc<CatalogApi>) {
-    let settings = lakeport_catalog::Settings {
-        cache_bytes: budgets.catalog_cache_bytes as u64,
-    };
+    let settings = lakeport_catalog::Settings { cache_bytes: budgets.catalog_cache_bytes as u64 };
     let (gateway, tables) = (Arc::clone(gateway), Arc::clone(tables));
     let neighbours = links.map(|links| {
         let member = Arc::clone(node);

@@ -45,12 +45,7 @@ pub struct ServerArgs {
     #[arg(long, env = "LAKEPORT_CLUSTER_ADDRESS", value_name = "HOST:PORT")]
     pub(crate) cluster_address: Option<String>,
     /// Directory for the metadata store (default: on the drives); repeat for several copies
-    #[arg(
-        long,
-        env = "LAKEPORT_META_DIR",
-        value_name = "DIR",
-        value_delimiter = ','
-    )]
+    #[arg(long, env = "LAKEPORT_META_DIR", value_name = "DIR", value_delimiter = ',')]
     pub(crate) meta_dir: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) zones: crate::zone::ZoneArgs,
@@ -69,12 +64,7 @@ pub struct ServerArgs {
     #[arg(long, env = "LAKEPORT_CERTS_DIR", value_name = "DIR")]
     pub(crate) certs_dir: Option<PathBuf>,
     /// Domain for virtual-hosted-style bucket addressing (repeatable)
-    #[arg(
-        long,
-        env = "LAKEPORT_DOMAIN",
-        value_name = "DOMAIN",
-        value_delimiter = ','
-    )]
+    #[arg(long, env = "LAKEPORT_DOMAIN", value_name = "DOMAIN", value_delimiter = ',')]
     pub(crate) domain: Vec<String>,
     /// Region that S3 clients are told, and the only one in which buckets can be created (default: report
     /// us-east-1 and accept any). Requests may be signed for any region.
@@ -85,12 +75,7 @@ pub struct ServerArgs {
     pub(crate) sigv2: Switch,
     /// Address or network of a load balancer or proxy, such as 10.1.0.0/16 (repeatable). X-Forwarded-For and the
     /// PROXY protocol are accepted only from these
-    #[arg(
-        long,
-        env = "LAKEPORT_TRUSTED_PROXIES",
-        value_name = "CIDR",
-        value_delimiter = ','
-    )]
+    #[arg(long, env = "LAKEPORT_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) trusted_proxies: Vec<String>,
     /// HTTP proxy through which identity providers are reached, such as http://proxy.example.net:3128. Hosts in
     /// NO_PROXY are reached directly

@@ -46,16 +46,9 @@ impl Replacer {
             );
             return Err(refuse("DriveGone", message, ADD_INSTEAD));
         };
-        if let Some(other) = self
-            .drive_at(&layout, &view)?
-            .filter(|other| other.id != id)
-        {
+        if let Some(other) = self.drive_at(&layout, &view)?.filter(|other| other.id != id) {
             let message = format!("drive {} belongs at {}", other.id, other.label);
-            return Err(refuse(
-                "DriveExists",
-                message,
-                "mount the drive at another path",
-            ));
+            return Err(refuse("DriveExists", message, "mount the drive at another path"));
         }
         if drive.node != self.node || Path::new(&drive.label) != layout.mount {
             self.take_over(map, drive, &layout).await?;

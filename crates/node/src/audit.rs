@@ -23,9 +23,7 @@ pub(crate) fn audit(
         ca_file: setup.args.ca_file.clone(),
     });
     if let Some(links) = links {
-        links
-            .services
-            .add(AuditService::NAME, Arc::new(AuditService(audit.clone())));
+        links.services.add(AuditService::NAME, Arc::new(AuditService(audit.clone())));
     }
     audit
 }

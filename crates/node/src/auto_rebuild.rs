@@ -178,14 +178,12 @@ impl AutoRebuild {
         let Some(peers) = self.peers.as_ref().filter(|_| !down.is_empty()) else {
             return probes;
         };
-        let reports = in_state(NodeState::NodeUp)
-            .into_iter()
-            .map(|peer| async move {
-                match peer == self.node.node() {
-                    true => (peer, Ok(reached_from_here(peers, down).await)),
-                    false => (peer, reached_by(peers, peer, down).await),
-                }
-            });
+        let reports = in_state(NodeState::NodeUp).into_iter().map(|peer| async move {
+            match peer == self.node.node() {
+                true => (peer, Ok(reached_from_here(peers, down).await)),
+                false => (peer, reached_by(peers, peer, down).await),
+            }
+        });
         for (peer, report) in join_all(reports).await {
             match report {
                 Ok(nodes) => probes.reached.extend(nodes.into_iter().map(|n| (n, peer))),

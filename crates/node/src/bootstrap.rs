@@ -79,11 +79,7 @@ impl Bootstrap {
         if self.drives == other.drives && self.meta_dirs == other.meta_dirs {
             return Ok(());
         }
-        let list: Vec<String> = self
-            .drives
-            .iter()
-            .map(|d| d.display().to_string())
-            .collect();
+        let list: Vec<String> = self.drives.iter().map(|d| d.display().to_string()).collect();
         bail!(
             "an interrupted bootstrap used a different set of drives: {}\n  fix: start with those drives, \
              or empty them if they never held data",
@@ -97,8 +93,7 @@ impl Bootstrap {
         for layout in layouts {
             let home = layout.home();
             make_dir(&home)?;
-            self.write(&home)
-                .with_context(|| format!("{} can't be written", home.display()))?;
+            self.write(&home).with_context(|| format!("{} can't be written", home.display()))?;
         }
         for layout in layouts {
             clear(&layout.home(), |name| name == FILE)?;
@@ -169,10 +164,7 @@ mod tests {
         bootstrap.begin(&layouts, &[]).unwrap();
         fs::create_dir_all(layouts[0].data()).unwrap();
         assert_eq!(layouts[0].occupancy().unwrap(), Occupancy::Begun);
-        assert_eq!(
-            Bootstrap::read(&layouts[1]).unwrap(),
-            Some(bootstrap.clone())
-        );
+        assert_eq!(Bootstrap::read(&layouts[1]).unwrap(), Some(bootstrap.clone()));
         // Again: what was begun is gone.
         bootstrap.begin(&layouts, &[]).unwrap();
         assert!(!layouts[0].data().exists());

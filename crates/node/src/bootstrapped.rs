@@ -23,11 +23,7 @@ pub(crate) struct BootstrapRecord {
 pub(crate) fn state_dir() -> Option<PathBuf> {
     let named = std::env::var_os("LAKEPORT_STATE_DIR").map(PathBuf::from);
     let xdg = || std::env::var_os("XDG_STATE_HOME").map(|d| PathBuf::from(d).join("lakeport"));
-    let root = || {
-        rustix::process::geteuid()
-            .is_root()
-            .then(|| "/var/lib/lakeport".into())
-    };
+    let root = || rustix::process::geteuid().is_root().then(|| "/var/lib/lakeport".into());
     let home = || std::env::var_os("HOME").map(|d| PathBuf::from(d).join(".local/state/lakeport"));
     named.or_else(xdg).or_else(root).or_else(home)
 }
@@ -40,9 +36,7 @@ impl BootstrapRecord {
 
     /// In a directory.
     pub(crate) fn in_dir(dir: &Path) -> Self {
-        Self {
-            file: dir.join(FILE),
-        }
+        Self { file: dir.join(FILE) }
     }
 
     fn read(&self) -> io::Result<BTreeMap<PathBuf, ClusterId>> {
@@ -113,14 +107,9 @@ mod tests {
         assert_eq!(bootstrapped.find(&paths).unwrap(), None);
         let cluster = ClusterId(uuid::Uuid::from_u128(7));
         bootstrapped.remember(&paths, cluster).unwrap();
-        let found = bootstrapped
-            .find(&[PathBuf::from("/data/d9"), paths[1].clone()])
-            .unwrap();
+        let found = bootstrapped.find(&[PathBuf::from("/data/d9"), paths[1].clone()]).unwrap();
         assert_eq!(found, Some((paths[1].clone(), cluster)));
-        assert_eq!(
-            bootstrapped.find(&[PathBuf::from("/data/d3")]).unwrap(),
-            None
-        );
+        assert_eq!(bootstrapped.find(&[PathBuf::from("/data/d3")]).unwrap(), None);
         bootstrapped.forget(&paths[..1]).unwrap();
         assert_eq!(bootstrapped.find(&paths[..1]).unwrap(), None);
         assert!(bootstrapped.find(&paths).unwrap().is_some());
@@ -134,10 +123,7 @@ mod tests {
         std::fs::write(dir.path().join(FILE), golden).unwrap();
         let old = [PathBuf::from("/old")];
         let cluster = ClusterId(uuid::Uuid::from_u128(2));
-        assert_eq!(
-            bootstrapped.find(&old).unwrap(),
-            Some((old[0].clone(), cluster))
-        );
+        assert_eq!(bootstrapped.find(&old).unwrap(), Some((old[0].clone(), cluster)));
         // Written again it is the same.
         bootstrapped.forget(&old).unwrap();
         bootstrapped.remember(&old, cluster).unwrap();

@@ -188,9 +188,7 @@ impl Budgets {
 
     /// Shared files that are rewritten at once: on half of the query threads, in about a fourteenth of the memory.
     pub(crate) fn rewrites(&self) -> usize {
-        (self.query_threads / 2)
-            .min(self.memory_bytes / (2_048 * MIB))
-            .max(2)
+        (self.query_threads / 2).min(self.memory_bytes / (2_048 * MIB)).max(2)
     }
 }
 
@@ -208,21 +206,14 @@ mod tests {
     use super::*;
 
     fn machine(memory_gib: u64, cpus: usize, open_files: u64) -> Machine {
-        Machine {
-            memory_bytes: memory_gib << 30,
-            cpus,
-            open_files,
-        }
+        Machine { memory_bytes: memory_gib << 30, cpus, open_files }
     }
 
     #[test]
     fn defaults_follow_the_machine() {
         let small = BudgetArgs::default().on(machine(1, 1, 4_096));
         let large = BudgetArgs::default().on(machine(512, 64, 1 << 20));
-        assert_eq!(
-            (small.upload_bytes, large.upload_bytes),
-            (128 * MIB, 64 << 30)
-        );
+        assert_eq!((small.upload_bytes, large.upload_bytes), (128 * MIB, 64 << 30));
         assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 64 * MIB));
         assert_eq!((small.query_threads, large.query_threads), (8, 128));
         assert_eq!(small.rewrites(), 2);

@@ -110,11 +110,7 @@ impl ConsolePort {
             let listener = Listener::bind(address, settings, tls, random);
             let listener =
                 listener.map_err(|error| anyhow::anyhow!("can't listen on {address}: {error}"))?;
-            anyhow::Ok(Some(Self {
-                address: listener.address()?,
-                listener,
-                requests,
-            }))
+            anyhow::Ok(Some(Self { address: listener.address()?, listener, requests }))
         };
         bind().unwrap_or_else(|error| {
             tracing::warn!("starting without the console: {error:#}; set --console-address to another port, or to off");
@@ -131,10 +127,8 @@ impl ConsolePort {
     ) -> (Dispatch, BoxFuture<'static, ()>) {
         let (port, is_open) = (self.address.port(), Arc::new(AtomicBool::new(true)));
         let (stop, shutdown) = Shutdown::new();
-        let serving = self.listener.serve(
-            Arc::clone(&console).into_dispatch(Arc::clone(&apis)),
-            shutdown,
-        );
+        let serving =
+            self.listener.serve(Arc::clone(&console).into_dispatch(Arc::clone(&apis)), shutdown);
         let (was_open, requests) = (Arc::clone(&is_open), self.requests);
         let releasing = async move {
             next_request(requests).await;
@@ -179,9 +173,7 @@ async fn next_request(requests: Option<UnixListener>) {
     while let Some(listener) = &requests {
         match listener.accept().await {
             Ok((requester, _))
-                if requester
-                    .peer_cred()
-                    .is_ok_and(|peer| [0, own].contains(&peer.uid())) =>
+                if requester.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid())) =>
             {
                 return;
             }

@@ -73,10 +73,7 @@ struct FolderId {
 impl FolderId {
     fn of(path: &Path) -> std::io::Result<Self> {
         let found = std::fs::metadata(path)?;
-        Ok(Self {
-            device: found.dev(),
-            inode: found.ino(),
-        })
+        Ok(Self { device: found.dev(), inode: found.ino() })
     }
 }
 
@@ -115,8 +112,7 @@ impl DriveSet {
     pub(crate) fn open_drives(&self) -> Vec<(DriveId, Layout)> {
         let state = self.state.lock();
         let open = state.open.iter();
-        open.map(|(id, place)| (*id, place.layout.clone()))
-            .collect()
+        open.map(|(id, place)| (*id, place.layout.clone())).collect()
     }
 
     /// The `lakeport` folders of the open drives.
@@ -242,11 +238,7 @@ impl DriveSet {
     pub(crate) fn let_go_of_full_ones(&self) {
         let open: Vec<DriveId> = self.state.lock().open.keys().copied().collect();
         for id in open {
-            if self
-                .shards
-                .drive(id)
-                .is_some_and(|drive| drive.should_reopen())
-            {
+            if self.shards.drive(id).is_some_and(|drive| drive.should_reopen()) {
                 self.let_go(id);
             }
         }
@@ -256,8 +248,7 @@ impl DriveSet {
     pub(crate) fn at(&self, layout: &Layout) -> Option<DriveId> {
         let state = self.state.lock();
         let mut open = state.open.iter();
-        open.find(|(_, place)| place.layout.mount == layout.mount)
-            .map(|(id, _)| *id)
+        open.find(|(_, place)| place.layout.mount == layout.mount).map(|(id, _)| *id)
     }
 
     /// Compares the paths with what is open. Blocks: a drive may hang. Later looks skip it until it responds.
@@ -265,9 +256,8 @@ impl DriveSet {
         let (open, unwanted) = {
             let state = self.state.lock();
             let open = state.open.iter();
-            let open: Vec<_> = open
-                .map(|(id, place)| (*id, place.layout.clone(), place.folder))
-                .collect();
+            let open: Vec<_> =
+                open.map(|(id, place)| (*id, place.layout.clone(), place.folder)).collect();
             (open, state.unwanted.clone())
         };
         let mut looked = Looked::default();

@@ -222,8 +222,7 @@ impl Watch {
         let strangers = |map: &ClusterMap| {
             let here = self.drives.shards().drives().into_iter();
             let here = here.map(|status| status.drive);
-            here.filter(|drive| !is_served(*drive, self.node, map))
-                .collect::<Vec<_>>()
+            here.filter(|drive| !is_served(*drive, self.node, map)).collect::<Vec<_>>()
         };
         if strangers(map).is_empty() {
             return;
@@ -286,10 +285,7 @@ fn is_served(id: DriveId, node: NodeId, map: &ClusterMap) -> bool {
 fn wanted(drive: &Drive, found: Option<&DriveState>) -> Option<(control::DriveState, String)> {
     use control::DriveState as DriveStateRow;
     // What an operator decided stays.
-    if !matches!(
-        drive.state,
-        DriveStateRow::DriveOk | DriveStateRow::DriveDown
-    ) {
+    if !matches!(drive.state, DriveStateRow::DriveOk | DriveStateRow::DriveDown) {
         return None;
     }
     let (state, reason) = match found {

@@ -40,23 +40,13 @@ pub(crate) fn expand_all(patterns: &[String]) -> Result<Vec<String>, ExpandError
 fn expand(pattern: &str) -> Result<Vec<String>, ExpandError> {
     let malformed = || ExpandError::Malformed(pattern.to_owned());
     let Some(open) = pattern.find('{') else {
-        return if pattern.contains('}') {
-            Err(malformed())
-        } else {
-            Ok(vec![pattern.to_owned()])
-        };
+        return if pattern.contains('}') { Err(malformed()) } else { Ok(vec![pattern.to_owned()]) };
     };
     let close = open + pattern[open..].find('}').ok_or_else(malformed)?;
-    let (first, last) = pattern[open + 1..close]
-        .split_once("...")
-        .ok_or_else(malformed)?;
+    let (first, last) = pattern[open + 1..close].split_once("...").ok_or_else(malformed)?;
     let number = |text: &str| -> Result<u32, ExpandError> {
         let is_digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        if is_digits {
-            text.parse().map_err(|_| malformed())
-        } else {
-            Err(malformed())
-        }
+        if is_digits { text.parse().map_err(|_| malformed()) } else { Err(malformed()) }
     };
     let (from, to) = (number(first)?, number(last)?);
     if from > to {
@@ -65,11 +55,7 @@ fn expand(pattern: &str) -> Result<Vec<String>, ExpandError> {
     if to - from >= u32::try_from(PATHS_MAX).unwrap_or(u32::MAX) {
         return Err(ExpandError::TooMany(pattern.to_owned()));
     }
-    let width = if first.starts_with('0') {
-        first.len()
-    } else {
-        0
-    };
+    let width = if first.starts_with('0') { first.len() } else { 0 };
     let rest = expand(&pattern[close + 1..])?;
     let mut out = Vec::new();
     for n in from..=to {
@@ -97,25 +83,13 @@ mod tests {
     #[test]
     fn ranges() {
         check(&["/data"], Some(&["/data"]));
-        check(
-            &["/data/d{1...3}"],
-            Some(&["/data/d1", "/data/d2", "/data/d3"]),
-        );
+        check(&["/data/d{1...3}"], Some(&["/data/d1", "/data/d2", "/data/d3"]));
         check(&["/d{09...10}"], Some(&["/d09", "/d10"]));
-        check(
-            &["/a{1...2}/b{1...2}"],
-            Some(&["/a1/b1", "/a1/b2", "/a2/b1", "/a2/b2"]),
-        );
+        check(&["/a{1...2}/b{1...2}"], Some(&["/a1/b1", "/a1/b2", "/a2/b1", "/a2/b2"]));
         check(&["/x", "/y"], Some(&["/x", "/y"]));
-        for bad in [
-            "/d{1..4}",
-            "/d{4...1}",
-            "/d{1...",
-            "/d}",
-            "/d{a...b}",
-            "/d{1...999999999}",
-            "/d{}",
-        ] {
+        for bad in
+            ["/d{1..4}", "/d{4...1}", "/d{1...", "/d}", "/d{a...b}", "/d{1...999999999}", "/d{}"]
+        {
             check(&[bad], None);
         }
         check(&["/x", "/x"], None);

@@ -16,11 +16,7 @@ const DEPTH_MAX: usize = 16;
 static HOST: LazyLock<String> = LazyLock::new(|| {
     let read = |name| std::fs::read_to_string(Path::new("/proc/sys/kernel").join(name));
     match read("random/boot_id") {
-        Ok(id) => id
-            .chars()
-            .filter(char::is_ascii_hexdigit)
-            .take(12)
-            .collect(),
+        Ok(id) => id.chars().filter(char::is_ascii_hexdigit).take(12).collect(),
         Err(_) => read("hostname").unwrap_or_default().trim().to_owned(),
     }
 });
@@ -28,12 +24,7 @@ static HOST: LazyLock<String> = LazyLock::new(|| {
 /// What the file system with this `st_dev` is stored on.
 pub(crate) fn of_device(device: u64) -> Hardware {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    resolve(
-        &HOST,
-        Path::new("/sys/dev/block"),
-        &mounts,
-        &numbers(device),
-    )
+    resolve(&HOST, Path::new("/sys/dev/block"), &mounts, &numbers(device))
 }
 
 /// The disks under these directories. Blocks.

@@ -256,10 +256,7 @@ impl NodeHealth {
             let unknown = standings.unknown(&map, &voters);
             if reasons.is_empty() && !unknown.is_empty() {
                 let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
-                reasons.push(format!(
-                    "no leader reports the state of {}",
-                    unknown.join(", ")
-                ));
+                reasons.push(format!("no leader reports the state of {}", unknown.join(", ")));
             }
             reasons
         };
@@ -301,10 +298,8 @@ impl NodeHealth {
 /// know that before.
 fn usable(drives: &[DriveStatus], map: &ClusterMap) -> BTreeSet<DriveId> {
     let usable = drives.iter().filter(|d| {
-        let answers = matches!(
-            d.state,
-            DriveState::Ok | DriveState::Full | DriveState::Slow { .. }
-        );
+        let answers =
+            matches!(d.state, DriveState::Ok | DriveState::Full | DriveState::Slow { .. });
         answers && !map.is_known_down(d.drive)
     });
     usable.map(|drive| drive.drive).collect()
@@ -361,11 +356,7 @@ fn silent_nodes(map: &ClusterMap) -> impl Iterator<Item = String> {
     let nodes = map.nodes.values();
     let down = nodes.filter(|node| node.state == control::NodeState::NodeDown);
     down.map(|node| {
-        let how = if node.lost {
-            "was declared lost"
-        } else {
-            "is down"
-        };
+        let how = if node.lost { "was declared lost" } else { "is down" };
         format!("node {} ({}) {how}", node.id, node.api_address)
     })
 }
@@ -383,10 +374,8 @@ fn lost_drives(map: &ClusterMap, known: &BTreeSet<DriveId>) -> Vec<String> {
         is_down && is_up(drive.node) && !known.contains(&drive.id)
     });
     let lost = lost.map(|drive| {
-        let text = format!(
-            "drive {} of node {} is down: {}",
-            drive.label, drive.node, drive.reason
-        );
+        let text =
+            format!("drive {} of node {} is down: {}", drive.label, drive.node, drive.reason);
         text.trim_end_matches(": ").to_owned()
     });
     lost.collect()
@@ -402,9 +391,7 @@ impl Health for NodeHealth {
         let is_known = outlook.is_some();
         let outlook = outlook.unwrap_or_default();
         // Nobody can read without it, and what was known of the others is old.
-        let is_confirmed = readiness
-            .control_age
-            .is_some_and(|age| age < Readiness::AGE_MAX);
+        let is_confirmed = readiness.control_age.is_some_and(|age| age < Readiness::AGE_MAX);
         let left = outlook.left.filter(|_| is_confirmed);
         let disks_left = left.and(outlook.disks_left);
         let draining = self.draining.load(Ordering::Relaxed);
@@ -485,10 +472,7 @@ impl Health for NodeHealth {
     async fn against_stopping_zone(&self, name: &str) -> Vec<String> {
         let map = self.map.read().clone();
         let is_used = |zone: &Zone| {
-            !zone.is_none()
-                && map
-                    .as_ref()
-                    .is_none_or(|map| map.zones().contains_key(zone))
+            !zone.is_none() && map.as_ref().is_none_or(|map| map.zones().contains_key(zone))
         };
         match name.parse::<Zone>().ok().filter(is_used) {
             Some(zone) => self.against(Some(zone)).await,

@@ -26,11 +26,7 @@ pub(crate) struct JobHealth {
 impl JobHealth {
     pub(crate) fn new(node: NodeId, runner: Runner) -> Self {
         let others = RwLock::new((Instant::now(), Vec::new()));
-        Self {
-            node,
-            runner,
-            others,
-        }
+        Self { node, runner, others }
     }
 
     /// The jobs of this node.
@@ -69,10 +65,7 @@ impl JobHealth {
         for age in jobs.filter_map(|job| job.last_success_age_ms.as_mut()) {
             *age = age.saturating_add(millis(requested.elapsed()));
         }
-        nodes.push(NodeJobs {
-            node: self.node.0,
-            jobs: Some(self.local()),
-        });
+        nodes.push(NodeJobs { node: self.node.0, jobs: Some(self.local()) });
         nodes.sort_by_key(|node| node.node);
         nodes
     }
@@ -97,24 +90,12 @@ impl JobHealth {
                 }
             }
         };
-        family("lakeport_background_job_healthy", "gauge", &|job| {
-            Some(is_ok(job).into())
+        family("lakeport_background_job_healthy", "gauge", &|job| Some(is_ok(job).into()));
+        family("lakeport_background_job_last_success_timestamp_seconds", "gauge", &|job| {
+            Some(now.0.saturating_sub(job.last_success_age_ms?) / 1_000)
         });
-        family(
-            "lakeport_background_job_last_success_timestamp_seconds",
-            "gauge",
-            &|job| Some(now.0.saturating_sub(job.last_success_age_ms?) / 1_000),
-        );
-        family(
-            "lakeport_background_job_failures_total",
-            "counter",
-            &|job| Some(job.failures),
-        );
-        family(
-            "lakeport_background_job_restarts_total",
-            "counter",
-            &|job| Some(job.restarts),
-        );
+        family("lakeport_background_job_failures_total", "counter", &|job| Some(job.failures));
+        family("lakeport_background_job_restarts_total", "counter", &|job| Some(job.restarts));
         text
     }
 }

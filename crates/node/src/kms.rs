@@ -40,19 +40,11 @@ const SECRET_ID: &str = "LAKEPORT_KMS_VAULT_SECRET_ID";
 pub(crate) struct KmsArgs {
     /// File with the master keys, created with the first one; not on a data drive (default: keys/CLUSTER.keys in the
     /// state directory)
-    #[arg(
-        long = "kms-key-file",
-        env = "LAKEPORT_KMS_KEY_FILE",
-        value_name = "FILE"
-    )]
+    #[arg(long = "kms-key-file", env = "LAKEPORT_KMS_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Keep the master keys in Vault or OpenBao at this URL. Set LAKEPORT_KMS_VAULT_TOKEN, or for AppRole
     /// LAKEPORT_KMS_VAULT_ROLE_ID and LAKEPORT_KMS_VAULT_SECRET_ID; with the suffix _FILE, each names a file
-    #[arg(
-        long = "kms-vault-url",
-        env = "LAKEPORT_KMS_VAULT_URL",
-        value_name = "URL"
-    )]
+    #[arg(long = "kms-vault-url", env = "LAKEPORT_KMS_VAULT_URL", value_name = "URL")]
     vault_url: Option<String>,
     /// Path of the transit engine, after its namespace if it has one
     #[arg(
@@ -95,23 +87,14 @@ pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> R
     }
     let others = links.map(|links| {
         let (peers, metadata) = (Arc::clone(&links.peers), store.node.client());
-        Arc::new(Others {
-            node: store.node.node(),
-            peers,
-            metadata,
-        }) as Arc<dyn lakeport_kms::Peers>
+        Arc::new(Others { node: store.node.node(), peers, metadata })
+            as Arc<dyn lakeport_kms::Peers>
     });
     let file = KeyFile::open(path, others).map_err(|why| anyhow!(why))?;
-    let vault = args
-        .vault_url
-        .clone()
-        .map(|url| vault(setup, url))
-        .transpose()?;
+    let vault = args.vault_url.clone().map(|url| vault(setup, url)).transpose()?;
     let kms = Arc::new(Kms::new(file, vault, args.cache_ttl));
     if let Some(links) = links {
-        links
-            .services
-            .add(SERVICE, Arc::new(Merging(Arc::downgrade(&kms))));
+        links.services.add(SERVICE, Arc::new(Merging(Arc::downgrade(&kms))));
     }
     Ok(kms)
 }
@@ -222,11 +205,8 @@ impl lakeport_kms::Peers for Others {
         &self,
         keys: &Secret<String>,
     ) -> Result<Vec<Result<Secret<String>, String>>, String> {
-        let view = self
-            .metadata
-            .control(Freshness::Confirmed)
-            .await
-            .map_err(|error| error.to_string())?;
+        let view =
+            self.metadata.control(Freshness::Confirmed).await.map_err(|error| error.to_string())?;
         let map = view
             .map()
             .map_err(|error| error.to_string())?
@@ -238,23 +218,13 @@ impl lakeport_kms::Peers for Others {
             let request = Frame::of(keys.expose().clone().into_bytes());
             let response = self
                 .peers
-                .call(
-                    node.id,
-                    Lane::Calls,
-                    (SERVICE, MERGE),
-                    request,
-                    MERGE_TIMEOUT,
-                )
+                .call(node.id, Lane::Calls, (SERVICE, MERGE), request, MERGE_TIMEOUT)
                 .await;
-            let merged = response
-                .map_err(|error| error.to_string())
-                .and_then(|response| {
-                    serde_json::from_slice::<Result<String, String>>(&response.head)
-                        .unwrap_or_else(|_| Err("invalid response".to_owned()))
-                });
-            merged
-                .map(Secret::new)
-                .map_err(|why| format!("node {}: {why}", node.id))
+            let merged = response.map_err(|error| error.to_string()).and_then(|response| {
+                serde_json::from_slice::<Result<String, String>>(&response.head)
+                    .unwrap_or_else(|_| Err("invalid response".to_owned()))
+            });
+            merged.map(Secret::new).map_err(|why| format!("node {}: {why}", node.id))
         });
         Ok(join_all(merges).await)
     }
@@ -279,14 +249,9 @@ impl Service for Merging {
         };
         let merged = kms
             .key_file()
-            .merge(&Secret::new(
-                String::from_utf8_lossy(&request.head).into_owned(),
-            ))
+            .merge(&Secret::new(String::from_utf8_lossy(&request.head).into_owned()))
             .await;
-        let merged = merged
-            .as_ref()
-            .map(Secret::expose)
-            .map_err(ToString::to_string);
+        let merged = merged.as_ref().map(Secret::expose).map_err(ToString::to_string);
         serde_json::to_vec(&merged)
             .map(Frame::of)
             .map_err(|error| Refusal::NotUnderstood(error.to_string()))

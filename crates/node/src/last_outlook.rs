@@ -73,11 +73,7 @@ mod tests {
     use uuid::Uuid;
 
     fn map() -> ClusterMap {
-        let row = NodeRow {
-            node_id: 1,
-            state: NodeState::NodeUp.into(),
-            ..NodeRow::default()
-        };
+        let row = NodeRow { node_id: 1, state: NodeState::NodeUp.into(), ..NodeRow::default() };
         let node = Node::try_from(row).unwrap();
         ClusterMap {
             cluster: ClusterInfo {
@@ -115,16 +111,10 @@ mod tests {
         map.revision += 1;
         assert!(says(&map, &known, "voters"));
 
-        let unrequested = Known {
-            behind: None,
-            ..known.clone()
-        };
+        let unrequested = Known { behind: None, ..known.clone() };
         assert!(says(&map, &unrequested, "copies of the metadata"));
         assert_eq!(last.of(&map, unrequested).left, None);
-        let uncounted = Known {
-            backlog: None,
-            ..known.clone()
-        };
+        let uncounted = Known { backlog: None, ..known.clone() };
         assert!(says(&map, &uncounted, "lack shards"));
         assert!(!says(&map, &known, "lack shards"));
     }

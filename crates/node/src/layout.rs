@@ -29,9 +29,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn new(mount: impl Into<PathBuf>) -> Self {
-        Self {
-            mount: mount.into(),
-        }
+        Self { mount: mount.into() }
     }
 
     /// The folder that holds the others.

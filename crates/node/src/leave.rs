@@ -49,10 +49,7 @@ pub(crate) fn limit_stop() {
 pub(crate) fn close() {
     let open = lakeport_kv_rocksdb::wait_until_closed(CLOSE_LIMIT);
     if open > 0 {
-        tracing::warn!(
-            open,
-            "databases did not close in time: a drive may be hanging"
-        );
+        tracing::warn!(open, "databases did not close in time: a drive may be hanging");
     }
 }
 

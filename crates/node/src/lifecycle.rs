@@ -9,10 +9,7 @@ use std::time::Duration;
 
 pub(crate) fn lifecycle(catalog: Arc<CatalogApi>, audit: Audit, day: Duration) -> Arc<Lifecycle> {
     if day != DAY {
-        tracing::warn!(
-            ?day,
-            "--lifecycle-day is set: lifecycle rules expire objects early"
-        );
+        tracing::warn!(?day, "--lifecycle-day is set: lifecycle rules expire objects early");
     }
     Arc::new(Lifecycle {
         engine: catalog.engine().clone(),
@@ -29,16 +26,12 @@ struct Manifests(Arc<CatalogApi>);
 #[async_trait]
 impl ImportedFiles for Manifests {
     async fn in_bucket(&self, name: &str) -> Result<Imports, String> {
-        let files = Borrowed::in_bucket(&self.0, name)
-            .await
-            .map_err(|error| error.to_string())?;
+        let files = Borrowed::in_bucket(&self.0, name).await.map_err(|error| error.to_string())?;
         Ok(Box::new(move |object| {
             if files.has(&object.key) {
                 return Some("imported by a catalog table".to_owned());
             }
-            files
-                .unreadable_user(object)
-                .map(Borrowed::unreadable_message)
+            files.unreadable_user(object).map(Borrowed::unreadable_message)
         }))
     }
 }

@@ -74,12 +74,7 @@ impl ApiListener {
         });
         let mut server = runner.job_set();
         server.spawn_essential("api-listener", |_| listener.serve(dispatch, shutdown));
-        Ok(Self {
-            address,
-            behind,
-            stop,
-            server,
-        })
+        Ok(Self { address, behind, stop, server })
     }
 
     /// From now on requests go to the real APIs.

@@ -35,9 +35,7 @@ fn memory_bytes(root: &Path) -> u64 {
         kib.trim().parse::<u64>().ok()?.checked_mul(1024)
     });
     let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
-    let files = mounts
-        .lines()
-        .filter_map(|mount| limit_files(mount, &groups));
+    let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups));
     // No limit is written as "max" in v2, and as a huge number in v1.
     let limits = files.flatten().filter_map(|file| {
         let text = read_to_string(root.join(file.strip_prefix("/").ok()?)).ok()?;

@@ -20,14 +20,8 @@ const REPLACEMENTS: [(&str, &str); 12] = [
     ("MINIO_REGION", "set LAKEPORT_REGION"),
     ("MINIO_SITE_REGION", "set LAKEPORT_REGION"),
     ("MINIO_OPTS", "pass the options on the command line"),
-    (
-        "MINIO_IDENTITY_OPENID",
-        "use `lakeport admin idp openid add`",
-    ),
-    (
-        "MINIO_PROMETHEUS",
-        "use `lakeport admin prometheus generate`",
-    ),
+    ("MINIO_IDENTITY_OPENID", "use `lakeport admin idp openid add`"),
+    ("MINIO_PROMETHEUS", "use `lakeport admin prometheus generate`"),
     (
         "MINIO_KMS",
         "objects are NOT encrypted by default; run `lakeport admin config set ALIAS encryption.default sse-s3`",
@@ -40,10 +34,7 @@ pub(crate) fn warn_about_ignored() {
     for name in
         names.filter(|name| name.starts_with("MINIO_") && !HONOURED.contains(&name.as_str()))
     {
-        match REPLACEMENTS
-            .iter()
-            .find(|(start, _)| name.starts_with(start))
-        {
+        match REPLACEMENTS.iter().find(|(start, _)| name.starts_with(start)) {
             Some((_, instead)) => tracing::warn!("{name} is ignored: {instead}"),
             None => tracing::warn!("{name} is ignored"),
         }

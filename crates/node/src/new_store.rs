@@ -69,10 +69,7 @@ pub(crate) fn node_at(place: usize) -> NodeId {
 /// The drives at these paths, as they are offered. Makes directories that are not there.
 pub(crate) fn offers(layouts: &[Layout]) -> Result<Vec<DriveOffer>> {
     let offers = layouts.iter().map(|layout| {
-        Ok(DriveOffer {
-            path: layout.mount.clone(),
-            capacity_bytes: capacity(layout)?,
-        })
+        Ok(DriveOffer { path: layout.mount.clone(), capacity_bytes: capacity(layout)? })
     });
     offers.collect()
 }
@@ -105,20 +102,14 @@ pub(crate) fn plan(
         path: offer.path.clone(),
         id: DriveId(Uuid::from_bytes(random.uuid_bytes())),
     };
-    let drives: Vec<Vec<PackageDrive>> = nodes
-        .iter()
-        .map(|node| node.drives.iter().map(new_drive).collect())
-        .collect();
+    let drives: Vec<Vec<PackageDrive>> =
+        nodes.iter().map(|node| node.drives.iter().map(new_drive).collect()).collect();
     let rows = drive_rows(nodes, &drives);
     let command = Initialize {
         cluster_id: bytes_of(cluster.0),
         feature_level: FEATURE_LEVEL,
         nodes: node_rows(nodes),
-        pools: vec![PoolRow {
-            pool_id: POOL,
-            name: "default".to_owned(),
-            ..PoolRow::default()
-        }],
+        pools: vec![PoolRow { pool_id: POOL, name: "default".to_owned(), ..PoolRow::default() }],
         placement_groups: placement_groups(nodes, &rows)?,
         drives: rows,
         index_groups: index_groups(n_index_groups, nodes),
@@ -238,27 +229,22 @@ fn placement_groups(nodes: &[NewNode], drives: &[DriveRow]) -> Result<Vec<Placem
     let geometry = chosen.geometry;
     let n_groups = group_count(places.len(), geometry.width());
     let groups = build_groups(&places, geometry, chosen.most_per_node, n_groups)?;
-    let groups = (1..)
-        .zip(groups)
-        .map(|(placement_group, members)| PlacementGroupRow {
-            placement_group,
-            pool_id: POOL,
-            storage_class: "STANDARD".to_owned(),
-            layout_generation: 1,
-            epoch: 1,
-            state: PlacementGroupState::PlacementGroupOpen.into(),
-            data: u32::from(geometry.data),
-            parity: u32::from(geometry.parity),
-            most_per_node: u32::from(chosen.most_per_node),
-            positions: members
-                .into_iter()
-                .map(|drive| Position {
-                    drive_id: bytes_of(drive.0),
-                    previous_drive_id: Bytes::new(),
-                })
-                .collect(),
-            ..PlacementGroupRow::default()
-        });
+    let groups = (1..).zip(groups).map(|(placement_group, members)| PlacementGroupRow {
+        placement_group,
+        pool_id: POOL,
+        storage_class: "STANDARD".to_owned(),
+        layout_generation: 1,
+        epoch: 1,
+        state: PlacementGroupState::PlacementGroupOpen.into(),
+        data: u32::from(geometry.data),
+        parity: u32::from(geometry.parity),
+        most_per_node: u32::from(chosen.most_per_node),
+        positions: members
+            .into_iter()
+            .map(|drive| Position { drive_id: bytes_of(drive.0), previous_drive_id: Bytes::new() })
+            .collect(),
+        ..PlacementGroupRow::default()
+    });
     Ok(groups.collect())
 }
 
@@ -326,10 +312,7 @@ impl NewStore {
     /// Before the bootstrap counts, so that credentials that count were always shown.
     pub(crate) fn show_root(&self) {
         if let Some((user, password)) = &self.made_root {
-            println!(
-                "Root credentials, shown once: {user} / {}",
-                password.expose()
-            );
+            println!("Root credentials, shown once: {user} / {}", password.expose());
         }
     }
 
@@ -373,10 +356,8 @@ mod tests {
     use lakeport_proto::control::IndexGroupRow;
 
     fn nodes(n: usize, n_drives: usize) -> Vec<NewNode> {
-        let drives = (1..=n_drives).map(|d| DriveOffer {
-            path: format!("/mnt/d{d}").into(),
-            capacity_bytes: 1 << 40,
-        });
+        let drives = (1..=n_drives)
+            .map(|d| DriveOffer { path: format!("/mnt/d{d}").into(), capacity_bytes: 1 << 40 });
         let drives: Vec<DriveOffer> = drives.collect();
         let node = |n: usize| NewNode {
             cluster_address: format!("node{n}:9010"),

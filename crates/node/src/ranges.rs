@@ -61,8 +61,7 @@ impl RangeJobs {
         let mut failing = HashMap::new();
         loop {
             let mut has_more = false;
-            job.round(self.step_moves(&mut failing, &mut has_more))
-                .await;
+            job.round(self.step_moves(&mut failing, &mut has_more)).await;
             if !has_more {
                 sleep(MOVES_EVERY).await;
             }
@@ -87,10 +86,7 @@ impl RangeJobs {
                 }
                 Err(error) => error,
             };
-            let since = before
-                .get(&map.bucket)
-                .copied()
-                .unwrap_or_else(Instant::now);
+            let since = before.get(&map.bucket).copied().unwrap_or_else(Instant::now);
             if since.elapsed() >= STALLED_AFTER && matches!(moving.phase, MovePhase::Copying) {
                 tracing::warn!(bucket = map.bucket, %error, "cancelling a stalled move of a key range");
                 ranges::abort_move(&*self.metadata, &map.bucket, moving.id).await?;
@@ -105,19 +101,14 @@ impl RangeJobs {
         job.allow_long_rounds();
         let mut delivered = Instant::now();
         loop {
-            job.round_after(SYNC_EVERY, self.sync_once(&mut delivered))
-                .await;
+            job.round_after(SYNC_EVERY, self.sync_once(&mut delivered)).await;
         }
     }
 
     async fn sync_once(&self, delivered: &mut Instant) -> Result<(), Failure> {
         let (maps, mut result) = (self.maps().await?, Ok(()));
         for map in &maps {
-            let row = self
-                .metadata
-                .control(Freshness::Confirmed)
-                .await?
-                .bucket(&map.bucket)?;
+            let row = self.metadata.control(Freshness::Confirmed).await?.bucket(&map.bucket)?;
             if row.is_some_and(|row| row.state == BucketState::BucketReady)
                 && let Err(error) = self.engine.reconcile_ranges(map).await
             {
@@ -135,9 +126,7 @@ impl RangeJobs {
         job.allow_long_rounds();
         loop {
             job.round(async {
-                self.engine
-                    .balance_ranges((self.is_leader)(), BALANCE_EVERY)
-                    .await?;
+                self.engine.balance_ranges((self.is_leader)(), BALANCE_EVERY).await?;
                 Ok::<_, Failure>(())
             })
             .await;

@@ -59,12 +59,7 @@ struct Store {
     #[arg(required = true, value_name = "DRIVE")]
     drives: Vec<String>,
     /// The server's --meta-dir, if it has one (repeatable)
-    #[arg(
-        long,
-        env = "LAKEPORT_META_DIR",
-        value_name = "DIR",
-        value_delimiter = ','
-    )]
+    #[arg(long, env = "LAKEPORT_META_DIR", value_name = "DIR", value_delimiter = ',')]
     meta_dir: Vec<PathBuf>,
 }
 
@@ -88,9 +83,7 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
                         // The operator has chosen this copy, even if it was rolled back.
                         StartRecord::Unknown.write(&*kv)?;
                     }
-                    say(&format!(
-                        "Done: {n} groups continue from this node's replica."
-                    ))
+                    say(&format!("Done: {n} groups continue from this node's replica."))
                 }
             }
         }
@@ -110,11 +103,7 @@ impl Store {
             bail!("{} holds no store", self.drives.join(" "));
         };
         let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
-        let store = MetaStore {
-            opener: &opener,
-            named: &self.meta_dir,
-            present: &present,
-        };
+        let store = MetaStore { opener: &opener, named: &self.meta_dir, present: &present };
         let kv = store.open();
         Ok(kv.context("could not open the metadata (stop the server first if it is running)")?)
     }
@@ -130,26 +119,16 @@ fn plan(files: &[PathBuf], own: &NodeCopies) -> Result<RecoveryPlan> {
     let read = |path: &PathBuf| -> Result<NodeCopies> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let parsed = serde_json::from_str(&text);
-        parsed.with_context(|| {
-            format!(
-                "{} is not output of `lakeport recover show`",
-                path.display()
-            )
-        })
+        parsed
+            .with_context(|| format!("{} is not output of `lakeport recover show`", path.display()))
     };
     let left: Vec<NodeCopies> = files.iter().map(read).collect::<Result<_>>()?;
     let Some(n) = left.iter().position(|node| node.node == own.node) else {
-        bail!(
-            "the `show` output of this node ({}) is not among the files",
-            own.node
-        );
+        bail!("the `show` output of this node ({}) is not among the files", own.node);
     };
     let plan = plan_recovery(&left)?;
     let is_done = plan.steps.iter().any(|step| {
-        let own = own
-            .copies
-            .iter()
-            .find(|copy| copy.index_group == step.index_group);
+        let own = own.copies.iter().find(|copy| copy.index_group == step.index_group);
         step.node == left[n].node && own.is_some_and(|own| own.voters.iter().eq([&step.node]))
     });
     if left[n] != *own && !is_done {
@@ -172,14 +151,10 @@ fn show(plan: &RecoveryPlan) -> Result<()> {
         };
         let lost: Vec<String> = step.lost_voters.iter().map(u64::to_string).collect();
         let (node, lost) = (step.node, lost.join(", "));
-        say(&format!(
-            "{group}: nodes {lost} are lost, node {node} has the newest copy"
-        ))?;
+        say(&format!("{group}: nodes {lost} are lost, node {node} has the newest copy"))?;
     }
     for group in &plan.lost_index_groups {
-        say(&format!(
-            "index group {group}: NO COPY IS LEFT, the objects of its buckets are lost"
-        ))?;
+        say(&format!("index group {group}: NO COPY IS LEFT, the objects of its buckets are lost"))?;
     }
     Ok(())
 }

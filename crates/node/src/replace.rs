@@ -83,11 +83,7 @@ impl Replacer {
         let _guard = self.drives.guard.lock().await;
         let view = self.metadata.control(Freshness::Linearizable).await?;
         let drive = view.drive(lost)?.ok_or_else(|| {
-            refuse(
-                ErrorClass::NotFound,
-                "NoSuchDrive",
-                format!("there is no drive {lost}"),
-            )
+            refuse(ErrorClass::NotFound, "NoSuchDrive", format!("there is no drive {lost}"))
         })?;
         check_lost(&drive)?;
         let layout = Layout::new(&drive.label);
@@ -102,11 +98,7 @@ impl Replacer {
         // The drive is here before the map names it, so that nobody finds it missing.
         if let outcome::Kind::Refused(refused) = self.metadata.propose_control(command).await? {
             self.drives.let_go(new);
-            return Err(refuse(
-                ErrorClass::PreconditionFailed,
-                "Refused",
-                refused.detail,
-            ));
+            return Err(refuse(ErrorClass::PreconditionFailed, "Refused", refused.detail));
         }
         self.kv.look_now();
         self.healer.drive_was_replaced();
@@ -136,11 +128,7 @@ impl Replacer {
             return Err(refuse(class, "Refused", refused.detail));
         }
         self.drives.watch(&layout);
-        remember(
-            BootstrapRecord::of_this_user().as_ref(),
-            &[layout.mount],
-            self.cluster,
-        );
+        remember(BootstrapRecord::of_this_user().as_ref(), &[layout.mount], self.cluster);
         tracing::info!(%new, %path, "drive added");
         Ok(new)
     }
@@ -155,10 +143,7 @@ fn check_lost(drive: &Drive) -> Result<(), AdminError> {
     Err(refuse(
         ErrorClass::PreconditionFailed,
         "DriveInUse",
-        format!(
-            "drive {} at {} is not lost: it is {state}",
-            drive.id, drive.label
-        ),
+        format!("drive {} at {} is not lost: it is {state}", drive.id, drive.label),
     ))
 }
 
@@ -220,15 +205,10 @@ impl Replacer {
                 format!("{}: {e}", layout.mount.display()),
             )
         })?;
-        let is_empty = matches!(
-            occupancy,
-            Occupancy::Empty | Occupancy::Missing | Occupancy::Unfinished
-        );
+        let is_empty =
+            matches!(occupancy, Occupancy::Empty | Occupancy::Missing | Occupancy::Unfinished);
         if !is_empty && self.drives.at(layout).is_none() && occupancy == Occupancy::Ours {
-            let known = view
-                .map()?
-                .map(|map| map.drives.clone())
-                .unwrap_or_default();
+            let known = view.map()?.map(|map| map.drives.clone()).unwrap_or_default();
             let opened = self.drives.open_if(layout, |id| !known.contains_key(&id));
             if let Ok(Some(spare)) = opened.await {
                 self.finish(layout, spare).await?;

@@ -50,12 +50,8 @@ pub(crate) fn made_root(random: &dyn Randomness) -> (String, Secret<String>) {
 pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> {
     let value = names.iter().find_map(|name| std::env::var(name).ok());
     let mut files = names.iter().map(|name| format!("{name}_FILE"));
-    let file = files.find_map(|name| {
-        Some((
-            std::env::var(&name).ok().filter(|path| !path.is_empty())?,
-            name,
-        ))
-    });
+    let file = files
+        .find_map(|name| Some((std::env::var(&name).ok().filter(|path| !path.is_empty())?, name)));
     match (value.filter(|value| !value.is_empty()), file) {
         (value, None) => Ok(value),
         (Some(value), Some((_, name))) => {

@@ -76,13 +76,8 @@ pub(crate) struct Service {
 
 /// The variable that sets the endpoint for recipients, and its value.
 fn sharing_variable() -> Option<(&'static str, String)> {
-    let names = [
-        "LAKEPORT_DELTA_SHARING_ENDPOINT",
-        "MINIO_DELTA_SHARING_ENDPOINT",
-    ];
-    let mut set = names
-        .into_iter()
-        .filter_map(|name| Some((name, std::env::var(name).ok()?)));
+    let names = ["LAKEPORT_DELTA_SHARING_ENDPOINT", "MINIO_DELTA_SHARING_ENDPOINT"];
+    let mut set = names.into_iter().filter_map(|name| Some((name, std::env::var(name).ok()?)));
     set.find(|(_, endpoint)| !endpoint.is_empty())
 }
 
@@ -98,10 +93,7 @@ fn sharing_endpoint() -> Result<Option<String>> {
 /// What the environment overrides of the stored settings.
 fn overrides() -> BTreeMap<&'static str, String> {
     let endpoint = sharing_variable().map(|(name, value)| format!("{name}={value}"));
-    endpoint
-        .map(|text| (lakeport_settings::SHARING_ENDPOINT.name(), text))
-        .into_iter()
-        .collect()
+    endpoint.map(|text| (lakeport_settings::SHARING_ENDPOINT.name(), text)).into_iter().collect()
 }
 
 fn s3_settings(setup: &Setup<'_>, hosts: BucketHosts) -> S3Settings {
@@ -118,11 +110,7 @@ fn authority_rotation(
     member: Option<Member>,
     store: &Store,
 ) -> Option<Arc<dyn AuthorityRotation>> {
-    Some(Arc::new(Rotation {
-        links: links?,
-        member: member?,
-        metadata: store.node.client(),
-    }))
+    Some(Arc::new(Rotation { links: links?, member: member?, metadata: store.node.client() }))
 }
 
 impl Service {
@@ -303,9 +291,7 @@ impl Service {
         self.drive_watch().start(&mut jobs);
         self.health.start(&mut jobs);
         self.healer.start(&mut jobs);
-        self.key_rotation
-            .follow(&first_view(&self.store).await?)
-            .await?;
+        self.key_rotation.follow(&first_view(&self.store).await?).await?;
         let duties = Arc::clone(&self.duties);
         let is_leader = Arc::new(move || duties.tends_cluster());
         self.maintenance.start(&mut jobs);
@@ -314,19 +300,16 @@ impl Service {
         jobs.spawn("backups", &self.backups, Backups::run);
         sweep_after_restore(&mut jobs, &self.store);
         let duties = self.duties;
-        self.lifecycle
-            .start(&mut jobs, Arc::new(move |group| duties.tends(group)));
+        self.lifecycle.start(&mut jobs, Arc::new(move |group| duties.tends(group)));
         crate::kms::start(&mut jobs, &self.kms, self.links.is_none()).await;
         crate::ranges::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
-        self.rewriter
-            .start_preparing(&mut jobs, self.store.node.node());
+        self.rewriter.start_preparing(&mut jobs, self.store.node.node());
         lakeport_gateway::fold_metrics(&mut jobs);
-        let console_url = console_port
-            .as_ref()
-            .map(|port| address::endpoint(port.address, tls.is_some()));
+        let console_url =
+            console_port.as_ref().map(|port| address::endpoint(port.address, tls.is_some()));
         if let Some(tls) = tls {
             tls.watch(&mut jobs);
         }
@@ -364,11 +347,7 @@ impl Service {
             "lakeport is up"
         );
         if let Some(banner) = banner {
-            banner.print(
-                &endpoint,
-                console_url.as_deref(),
-                self.health.disk_warning(),
-            );
+            banner.print(&endpoint, console_url.as_deref(), self.health.disk_warning());
         }
         if !on_loopback && !endpoint.starts_with("https://") {
             tracing::info!(
@@ -504,10 +483,7 @@ fn replication(
     gateway: &Arc<Gateway>,
     engine: &Engine,
 ) -> Arc<Replication> {
-    let (links, node) = (
-        setup.cluster.map(|(_, links)| links),
-        Arc::clone(&store.node),
-    );
+    let (links, node) = (setup.cluster.map(|(_, links)| links), Arc::clone(&store.node));
     let replication = Replication::new(lakeport_replication::Deps {
         gateway: Arc::clone(gateway),
         engine: engine.clone(),
@@ -515,16 +491,10 @@ fn replication(
         peers: links.map(|links| Arc::clone(&links.peers)),
         leader: Box::new(move || node.leader(lakeport_metadata::Plane::Control)),
         ca_file: setup.args.ca_file.clone(),
-        region: setup
-            .args
-            .region
-            .clone()
-            .unwrap_or_else(|| "us-east-1".to_owned()),
+        region: setup.args.region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
     });
     if let Some(links) = links {
-        links
-            .services
-            .add(Replication::SERVICE, replication.service());
+        links.services.add(Replication::SERVICE, replication.service());
     }
     replication
 }
@@ -588,9 +558,7 @@ fn serve_peers(
     healer: &Healer,
 ) {
     let here = Arc::clone(store.drives.shards()) as Arc<dyn ShardStore>;
-    links
-        .services
-        .add(ShardService::NAME, ShardService::new(here));
+    links.services.add(ShardService::NAME, ShardService::new(here));
     let batches = crate::cluster::BatchClient(Arc::clone(&links.peers));
     healer.join_cluster(store.node.node(), Arc::new(batches));
     let node = NodeService {

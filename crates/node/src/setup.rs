@@ -101,11 +101,7 @@ impl Setup<'_> {
 
     /// Where the metadata store is, given the drives that are present.
     pub(crate) fn meta_store<'a>(&'a self, present: &'a [Layout]) -> MetaStore<'a> {
-        MetaStore {
-            opener: self.opener,
-            named: &self.args.meta_dir,
-            present,
-        }
+        MetaStore { opener: self.opener, named: &self.args.meta_dir, present }
     }
 
     /// Vote guards: on a single node one more than drives may fail.
@@ -143,9 +139,7 @@ impl Setup<'_> {
     ) -> Result<()> {
         if let Some(bootstrapped) = bootstrapped.filter(|_| self.args.initialize_new) {
             let mounts: Vec<PathBuf> = layouts.iter().map(|l| l.mount.clone()).collect();
-            bootstrapped
-                .forget(&mounts)
-                .context("clearing the record of the previous store")?;
+            bootstrapped.forget(&mounts).context("clearing the record of the previous store")?;
         }
         match begun {
             Some(begun) => {
@@ -208,9 +202,7 @@ impl Setup<'_> {
     ) -> Result<()> {
         let command = Bytes::from(hex::decode(&package.command).context("command")?);
         let command = Initialize::decode(command).context("command")?;
-        let kv = self
-            .meta_store(layouts)
-            .create(new_store::first_copies(&command))?;
+        let kv = self.meta_store(layouts).create(new_store::first_copies(&command))?;
         let (cluster, node) = (package.cluster, package.node);
         match package.joins {
             true => ClusterNode::join(NodeIdentity { cluster, node }, &command, &*kv)?,
@@ -268,12 +260,7 @@ impl Setup<'_> {
     /// Who this node is to the others.
     pub(crate) fn member(&self, identity: NodeIdentity, key: &SealingKeys) -> Member {
         let NodeIdentity { cluster, node } = identity;
-        Member {
-            cluster,
-            node,
-            sealer: Arc::clone(key.sealer()),
-            clock: Arc::clone(self.clock),
-        }
+        Member { cluster, node, sealer: Arc::clone(key.sealer()), clock: Arc::clone(self.clock) }
     }
 
     fn drive_set(&self, cluster: ClusterId, layouts: &[Layout]) -> Arc<DriveSet> {
@@ -314,9 +301,7 @@ impl Setup<'_> {
         let drives = self.drive_set(identity.cluster, &all);
         // Before this node takes part: with drives of another store it would do so there.
         tokio::try_join!(drives.open_all(present), self.look_at_others())?;
-        let guard_dirs = self
-            .meta_store(present)
-            .guard_dirs(self.n_guards(all.len())?);
+        let guard_dirs = self.meta_store(present).guard_dirs(self.n_guards(all.len())?);
         if let Some((_, links)) = self.cluster {
             let check = RollbackCheck {
                 node: identity.node,
@@ -330,24 +315,12 @@ impl Setup<'_> {
         let settings = self.cluster_settings(guard_dirs, endpoint);
         let node = ClusterNode::start(settings, self.cluster_deps(&kv)).await?;
         // What a bootstrap that was killed while it ended left; one that ended on one drive ended.
-        let opened: Vec<Layout> = present
-            .iter()
-            .filter(|l| drives.at(l).is_some())
-            .cloned()
-            .collect();
-        on_drives(&opened, |layout| {
-            Bootstrap::end(std::slice::from_ref(layout))
-        });
+        let opened: Vec<Layout> =
+            present.iter().filter(|l| drives.at(l).is_some()).cloned().collect();
+        on_drives(&opened, |layout| Bootstrap::end(std::slice::from_ref(layout)));
         let mounts: Vec<PathBuf> = opened.iter().map(|l| l.mount.clone()).collect();
         remember(bootstrapped, &mounts, identity.cluster);
-        Ok(Store {
-            is_new: false,
-            node,
-            kv,
-            drives,
-            sealing_key,
-            cluster: identity.cluster,
-        })
+        Ok(Store { is_new: false, node, kv, drives, sealing_key, cluster: identity.cluster })
     }
 
     /// Looks whose store the other nodes listed are.
@@ -367,10 +340,7 @@ impl Setup<'_> {
     /// The root credentials: given, or those made at the bootstrap.
     pub(crate) async fn root(&self, store: &Store) -> Result<RootCredentials> {
         if let Some((access_key, secret_key)) = self.choices.root.clone() {
-            return Ok(RootCredentials {
-                access_key,
-                secret_key,
-            });
+            return Ok(RootCredentials { access_key, secret_key });
         }
         let view = first_view(store).await?;
         let key = view.root_key()?.context(
@@ -381,10 +351,7 @@ impl Setup<'_> {
         let sealer = store.sealing_key.sealer();
         let secret = sealer.open(&access_key_purpose(&key.id), &key.sealed_secret)?;
         let secret = String::from_utf8(secret.expose().clone())?;
-        Ok(RootCredentials {
-            access_key: key.id,
-            secret_key: Secret::new(secret),
-        })
+        Ok(RootCredentials { access_key: key.id, secret_key: Secret::new(secret) })
     }
 }
 

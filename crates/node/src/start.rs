@@ -59,9 +59,7 @@ pub fn run(args: &ServerArgs) -> Result<()> {
     crate::minio_environment::warn_about_ignored();
     raise_file_limit();
     args.budgets().report();
-    let runtime = runtime_builder(args)
-        .event_interval(POLLS_PER_LOOK)
-        .build()?;
+    let runtime = runtime_builder(args).event_interval(POLLS_PER_LOOK).build()?;
     // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
     // for, and would stand in line behind the bodies of all requests.
     let quick = runtime_builder(args).thread_name("cluster").build()?;
@@ -119,10 +117,7 @@ fn log_filter(requested: Option<String>) -> String {
 pub(crate) fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
+    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if setrlimit(Resource::Nofile, raised).is_err() {
         tracing::warn!("could not raise the open file limit");
     }
@@ -141,9 +136,8 @@ pub(crate) struct Choices {
 impl Choices {
     /// A log in JSON is read by programs, and gets no banner.
     fn banner(&self, format: LogFormat) -> Option<Banner> {
-        matches!(format, LogFormat::Text).then(|| Banner {
-            has_default_credentials: self.has_default_credentials(),
-        })
+        matches!(format, LogFormat::Text)
+            .then(|| Banner { has_default_credentials: self.has_default_credentials() })
     }
 
     fn has_default_credentials(&self) -> bool {
@@ -238,11 +232,9 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let api_address = listener.address()?;
     // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
     let api_listener = match &links {
-        Some(links) => Either::Left(ApiListener::open(
-            listener,
-            Some(links.address.clone()),
-            &runner,
-        )?),
+        Some(links) => {
+            Either::Left(ApiListener::open(listener, Some(links.address.clone()), &runner)?)
+        }
         None => Either::Right(listener),
     };
     let endpoint = match &nodes {
@@ -280,9 +272,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         Either::Right(listener) => ApiListener::open(listener, None, &runner)?,
     };
     let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
-    service
-        .run((api_listener, console), tls, origin, started, banner)
-        .await
+    service.run((api_listener, console), tls, origin, started, banner).await
 }
 
 /// Starts the jobs that ask the other nodes. The rest of the start already depends on finding them.
@@ -352,11 +342,7 @@ async fn open_store(
         meta_dirs: &setup.args.meta_dir,
         bootstrapped,
     };
-    let forming = setup.cluster.map(|(nodes, links)| Forming {
-        setup,
-        links,
-        nodes,
-    });
+    let forming = setup.cluster.map(|(nodes, links)| Forming { setup, links, nodes });
     let plan = survey(paths, &caution)?;
     let is_new = matches!(plan, Plan::Found { .. });
     let (present, absent, formed) = match plan {
@@ -406,9 +392,7 @@ async fn open_store(
     let mut finding = setup.runner.job_set();
     if let Some((nodes, links)) = setup.cluster {
         let state = (Arc::clone(links), nodes.clone());
-        finding.spawn("peer-search", &state, |(links, nodes), job| {
-            links.find_members(nodes, job)
-        });
+        finding.spawn("peer-search", &state, |(links, nodes), job| links.find_members(nodes, job));
     }
     let opened = setup.open(kv, (&present, &absent), bootstrapped, endpoint, announce);
     let mut store = opened.await?;
@@ -437,15 +421,9 @@ fn load_tls(args: &ServerArgs, clock: &Arc<dyn Clock>) -> Result<Option<Arc<TlsR
     let Some(dir) = &args.certs_dir else {
         return Ok(None);
     };
-    let files = TlsFiles {
-        certificate: dir.join("public.crt"),
-        key: dir.join("private.key"),
-    };
+    let files = TlsFiles { certificate: dir.join("public.crt"), key: dir.join("private.key") };
     let loaded = TlsReloader::load(files, Arc::clone(clock)).with_context(|| {
-        format!(
-            "{} must hold public.crt and private.key in PEM form",
-            dir.display()
-        )
+        format!("{} must hold public.crt and private.key in PEM form", dir.display())
     })?;
     Ok(Some(loaded))
 }

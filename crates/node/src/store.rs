@@ -54,13 +54,7 @@ impl Opener {
             ..RocksOptions::default()
         };
         let map_options = rocks.clone();
-        Self {
-            rocks,
-            map_options,
-            io,
-            random,
-            runner: Runner::default(),
-        }
+        Self { rocks, map_options, io, random, runner: Runner::default() }
     }
 
     /// Divides a server's budgets between its stores. They share the block cache. The metadata copies get half of
@@ -117,10 +111,8 @@ impl Opener {
     pub(crate) async fn identify(&self, layout: &Layout) -> Result<Identity> {
         let (data, label) = (layout.data(), layout.mount.display().to_string());
         let opened = tokio::task::spawn_blocking(move || {
-            let settings = lakeport_uring::Settings {
-                label,
-                ..lakeport_uring::Settings::default()
-            };
+            let settings =
+                lakeport_uring::Settings { label, ..lakeport_uring::Settings::default() };
             open_drive_io_with(&data, Choice::Threads, settings)
         });
         Ok(Identity::read(opened.await??.io).await?)
@@ -139,24 +131,14 @@ impl Opener {
         let parts = self.parts(layout)?;
         let identity = Identity { cluster, drive };
         let settings = lakeport_drive::Settings::default();
-        Drive::format(
-            parts.io,
-            parts.map,
-            identity,
-            &settings,
-            self.random.as_ref(),
-        )
-        .await?;
+        Drive::format(parts.io, parts.map, identity, &settings, self.random.as_ref()).await?;
         Ok(())
     }
 
     /// Opens a drive. It is ready some time later.
     pub(crate) async fn drive(&self, layout: &Layout, cluster: ClusterId) -> Result<Arc<Drive>> {
         let parts = self.parts(layout)?;
-        let expect = Expect {
-            cluster,
-            drive: None,
-        };
+        let expect = Expect { cluster, drive: None };
         let settings = lakeport_drive::Settings {
             runner: self.runner.clone(),
             ..lakeport_drive::Settings::default()
@@ -176,10 +158,7 @@ impl Opener {
         };
         let opened = open_drive_io_with(&layout.data(), self.io, settings)
             .with_context(|| format!("drive {path}"))?;
-        Ok(Parts {
-            io: opened.io,
-            map: self.map(layout)?,
-        })
+        Ok(Parts { io: opened.io, map: self.map(layout)? })
     }
 
     /// The extent map of a drive. It is a cache: one that can't be opened is made again, from the

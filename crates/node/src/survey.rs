@@ -108,10 +108,7 @@ fn begun_over(layouts: &[Layout], caution: &Caution<'_>) -> Result<Option<Bootst
 }
 
 fn check_bootstrap(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Result<()> {
-    let paths: Vec<PathBuf> = looked
-        .iter()
-        .map(|(layout, _)| layout.mount.clone())
-        .collect();
+    let paths: Vec<PathBuf> = looked.iter().map(|(layout, _)| layout.mount.clone()).collect();
     if let Some(bootstrapped) = caution.bootstrapped
         && !caution.initialize_new
         && let Some((path, cluster)) = bootstrapped.find(&paths)?
@@ -196,9 +193,7 @@ mod tests {
     use lakeport_types::ClusterId;
 
     fn dirs(home: &std::path::Path, n: usize) -> Vec<String> {
-        (1..=n)
-            .map(|i| home.join(format!("d{i}")).display().to_string())
-            .collect()
+        (1..=n).map(|i| home.join(format!("d{i}")).display().to_string()).collect()
     }
 
     fn caution(bootstrapped: &BootstrapRecord) -> Caution<'_> {
@@ -218,10 +213,7 @@ mod tests {
         assert!(
             matches!(survey(&paths, &caution(&bootstrapped)).unwrap(), Plan::Found { layouts, begun: None } if layouts.len() == 2)
         );
-        let strict = Caution {
-            allow_folders: false,
-            ..caution(&bootstrapped)
-        };
+        let strict = Caution { allow_folders: false, ..caution(&bootstrapped) };
         assert!(survey(&paths, &strict).is_err());
         std::fs::create_dir_all(home.path().join("d1")).unwrap();
         std::fs::write(home.path().join("d1/photo.jpg"), "x").unwrap();
@@ -257,10 +249,7 @@ mod tests {
     fn an_unreadable_drive_is_absent_and_never_empty() {
         let home = tempfile::tempdir().unwrap();
         let bootstrapped = BootstrapRecord::in_dir(&home.path().join("state"));
-        let forced = Caution {
-            initialize_new: true,
-            ..caution(&bootstrapped)
-        };
+        let forced = Caution { initialize_new: true, ..caution(&bootstrapped) };
         let paths = dirs(home.path(), 3);
         std::os::unix::fs::symlink("d3", &paths[2]).unwrap();
         let error = survey(&paths, &forced).unwrap_err().to_string();
@@ -279,17 +268,10 @@ mod tests {
         let bootstrapped = BootstrapRecord::in_dir(&home.path().join("state"));
         let paths = dirs(home.path(), 2);
         let mounts: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
-        bootstrapped
-            .remember(&mounts[1..], ClusterId(uuid::Uuid::from_u128(1)))
-            .unwrap();
-        let error = survey(&paths, &caution(&bootstrapped))
-            .unwrap_err()
-            .to_string();
+        bootstrapped.remember(&mounts[1..], ClusterId(uuid::Uuid::from_u128(1))).unwrap();
+        let error = survey(&paths, &caution(&bootstrapped)).unwrap_err().to_string();
         assert!(error.contains("unmounted"), "{error}");
-        let sure = Caution {
-            initialize_new: true,
-            ..caution(&bootstrapped)
-        };
+        let sure = Caution { initialize_new: true, ..caution(&bootstrapped) };
         assert!(matches!(survey(&paths, &sure).unwrap(), Plan::Found { .. }));
     }
 }

@@ -43,27 +43,17 @@ async fn count(
     if !is_leader() || !store.engine.has_change_log().await? {
         return Ok(());
     }
-    let buckets = store
-        .metadata
-        .control(Freshness::Confirmed)
-        .await?
-        .buckets("", None, usize::MAX)?;
+    let buckets =
+        store.metadata.control(Freshness::Confirmed).await?.buckets("", None, usize::MAX)?;
     let before = std::mem::take(counted);
     for bucket in buckets {
-        let (mark, Ok(name)) = (
-            (bucket.id, bucket.range_epoch),
-            BucketName::new(bucket.name),
-        ) else {
+        let (mark, Ok(name)) = ((bucket.id, bucket.range_epoch), BucketName::new(bucket.name))
+        else {
             continue;
         };
         while !before.contains(&mark) {
-            match async {
-                store
-                    .engine
-                    .bucket_usage(&store.engine.bucket(&name).await?)
-                    .await
-            }
-            .await
+            match async { store.engine.bucket_usage(&store.engine.bucket(&name).await?).await }
+                .await
             {
                 Ok(usage) if usage.is_complete => break,
                 Ok(_) if is_leader() => tokio::time::sleep(STEP_PAUSE).await,

@@ -58,12 +58,7 @@ struct Watched {
 
 impl Watched {
     fn new((name, runtime): (&'static str, Handle)) -> Self {
-        Self {
-            name,
-            runtime,
-            answered: Arc::default(),
-            backlogged: 0,
-        }
+        Self { name, runtime, answered: Arc::default(), backlogged: 0 }
     }
 
     /// Asks for a sign of life. Returns the name of threads that have owed one for too long.

@@ -41,9 +41,12 @@ impl ZoneArgs {
                 metadata: store.node.client(),
                 is_stored: AtomicBool::new(false),
             });
-            jobs.every("zone-label", RETRY_EVERY, &label, |label| async move {
-                label.store().await
-            });
+            jobs.every(
+                "zone-label",
+                RETRY_EVERY,
+                &label,
+                |label| async move { label.store().await },
+            );
         }
         jobs
     }
@@ -62,11 +65,7 @@ impl Label {
         if self.is_stored.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let map = self
-            .metadata
-            .control(Freshness::Linearizable)
-            .await?
-            .map()?;
+        let map = self.metadata.control(Freshness::Linearizable).await?.map()?;
         let Some(map) = map.filter(|map| map.cluster.feature_level >= PROTECTION) else {
             return Ok(());
         };

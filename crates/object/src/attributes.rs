@@ -99,10 +99,7 @@ impl Engine {
                 break;
             };
             let end = last.start.saturating_add(last.size);
-            let behind = page
-                .parts
-                .into_iter()
-                .filter(|p| p.number > request.parts_after);
+            let behind = page.parts.into_iter().filter(|p| p.number > request.parts_after);
             for part in behind {
                 if found.len() == max {
                     let next = found.last().map(|p| p.number);

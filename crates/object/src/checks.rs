@@ -31,12 +31,7 @@ impl BodyChecks {
     /// Every algorithm that has to be computed, once each, CRC64NVME always.
     pub(crate) fn algorithms(&self) -> Vec<Algorithm> {
         let late = self.late.iter().flat_map(|l| &l.algorithms);
-        let named = self
-            .expected
-            .iter()
-            .map(|(a, _)| a)
-            .chain(late)
-            .chain(&self.also);
+        let named = self.expected.iter().map(|(a, _)| a).chain(late).chain(&self.also);
         let mut all = vec![Algorithm::Crc64Nvme];
         for algorithm in named {
             if !all.contains(algorithm) {
@@ -50,15 +45,9 @@ impl BodyChecks {
     /// named none, as S3 does.
     pub(crate) fn stored(&self) -> Vec<Algorithm> {
         let mut all = self.algorithms();
-        let named_crc64 = self
-            .expected
-            .iter()
-            .any(|(a, _)| *a == Algorithm::Crc64Nvme)
+        let named_crc64 = self.expected.iter().any(|(a, _)| *a == Algorithm::Crc64Nvme)
             || self.also.contains(&Algorithm::Crc64Nvme)
-            || self
-                .late
-                .iter()
-                .any(|l| l.algorithms.contains(&Algorithm::Crc64Nvme));
+            || self.late.iter().any(|l| l.algorithms.contains(&Algorithm::Crc64Nvme));
         if all.len() > 1 && !named_crc64 {
             all.retain(|a| *a != Algorithm::Crc64Nvme);
         }
@@ -80,9 +69,7 @@ impl BodyChecks {
         };
         for (algorithm, expected) in self.expected.iter().chain(&late) {
             if digest_of(*algorithm).as_ref() != Some(expected) {
-                return Err(Error::DigestMismatch {
-                    algorithm: algorithm.name(),
-                });
+                return Err(Error::DigestMismatch { algorithm: algorithm.name() });
             }
         }
         Ok(())
@@ -91,10 +78,7 @@ impl BodyChecks {
 
 fn late_values(late: LateChecks) -> Result<Vec<(Algorithm, Vec<u8>)>, Error> {
     let values = (late.values)()?;
-    let missing = late
-        .algorithms
-        .iter()
-        .any(|a| !values.iter().any(|(got, _)| got == a));
+    let missing = late.algorithms.iter().any(|a| !values.iter().any(|(got, _)| got == a));
     if missing {
         return Err(Error::Body(BodyError::Malformed {
             what: "the declared checksum is missing from the trailer".to_owned(),

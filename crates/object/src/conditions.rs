@@ -54,10 +54,7 @@ impl ReadConditions {
             (None, None) => false,
         };
         if unchanged {
-            return Err(Error::NotModified {
-                etag: etag.to_owned(),
-                modified,
-            });
+            return Err(Error::NotModified { etag: etag.to_owned(), modified });
         }
         Ok(())
     }
@@ -98,75 +95,18 @@ mod tests {
         let same_second = Some(TimestampMs(10_000));
         let none = ReadConditions::default;
         check(&none(), "200");
-        check(
-            &ReadConditions {
-                if_match: etags(&["a", "b"]),
-                ..none()
-            },
-            "200",
-        );
-        check(
-            &ReadConditions {
-                if_match: Some(EtagSet::Any),
-                ..none()
-            },
-            "200",
-        );
-        check(
-            &ReadConditions {
-                if_match: etags(&["b"]),
-                ..none()
-            },
-            "412",
-        );
-        check(
-            &ReadConditions {
-                if_none_match: etags(&["a"]),
-                ..none()
-            },
-            "304",
-        );
-        check(
-            &ReadConditions {
-                if_none_match: etags(&["b"]),
-                ..none()
-            },
-            "200",
-        );
-        check(
-            &ReadConditions {
-                if_unmodified_since: earlier,
-                ..none()
-            },
-            "412",
-        );
-        check(
-            &ReadConditions {
-                if_unmodified_since: same_second,
-                ..none()
-            },
-            "200",
-        );
-        check(
-            &ReadConditions {
-                if_modified_since: same_second,
-                ..none()
-            },
-            "304",
-        );
-        check(
-            &ReadConditions {
-                if_modified_since: earlier,
-                ..none()
-            },
-            "200",
-        );
+        check(&ReadConditions { if_match: etags(&["a", "b"]), ..none() }, "200");
+        check(&ReadConditions { if_match: Some(EtagSet::Any), ..none() }, "200");
+        check(&ReadConditions { if_match: etags(&["b"]), ..none() }, "412");
+        check(&ReadConditions { if_none_match: etags(&["a"]), ..none() }, "304");
+        check(&ReadConditions { if_none_match: etags(&["b"]), ..none() }, "200");
+        check(&ReadConditions { if_unmodified_since: earlier, ..none() }, "412");
+        check(&ReadConditions { if_unmodified_since: same_second, ..none() }, "200");
+        check(&ReadConditions { if_modified_since: same_second, ..none() }, "304");
+        check(&ReadConditions { if_modified_since: earlier, ..none() }, "200");
         // An ETag that matches makes the date beside it meaningless.
-        let both = ReadConditions {
-            if_match: etags(&["a"]),
-            if_unmodified_since: earlier,
-            ..none()
-        };
+        let both =
+            ReadConditions { if_match: etags(&["a"]), if_unmodified_since: earlier, ..none() };
         check(&both, "200");
         let both = ReadConditions {
             if_none_match: etags(&["b"]),
@@ -175,11 +115,8 @@ mod tests {
         };
         check(&both, "200");
         // If-Match is judged before If-None-Match.
-        let both = ReadConditions {
-            if_match: etags(&["b"]),
-            if_none_match: etags(&["a"]),
-            ..none()
-        };
+        let both =
+            ReadConditions { if_match: etags(&["b"]), if_none_match: etags(&["a"]), ..none() };
         check(&both, "412");
     }
 }

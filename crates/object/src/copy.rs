@@ -32,12 +32,8 @@ pub struct CopySource<'a> {
 
 impl CopySource<'_> {
     pub(crate) fn judge(&self, record: &index::ObjectVersion) -> Result<(), Error> {
-        self.conditions
-            .judge_source(&record.etag, TimestampMs(record.modified_ms))?;
-        check_customer_key(
-            record.encryption.as_ref(),
-            self.conditions.customer_key.as_ref(),
-        )
+        self.conditions.judge_source(&record.etag, TimestampMs(record.modified_ms))?;
+        check_customer_key(record.encryption.as_ref(), self.conditions.customer_key.as_ref())
     }
 
     /// Reads it, whatever it is by now.
@@ -133,9 +129,7 @@ impl Engine {
         let record = self.lookup(source.bucket, &source.key, version).await?;
         source.judge(&record)?;
         if record.size > MAX_PUT_BYTES {
-            return Err(Error::TooLarge {
-                limit: MAX_PUT_BYTES,
-            });
+            return Err(Error::TooLarge { limit: MAX_PUT_BYTES });
         }
         let meta = meta_of_copy(request, &record);
         meta.check()?;
@@ -163,16 +157,10 @@ impl Engine {
             size: Some(answer.range.len()),
             precondition: as_copy(&request.precondition),
             retry: request.retry.clone(),
-            checks: BodyChecks {
-                also,
-                ..BodyChecks::default()
-            },
+            checks: BodyChecks { also, ..BodyChecks::default() },
         };
         let committed = self.put(put, source_stream(answer.body)).await?;
-        Ok(Some(Copied {
-            committed,
-            source_version_id: version_id(&record),
-        }))
+        Ok(Some(Copied { committed, source_version_id: version_id(&record) }))
     }
 
     /// Whether the source's bytes are encrypted as those of the copy must be. Each bucket has its own keys.
@@ -188,14 +176,7 @@ impl Engine {
         let Some(encryption) = &record.encryption else {
             return Ok(wanted.is_none());
         };
-        let customer = || {
-            request
-                .source
-                .conditions
-                .customer_key
-                .clone()
-                .map(Sse::Customer)
-        };
+        let customer = || request.source.conditions.customer_key.clone().map(Sse::Customer);
         let has = Sse::of(encryption).or_else(customer);
         Ok(wanted.is_some() && has == wanted && request.source.bucket.id == request.bucket.id)
     }
@@ -213,10 +194,7 @@ impl Engine {
         record: &index::ObjectVersion,
         meta: &ObjectMeta,
     ) -> Result<Option<Copied>, Error> {
-        let object = index::ObjectVersion {
-            nonce: new_nonce(self.random()),
-            ..meta.to_record()
-        };
+        let object = index::ObjectVersion { nonce: new_nonce(self.random()), ..meta.to_record() };
         let retry = request.retry.as_ref().map(|token| index::RetryToken {
             principal: token.principal.clone(),
             operation: "CopyObject".to_owned(),
@@ -281,11 +259,7 @@ fn with_body_of(source: &index::ObjectVersion, copy: index::ObjectVersion) -> in
 /// and have the checksum that is wanted.
 fn can_share(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> bool {
     let class = |name: &str| {
-        if name.is_empty() {
-            STANDARD.to_owned()
-        } else {
-            name.to_owned()
-        }
+        if name.is_empty() { STANDARD.to_owned() } else { name.to_owned() }
     };
     let has_checksum = request.checksum.is_none_or(|wanted| {
         let wanted = crate::object_info::to_algorithm(wanted);
@@ -297,10 +271,7 @@ fn can_share(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> bool {
 fn meta_of_copy(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> ObjectMeta {
     let (headers, user_metadata) = match &request.replace_metadata {
         Some(new) => (new.headers.clone(), new.user_metadata.clone()),
-        None => (
-            from_headers(record.headers.clone()),
-            from_headers(record.user_metadata.clone()),
-        ),
+        None => (from_headers(record.headers.clone()), from_headers(record.user_metadata.clone())),
     };
     let tags = match &request.replace_tags {
         Some(tags) => tags.clone(),
@@ -320,16 +291,10 @@ fn meta_of_copy(request: &CopyRequest<'_>, record: &index::ObjectVersion) -> Obj
 /// What is read from the store, as a body to be written to it.
 pub(crate) fn source_stream(body: ObjectBody) -> BodyStream {
     Box::pin(body.map(|item| {
-        item.map_err(|error| BodyError::Source {
-            class: error.class(),
-            what: error.to_string(),
-        })
+        item.map_err(|error| BodyError::Source { class: error.class(), what: error.to_string() })
     }))
 }
 
 fn as_copy(precondition: &index::Precondition) -> index::Precondition {
-    index::Precondition {
-        is_copy: true,
-        ..precondition.clone()
-    }
+    index::Precondition { is_copy: true, ..precondition.clone() }
 }

@@ -126,12 +126,7 @@ impl Engine {
                 });
             }
             let deletes = items.into_iter().map(|item| {
-                let request = DeleteRequest {
-                    bucket,
-                    item,
-                    owner: owner.to_owned(),
-                    retry: None,
-                };
+                let request = DeleteRequest { bucket, item, owner: owner.to_owned(), retry: None };
                 async move { self.delete(&request).await }
             });
             let outcomes = futures::stream::iter(deletes).buffered(DELETES_AT_ONCE);

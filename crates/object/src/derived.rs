@@ -83,10 +83,7 @@ impl EncryptionTarget {
 impl SourceEncryption {
     /// One object with SSE-C.
     pub fn of_customer_key() -> Self {
-        Self {
-            has_customer_key: true,
-            ..Self::default()
-        }
+        Self { has_customer_key: true, ..Self::default() }
     }
 
     /// One stored object, by [`crate::ObjectInfo::encryption`] of a HEAD or GET. Listings don't have it.
@@ -147,14 +144,9 @@ impl SourceEncryption {
             _ => None,
         };
         // The default master key is that of SSE-S3 too, so it sets no table apart.
-        let own = self
-            .kms_keys
-            .iter()
-            .filter(|(name, _)| *name != DEFAULT_KEY);
+        let own = self.kms_keys.iter().filter(|(name, _)| *name != DEFAULT_KEY);
         let own: Vec<(&String, &String)> = own.collect();
-        let of_default = own
-            .iter()
-            .find(|(name, _)| Some(name.as_str()) == default_key);
+        let of_default = own.iter().find(|(name, _)| Some(name.as_str()) == default_key);
         match (own.as_slice(), of_default) {
             ([(_, id)], _) | (_, Some((_, id))) => Ok(Some(Sse::Kms((*id).clone()))),
             ([], None) if default_key.is_some() => Ok(target.default.clone()),
@@ -241,14 +233,8 @@ mod tests {
         for default in ["-", "s3", "lakeport", "c"] {
             assert_eq!(derive("b lakeport a", default, "-"), Err(several.clone()));
         }
-        let record = Encryption {
-            mode: EncryptionMode::SseC.into(),
-            ..Encryption::default()
-        };
-        let target = EncryptionTarget {
-            required_key: Some("a".to_owned()),
-            default: None,
-        };
+        let record = Encryption { mode: EncryptionMode::SseC.into(), ..Encryption::default() };
+        let target = EncryptionTarget { required_key: Some("a".to_owned()), default: None };
         let derived = SourceEncryption::of(Some(&record)).derive(&target);
         assert_eq!(derived, Err(EncryptionConflict::CustomerKey));
     }

@@ -144,7 +144,5 @@ impl Digester {
 }
 
 fn lost() -> Error {
-    Error::Internal {
-        what: "the hashing thread stopped".to_owned(),
-    }
+    Error::Internal { what: "the hashing thread stopped".to_owned() }
 }

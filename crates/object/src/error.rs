@@ -241,9 +241,9 @@ impl From<MetadataError> for Error {
             ErrorClass::OutOfSpace => Self::OutOfSpace,
             ErrorClass::Forbidden => Self::ReadOnly,
             ErrorClass::Corruption => Self::Corrupt { what },
-            ErrorClass::InvalidInput => Self::InvalidRequest {
-                what: "the metadata of the object is too large",
-            },
+            ErrorClass::InvalidInput => {
+                Self::InvalidRequest { what: "the metadata of the object is too large" }
+            }
             _ => Self::Internal { what },
         }
     }

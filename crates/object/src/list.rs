@@ -29,13 +29,7 @@ pub struct ListObjects<'a> {
 impl<'a> ListObjects<'a> {
     /// The first page of all keys with a prefix, without a delimiter.
     pub fn new(bucket: &'a BucketHandle, prefix: String, max_keys: u32) -> Self {
-        Self {
-            bucket,
-            prefix,
-            delimiter: String::new(),
-            after: String::new(),
-            max_keys,
-        }
+        Self { bucket, prefix, delimiter: String::new(), after: String::new(), max_keys }
     }
 }
 
@@ -139,8 +133,7 @@ impl Engine {
         request: &'a ListObjects<'a>,
     ) -> BoxFuture<'a, Result<ObjectsPage, Error>> {
         Box::pin(async move {
-            self.ask_for_objects(request, request.after.clone(), request.max_keys, true)
-                .await
+            self.ask_for_objects(request, request.after.clone(), request.max_keys, true).await
         })
     }
 
@@ -162,11 +155,7 @@ impl Engine {
         });
         match self.query_listing(bucket, &ask).await? {
             answer::Kind::Objects(page) => Ok(ObjectsPage {
-                objects: page
-                    .objects
-                    .into_iter()
-                    .map(ObjectInfo::of_listed)
-                    .collect(),
+                objects: page.objects.into_iter().map(ObjectInfo::of_listed).collect(),
                 common_prefixes: page.common_prefixes,
                 next_after: page.truncated.then_some(page.next_after),
                 log_revision: page.log_revision.unwrap_or_default(),
@@ -199,11 +188,7 @@ impl Engine {
             });
             match self.query_listing(bucket, &ask).await? {
                 answer::Kind::Versions(page) => Ok(VersionsPage {
-                    versions: page
-                        .versions
-                        .into_iter()
-                        .map(ObjectInfo::of_listed)
-                        .collect(),
+                    versions: page.versions.into_iter().map(ObjectInfo::of_listed).collect(),
                     common_prefixes: page.common_prefixes,
                     next: page
                         .truncated

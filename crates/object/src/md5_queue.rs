@@ -40,10 +40,7 @@ struct Job {
 
 impl Md5Queue {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self {
-            lanes: Md5::lanes(),
-            state: Mutex::default(),
-        })
+        Arc::new(Self { lanes: Md5::lanes(), state: Mutex::default() })
     }
 
     /// Queues a batch. `upload` is `None` for the first batch of a body, which does not wait. Call [`Self::hurry`]

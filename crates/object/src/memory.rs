@@ -31,10 +31,7 @@ impl Share {
 
     /// Gives back what `bytes` don't need.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        let spare = self
-            .permit
-            .num_permits()
-            .saturating_sub(pages_of(bytes) as usize);
+        let spare = self.permit.num_permits().saturating_sub(pages_of(bytes) as usize);
         drop(self.permit.split(spare));
     }
 }
@@ -125,10 +122,7 @@ mod tests {
     async fn a_request_without_room_waits_and_then_is_refused() {
         let budget = Budget::new("test", 4 * PAGE);
         let all = budget.take(usize::MAX, Duration::ZERO).await;
-        assert!(
-            all.is_ok(),
-            "a request above the whole budget gets all of it"
-        );
+        assert!(all.is_ok(), "a request above the whole budget gets all of it");
         let refused = budget.take(1, Duration::from_secs(1)).await;
         assert!(matches!(refused, Err(Error::Busy { limit: "test" })));
         assert!(budget.try_take(1).is_none());

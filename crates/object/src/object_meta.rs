@@ -57,10 +57,7 @@ impl ObjectMeta {
 fn to_headers(pairs: &[(String, String)]) -> Vec<index::Header> {
     pairs
         .iter()
-        .map(|(name, value)| index::Header {
-            name: name.clone(),
-            value: value.clone(),
-        })
+        .map(|(name, value)| index::Header { name: name.clone(), value: value.clone() })
         .collect()
 }
 
@@ -69,13 +66,7 @@ pub(crate) fn from_headers(headers: Vec<index::Header>) -> Vec<(String, String)>
 }
 
 pub(crate) fn to_tags(pairs: &[(String, String)]) -> Vec<index::Tag> {
-    pairs
-        .iter()
-        .map(|(key, value)| index::Tag {
-            key: key.clone(),
-            value: value.clone(),
-        })
-        .collect()
+    pairs.iter().map(|(key, value)| index::Tag { key: key.clone(), value: value.clone() }).collect()
 }
 
 pub(crate) fn from_tags(tags: Vec<index::Tag>) -> Vec<(String, String)> {

@@ -56,11 +56,7 @@ impl Engine {
         bucket: &'a BucketHandle,
         command: command::Kind,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            self.commit(bucket, None, |_| command.clone())
-                .await
-                .map(drop)
-        })
+        Box::pin(async move { self.commit(bucket, None, |_| command.clone()).await.map(drop) })
     }
 
     /// Stores a body, and proposes the command that `make` builds for it.
@@ -83,13 +79,8 @@ impl Engine {
                 key: None,
             };
             let received = self.receive(spec, body.bytes).await?;
-            if body
-                .crc64nvme
-                .is_some_and(|expected| expected != received.crc64nvme)
-            {
-                return Err(Error::DigestMismatch {
-                    algorithm: "CRC64NVME",
-                });
+            if body.crc64nvme.is_some_and(|expected| expected != received.crc64nvme) {
+                return Err(Error::DigestMismatch { algorithm: "CRC64NVME" });
             }
             let (stored, hold) = match received.bytes {
                 StoredBytes::Inline(bytes) => (part::Body::Inline(bytes), None),
@@ -98,9 +89,7 @@ impl Engine {
                     (part::Body::Striped(stripes.to_record()), Some(hold))
                 }
             };
-            self.commit(bucket, hold, |_| make(stored.clone()))
-                .await
-                .map(drop)
+            self.commit(bucket, hold, |_| make(stored.clone())).await.map(drop)
         })
     }
 }

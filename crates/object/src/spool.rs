@@ -177,10 +177,7 @@ impl SpoolFile {
 
     /// Reads everything back, in cells of `cell_bytes`, and verifies it.
     pub(crate) async fn into_cells(mut self, cell_bytes: usize) -> io::Result<Vec<AlignedBuf>> {
-        let (file, len) = (
-            self.file()?,
-            usize::try_from(self.len).map_err(io::Error::other)?,
-        );
+        let (file, len) = (self.file()?, usize::try_from(self.len).map_err(io::Error::other)?);
         let new = || Hasher::new(Algorithm::Crc64Nvme);
         let expected = std::mem::replace(&mut self.checksum, new()).finish();
         let read = move || {

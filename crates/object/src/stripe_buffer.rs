@@ -133,10 +133,7 @@ impl StripeBuffer {
             if let Err(error) = file.append(filled).await {
                 // A write that timed out still has its reference.
                 let copy = |cells: Arc<Vec<AlignedBuf>>| {
-                    cells
-                        .iter()
-                        .map(|cell| AlignedBuf::from_slice(cell))
-                        .collect()
+                    cells.iter().map(|cell| AlignedBuf::from_slice(cell)).collect()
                 };
                 self.cells = Arc::try_unwrap(cells).unwrap_or_else(copy);
                 return Err(error);
@@ -180,7 +177,5 @@ impl AsRef<[u8]> for Filled {
 
 /// The spool has logged the cause. A retry may find memory, or another directory.
 fn no_room(_: std::io::Error) -> Error {
-    Error::Busy {
-        limit: "memory for uploads",
-    }
+    Error::Busy { limit: "memory for uploads" }
 }

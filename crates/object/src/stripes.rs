@@ -23,18 +23,13 @@ pub(crate) struct Stripes {
 impl Stripes {
     pub(crate) fn parse(record: &index::Striped) -> Result<Self, Error> {
         Self::try_parse(record).ok_or_else(|| Error::Corrupt {
-            what: format!(
-                "the record of write {} is invalid",
-                hex::encode(&record.write_id)
-            ),
+            what: format!("the record of write {} is invalid", hex::encode(&record.write_id)),
         })
     }
 
     fn try_parse(record: &index::Striped) -> Option<Self> {
-        let geometry = Geometry::new(
-            u8::try_from(record.data).ok()?,
-            u8::try_from(record.parity).ok()?,
-        )?;
+        let geometry =
+            Geometry::new(u8::try_from(record.data).ok()?, u8::try_from(record.parity).ok()?)?;
         let layout = Layout::new(geometry, record.cell_bytes, record.size).ok()?;
         if record.size > MAX_PUT_BYTES {
             return None;
@@ -64,10 +59,7 @@ impl Stripes {
     }
 
     pub(crate) fn shard(&self, index: u8) -> ShardId {
-        ShardId {
-            write: self.write,
-            index,
-        }
+        ShardId { write: self.write, index }
     }
 
     pub(crate) fn is_flushed(&self, shard: u8) -> bool {

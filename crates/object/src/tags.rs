@@ -27,10 +27,7 @@ impl Engine {
     ) -> BoxFuture<'a, Result<ObjectTags, Error>> {
         Box::pin(async move {
             let record = self.lookup(bucket, key, version).await?;
-            Ok(ObjectTags {
-                version_id: version_id(&record),
-                tags: from_tags(record.tags),
-            })
+            Ok(ObjectTags { version_id: version_id(&record), tags: from_tags(record.tags) })
         })
     }
 

@@ -18,11 +18,9 @@ pub(crate) async fn apart<T: Send + 'static>(
     what: &'static str,
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
-    Task::spawn(work).await.unwrap_or_else(|_| {
-        Err(Error::Internal {
-            what: format!("{what} was interrupted"),
-        })
-    })
+    Task::spawn(work)
+        .await
+        .unwrap_or_else(|_| Err(Error::Internal { what: format!("{what} was interrupted") }))
 }
 
 impl<T> Future for Task<T> {

@@ -156,10 +156,7 @@ mod tests {
                 return;
             };
             assert_eq!(groups.len(), n_groups as usize);
-            assert_eq!(
-                chosen.most_per_node, most_per_node,
-                "{before:?} to {after:?}"
-            );
+            assert_eq!(chosen.most_per_node, most_per_node, "{before:?} to {after:?}");
         };
         let fits = "the placement groups fit the drives";
         check(&[4; 4], &[4; 4], fits, 0);

@@ -36,10 +36,8 @@ pub(crate) fn usual_parity(width: u8) -> u8 {
 pub fn default_geometry(nodes: &[u16]) -> Result<Chosen, Error> {
     let nodes: Vec<u32> = drives_per_node(nodes)?;
     let is_cluster = nodes.len() > 1;
-    let usable: Vec<u32> = nodes
-        .iter()
-        .map(|drives| drives - u32::from(is_cluster && *drives >= 2))
-        .collect();
+    let usable: Vec<u32> =
+        nodes.iter().map(|drives| drives - u32::from(is_cluster && *drives >= 2)).collect();
     let (width, most_per_node) = (1..=Geometry::MAX_WIDTH)
         .rev()
         .map(|width| (width, even_share(width, nodes.len())))
@@ -83,15 +81,9 @@ pub fn check_geometry(nodes: &[u16], geometry: Geometry, forced: bool) -> Result
     let most_per_node = if is_cluster { most } else { 1 };
     let only_one_drive = nodes == [1];
     if geometry.parity < most_per_node && !forced && !only_one_drive {
-        return Err(Error::NodeLossLosesData {
-            geometry,
-            most_per_node,
-        });
+        return Err(Error::NodeLossLosesData { geometry, most_per_node });
     }
-    Ok(Chosen {
-        geometry,
-        most_per_node,
-    })
+    Ok(Chosen { geometry, most_per_node })
 }
 
 /// Nodes that have drives.
@@ -128,10 +120,7 @@ mod tests {
     #[test]
     fn the_table() {
         let check = |nodes: &[u16], k, m, s| {
-            let expected = Chosen {
-                geometry: geometry(k, m),
-                most_per_node: s,
-            };
+            let expected = Chosen { geometry: geometry(k, m), most_per_node: s };
             assert_eq!(default_geometry(nodes), Ok(expected), "{nodes:?}");
         };
         // One node.
@@ -171,21 +160,11 @@ mod tests {
     fn what_operators_may_ask_for() {
         let check = |nodes: &[u16], k, m, forced, expected: Result<u8, Error>| {
             let geometry = geometry(k, m);
-            let expected = expected.map(|most_per_node| Chosen {
-                geometry,
-                most_per_node,
-            });
-            assert_eq!(
-                check_geometry(nodes, geometry, forced),
-                expected,
-                "{nodes:?} {geometry}"
-            );
+            let expected = expected.map(|most_per_node| Chosen { geometry, most_per_node });
+            assert_eq!(check_geometry(nodes, geometry, forced), expected, "{nodes:?} {geometry}");
         };
         let loses = |k, m, most_per_node| {
-            Err(Error::NodeLossLosesData {
-                geometry: geometry(k, m),
-                most_per_node,
-            })
+            Err(Error::NodeLossLosesData { geometry: geometry(k, m), most_per_node })
         };
         check(&[4; 4], 8, 4, false, Ok(3));
         check(&[4; 4], 12, 4, false, Ok(4));
@@ -198,18 +177,12 @@ mod tests {
         check(&[4], 3, 1, false, Ok(1));
         check(&[1], 1, 0, false, Ok(1));
         check(&[6, 1, 1], 2, 2, false, Ok(2));
-        let too_few = Error::TooFewDrives {
-            geometry: geometry(4, 2),
-            most_per_node: 6,
-            placeable: 5,
-        };
+        let too_few =
+            Error::TooFewDrives { geometry: geometry(4, 2), most_per_node: 6, placeable: 5 };
         check(&[5], 4, 2, true, Err(too_few));
         check(&[4, 1], 4, 2, true, Err(too_few));
         let none = Geometry { data: 0, parity: 2 };
-        assert_eq!(
-            check_geometry(&[4], none, true),
-            Err(Error::InvalidGeometry(none))
-        );
+        assert_eq!(check_geometry(&[4], none, true), Err(Error::InvalidGeometry(none)));
     }
 
     proptest! {

@@ -35,9 +35,7 @@ pub struct DrivePlace {
 pub fn group_count(n_drives: usize, width: u8) -> u32 {
     let drives = u32::try_from(n_drives).unwrap_or(u32::MAX);
     let positions = drives.saturating_mul(GROUPS_PER_DRIVE);
-    positions
-        .div_ceil(u32::from(width.max(1)))
-        .clamp(1, MAX_GROUPS)
+    positions.div_ceil(u32::from(width.max(1))).clamp(1, MAX_GROUPS)
 }
 
 /// Makes `n_groups` groups of k+m drives each, in the order of shard numbers.
@@ -66,9 +64,7 @@ pub fn build_groups(
         return Err(Error::InvalidGeometry(geometry));
     }
     if n_groups > MAX_GROUPS {
-        return Err(Error::TooManyGroups {
-            requested: n_groups,
-        });
+        return Err(Error::TooManyGroups { requested: n_groups });
     }
     let mut sorted = drives.to_vec();
     sorted.sort_unstable_by_key(|place| place.drive);
@@ -80,24 +76,13 @@ pub fn build_groups(
     for place in &sorted {
         *on_node.entry(place.node).or_default() += 1;
     }
-    let most = if on_node.len() == 1 {
-        geometry.width()
-    } else {
-        most_per_node
-    };
+    let most = if on_node.len() == 1 { geometry.width() } else { most_per_node };
     let placeable = on_node.values().map(|n| (*n).min(u32::from(most))).sum();
     if placeable < u32::from(geometry.width()) {
-        return Err(Error::TooFewDrives {
-            geometry,
-            most_per_node: most,
-            placeable,
-        });
+        return Err(Error::TooFewDrives { geometry, most_per_node: most, placeable });
     }
 
-    let chosen = Chosen {
-        geometry,
-        most_per_node: most,
-    };
+    let chosen = Chosen { geometry, most_per_node: most };
     let in_zone = most_per_zone(&node_sizes(sorted.iter().copied()), chosen);
     let (width, in_zone) = (geometry.width(), in_zone.unwrap_or(u8::MAX));
     let mut builder = Builder::new(&sorted, width.into(), most.into(), in_zone.into());

@@ -18,10 +18,7 @@ pub struct Tolerance {
 impl Tolerance {
     /// What both can bear: the tolerance of a store is the least of its groups'.
     pub fn min(self, other: Self) -> Self {
-        Self {
-            drives: self.drives.min(other.drives),
-            nodes: self.nodes.min(other.nodes),
-        }
+        Self { drives: self.drives.min(other.drives), nodes: self.nodes.min(other.nodes) }
     }
 }
 
@@ -52,10 +49,7 @@ pub fn tolerated(
         lost <= spare
     });
     let nodes = nodes.count();
-    Some(Tolerance {
-        drives: count(drives),
-        nodes: count(nodes),
-    })
+    Some(Tolerance { drives: count(drives), nodes: count(nodes) })
 }
 
 fn count(n: usize) -> u8 {
@@ -84,10 +78,7 @@ pub fn tolerated_votes(spare: usize, mut ends_with: Vec<usize>) -> Tolerance {
     ends_with.sort_unstable();
     let ends = ends_with.iter().take(spare + 1);
     let deadly = ends.fold(0usize, |sum, drives| sum.saturating_add(*drives));
-    Tolerance {
-        drives: count(deadly.saturating_sub(1)),
-        nodes: count(spare),
-    }
+    Tolerance { drives: count(deadly.saturating_sub(1)), nodes: count(spare) }
 }
 
 /// The fewest metadata copies on a node with which any `parity` drives of the store may fail (ADR 8). A node stops with its
@@ -101,16 +92,10 @@ pub fn metadata_copies(parity: u8, shards: usize, nodes: &[usize], n_voters: usi
     let spare = n_voters.saturating_sub(n_voters / 2 + 1);
     let by_votes = |copies: usize| {
         let ends_with = nodes.iter().map(|drives| copies.min(*drives));
-        tolerated_votes(spare, ends_with.collect())
-            .drives
-            .min(parity)
+        tolerated_votes(spare, ends_with.collect()).drives.min(parity)
     };
     let for_votes = (1..most).find(|copies| by_votes(*copies) == by_votes(most));
-    let least = if nodes.len() > 1 {
-        CLUSTER_COPIES_MIN
-    } else {
-        1
-    };
+    let least = if nodes.len() > 1 { CLUSTER_COPIES_MIN } else { 1 };
     for_shards.max(for_votes.unwrap_or(most)).max(least)
 }
 
@@ -144,10 +129,7 @@ pub fn promised(chosen: Chosen, nodes: &[u16], n_voters: usize, fixed: Option<us
     let spare_votes = n_voters.saturating_sub(n_voters / 2 + 1);
     // Those with fewest drives may be the ones that vote.
     let votes = tolerated_votes(spare_votes, voting.iter().map(|n| ends_with(*n)).collect());
-    let nothing = Tolerance {
-        drives: 0,
-        nodes: 0,
-    };
+    let nothing = Tolerance { drives: 0, nodes: 0 };
     data.map_or(nothing, |data| data.min(votes))
 }
 
@@ -175,17 +157,11 @@ mod tests {
 
     /// `ends_with` drives take a node along; 0 stands for a lost position.
     fn check(k: u8, m: u8, ends_with: usize, nodes: &[u64], expected: Option<(u8, u8)>) {
-        let positions: Vec<Option<NodeId>> = nodes
-            .iter()
-            .map(|node| (*node != 0).then_some(NodeId(*node)))
-            .collect();
+        let positions: Vec<Option<NodeId>> =
+            nodes.iter().map(|node| (*node != 0).then_some(NodeId(*node))).collect();
         let expected = expected.map(|(drives, nodes)| Tolerance { drives, nodes });
         let geometry = Geometry::new(k, m).unwrap();
-        assert_eq!(
-            tolerated(geometry, &positions, |_| ends_with),
-            expected,
-            "{k}+{m} {nodes:?}"
-        );
+        assert_eq!(tolerated(geometry, &positions, |_| ends_with), expected, "{k}+{m} {nodes:?}");
     }
 
     #[test]

@@ -92,10 +92,7 @@ pub fn choose_geometry(
 
 fn best_spread(nodes: &[(Zone, u16)], geometry: Geometry) -> Option<Chosen> {
     let layouts = (1..=geometry.parity).filter_map(|most_per_node| {
-        let chosen = Chosen {
-            geometry,
-            most_per_node,
-        };
+        let chosen = Chosen { geometry, most_per_node };
         Some((most_per_zone(nodes, chosen)?, chosen))
     });
     let (_, best) = layouts.min_by_key(|(most, _)| *most)?;
@@ -104,9 +101,7 @@ fn best_spread(nodes: &[(Zone, u16)], geometry: Geometry) -> Option<Chosen> {
 
 fn zoned_default(nodes: &[(Zone, u16)]) -> Option<Chosen> {
     // As without zones, a node keeps one drive out of each group, for rebuilds.
-    let usable = nodes
-        .iter()
-        .map(|(zone, n)| (*zone, n - u16::from(*n >= 2)));
+    let usable = nodes.iter().map(|(zone, n)| (*zone, n - u16::from(*n >= 2)));
     let usable: Vec<(Zone, u16)> = usable.collect();
     let geometries = (1..=Geometry::MAX_WIDTH).filter_map(|width| {
         let parity = usual_parity(width).max(shard_share(&usable, width, width)? + 1);

@@ -133,29 +133,17 @@ impl<T> Stored<T> {
 }
 
 pub(crate) fn removal(id: &str) -> PutSealedSecret {
-    PutSealedSecret {
-        name: id.to_owned(),
-        ..PutSealedSecret::default()
-    }
+    PutSealedSecret { name: id.to_owned(), ..PutSealedSecret::default() }
 }
 
 impl Replication {
     fn open<T: DeserializeOwned>(&self, row: SealedSecret) -> Result<Stored<T>> {
-        let plain = self
-            .deps
-            .gateway
-            .sealer()
-            .open(&row.name, &row.sealed_secret)
-            .ok();
+        let plain = self.deps.gateway.sealer().open(&row.name, &row.sealed_secret).ok();
         let value = plain.and_then(|plain| serde_json::from_slice(plain.expose()).ok());
         let value = value.ok_or_else(|| {
             Error::failed(format!("{} can't be read from control state", row.name))
         })?;
-        Ok(Stored {
-            id: row.name,
-            revision: row.revision,
-            value,
-        })
+        Ok(Stored { id: row.name, revision: row.revision, value })
     }
 
     pub(crate) fn stored<T: DeserializeOwned>(
@@ -163,9 +151,7 @@ impl Replication {
         view: &ControlView,
         id: &str,
     ) -> Result<Option<Stored<T>>> {
-        view.sealed_secret(id)?
-            .map(|row| self.open(row))
-            .transpose()
+        view.sealed_secret(id)?.map(|row| self.open(row)).transpose()
     }
 
     pub(crate) fn all_stored<T: DeserializeOwned>(
@@ -173,10 +159,7 @@ impl Replication {
         view: &ControlView,
         prefix: &str,
     ) -> Result<Vec<Stored<T>>> {
-        let rows = view
-            .sealed_secrets()?
-            .into_iter()
-            .filter(|row| row.name.starts_with(prefix));
+        let rows = view.sealed_secrets()?.into_iter().filter(|row| row.name.starts_with(prefix));
         rows.map(|row| self.open(row)).collect()
     }
 
@@ -204,11 +187,8 @@ impl Replication {
     }
 
     pub(crate) async fn store(&self, put: PutSealedSecret, based_on: Option<Basis>) -> Result<()> {
-        self.propose(command::Kind::PutSealedSecret(PutSealedSecret {
-            based_on,
-            ..put
-        }))
-        .await
-        .map(drop)
+        self.propose(command::Kind::PutSealedSecret(PutSealedSecret { based_on, ..put }))
+            .await
+            .map(drop)
     }
 }

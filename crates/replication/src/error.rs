@@ -59,17 +59,11 @@ impl Error {
             format!("the target belongs to a later primary, of epoch {epoch}"),
             "replicate from that primary to this store, or choose an empty target",
         );
-        Self {
-            later_epoch: Some(epoch),
-            ..error
-        }
+        Self { later_epoch: Some(epoch), ..error }
     }
 
     pub(crate) fn about(self, subject: impl Display) -> Self {
-        Self {
-            message: format!("{subject}: {}", self.message),
-            ..self
-        }
+        Self { message: format!("{subject}: {}", self.message), ..self }
     }
 
     fn of_class(error: &(impl HasClass + Display)) -> Self {

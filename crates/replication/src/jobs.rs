@@ -78,9 +78,7 @@ impl Replication {
             })
             .await;
             let updated = duty.and_then(|view| {
-                let now = view
-                    .as_ref()
-                    .map(|view| (view.keys_revision(), view.is_read_only()));
+                let now = view.as_ref().map(|view| (view.keys_revision(), view.is_read_only()));
                 if now != revision {
                     self.update_workers(view.as_ref(), &mut workers)?;
                     revision = now;
@@ -106,11 +104,7 @@ impl Replication {
                 ));
             }
             if let Some(copy) = self.stored(view, REBUILD)? {
-                wanted.push((
-                    copy.id,
-                    copy.revision,
-                    Arc::clone(self).rebuild(copy.value).boxed(),
-                ));
+                wanted.push((copy.id, copy.revision, Arc::clone(self).rebuild(copy.value).boxed()));
             }
             if view.site()?.role() != SiteRole::Standby {
                 for replica in self.replicas(view)? {
@@ -124,18 +118,12 @@ impl Replication {
         }
         let (mut running, mut progress) = (std::mem::take(workers), self.progress.lock());
         for (id, revision, new) in wanted {
-            let worker = running
-                .remove(&id)
-                .filter(|(known, _)| *known == revision)
-                .unwrap_or_else(|| {
+            let worker =
+                running.remove(&id).filter(|(known, _)| *known == revision).unwrap_or_else(|| {
                     let known = progress.remove(&id).unwrap_or_default();
                     progress.insert(
                         id.clone(),
-                        Progress {
-                            revision,
-                            results: BTreeMap::new(),
-                            ..known
-                        },
+                        Progress { revision, results: BTreeMap::new(), ..known },
                     );
                     (revision, new.fuse())
                 });
@@ -155,10 +143,7 @@ impl Replication {
             || !self.stored_webhooks(&view)?.is_empty();
         if !is_used
             && !state.was_used
-            && state
-                .seen
-                .back()
-                .is_some_and(|(at, _)| at.elapsed() < UNUSED_EVERY)
+            && state.seen.back().is_some_and(|(at, _)| at.elapsed() < UNUSED_EVERY)
         {
             return Ok(());
         }
@@ -166,11 +151,7 @@ impl Replication {
         // After the heads, so that it knows the reader of each of their cursors.
         let view = self.view().await?;
         let site = view.site()?;
-        if heads
-            .0
-            .values()
-            .any(|head| head.role.unwrap_or_default().revision < site.revision)
-        {
+        if heads.0.values().any(|head| head.role.unwrap_or_default().revision < site.revision) {
             self.enforce_role().await?;
         }
         // The node that ran the switchover is gone.
@@ -178,54 +159,35 @@ impl Replication {
             self.end_drain(site).await?;
         }
         for webhook in self.stored_webhooks(&view)? {
-            self.ensure_cursors(&view, &heads, (&webhook.id, &webhook.value), false)
-                .await?;
+            self.ensure_cursors(&view, &heads, (&webhook.id, &webhook.value), false).await?;
         }
         self.remove_unused_cursors(&heads).await?;
         self.free_space(&heads).await?;
-        let (through, limit) = (
-            state.old_enough(&heads),
-            lakeport_settings::CHANGE_LOG_LIMIT.try_get(&view)?,
-        );
+        let (through, limit) =
+            (state.old_enough(&heads), lakeport_settings::CHANGE_LOG_LIMIT.try_get(&view)?);
         for (group, head) in &heads.0 {
-            self.logs
-                .trim(
-                    *group,
-                    head,
-                    through.get(group).copied().unwrap_or(0),
-                    limit,
-                )
-                .await?;
+            self.logs.trim(*group, head, through.get(group).copied().unwrap_or(0), limit).await?;
         }
         state.show(self.measure(&view, &heads).await?);
         state.was_used = is_used
-            || heads
-                .0
-                .values()
-                .any(|head| head.log.is_some_and(|log| log.trimmed < log.last));
+            || heads.0.values().any(|head| head.log.is_some_and(|log| log.trimmed < log.last));
         Ok(())
     }
 
     pub(crate) async fn remove_unused_cursors(&self, heads: &Heads) -> Result<()> {
         let view = self.view().await?;
-        let used: BTreeSet<String> = view
-            .sealed_secrets()?
-            .into_iter()
-            .map(|secret| secret.name)
-            .collect();
+        let used: BTreeSet<String> =
+            view.sealed_secrets()?.into_iter().map(|secret| secret.name).collect();
         for (group, head) in &heads.0 {
             for cursor in &head.cursors {
                 if !used.contains(&cursor.name) {
-                    self.logs
-                        .change(*group, Kind::Remove(cursor.name.clone()))
-                        .await?;
+                    self.logs.change(*group, Kind::Remove(cursor.name.clone())).await?;
                 }
             }
         }
         for cursor in view.cursors()? {
             if !used.contains(&cursor.name) {
-                self.change_site(site_command::Kind::RemoveCursor(cursor.name))
-                    .await?;
+                self.change_site(site_command::Kind::RemoveCursor(cursor.name)).await?;
             }
         }
         Ok(())
@@ -234,10 +196,8 @@ impl Replication {
     /// A replica that is away must not keep deletes from freeing space on a full store.
     async fn free_space(&self, heads: &Heads) -> Result<()> {
         let drives = self.deps.engine.drive_space();
-        let n_short = drives
-            .iter()
-            .filter(|(free, total)| *free < total / 100 * SHORT_PERCENT)
-            .count();
+        let n_short =
+            drives.iter().filter(|(free, total)| *free < total / 100 * SHORT_PERCENT).count();
         let free: u64 = drives.iter().map(|(free, _)| free).sum();
         // For less than a tenth more room, every comparison would start over in vain.
         if n_short == 0 || n_short * 4 < drives.len() || retained_bytes(heads) < free / 10 {
@@ -250,12 +210,7 @@ impl Replication {
                 {
                     continue;
                 }
-                let oldest = self
-                    .logs
-                    .read(*group, cursor.position, 1)
-                    .await?
-                    .changes
-                    .pop();
+                let oldest = self.logs.read(*group, cursor.position, 1).await?.changes.pop();
                 if oldest.is_some_and(|change| {
                     Duration::from_millis(self.now_ms().saturating_sub(change.stamp_ms))
                         > CATCH_UP_MAX
@@ -264,9 +219,7 @@ impl Replication {
                         replica = cursor.name,
                         "the drives are almost full: giving up the deleted versions that a replica has not passed"
                     );
-                    self.logs
-                        .change(*group, Kind::Remove(cursor.name.clone()))
-                        .await?;
+                    self.logs.change(*group, Kind::Remove(cursor.name.clone())).await?;
                 }
             }
         }
@@ -274,22 +227,12 @@ impl Replication {
     }
 
     async fn measure(&self, view: &ControlView, heads: &Heads) -> Result<Vec<(Gauge, f64)>> {
-        let n_rows: u64 = heads
-            .0
-            .values()
-            .filter_map(|head| head.log)
-            .map(|log| log.last - log.trimmed)
-            .sum();
+        let n_rows: u64 =
+            heads.0.values().filter_map(|head| head.log).map(|log| log.last - log.trimmed).sum();
         let mut values = vec![
             (gauge!("lakeport_change_log_rows"), n_rows as f64),
-            (
-                gauge!("lakeport_change_log_retained_bytes"),
-                retained_bytes(heads) as f64,
-            ),
-            (
-                gauge!("lakeport_replication_read_only"),
-                view.is_read_only().into(),
-            ),
+            (gauge!("lakeport_change_log_retained_bytes"), retained_bytes(heads) as f64),
+            (gauge!("lakeport_replication_read_only"), view.is_read_only().into()),
             (
                 gauge!("lakeport_replication_standby_stale"),
                 view.refuses_recipients(TimestampMs(self.now_ms())).into(),
@@ -297,9 +240,8 @@ impl Replication {
         ];
         let mut progress = self.progress.lock().clone();
         for replica in self.replicas(view)? {
-            let status = self
-                .replica_status(view, heads, &replica, progress.remove(&replica.id))
-                .await?;
+            let status =
+                self.replica_status(view, heads, &replica, progress.remove(&replica.id)).await?;
             values.extend([
                 (gauge!("lakeport_replication_lag_seconds", "replica" => status.name.clone()), status.lag_seconds),
                 (gauge!("lakeport_replication_pending_changes", "replica" => status.name.clone()), status.pending_changes as f64),

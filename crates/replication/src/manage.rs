@@ -47,8 +47,7 @@ impl Replication {
             }
             let partial = site.is_partial || !config.buckets.is_empty();
             let prepared = if config.location.is_some() {
-                self.prepare_copy(&config, &site, partial, cluster.to_string())
-                    .await
+                self.prepare_copy(&config, &site, partial, cluster.to_string()).await
             } else {
                 let standby = api::StandbySpec {
                     family: hex::encode(&site.family),
@@ -84,27 +83,19 @@ impl Replication {
         let mut config = ReplicaConfig::of(&spec.address)?;
         let others = self.replicas(view)?;
         let place = |config: &ReplicaConfig| {
-            (
-                config.endpoint.clone(),
-                config.location.as_ref().map(Location::to_string),
-            )
+            (config.endpoint.clone(), config.location.as_ref().map(Location::to_string))
         };
         if let Some(other) = others
             .iter()
             .find(|other| other.name() == name || place(&other.value) == place(&config))
         {
             return Err(Error::conflict(
-                format!(
-                    "the replica '{}' has this name or address already",
-                    other.name()
-                ),
+                format!("the replica '{}' has this name or address already", other.name()),
                 "remove it first; it keeps its data",
             ));
         }
         if others.len() >= REPLICAS_MAX {
-            return Err(Error::invalid(format!(
-                "a store has at most {REPLICAS_MAX} replicas"
-            )));
+            return Err(Error::invalid(format!("a store has at most {REPLICAS_MAX} replicas")));
         }
         for bucket in &spec.buckets {
             if BucketName::is_internal(bucket) || view.bucket(bucket)?.is_none() {
@@ -138,10 +129,7 @@ impl Replication {
             None if is_empty => {}
             None => return Err(Error::conflict("the location is not empty", remedy)),
             Some(head) if head.family != site.family => {
-                return Err(Error::conflict(
-                    "the location has the copy of another store",
-                    remedy,
-                ));
+                return Err(Error::conflict("the location has the copy of another store", remedy));
             }
             Some(head) if head.epoch > site.epoch => return Err(Error::superseded(head.epoch)),
             Some(head) if is_partial && !head.is_partial => {
@@ -158,11 +146,7 @@ impl Replication {
             }
             Some(_) => check_selection(
                 &config.buckets,
-                archive
-                    .buckets()
-                    .await?
-                    .into_iter()
-                    .map(|bucket| bucket.row.name),
+                archive.buckets().await?.into_iter().map(|bucket| bucket.row.name),
             )?,
         }
         archive
@@ -196,12 +180,8 @@ impl Replication {
             return Ok(false);
         };
         let engine = &self.deps.engine;
-        match async {
-            engine
-                .head(&GetRequest::new(&engine.bucket(&bucket).await?, key))
-                .await
-        }
-        .await
+        match async { engine.head(&GetRequest::new(&engine.bucket(&bucket).await?, key)).await }
+            .await
         {
             Ok(_) => Ok(true),
             Err(error) if error.class() == ErrorClass::NotFound => Ok(false),
@@ -222,18 +202,12 @@ impl Replication {
             let mut stored = self.replica(&self.view().await?, name)?;
             let config = &mut stored.value;
             config.is_paused = change.paused.unwrap_or(config.is_paused);
-            config.bandwidth = change
-                .bandwidth
-                .as_deref()
-                .map_or(Ok(config.bandwidth), config::bandwidth)?;
+            config.bandwidth =
+                change.bandwidth.as_deref().map_or(Ok(config.bandwidth), config::bandwidth)?;
             if change.resync {
                 config.since_ms = self.now_ms().max(config.since_ms + 1);
             }
-            self.store(
-                self.sealed(&stored.id, config),
-                basis_revision(stored.revision),
-            )
-            .await
+            self.store(self.sealed(&stored.id, config), basis_revision(stored.revision)).await
         })
     }
 

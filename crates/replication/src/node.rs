@@ -104,10 +104,7 @@ impl Replication {
                 "create one with `openssl rand -hex 32`",
             )
         })?;
-        Ok(Sealer::new(
-            &Secret::new(bytes),
-            Arc::clone(self.deps.gateway.random()),
-        ))
+        Ok(Sealer::new(&Secret::new(bytes), Arc::clone(self.deps.gateway.random())))
     }
 
     /// Proposes a command. A refusal is an error.
@@ -126,10 +123,7 @@ impl Replication {
 
     /// Returns the outcome's revision.
     pub(crate) async fn change_site(&self, kind: site_command::Kind) -> Result<u64> {
-        match self
-            .propose(command::Kind::Site(SiteCommand { kind: Some(kind) }))
-            .await?
-        {
+        match self.propose(command::Kind::Site(SiteCommand { kind: Some(kind) })).await? {
             outcome::Kind::Done(done) => Ok(done.revision),
             _ => Ok(0),
         }
@@ -137,8 +131,7 @@ impl Replication {
 }
 
 pub(crate) fn map_of(view: &ControlView) -> Result<Arc<ClusterMap>> {
-    view.map()?
-        .ok_or_else(|| Error::failed("the cluster has not been bootstrapped yet"))
+    view.map()?.ok_or_else(|| Error::failed("the cluster has not been bootstrapped yet"))
 }
 
 pub(crate) fn has_level(view: &ControlView) -> Result<bool> {
@@ -168,10 +161,7 @@ pub(crate) fn lanes<T>(n_lanes: usize, items: Vec<T>, key: impl Fn(&T) -> &str) 
     let mut lanes: BTreeMap<usize, Vec<T>> = BTreeMap::new();
     for item in items {
         let hash = blake3::hash(key(&item).as_bytes()).as_bytes()[0];
-        lanes
-            .entry(usize::from(hash) % n_lanes)
-            .or_default()
-            .push(item);
+        lanes.entry(usize::from(hash) % n_lanes).or_default().push(item);
     }
     lanes.into_values().collect()
 }

@@ -81,19 +81,10 @@ impl Replication {
         request: Vec<u8>,
         allowed: Duration,
     ) -> Result<T> {
-        let peers = self
-            .deps
-            .peers
-            .as_ref()
-            .ok_or_else(|| Error::failed("this node has no peers"))?;
+        let peers =
+            self.deps.peers.as_ref().ok_or_else(|| Error::failed("this node has no peers"))?;
         let response = peers
-            .call(
-                node,
-                Lane::Bulk,
-                (Self::SERVICE, method),
-                Frame::of(request),
-                allowed,
-            )
+            .call(node, Lane::Bulk, (Self::SERVICE, method), Frame::of(request), allowed)
             .await
             .map_err(Error::failed)?;
         serde_json::from_slice(&response.head)
@@ -103,10 +94,7 @@ impl Replication {
     pub(crate) async fn leader_progress(&self) -> Result<BTreeMap<String, Progress>> {
         match (self.deps.leader)() {
             Some(leader) if leader == self.deps.node => Ok(self.progress.lock().clone()),
-            Some(leader) => {
-                self.ask(leader, PROGRESS, Vec::new(), PROGRESS_TIME_MAX)
-                    .await
-            }
+            Some(leader) => self.ask(leader, PROGRESS, Vec::new(), PROGRESS_TIME_MAX).await,
             None => Err(Error::failed("the cluster has no leader")),
         }
     }

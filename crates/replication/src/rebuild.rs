@@ -58,8 +58,7 @@ impl Replication {
                 is_partial: head.is_partial,
                 ..as_standby(&site, head.epoch)
             };
-            self.set_site(site, false, vec![self.sealed(REBUILD, &config)])
-                .await
+            self.set_site(site, false, vec![self.sealed(REBUILD, &config)]).await
         })
     }
 
@@ -74,38 +73,22 @@ impl Replication {
     async fn try_rebuild(&self, config: &ReplicaConfig) -> Result<()> {
         let archive = Archive::new(self, config, u64::MAX)?;
         let before = checkpoint_in(&archive).await?;
-        let mut standby = Standby {
-            node: self,
-            site: self.view().await?.site()?,
-        };
+        let mut standby = Standby { node: self, site: self.view().await?.site()? };
         copy_rows(&archive, &standby, Lane::Access).await?;
         let session = copy_rows(&archive, &standby, Lane::Catalog).await?;
         standby.site = self.view().await?.site()?;
-        self.progress
-            .lock()
-            .entry(REBUILD.to_owned())
-            .or_default()
-            .n_versions = Some(0);
-        let sides = Sides {
-            archive: &archive,
-            standby: &standby,
-            session,
-        };
+        self.progress.lock().entry(REBUILD.to_owned()).or_default().n_versions = Some(0);
+        let sides = Sides { archive: &archive, standby: &standby, session };
         let buckets = archive.buckets().await?;
         for there in standby.call(0, Call::ListBuckets(())).await?.buckets {
             sides.align(&there, Action::Remove).await?;
-            if !buckets
-                .iter()
-                .any(|bucket| BucketRef::from(bucket) == there)
-            {
+            if !buckets.iter().any(|bucket| BucketRef::from(bucket) == there) {
                 standby.call(session, Call::DropBucket(there)).await?;
             }
         }
         for bucket in buckets {
             let name = BucketRef::from(&bucket);
-            standby
-                .call(session, Call::PutBucket(Box::new(bucket)))
-                .await?;
+            standby.call(session, Call::PutBucket(Box::new(bucket))).await?;
             sides.align(&name, Action::Put).await?;
         }
         if checkpoint_in(&archive).await? != before {
@@ -117,17 +100,12 @@ impl Replication {
         standby.call(session, Call::Save(Box::new(before))).await?;
         // Revocations reach the copy of a paused primary too.
         copy_rows(&archive, &standby, Lane::Access).await?;
-        self.become_primary(self.view().await?.site()?)
-            .await
-            .map(drop)
+        self.become_primary(self.view().await?.site()?).await.map(drop)
     }
 }
 
 async fn checkpoint_in(archive: &Archive) -> Result<Checkpoint> {
-    Ok(archive
-        .call(0, Call::State(Lane::Catalog.into()))
-        .await?
-        .checkpoint)
+    Ok(archive.call(0, Call::State(Lane::Catalog.into())).await?.checkpoint)
 }
 
 /// Replaces all rows of a lane, and returns its new session.
@@ -135,29 +113,13 @@ async fn copy_rows(archive: &Archive, standby: &Standby<'_>, lane: Lane) -> Resu
     let state = standby.call(0, Call::Open(lane.into())).await?.state;
     let (mut all, mut next) = (BTreeMap::new(), Some(Bytes::new()));
     while let Some(after) = next {
-        let page = standby
-            .call(
-                0,
-                Call::RowDigests(RowPage {
-                    lane: lane.into(),
-                    after,
-                }),
-            )
-            .await?;
+        let page = standby.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;
         all.extend(page.rows.into_iter().map(|row| (row.key, None)));
         next = Some(page.next).filter(|next| !next.is_empty());
     }
     let stored = archive.lane(lane).await?;
-    all.extend(
-        archive
-            .rows(&stored)
-            .await?
-            .into_iter()
-            .map(|(key, value)| (key, Some(value))),
-    );
-    let mut rows = all
-        .into_iter()
-        .map(|(key, value)| Ok(ReplicatedRow { key, value }));
+    all.extend(archive.rows(&stored).await?.into_iter().map(|(key, value)| (key, Some(value))));
+    let mut rows = all.into_iter().map(|(key, value)| Ok(ReplicatedRow { key, value }));
     loop {
         let (rows, is_last) = take_page(&mut rows)?;
         let rows = Rows {
@@ -167,9 +129,7 @@ async fn copy_rows(archive: &Archive, standby: &Standby<'_>, lane: Lane) -> Resu
             rows,
             commit: is_last.then_some(stored.counters),
         };
-        standby
-            .call(state.session, Call::Rows(Box::new(rows)))
-            .await?;
+        standby.call(state.session, Call::Rows(Box::new(rows))).await?;
         if is_last {
             return Ok(state.session);
         }
@@ -195,22 +155,12 @@ impl Sides<'_> {
                 let page = listed
                     .call(
                         0,
-                        Call::Scan(Scan {
-                            bucket: bucket.clone(),
-                            class: class.into(),
-                            cursor,
-                        }),
+                        Call::Scan(Scan { bucket: bucket.clone(), class: class.into(), cursor }),
                     )
                     .await?;
                 next = Some(page.next).filter(|next| !next.is_empty());
                 let digests = other
-                    .call(
-                        0,
-                        Call::Probe(Probe {
-                            items: page.items.clone(),
-                            with_data: false,
-                        }),
-                    )
+                    .call(0, Call::Probe(Probe { items: page.items.clone(), with_data: false }))
                     .await?
                     .digests;
                 let (n_items, mut items) = (page.items.len() as u64, Vec::new());
@@ -219,19 +169,11 @@ impl Sides<'_> {
                         || action == Action::Put
                             && digest != self.archive.load(item.clone()).digest(false).await?
                     {
-                        items.push(Ok(self.archive.load(Item {
-                            action: action.into(),
-                            ..item
-                        })));
+                        items.push(Ok(self.archive.load(Item { action: action.into(), ..item })));
                     }
                 }
-                let batch = Batch {
-                    session: self.session,
-                    ..Batch::default()
-                };
-                self.standby
-                    .apply(batch, Box::pin(futures::stream::iter(items)))
-                    .await?;
+                let batch = Batch { session: self.session, ..Batch::default() };
+                self.standby.apply(batch, Box::pin(futures::stream::iter(items))).await?;
                 if action == Action::Put {
                     *self
                         .standby

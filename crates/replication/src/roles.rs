@@ -45,12 +45,8 @@ impl Replication {
         is_current: bool,
         secrets: Vec<PutSealedSecret>,
     ) -> Result<()> {
-        self.change_site(site_command::Kind::Set(SetSite {
-            row: Some(site),
-            is_current,
-            secrets,
-        }))
-        .await?;
+        self.change_site(site_command::Kind::Set(SetSite { row: Some(site), is_current, secrets }))
+            .await?;
         self.enforce_role().await.map_err(|error| {
             Error::new(
                 "OutcomeUnknown",
@@ -72,21 +68,14 @@ impl Replication {
         };
         for (group, head) in self.logs.heads(&view).await?.0 {
             if head.role.unwrap_or_default().revision < role.revision {
-                self.logs
-                    .0
-                    .propose_index(IndexGroupId(group), command::Kind::Role(role))
-                    .await?;
+                self.logs.0.propose_index(IndexGroupId(group), command::Kind::Role(role)).await?;
             }
         }
         Ok(())
     }
 
     fn without_replicas(&self, view: &ControlView) -> Result<Vec<PutSealedSecret>> {
-        Ok(self
-            .replicas(view)?
-            .iter()
-            .map(|replica| removal(&replica.id))
-            .collect())
+        Ok(self.replicas(view)?.iter().map(|replica| removal(&replica.id)).collect())
     }
 
     /// Refuses to overwrite a store that has a part in another family.
@@ -107,15 +96,10 @@ impl Replication {
     pub fn attach(&self, spec: api::StandbySpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let view = self.upgraded_view().await?;
-            let (site, family) = (
-                view.site()?,
-                hex::decode(&spec.family).map_err(Error::invalid)?,
-            );
+            let (site, family) = (view.site()?, hex::decode(&spec.family).map_err(Error::invalid)?);
             self.sealer_of(&spec.key)?;
             if family.len() != 16 || spec.cluster.len() > 64 || spec.epoch > u64::from(u16::MAX) {
-                return Err(Error::invalid(
-                    "the family, cluster or epoch is out of range",
-                ));
+                return Err(Error::invalid("the family, cluster or epoch is out of range"));
             }
             if spec.cluster == map_of(&view)?.cluster.id.to_string() {
                 return Err(Error::new(
@@ -143,9 +127,7 @@ impl Replication {
             if site.family == family {
                 check_selection(
                     &spec.buckets,
-                    crate::versions::buckets_of(&view)?
-                        .into_iter()
-                        .map(|(bucket, _)| bucket.name),
+                    crate::versions::buckets_of(&view)?.into_iter().map(|(bucket, _)| bucket.name),
                 )?;
             }
             let mut secrets = self.without_replicas(&view)?;
@@ -172,10 +154,7 @@ impl Replication {
             "a replica was promoted: this store is read-only now, and refuses recipients"
         );
         self.set_site(
-            SiteRow {
-                has_own_writes: true,
-                ..as_standby(&site, epoch)
-            },
+            SiteRow { has_own_writes: true, ..as_standby(&site, epoch) },
             false,
             self.without_replicas(&view)?,
         )
@@ -190,10 +169,7 @@ impl Replication {
         Box::pin(async move {
             let view = self.view().await?;
             let site = view.site()?;
-            let Some(standby) = view
-                .counters()
-                .standby
-                .filter(|standby| !standby.is_draining)
+            let Some(standby) = view.counters().standby.filter(|standby| !standby.is_draining)
             else {
                 return Err(Error::conflict("this store is a primary already", ""));
             };
@@ -231,10 +207,7 @@ impl Replication {
                 false if site.has_own_writes => Vec::new(),
                 false => vec!["The standby was incomplete: check its tables.".to_owned()],
             };
-            Ok(api::RoleChanged {
-                epoch: self.become_primary(site).await?,
-                warnings,
-            })
+            Ok(api::RoleChanged { epoch: self.become_primary(site).await?, warnings })
         })
     }
 
@@ -245,11 +218,8 @@ impl Replication {
             site.epoch + 1,
             own.max(checkpoint_of(&site).last_order) + (site.epoch + 1) * PROMOTION_GAP,
         );
-        let site = SiteRow {
-            role: SiteRole::Primary.into(),
-            order_floor,
-            ..as_standby(&site, epoch)
-        };
+        let site =
+            SiteRow { role: SiteRole::Primary.into(), order_floor, ..as_standby(&site, epoch) };
         self.set_site(site, false, vec![removal(REBUILD)]).await?;
         tracing::info!(epoch, "this store is the primary now");
         Ok(epoch)
@@ -275,9 +245,7 @@ impl Replication {
                 ));
             }
             if config.location.is_some() || !config.buckets.is_empty() {
-                return Err(Error::invalid(
-                    "a switchover needs a standby with all buckets",
-                ));
+                return Err(Error::invalid("a switchover needs a standby with all buckets"));
             }
             config::check_name(&spec.name)?;
             let back = ReplicaConfig {
@@ -294,23 +262,13 @@ impl Replication {
             self.catch_up(&link).await?;
             self.store(self.sealed(SOURCE_KEY, &back.key), None).await?;
             link.target
-                .call(
-                    0,
-                    Call::TakeOver(TakeOver {
-                        is_dry_run: true,
-                        ..request.clone()
-                    }),
-                )
+                .call(0, Call::TakeOver(TakeOver { is_dry_run: true, ..request.clone() }))
                 .await?;
 
             let draining = Box::pin(self.drain(&link, site)).await?;
             let (epoch, others) = (draining.epoch + 1, self.replicas(&view)?);
-            self.set_site(
-                as_standby(&draining, epoch),
-                true,
-                self.without_replicas(&view)?,
-            )
-            .await?;
+            self.set_site(as_standby(&draining, epoch), true, self.without_replicas(&view)?)
+                .await?;
             hand_over(&link, request, epoch).await?;
             let others = others.iter().filter(|other| other.name() != name);
             let warnings = others.map(|other| {
@@ -319,33 +277,20 @@ impl Replication {
                     other.name()
                 )
             });
-            Ok(api::RoleChanged {
-                epoch,
-                warnings: warnings.collect(),
-            })
+            Ok(api::RoleChanged { epoch, warnings: warnings.collect() })
         })
     }
 
     /// Stops writes, and waits until the standby has all. After an error they go on.
     async fn drain(&self, link: &Link, site: SiteRow) -> Result<SiteRow> {
-        self.set_site(
-            SiteRow {
-                role: SiteRole::Draining.into(),
-                ..site
-            },
-            true,
-            Vec::new(),
-        )
-        .await?;
+        self.set_site(SiteRow { role: SiteRole::Draining.into(), ..site }, true, Vec::new())
+            .await?;
         let view = self.view().await?;
         let site = view.site()?;
         let drained = match view.pending_buckets(1)?.is_empty() && site.role() == SiteRole::Draining
         {
             true => self.catch_up(link).await,
-            false => Err(Error::conflict(
-                "a bucket is being created or deleted",
-                "try again",
-            )),
+            false => Err(Error::conflict("a bucket is being created or deleted", "try again")),
         };
         if drained.is_err() {
             self.end_drain(site.clone()).await?;
@@ -356,15 +301,8 @@ impl Replication {
     pub(crate) async fn end_drain(&self, site: SiteRow) -> Result<()> {
         match site.role() {
             SiteRole::Draining => {
-                self.set_site(
-                    SiteRow {
-                        role: SiteRole::Primary.into(),
-                        ..site
-                    },
-                    true,
-                    Vec::new(),
-                )
-                .await
+                self.set_site(SiteRow { role: SiteRole::Primary.into(), ..site }, true, Vec::new())
+                    .await
             }
             _ => Ok(()),
         }
@@ -377,11 +315,7 @@ impl Replication {
         config::endpoint(&config.endpoint, config.allow_http)?;
         let former = Remote::new(self, &config, site.epoch + 1)?;
         if request.is_dry_run {
-            let reached = former
-                .call(0, Call::Ping(()))
-                .await
-                .map(drop)
-                .map_err(as_bad_address);
+            let reached = former.call(0, Call::Ping(())).await.map(drop).map_err(as_bad_address);
             return reached.map_err(|error| Error {
                 remedy: "pass the address by which it can as --endpoint, and check its --ca-file"
                     .to_owned(),
@@ -407,11 +341,7 @@ impl Replication {
             let commit = Some(SiteRows::new(self, &view, None)?.export_counters());
             let rows = Rows {
                 lane: lane.into(),
-                state: LaneState {
-                    session,
-                    source: source.clone(),
-                    position,
-                },
+                state: LaneState { session, source: source.clone(), position },
                 rows: Vec::new(),
                 feature_level: map_of(&view)?.cluster.feature_level,
                 commit,
@@ -425,10 +355,7 @@ impl Replication {
             as_of_ms: self.now_ms(),
             ..start
         };
-        former
-            .call(session, Call::Save(Box::new(checkpoint)))
-            .await
-            .map(drop)
+        former.call(session, Call::Save(Box::new(checkpoint))).await.map(drop)
     }
 }
 

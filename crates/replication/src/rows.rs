@@ -40,10 +40,9 @@ impl<'a> SiteRows<'a> {
         Ok(match (owner_of(key), self.filter) {
             (Some(Owner::AccessKey(id)), _) => self.root_key.as_deref() != Some(id),
             (Some(Owner::Bucket(name)), Some(filter)) => filter.includes(name),
-            (Some(Owner::Warehouse(id)), Some(filter)) => self
-                .view
-                .warehouse_by_id(id)?
-                .is_some_and(|row| filter.includes(&row.name)),
+            (Some(Owner::Warehouse(id)), Some(filter)) => {
+                self.view.warehouse_by_id(id)?.is_some_and(|row| filter.includes(&row.name))
+            }
             _ => true,
         })
     }
@@ -64,10 +63,7 @@ impl<'a> SiteRows<'a> {
                 .sealer
                 .open(purpose, &secret.ciphertext)
                 .map_err(|error| Error::failed(error).about(purpose))?;
-            *secret = Sealed {
-                key_id: String::new(),
-                ciphertext: plain.expose().clone().into(),
-            };
+            *secret = Sealed { key_id: String::new(), ciphertext: plain.expose().clone().into() };
             Ok(())
         })
     }
@@ -92,9 +88,7 @@ impl<'a> SiteRows<'a> {
     pub(crate) fn export_counters(&self) -> Counters {
         let own = *self.view.counters();
         Counters {
-            n_access_keys: own
-                .n_access_keys
-                .saturating_sub(self.root_key.is_some().into()),
+            n_access_keys: own.n_access_keys.saturating_sub(self.root_key.is_some().into()),
             ..own
         }
     }
@@ -123,10 +117,7 @@ pub(crate) fn digest(key: Bytes, value: Bytes) -> Result<ReplicatedRow> {
         *revision = 0;
         Ok(())
     })?;
-    Ok(ReplicatedRow {
-        key,
-        value: Some(short(&blake3::hash(&value))),
-    })
+    Ok(ReplicatedRow { key, value: Some(short(&blake3::hash(&value))) })
 }
 
 pub(crate) fn short(hash: &blake3::Hash) -> Bytes {
@@ -143,16 +134,12 @@ fn edit_secret(
         return Ok(value);
     };
     let (purpose, secret, revision) = match &mut row {
-        SecretRow::AccessKey(row) => (
-            access_key_purpose(&row.access_key_id),
-            &mut row.secret,
-            &mut row.revision,
-        ),
-        SecretRow::SigningKey(row) => (
-            signing_key_purpose(row.number),
-            &mut row.secret,
-            &mut row.revision,
-        ),
+        SecretRow::AccessKey(row) => {
+            (access_key_purpose(&row.access_key_id), &mut row.secret, &mut row.revision)
+        }
+        SecretRow::SigningKey(row) => {
+            (signing_key_purpose(row.number), &mut row.secret, &mut row.revision)
+        }
         SecretRow::Named(row) => (row.name.clone(), &mut row.secret, &mut row.revision),
     };
     edit(&purpose, secret.get_or_insert_default(), revision)?;

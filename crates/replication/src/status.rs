@@ -20,20 +20,12 @@ const SEARCHED_MAX: usize = 50_000;
 const TABLES_MAX: usize = 100;
 
 pub(crate) fn retained_bytes(heads: &Heads) -> u64 {
-    heads
-        .0
-        .values()
-        .map(|head| head.log.unwrap_or_default().retained_bytes)
-        .sum()
+    heads.0.values().map(|head| head.log.unwrap_or_default().retained_bytes).sum()
 }
 
 /// The position of a reader in the log of control state.
 pub(crate) fn control_position(view: &ControlView, id: &str) -> Result<Option<u64>> {
-    Ok(view
-        .cursors()?
-        .into_iter()
-        .find(|cursor| cursor.name == id)
-        .map(|cursor| cursor.position))
+    Ok(view.cursors()?.into_iter().find(|cursor| cursor.name == id).map(|cursor| cursor.position))
 }
 
 impl Replication {
@@ -65,17 +57,16 @@ impl Replication {
             let time = |ms: u64| (ms > 0).then(|| print_time(TimestampMs(ms)));
             let rebuild = progress.remove(REBUILD).unwrap_or_default();
             status.retained_bytes = retained_bytes(&heads);
-            status.standby = view
-                .counters()
-                .standby
-                .filter(|standby| !standby.is_draining)
-                .map(|standby| api::StandbyStatus {
-                    consistent: standby.is_consistent,
-                    serves_recipients: !view.refuses_recipients(TimestampMs(self.now_ms())),
-                    heard_at: time(standby.heard_ms),
-                    data_as_of: time(checkpoint_of(&site).as_of_ms),
-                    rebuilt_versions: rebuild.n_versions.unwrap_or(0),
-                    error: rebuild.error(),
+            status.standby =
+                view.counters().standby.filter(|standby| !standby.is_draining).map(|standby| {
+                    api::StandbyStatus {
+                        consistent: standby.is_consistent,
+                        serves_recipients: !view.refuses_recipients(TimestampMs(self.now_ms())),
+                        heard_at: time(standby.heard_ms),
+                        data_as_of: time(checkpoint_of(&site).as_of_ms),
+                        rebuilt_versions: rebuild.n_versions.unwrap_or(0),
+                        error: rebuild.error(),
+                    }
                 });
             for replica in self.replicas(&view)? {
                 let mut one = self
@@ -103,11 +94,8 @@ impl Replication {
         let (config, progress) = (&replica.value, progress.unwrap_or_default());
         let (positions, last) = (heads.positions_of(&replica.id), heads.positions());
         let control = control_position(view, &replica.id)?.unwrap_or(0);
-        let mut oldest: Vec<u64> = view
-            .changes(control, 1)?
-            .iter()
-            .map(|change| change.stamp_ms)
-            .collect();
+        let mut oldest: Vec<u64> =
+            view.changes(control, 1)?.iter().map(|change| change.stamp_ms).collect();
         for (group, position) in &positions {
             if last[group] > *position {
                 oldest.extend(
@@ -122,19 +110,10 @@ impl Replication {
         }
         let is_comparing = progress.n_versions.is_some() || positions.len() < last.len();
         if is_comparing {
-            oldest.push(if progress.as_of_ms > 0 {
-                progress.as_of_ms
-            } else {
-                config.since_ms
-            });
+            oldest.push(if progress.as_of_ms > 0 { progress.as_of_ms } else { config.since_ms });
         }
         let pending_changes = heads.backlog_of(&replica.id)
-            + view
-                .counters()
-                .log
-                .unwrap_or_default()
-                .last
-                .saturating_sub(control);
+            + view.counters().log.unwrap_or_default().last.saturating_sub(control);
         let has_started = progress.revision == replica.revision
             && progress.results.contains_key(&(Lane::Catalog as usize));
         let has_metadata = progress.buckets_revision >= view.buckets_revision()
@@ -180,28 +159,17 @@ impl Replication {
                     .commits += 1;
             }
         };
-        for change in view.changes(
-            control_position(view, &replica.id)?.unwrap_or(0),
-            SEARCHED_MAX,
-        )? {
-            for event in change
-                .events
-                .iter()
-                .filter(|event| event.name.starts_with("Table:"))
-            {
+        for change in
+            view.changes(control_position(view, &replica.id)?.unwrap_or(0), SEARCHED_MAX)?
+        {
+            for event in change.events.iter().filter(|event| event.name.starts_with("Table:")) {
                 let path = ["warehouse", "namespace", "name"]
                     .map(|name| event.fields.get(name).map_or("", String::as_str));
                 note(path[0], path.join("/"), change.stamp_ms);
             }
         }
-        let (mut reader, mut n_searched) = (
-            Reader::new(
-                &self.logs,
-                heads.positions_of(&replica.id),
-                heads.positions(),
-            ),
-            0,
-        );
+        let (mut reader, mut n_searched) =
+            (Reader::new(&self.logs, heads.positions_of(&replica.id), heads.positions()), 0);
         while n_searched < SEARCHED_MAX
             && let Some(page) = reader.next().await?
         {

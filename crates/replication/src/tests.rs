@@ -37,23 +37,12 @@ fn the_messages_of_a_copy_are_encoded_as_recorded() {
         buckets_revision: 10,
         last_order: 11,
     };
-    let lane = CopyLane {
-        segments: vec!["segment".into()],
-        n_compacted: 1,
-        ..CopyLane::default()
-    };
+    let lane = CopyLane { segments: vec!["segment".into()], n_compacted: 1, ..CopyLane::default() };
     let rows = Rows {
-        rows: vec![ReplicatedRow {
-            key: "k".into(),
-            value: Some("v".into()),
-        }],
+        rows: vec![ReplicatedRow { key: "k".into(), value: Some("v".into()) }],
         ..Rows::default()
     };
-    let bucket = Bucket {
-        keys: vec!["key".into()],
-        listed_ms: 12,
-        ..Bucket::default()
-    };
+    let bucket = Bucket { keys: vec!["key".into()], listed_ms: 12, ..Bucket::default() };
     let lines = [
         head.encode_to_vec(),
         checkpoint.encode_to_vec(),
@@ -74,10 +63,7 @@ fn the_messages_of_a_copy_are_encoded_as_recorded() {
 fn item() -> Item {
     Item {
         action: 0,
-        bucket: BucketRef {
-            id: 1,
-            name: "b".into(),
-        },
+        bucket: BucketRef { id: 1, name: "b".into() },
         key: "k".into(),
         commit_order: 2,
         class: 1,

@@ -48,10 +48,8 @@ impl Replication {
             ));
         }
         let (view, until) = (self.view().await?, Instant::now() + CATCH_UP_MAX);
-        let (heads, source) = (
-            self.logs.heads(&view).await?.positions(),
-            source_of(&view, &link.config.value)?,
-        );
+        let (heads, source) =
+            (self.logs.heads(&view).await?.positions(), source_of(&view, &link.config.value)?);
         let last = view.counters().log.unwrap_or_default().last;
         for lane in [Lane::Catalog, Lane::Access] {
             loop {
@@ -60,9 +58,7 @@ impl Replication {
                 let has_objects = at.source == source
                     && at.comparison.is_none()
                     && at.buckets_revision >= view.buckets_revision()
-                    && heads
-                        .iter()
-                        .all(|(group, head)| at.deletes.get(group) >= Some(head));
+                    && heads.iter().all(|(group, head)| at.deletes.get(group) >= Some(head));
                 if has_objects
                     && state.source == source
                     && (state.position >= last
@@ -102,33 +98,22 @@ impl Replication {
                     next: Some(String::new()),
                 });
             };
-            let at = hex::decode(cursor)
-                .ok()
-                .and_then(|bytes| Comparison::decode(&bytes[..]).ok());
+            let at = hex::decode(cursor).ok().and_then(|bytes| Comparison::decode(&bytes[..]).ok());
             let mut at = at.ok_or_else(|| Error::invalid("the cursor is not valid"))?;
             let is_left = |bucket: &BucketRef| {
                 bucket.name >= at.bucket && link.config.value.includes(&bucket.name)
             };
-            let Some(bucket) = buckets_of(&view)?
-                .into_iter()
-                .map(|(bucket, _)| bucket)
-                .find(is_left)
+            let Some(bucket) =
+                buckets_of(&view)?.into_iter().map(|(bucket, _)| bucket).find(is_left)
             else {
                 return Ok(api::ReplicaCheckPage::default());
             };
             if bucket.name != at.bucket {
-                at = Comparison {
-                    bucket: bucket.name.clone(),
-                    ..Comparison::default()
-                };
+                at = Comparison { bucket: bucket.name.clone(), ..Comparison::default() };
             }
             // Each class has two steps: this store's listing, then the replica's.
             let step = at.pass() as usize;
-            let scan = Scan {
-                bucket,
-                class: CLASSES[step / 2].into(),
-                cursor: at.cursor,
-            };
+            let scan = Scan { bucket, class: CLASSES[step / 2].into(), cursor: at.cursor };
             let mut page = api::ReplicaCheckPage::default();
             at.cursor = self
                 .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
@@ -157,27 +142,17 @@ impl Replication {
         };
         let (found, mut items, mut bytes) = (self.find(&page.items).await?, Vec::<Item>::new(), 0);
         for (item, own) in page.items.into_iter().zip(found) {
-            if let Some(last) = items
-                .last()
-                .filter(|_| with_data && bytes > DATA_PAGE_BYTES)
-            {
+            if let Some(last) = items.last().filter(|_| with_data && bytes > DATA_PAGE_BYTES) {
                 page.next = last.name().encode_to_vec().into();
                 break;
             }
             if (own.object.is_some() && own.removed_order == 0) == is_own {
                 bytes += own.object.map_or(0, |object| object.size);
-                items.push(Item {
-                    object: None,
-                    parts: Vec::new(),
-                    ..item
-                });
+                items.push(Item { object: None, parts: Vec::new(), ..item });
             }
         }
         result.versions = if is_own { items.len() as u64 } else { 0 };
-        let mut probe = Probe {
-            items,
-            with_data: with_data && is_own,
-        };
+        let mut probe = Probe { items, with_data: with_data && is_own };
         let before = self.suspect_versions(link, &mut probe).await?;
         if !before.is_empty() {
             self.catch_up(link).await?;
@@ -188,15 +163,10 @@ impl Replication {
 
     /// Leaves only these in the probe.
     async fn suspect_versions(&self, link: &Link, probe: &mut Probe) -> Result<Suspects> {
-        let theirs = link
-            .target
-            .call(0, Call::Probe(probe.clone()))
-            .await?
-            .digests;
+        let theirs = link.target.call(0, Call::Probe(probe.clone())).await?.digests;
         let (own, mut suspects) = (self.probe(probe.clone()).await?.digests, Suspects::new());
-        for (item, digests) in std::mem::take(&mut probe.items)
-            .into_iter()
-            .zip(own.into_iter().zip(theirs))
+        for (item, digests) in
+            std::mem::take(&mut probe.items).into_iter().zip(own.into_iter().zip(theirs))
         {
             if digests.0 != digests.1 {
                 suspects.insert(
@@ -211,19 +181,13 @@ impl Replication {
 
     async fn suspect_buckets(&self, link: &Link) -> Result<Suspects> {
         let mut buckets = link.target.call(0, Call::ListBuckets(())).await?.buckets;
-        let own = buckets_of(&self.view().await?)?
-            .into_iter()
-            .map(|(bucket, _)| bucket);
+        let own = buckets_of(&self.view().await?)?.into_iter().map(|(bucket, _)| bucket);
         buckets.extend(own.filter(|bucket| link.config.value.includes(&bucket.name)));
         let (mut seen, mut suspects) = (BTreeSet::new(), Suspects::new());
         buckets.retain(|bucket| seen.insert(bucket.id));
         for bucket in buckets {
-            let theirs = link
-                .target
-                .call(0, Call::BucketDigest(bucket.clone()))
-                .await?
-                .digests
-                .pop();
+            let theirs =
+                link.target.call(0, Call::BucketDigest(bucket.clone())).await?.digests.pop();
             let own = self.export_bucket(&bucket).await?.map(bucket_digest);
             if own != theirs {
                 suspects.insert(
@@ -242,16 +206,10 @@ impl Replication {
             self.catch_up(link).await?;
             differences = confirmed(&before, self.suspect_buckets(link).await?);
         }
-        for (lane, what) in [
-            (Lane::Access, "identities, shares and settings"),
-            (Lane::Catalog, "the catalog"),
-        ] {
-            let position = link
-                .target
-                .call(0, Call::State(lane.into()))
-                .await?
-                .state
-                .position;
+        for (lane, what) in
+            [(Lane::Access, "identities, shares and settings"), (Lane::Catalog, "the catalog")]
+        {
+            let position = link.target.call(0, Call::State(lane.into())).await?.state.position;
             let view = self.view().await?;
             let keys = differing_keys(
                 &SiteRows::new(self, &view, Some(&link.config.value))?,
@@ -262,9 +220,9 @@ impl Replication {
             let changed = changed_keys(&self.view().await?, lane, position)?.unwrap_or_default();
             match keys.difference(&changed).count() {
                 0 => {}
-                n_rows => differences.push(format!(
-                    "{what}: {n_rows} rows are different on the replica"
-                )),
+                n_rows => {
+                    differences.push(format!("{what}: {n_rows} rows are different on the replica"))
+                }
             }
         }
         Ok(differences)

@@ -72,13 +72,7 @@ pub(crate) fn buckets_of(view: &ControlView) -> Result<Vec<(BucketRef, control::
         all.filter(|bucket| bucket.is_visible() && !BucketName::is_internal(&bucket.name));
     Ok(visible
         .map(|bucket| {
-            (
-                BucketRef {
-                    id: bucket.id.0.wrapping_sub(offset),
-                    name: bucket.name.clone(),
-                },
-                bucket,
-            )
+            (BucketRef { id: bucket.id.0.wrapping_sub(offset), name: bucket.name.clone() }, bucket)
         })
         .collect())
 }
@@ -88,9 +82,7 @@ pub(crate) fn find_bucket(
     wanted: &BucketRef,
 ) -> Result<Option<control::Bucket>> {
     let id = wanted.id.wrapping_add(view.site()?.bucket_offset);
-    Ok(view
-        .bucket(&wanted.name)?
-        .filter(|bucket| bucket.id.0 == id))
+    Ok(view.bucket(&wanted.name)?.filter(|bucket| bucket.id.0 == id))
 }
 
 fn moving(bucket: &BucketRef) -> Error {
@@ -100,18 +92,14 @@ fn moving(bucket: &BucketRef) -> Error {
 impl Replication {
     async fn ranges(&self, bucket: &BucketRef) -> Result<Option<RangeMap>> {
         let view = self.view().await?;
-        Ok(find_bucket(&view, bucket)?
-            .map(|bucket| view.range_map(&bucket))
-            .transpose()?)
+        Ok(find_bucket(&view, bucket)?.map(|bucket| view.range_map(&bucket)).transpose()?)
     }
 
     pub(crate) async fn bucket_row(
         &self,
         bucket: &control::Bucket,
     ) -> Result<Option<index::BucketRow>> {
-        let ask = query::Kind::GetBucket(GetBucket {
-            bucket_id: bucket.id.0,
-        });
+        let ask = query::Kind::GetBucket(GetBucket { bucket_id: bucket.id.0 });
         match self.logs.0.query_index(bucket.index_group, ask).await? {
             answer::Kind::Bucket(row) => Ok(Some(row)),
             _ => Ok(None),
@@ -133,12 +121,7 @@ impl Replication {
             keys.push(match key.is_forgotten {
                 true => Bytes::new(),
                 false => Bytes::copy_from_slice(
-                    self.deps
-                        .engine
-                        .kms()?
-                        .unwrap(&key.master_key, &key.wrapped)
-                        .await?
-                        .expose(),
+                    self.deps.engine.kms()?.unwrap(&key.master_key, &key.wrapped).await?.expose(),
                 ),
             });
         }
@@ -150,11 +133,7 @@ impl Replication {
             settings: Some(settings),
             ..index::BucketRow::default()
         };
-        Ok(Some(Bucket {
-            row,
-            keys,
-            listed_ms: bucket.created.0,
-        }))
+        Ok(Some(Bucket { row, keys, listed_ms: bucket.created.0 }))
     }
 
     /// A page of versions, without their records.
@@ -237,11 +216,8 @@ impl Replication {
                         bucket_id: map.bucket_id.0,
                         versions: page.iter().map(|at| items[*at].name()).collect(),
                     };
-                    let answer::Kind::FoundVersions(answer) = self
-                        .logs
-                        .0
-                        .query_index(group, query::Kind::GetVersions(ask))
-                        .await?
+                    let answer::Kind::FoundVersions(answer) =
+                        self.logs.0.query_index(group, query::Kind::GetVersions(ask)).await?
                     else {
                         return Err(Error::malformed("a response of the index"));
                     };
@@ -263,25 +239,13 @@ impl Replication {
 
     /// Completes an item that has its stored record. No byte is read until a body is polled.
     pub(crate) async fn load(&self, mut item: Item) -> Result<Loaded> {
-        if let Some(body::Kind::Multipart(set)) = item
-            .object
-            .as_mut()
-            .and_then(|object| object.body.as_mut()?.kind.as_mut())
+        if let Some(body::Kind::Multipart(set)) =
+            item.object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut())
         {
-            let set = std::mem::replace(
-                set,
-                Multipart {
-                    n_parts: set.n_parts,
-                    ..Multipart::default()
-                },
-            );
+            let set =
+                std::mem::replace(set, Multipart { n_parts: set.n_parts, ..Multipart::default() });
             let ask = query::Kind::AdoptedParts(set.upload_id);
-            match self
-                .logs
-                .0
-                .query_index(IndexGroupId(set.home.unwrap_or_default()), ask)
-                .await?
-            {
+            match self.logs.0.query_index(IndexGroupId(set.home.unwrap_or_default()), ask).await? {
                 answer::Kind::Parts(page) if page.parts.len() == set.n_parts as usize => {
                     item.parts = page.parts
                 }
@@ -291,13 +255,8 @@ impl Replication {
         }
         let (path, mut bodies) = (item.path(), Vec::new());
         for write in item.writes() {
-            let write = std::mem::replace(
-                write,
-                Striped {
-                    size: write.size,
-                    ..Striped::default()
-                },
-            );
+            let write =
+                std::mem::replace(write, Striped { size: write.size, ..Striped::default() });
             bodies.push(read(self.deps.engine.clone(), write, path.clone()));
         }
         Ok(Loaded { item, bodies })
@@ -311,16 +270,8 @@ impl Replication {
             items.push(item.clone());
             item.object = version.object.filter(|_| version.removed_order == 0);
             work.push(match probe.with_data {
-                true => self
-                    .load(item)
-                    .and_then(|loaded| loaded.digest(true))
-                    .boxed(),
-                false => Loaded {
-                    item,
-                    bodies: Vec::new(),
-                }
-                .digest(false)
-                .boxed(),
+                true => self.load(item).and_then(|loaded| loaded.digest(true)).boxed(),
+                false => Loaded { item, bodies: Vec::new() }.digest(false).boxed(),
             });
         }
         Ok(Response {

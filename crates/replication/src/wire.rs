@@ -78,10 +78,7 @@ pub(crate) struct Item {
 
 impl Item {
     pub(crate) fn name(&self) -> VersionName {
-        VersionName {
-            key: self.key.clone(),
-            commit_order: self.commit_order,
-        }
+        VersionName { key: self.key.clone(), commit_order: self.commit_order }
     }
 
     pub(crate) fn path(&self) -> String {
@@ -94,20 +91,15 @@ impl Item {
 
     /// The bodies that are not in the record, in their order.
     pub(crate) fn writes(&mut self) -> Vec<&mut Striped> {
-        if let Some(body::Kind::Striped(write)) = self
-            .object
-            .as_mut()
-            .and_then(|object| object.body.as_mut()?.kind.as_mut())
+        if let Some(body::Kind::Striped(write)) =
+            self.object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut())
         {
             return vec![write];
         }
-        let parts = self
-            .parts
-            .iter_mut()
-            .filter_map(|part| match &mut part.body {
-                Some(part::Body::Striped(write)) => Some(write),
-                _ => None,
-            });
+        let parts = self.parts.iter_mut().filter_map(|part| match &mut part.body {
+            Some(part::Body::Striped(write)) => Some(write),
+            _ => None,
+        });
         parts.collect()
     }
 
@@ -295,10 +287,7 @@ pub(crate) struct Request {
     pub(crate) epoch: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) session: u64,
-    #[prost(
-        oneof = "Call",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
-    )]
+    #[prost(oneof = "Call", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23")]
     pub(crate) call: Option<Call>,
 }
 
@@ -374,9 +363,6 @@ pub(crate) struct Transfer {
 
 impl From<&Bucket> for BucketRef {
     fn from(bucket: &Bucket) -> Self {
-        Self {
-            id: bucket.row.bucket_id,
-            name: bucket.row.name.clone(),
-        }
+        Self { id: bucket.row.bucket_id, name: bucket.row.name.clone() }
     }
 }

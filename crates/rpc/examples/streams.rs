@@ -35,10 +35,7 @@ struct Sink(Bytes);
 #[async_trait]
 impl Service for Sink {
     async fn call(&self, _: Caller, _: &str, _: Frame, _: Duration) -> Result<Frame, Refusal> {
-        Ok(Frame {
-            head: Bytes::new(),
-            body: self.0.clone(),
-        })
+        Ok(Frame { head: Bytes::new(), body: self.0.clone() })
     }
 
     async fn take(
@@ -68,18 +65,10 @@ async fn nodes(peers: &Peers, pieces: usize) -> Result<(), Box<dyn Error>> {
     let body = Bytes::from(vec![7u8; PIECE]);
     let sends = (0..STREAMS).map(|_| {
         let body = body.clone();
-        let frames = (0..pieces / STREAMS).map(move |_| Frame {
-            head: Bytes::new(),
-            body: body.clone(),
-        });
+        let frames =
+            (0..pieces / STREAMS).map(move |_| Frame { head: Bytes::new(), body: body.clone() });
         let sink = ("sink", "take");
-        peers.send(
-            TO,
-            Lane::Bulk,
-            sink,
-            stream::iter(frames),
-            Duration::from_secs(600),
-        )
+        peers.send(TO, Lane::Bulk, sink, stream::iter(frames), Duration::from_secs(600))
     });
     futures::future::try_join_all(sends).await?;
     Ok(())
@@ -162,10 +151,7 @@ fn cpu() -> f64 {
 fn report(what: &str, bytes: f64, (cpu_before, started): (f64, Instant)) {
     let (gb, seconds) = (bytes / 1e9, started.elapsed().as_secs_f64());
     let each = (cpu() - cpu_before) / gb;
-    println!(
-        "{what:<14} {:>6.2} GB/s   cpu {each:>5.2} s/GB",
-        gb / seconds
-    );
+    println!("{what:<14} {:>6.2} GB/s   cpu {each:>5.2} s/GB", gb / seconds);
 }
 
 #[tokio::main]
@@ -173,11 +159,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .map_err(|_| "a TLS provider is installed already")?;
-    let number = |n| {
-        std::env::args()
-            .nth(n)
-            .and_then(|arg| arg.parse::<usize>().ok())
-    };
+    let number = |n| std::env::args().nth(n).and_then(|arg| arg.parse::<usize>().ok());
     let (gigabytes, rounds) = (number(1).unwrap_or(4), number(2).unwrap_or(3));
     let authority = Authority::new("bench")?;
     let services = Services::default();
@@ -200,10 +182,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let before = (cpu(), Instant::now());
         nodes(&peers, pieces).await?;
         report("between nodes", bytes, before);
-        for (name, route) in [
-            ("gRPC reads", Lane::Bulk.into()),
-            ("framed reads", Route::SHARD_READ),
-        ] {
+        for (name, route) in
+            [("gRPC reads", Lane::Bulk.into()), ("framed reads", Route::SHARD_READ)]
+        {
             let before = (cpu(), Instant::now());
             reads(&peers, route, pieces).await?;
             report(name, bytes, before);

@@ -67,11 +67,7 @@ impl Leaving {
     pub(crate) fn over(messages: Body, beside: Option<&Beside>) -> Body {
         match beside {
             None => messages,
-            Some(beside) => Body::new(Self {
-                messages,
-                beside: beside.clone(),
-                next: None,
-            }),
+            Some(beside) => Body::new(Self { messages, beside: beside.clone(), next: None }),
         }
     }
 }
@@ -114,10 +110,7 @@ impl HttpBody for Leaving {
 /// A message that says how long it is with the body that follows.
 fn lengthened(message: &[u8], body_len: usize) -> Bytes {
     let mut longer = BytesMut::from(message);
-    set_len(
-        &mut longer,
-        message.len().saturating_sub(GRPC_LEN) + body_len,
-    );
+    set_len(&mut longer, message.len().saturating_sub(GRPC_LEN) + body_len);
     longer.freeze()
 }
 
@@ -143,10 +136,7 @@ pub(crate) struct Arriving<B> {
 
 impl<B> Arriving<B> {
     pub(crate) fn over(chunks: B, beside: Option<&Beside>) -> Self {
-        Self {
-            chunks,
-            parting: beside.map(|beside| Parting::new(beside.clone())),
-        }
+        Self { chunks, parting: beside.map(|beside| Parting::new(beside.clone())) }
     }
 }
 
@@ -196,12 +186,7 @@ struct Parting {
 
 impl Parting {
     fn new(beside: Beside) -> Self {
-        Self {
-            beside,
-            chunk: Bytes::new(),
-            front: BytesMut::new(),
-            body: None,
-        }
+        Self { beside, chunk: Bytes::new(), front: BytesMut::new(), body: None }
     }
 
     /// The next message without its body, which is beside from then on. `None` when more has to arrive first.
@@ -328,10 +313,7 @@ mod tests {
 
     fn frame(head: usize, body: usize) -> Frame {
         let bytes = |len: usize| Bytes::from_iter((0..=250).cycle().take(len));
-        Frame {
-            head: bytes(head),
-            body: bytes(body),
-        }
+        Frame { head: bytes(head), body: bytes(body) }
     }
 
     fn run<T>(test: impl Future<Output = T>) -> T {

@@ -24,10 +24,7 @@ pub struct Frame {
 impl Frame {
     /// A frame without a body.
     pub fn of(head: impl Into<Bytes>) -> Self {
-        Self {
-            head: head.into(),
-            body: Bytes::new(),
-        }
+        Self { head: head.into(), body: Bytes::new() }
     }
 
     /// Bytes of both parts.
@@ -53,19 +50,13 @@ pub struct AlignedFrame {
 impl From<Frame> for AlignedFrame {
     /// Copies the body.
     fn from(frame: Frame) -> Self {
-        Self {
-            head: frame.head,
-            body: AlignedBuf::from_slice(&frame.body),
-        }
+        Self { head: frame.head, body: AlignedBuf::from_slice(&frame.body) }
     }
 }
 
 impl From<AlignedFrame> for Frame {
     fn from(frame: AlignedFrame) -> Self {
-        Self {
-            head: frame.head,
-            body: Bytes::from_owner(frame.body),
-        }
+        Self { head: frame.head, body: Bytes::from_owner(frame.body) }
     }
 }
 
@@ -172,14 +163,8 @@ impl Decoder for FrameCodec {
         }
         let head = from.copy_to_bytes(head_len);
         Ok(Some(match &self.beside {
-            Some(beside) => Arrived::Parted(AlignedFrame {
-                head,
-                body: beside.take_arrived(),
-            }),
-            None => Arrived::Whole(Frame {
-                head,
-                body: from.copy_to_bytes(from.remaining()),
-            }),
+            Some(beside) => Arrived::Parted(AlignedFrame { head, body: beside.take_arrived() }),
+            None => Arrived::Whole(Frame { head, body: from.copy_to_bytes(from.remaining()) }),
         }))
     }
 }

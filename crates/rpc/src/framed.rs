@@ -32,10 +32,7 @@ impl Request {
             head.put_u8(0);
         }
         head.put_slice(&self.frame.head);
-        Frame {
-            head: head.into(),
-            body: self.frame.body,
-        }
+        Frame { head: head.into(), body: self.frame.body }
     }
 
     pub(crate) fn decode(mut frame: Frame) -> Option<Self> {
@@ -78,10 +75,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Al
     let (mut head, mut body) = (vec![0; head_len], AlignedBuf::unfilled(body_len));
     stream.read_exact(&mut head).await?;
     stream.read_exact(&mut body).await?;
-    Ok(AlignedFrame {
-        head: head.into(),
-        body,
-    })
+    Ok(AlignedFrame { head: head.into(), body })
 }
 
 #[cfg(test)]
@@ -95,10 +89,7 @@ mod tests {
             allowed: Duration::from_secs(1),
             service: "shard".to_owned(),
             method: "ask".to_owned(),
-            frame: Frame {
-                head: "h\0ad".into(),
-                body: "by".into(),
-            },
+            frame: Frame { head: "h\0ad".into(), body: "by".into() },
         }
     }
 

@@ -39,9 +39,7 @@ pub trait Service: Send + Sync + 'static {
         _frames: Frames,
         _allowed: Duration,
     ) -> Result<Frame, Refusal> {
-        Err(Refusal::NotUnderstood(format!(
-            "unknown stream method {method}"
-        )))
+        Err(Refusal::NotUnderstood(format!("unknown stream method {method}")))
     }
 }
 

@@ -51,18 +51,12 @@ impl S3Caller {
 
     /// Of a request that went through [`Access`].
     pub(crate) fn of<T>(req: &S3Request<T>) -> S3Result<Self> {
-        req.extensions
-            .get::<Self>()
-            .cloned()
-            .ok_or_else(|| s3_error!(AccessDenied))
+        req.extensions.get::<Self>().cloned().ok_or_else(|| s3_error!(AccessDenied))
     }
 
     /// The context for a question about another object, or one version of it.
     pub(crate) fn context_of(&self, version_id: Option<&String>) -> Context {
-        Context {
-            version_id: version_id.cloned(),
-            ..self.context.clone()
-        }
+        Context { version_id: version_id.cloned(), ..self.context.clone() }
     }
 
     /// Authorises a further action that the request implies.
@@ -83,10 +77,7 @@ impl S3Caller {
         Allowed {
             principal: self.principal.clone(),
             action,
-            resource: Resource::Object {
-                bucket: bucket.to_owned(),
-                key: key.to_owned(),
-            },
+            resource: Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() },
             context: self.context.clone(),
         }
     }
@@ -96,10 +87,7 @@ impl S3Caller {
 impl S3Access for Access {
     async fn check(&self, cx: &mut S3AccessContext<'_>) -> S3Result<()> {
         let Some(signer) = cx.extensions_mut().remove::<Signer>() else {
-            return Err(s3_error!(
-                AccessDenied,
-                "Access Denied: the request has no credentials."
-            ));
+            return Err(s3_error!(AccessDenied, "Access Denied: the request has no credentials."));
         };
         let query = parameters(cx.uri());
         let operation = Operation::named(cx.s3_op().name());
@@ -203,10 +191,7 @@ impl Access {
         let bucket = bucket.map_err(from_engine)?;
         let defaults = self.engine.encryption_target(&bucket, key).await;
         for keys in with_default_encryption(&keys, encryption, &defaults.map_err(from_engine)?) {
-            let other = Context {
-                request: Some(Arc::new(keys)),
-                ..context.clone()
-            };
+            let other = Context { request: Some(Arc::new(keys)), ..context.clone() };
             if allows(&other).await? {
                 return Ok(other);
             }
@@ -233,13 +218,7 @@ impl Access {
             return Ok(None);
         };
         let found = async {
-            find_upload(
-                &self.engine,
-                &self.engine.bucket(&bucket).await?,
-                &key,
-                UploadId(id),
-            )
-            .await
+            find_upload(&self.engine, &self.engine.bucket(&bucket).await?, &key, UploadId(id)).await
         };
         match found.await {
             Err(error) if error.class() == ErrorClass::NotFound => Ok(None),
@@ -272,9 +251,8 @@ fn resource_of(path: &S3Path) -> Resource {
     match path {
         S3Path::Root => Resource::Server,
         S3Path::Bucket { bucket } => Resource::Bucket(bucket.to_string()),
-        S3Path::Object { bucket, key } => Resource::Object {
-            bucket: bucket.to_string(),
-            key: key.to_string(),
-        },
+        S3Path::Object { bucket, key } => {
+            Resource::Object { bucket: bucket.to_string(), key: key.to_string() }
+        }
     }
 }

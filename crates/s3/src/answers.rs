@@ -42,28 +42,20 @@ pub(crate) fn finish(
             parts.status = StatusCode::PARTIAL_CONTENT;
         }
         // Without a body, this header is how the cause of a refusal reaches MinIO's clients.
-        if matches!(
-            parts.status,
-            StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED
-        ) && let Some(message) = body.bytes().as_deref().and_then(message_of)
+        if matches!(parts.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED)
+            && let Some(message) = body.bytes().as_deref().and_then(message_of)
         {
             parts.headers.insert("x-minio-error-desc", message);
         }
         return Response::from_parts(parts, Body::empty());
     }
     if parts.extensions.get::<Json>().is_some() {
-        parts.headers.insert(
-            header::CONTENT_TYPE,
-            HeaderValue::from_static("application/json"),
-        );
+        parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         return Response::from_parts(parts, Body::new(body));
     }
     // Objects are streamed; only XML documents are in memory.
     let own = parts.extensions.remove::<Document>().map(|own| own.0);
-    let Some(document) = own
-        .or_else(|| body.bytes())
-        .filter(|bytes| !bytes.is_empty())
-    else {
+    let Some(document) = own.or_else(|| body.bytes()).filter(|bytes| !bytes.is_empty()) else {
         return Response::from_parts(parts, Body::new(body));
     };
     let changed = if !parts.status.is_success() {
@@ -76,16 +68,12 @@ pub(crate) fn finish(
     let document = escape_controls(changed.unwrap_or(document));
     let kind = HeaderValue::from_static("application/xml");
     parts.headers.insert(header::CONTENT_TYPE, kind);
-    parts
-        .headers
-        .insert(header::CONTENT_LENGTH, document.len().into());
+    parts.headers.insert(header::CONTENT_LENGTH, document.len().into());
     Response::from_parts(parts, Body::from(document))
 }
 
 fn message_of(document: &[u8]) -> Option<HeaderValue> {
-    let (_, rest) = std::str::from_utf8(document)
-        .ok()?
-        .split_once("<Message>")?;
+    let (_, rest) = std::str::from_utf8(document).ok()?.split_once("<Message>")?;
     let message = quick_xml::escape::unescape(rest.split_once("</Message>")?.0).ok()?;
     HeaderValue::from_str(&message).ok()
 }
@@ -94,10 +82,7 @@ fn message_of(document: &[u8]) -> Option<HeaderValue> {
 fn complete_error(body: &Bytes, path: &str, id: &str) -> Option<Bytes> {
     const END: &str = "</Error>";
     let kept = std::str::from_utf8(body).ok()?.strip_suffix(END)?;
-    let message = match kept
-        .strip_suffix("</Code>")
-        .and_then(|text| text.rsplit_once('>'))
-    {
+    let message = match kept.strip_suffix("</Code>").and_then(|text| text.rsplit_once('>')) {
         Some((_, code)) => format!("<Message>{}</Message>", default_message(code)),
         None => String::new(),
     };
@@ -109,9 +94,7 @@ fn complete_error(body: &Bytes, path: &str, id: &str) -> Option<Bytes> {
 
 /// A text as it stands in an element.
 pub(crate) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 fn without_quotes(body: &Bytes) -> Option<Bytes> {
@@ -136,12 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn errors_name_the_cause_and_the_request() {
-        let answer = finish(
-            error_response(s3_error!(AccessDenied)),
-            false,
-            "/b/a&b",
-            "ID",
-        );
+        let answer = finish(error_response(s3_error!(AccessDenied)), false, "/b/a&b", "ID");
         let length = answer.headers()[header::CONTENT_LENGTH].clone();
         let text = text(answer).await;
         let end = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message>\
@@ -152,14 +130,8 @@ mod tests {
 
     #[tokio::test]
     async fn head_and_not_modified_have_no_body() {
-        for (error, is_head) in [
-            (s3_error!(NoSuchKey), true),
-            (s3_error!(NotModified), false),
-        ] {
-            assert_eq!(
-                text(finish(error_response(error), is_head, "/", "ID")).await,
-                ""
-            );
+        for (error, is_head) in [(s3_error!(NoSuchKey), true), (s3_error!(NotModified), false)] {
+            assert_eq!(text(finish(error_response(error), is_head, "/", "ID")).await, "");
         }
     }
 

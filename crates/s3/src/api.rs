@@ -87,10 +87,7 @@ impl S3Api {
         // requests reach it authenticated and without their signature.
         builder.set_auth(SimpleAuth::new());
         let auth = Authenticator::new(Arc::clone(&gateway), !settings.disable_sigv2);
-        builder.set_access(Access {
-            gateway: Arc::clone(&gateway),
-            engine: engine.clone(),
-        });
+        builder.set_access(Access { gateway: Arc::clone(&gateway), engine: engine.clone() });
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config()))));
         builder.set_host(Hosts(settings.hosts.clone()));
         Self {
@@ -140,10 +137,8 @@ impl S3Api {
             }
             let is_listening = target.is_bucket && Listeners::takes(&parts);
             let prepared = wire::prepare(&self.auth, parts, body, &target).await;
-            let signer = prepared
-                .as_ref()
-                .ok()
-                .and_then(|request| request.extensions().get::<Signer>());
+            let signer =
+                prepared.as_ref().ok().and_then(|request| request.extensions().get::<Signer>());
             let grant = signer.and_then(|signer| match signer.principal {
                 Principal::TableReader(grant) => Some(grant),
                 _ => None,
@@ -167,9 +162,7 @@ impl S3Api {
             };
             let mut answer = match grant {
                 Some(grant) => {
-                    self.gateway
-                        .limit_file_read(grant, &method, Box::pin(handler))
-                        .await
+                    self.gateway.limit_file_read(grant, &method, Box::pin(handler)).await
                 }
                 None => handler.await,
             };

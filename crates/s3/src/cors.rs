@@ -32,11 +32,8 @@ const MAX_AGE_S: i32 = 600;
 const REQUEST_METHOD: &str = "access-control-request-method";
 
 pub(crate) fn stored(settings: &BucketSettings) -> S3Result<Option<Vec<CORSRule>>> {
-    let parse = |xml: &bytes::Bytes| {
-        Ok(Document(xml.clone())
-            .parse::<CORSConfiguration>()?
-            .cors_rules)
-    };
+    let parse =
+        |xml: &bytes::Bytes| Ok(Document(xml.clone()).parse::<CORSConfiguration>()?.cors_rules);
     settings.documents.get(DOCUMENT).map(parse).transpose()
 }
 
@@ -101,14 +98,10 @@ fn store_wide(origins: Vec<String>) -> CORSRule {
 fn evaluate(rules: &[CORSRule], method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
     let origin = joined(request, "origin")?;
     let method = joined(request, REQUEST_METHOD).unwrap_or_else(|| method.to_string());
-    let wanted = joined(request, "access-control-request-headers")
-        .unwrap_or_default()
-        .to_ascii_lowercase();
-    let wanted: Vec<&str> = wanted
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-        .collect();
+    let wanted =
+        joined(request, "access-control-request-headers").unwrap_or_default().to_ascii_lowercase();
+    let wanted: Vec<&str> =
+        wanted.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
     let (rule, pattern) = rules.iter().find_map(|rule| {
         let allows_header = |name: &&str| {
             rule.allowed_headers
@@ -116,49 +109,27 @@ fn evaluate(rules: &[CORSRule], method: &Method, request: &HeaderMap) -> Option<
                 .flatten()
                 .any(|pattern| matches(&pattern.to_ascii_lowercase(), name))
         };
-        let pattern = rule
-            .allowed_origins
-            .iter()
-            .find(|pattern| matches(pattern, &origin))?;
+        let pattern = rule.allowed_origins.iter().find(|pattern| matches(pattern, &origin))?;
         (rule.allowed_methods.contains(&method) && wanted.iter().all(allows_header))
             .then_some((rule, pattern))
     })?;
     let mut headers = HeaderMap::new();
     let is_any = pattern == "*";
     let mut add = |name, value: String| {
-        set(
-            &mut headers,
-            name,
-            Some(value.as_str()).filter(|value| !value.is_empty()),
-        )
+        set(&mut headers, name, Some(value.as_str()).filter(|value| !value.is_empty()))
     };
-    add(
-        "access-control-allow-origin",
-        if is_any { pattern.clone() } else { origin },
-    );
-    add(
-        "access-control-allow-methods",
-        rule.allowed_methods.join(", "),
-    );
+    add("access-control-allow-origin", if is_any { pattern.clone() } else { origin });
+    add("access-control-allow-methods", rule.allowed_methods.join(", "));
     add("access-control-allow-headers", wanted.join(", "));
     add(
         "access-control-expose-headers",
-        rule.expose_headers
-            .as_deref()
-            .unwrap_or_default()
-            .join(", "),
+        rule.expose_headers.as_deref().unwrap_or_default().join(", "),
     );
     add(
         "access-control-max-age",
-        rule.max_age_seconds
-            .map(|age| age.to_string())
-            .unwrap_or_default(),
+        rule.max_age_seconds.map(|age| age.to_string()).unwrap_or_default(),
     );
-    set(
-        &mut headers,
-        "access-control-allow-credentials",
-        (!is_any).then_some("true"),
-    );
+    set(&mut headers, "access-control-allow-credentials", (!is_any).then_some("true"));
     headers.insert(
         VARY,
         HeaderValue::from_static(
@@ -171,9 +142,7 @@ fn evaluate(rules: &[CORSRule], method: &Method, request: &HeaderMap) -> Option<
 /// A pattern has at most one `*`.
 fn matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
-        Some((start, end)) => text
-            .strip_prefix(start)
-            .is_some_and(|rest| rest.ends_with(end)),
+        Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         None => pattern == text,
     }
 }

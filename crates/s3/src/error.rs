@@ -32,10 +32,9 @@ pub(crate) fn from_auth(error: AuthError) -> S3Error {
         // Clients renew temporary credentials on these two. That a presigned URL is too old is said
         // elsewhere.
         AuthError::Expired => s3_error!(ExpiredToken, "The provided token has expired."),
-        AuthError::InvalidToken => s3_error!(
-            InvalidToken,
-            "The provided token is malformed or otherwise invalid."
-        ),
+        AuthError::InvalidToken => {
+            s3_error!(InvalidToken, "The provided token is malformed or otherwise invalid.")
+        }
         AuthError::Restricted { .. } | AuthError::Rejected(_) => {
             S3Error::with_message(S3ErrorCode::AccessDenied, error.to_string())
         }
@@ -72,10 +71,7 @@ pub(crate) fn from_protected(protected: Protected) -> S3Error {
 pub(crate) fn slow_down(message: &'static str) -> S3Error {
     let mut error = S3Error::with_message(S3ErrorCode::ServiceUnavailable, message);
     let mut headers = http::HeaderMap::new();
-    headers.insert(
-        http::header::RETRY_AFTER,
-        http::HeaderValue::from_static("1"),
-    );
+    headers.insert(http::header::RETRY_AFTER, http::HeaderValue::from_static("1"));
     error.set_headers(headers);
     error
 }
@@ -108,10 +104,9 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
         }
         Error::BucketExists { .. } => s3_error!(BucketAlreadyExists),
         Error::BucketNotEmpty { .. } => s3_error!(BucketNotEmpty),
-        Error::NoSuchKey { marker } => with_marker(
-            s3_error!(NoSuchKey, "The specified key does not exist."),
-            marker,
-        ),
+        Error::NoSuchKey { marker } => {
+            with_marker(s3_error!(NoSuchKey, "The specified key does not exist."), marker)
+        }
         Error::NoSuchVersion => s3_error!(NoSuchVersion),
         Error::IsDeleteMarker { marker } => with_marker(s3_error!(MethodNotAllowed), Some(marker)),
         Error::NoSuchUpload => s3_error!(NoSuchUpload),
@@ -121,10 +116,9 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
             let headers = [("etag", format!("\"{etag}\"")), ("last-modified", modified)];
             with_headers(s3_error!(NotModified), &headers)
         }
-        Error::RangeNotSatisfiable { size } => with_headers(
-            s3_error!(InvalidRange),
-            &[("content-range", format!("bytes */{size}"))],
-        ),
+        Error::RangeNotSatisfiable { size } => {
+            with_headers(s3_error!(InvalidRange), &[("content-range", format!("bytes */{size}"))])
+        }
         Error::NoSuchPart { .. } => custom("InvalidPartNumber", 416, message),
         Error::Parts(problem) => from_parts(problem),
         Error::TooLarge { .. } => S3Error::with_message(S3ErrorCode::EntityTooLarge, message),
@@ -152,10 +146,9 @@ pub(crate) fn from_engine(error: Error) -> S3Error {
             error.set_code(S3ErrorCode::SlowDown);
             error
         }
-        Error::Locked { .. } | Error::ReadOnly => S3Error::with_message(
-            S3ErrorCode::AccessDenied,
-            format!("Access Denied: {message}."),
-        ),
+        Error::Locked { .. } | Error::ReadOnly => {
+            S3Error::with_message(S3ErrorCode::AccessDenied, format!("Access Denied: {message}."))
+        }
         Error::LockNeedsVersioning => custom("InvalidBucketState", 409, message),
         Error::QuotaExceeded => custom("QuotaExceeded", 403, message),
         Error::Kms(error) => from_kms(&error),
@@ -178,10 +171,7 @@ fn with_marker(error: S3Error, marker: Option<DeleteMarker>) -> S3Error {
     match marker {
         Some(marker) => with_headers(
             error,
-            &[
-                ("x-amz-delete-marker", "true".to_owned()),
-                ("x-amz-version-id", marker.version_id),
-            ],
+            &[("x-amz-delete-marker", "true".to_owned()), ("x-amz-version-id", marker.version_id)],
         ),
         None => error,
     }

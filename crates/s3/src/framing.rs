@@ -31,9 +31,7 @@ enum FramingError {
 
 impl From<FramingError> for BodyError {
     fn from(error: FramingError) -> Self {
-        Self::Malformed {
-            what: error.to_string(),
-        }
+        Self::Malformed { what: error.to_string() }
     }
 }
 
@@ -59,11 +57,7 @@ pub(crate) struct Framing {
 impl Framing {
     /// With a `verifier`, every chunk and the trailers must be signed.
     pub(crate) fn new(verifier: Option<ChunkVerifier>) -> Self {
-        Self {
-            verifier,
-            state: State::Line(Vec::new()),
-            chunk: None,
-        }
+        Self { verifier, state: State::Line(Vec::new()), chunk: None }
     }
 
     /// Takes the next piece of the body, and appends the data in it to `out`.
@@ -154,24 +148,17 @@ impl Framing {
             _ => return Err(FramingError::Incomplete.into()),
         };
         let mut fields = trailer_fields(tail).ok_or(FramingError::Malformed)?;
-        let signature = fields
-            .iter()
-            .position(|(name, _)| name == "x-amz-trailer-signature");
+        let signature = fields.iter().position(|(name, _)| name == "x-amz-trailer-signature");
         let signature = signature.map(|at| fields.remove(at).1);
         if let Some(mut verifier) = self.verifier {
             let signature = signature.ok_or(FramingError::Incomplete)?;
             fields.sort();
-            let lines = fields
-                .iter()
-                .map(|(name, value)| format!("{name}:{value}\n"));
+            let lines = fields.iter().map(|(name, value)| format!("{name}:{value}\n"));
             let canonical: String = lines.collect();
             verifier.trailers(digest(&SHA256, canonical.as_bytes()).as_ref(), signature)?;
         }
         let headers = fields.into_iter().map(|(name, value)| {
-            Some((
-                HeaderName::try_from(name).ok()?,
-                HeaderValue::try_from(value).ok()?,
-            ))
+            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
         });
         let headers: Option<HeaderMap> = headers.collect();
         Ok(headers.ok_or(FramingError::Malformed)?)

@@ -19,10 +19,8 @@ const EPOCH: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 /// A header value as text: UTF-8, or else Latin-1, which Python and Node.js send.
 fn text(value: &HeaderValue) -> Cow<'_, str> {
     let bytes = value.as_bytes();
-    std::str::from_utf8(bytes).map_or_else(
-        |_| Cow::Owned(bytes.iter().copied().map(char::from).collect()),
-        Cow::Borrowed,
-    )
+    std::str::from_utf8(bytes)
+        .map_or_else(|_| Cow::Owned(bytes.iter().copied().map(char::from).collect()), Cow::Borrowed)
 }
 
 /// All values of a header, joined by commas.
@@ -59,11 +57,8 @@ pub(crate) fn normalize(headers: &mut HeaderMap) -> ObjectHeaders {
     let tagging = HeaderName::from_static("x-amz-tagging");
     rewrite(headers, tagging, |value| Some(ascii(value)));
 
-    let names: Vec<HeaderName> = headers
-        .keys()
-        .filter(|name| meta::is_stored(name.as_str()))
-        .cloned()
-        .collect();
+    let names: Vec<HeaderName> =
+        headers.keys().filter(|name| meta::is_stored(name.as_str())).cloned().collect();
     let mut stored = Vec::with_capacity(names.len());
     for name in names {
         let value = joined(headers, name.as_str()).unwrap_or_default();
@@ -77,24 +72,14 @@ fn normalize_copy(headers: &mut HeaderMap) {
     let name = HeaderName::from_static;
     // A repeated source stays repeated, and is refused.
     if headers.get_all("x-amz-copy-source").iter().count() == 1 {
-        rewrite(headers, name("x-amz-copy-source"), |value| {
-            Some(ascii(value))
-        });
+        rewrite(headers, name("x-amz-copy-source"), |value| Some(ascii(value)));
     }
-    for header in [
-        "x-amz-copy-source-if-match",
-        "x-amz-copy-source-if-none-match",
-    ] {
+    for header in ["x-amz-copy-source-if-match", "x-amz-copy-source-if-none-match"] {
         rewrite(headers, name(header), |value| Some(entity_tags(value)));
     }
     // An invalid date stays and is refused: ignoring it would make the copy unconditional.
-    for header in [
-        "x-amz-copy-source-if-modified-since",
-        "x-amz-copy-source-if-unmodified-since",
-    ] {
-        rewrite(headers, name(header), |value| {
-            http_date(value).or_else(|| Some(ascii(value)))
-        });
+    for header in ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"] {
+        rewrite(headers, name(header), |value| http_date(value).or_else(|| Some(ascii(value))));
     }
 }
 
@@ -156,8 +141,7 @@ pub(crate) fn parse_date(text: &str) -> Option<OffsetDateTime> {
         })
         .ok()
         .or_else(|| httpdate::parse_http_date(&text).ok().map(Into::into))?;
-    date.checked_to_offset(UtcOffset::UTC)
-        .filter(|date| date.year() > 0)
+    date.checked_to_offset(UtcOffset::UTC).filter(|date| date.year() > 0)
 }
 
 fn http_date(text: &str) -> Option<String> {
@@ -208,10 +192,7 @@ mod tests {
         for (text, expected) in [
             ("Bytes = 1 - 2", Some("bytes=1-2")),
             ("bytes=-3", Some("bytes=-3")),
-            (
-                "bytes=0-18446744073709551615",
-                Some("bytes=0-9223372036854775807"),
-            ),
+            ("bytes=0-18446744073709551615", Some("bytes=0-9223372036854775807")),
             ("bytes=0-1,4-5", None),
             ("bytes=3-1", None),
             ("bytes=-", None),

@@ -29,10 +29,8 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A line without records keeps proxies from closing the connection.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING: Bytes = Bytes::from_static(b"{\"Records\":null}\n");
-const HEADERS: [(&str, &str); 2] = [
-    ("content-type", "text/event-stream"),
-    ("x-accel-buffering", "no"),
-];
+const HEADERS: [(&str, &str); 2] =
+    [("content-type", "text/event-stream"), ("x-accel-buffering", "no")];
 
 pub(crate) struct Listeners {
     engine: Engine,
@@ -50,41 +48,26 @@ struct Listener {
 
 impl Listeners {
     pub(crate) fn new(engine: Engine, gateway: Arc<Gateway>, region: String) -> Self {
-        Self {
-            engine,
-            gateway,
-            region,
-            slots: Arc::new(Semaphore::new(LISTENERS_MAX)),
-        }
+        Self { engine, gateway, region, slots: Arc::new(Semaphore::new(LISTENERS_MAX)) }
     }
 
     /// Whether a request without a key is for this API.
     pub(crate) fn takes(parts: &Parts) -> bool {
         let is_events = |pair: &str| pair.starts_with("events=");
         parts.method == http::Method::GET
-            && parts
-                .uri
-                .query()
-                .is_some_and(|query| query.split('&').any(is_events))
+            && parts.uri.query().is_some_and(|query| query.split('&').any(is_events))
     }
 
     pub(crate) async fn call(&self, mut parts: Parts, bucket: &str) -> S3Result<Response<Body>> {
-        let signer = parts
-            .extensions
-            .remove::<Signer>()
-            .filter(|signer| !signer.is_v2_url);
+        let signer = parts.extensions.remove::<Signer>().filter(|signer| !signer.is_v2_url);
         let principal = signer.ok_or_else(|| s3_error!(AccessDenied))?.principal;
         let query = parameters(&parts.uri);
         let text = |name| parameter(&query, name).unwrap_or_default().to_owned();
         let info = parts.extensions.get::<RequestInfo>();
-        let mut context = info
-            .map(|info| self.gateway.context(info))
-            .unwrap_or_default();
+        let mut context = info.map(|info| self.gateway.context(info)).unwrap_or_default();
         (context.over_s3, context.prefix) = (true, Some(text("prefix")));
-        let (action, resource) = (
-            Action::ListenBucketNotification,
-            Resource::Bucket(bucket.to_owned()),
-        );
+        let (action, resource) =
+            (Action::ListenBucketNotification, Resource::Bucket(bucket.to_owned()));
         self.gateway
             .authorize(&principal, action, &resource, &context)
             .await
@@ -95,10 +78,7 @@ impl Listeners {
             .await
             .map_err(from_denied)?;
 
-        let events = query
-            .iter()
-            .filter(|(name, _)| name == "events")
-            .map(|(_, value)| &value[..]);
+        let events = query.iter().filter(|(name, _)| name == "events").map(|(_, value)| &value[..]);
         let kinds =
             s3_event::parse_kinds(events).map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
         let rule = NotificationRule {
@@ -107,39 +87,19 @@ impl Listeners {
             suffix: text("suffix"),
             ..NotificationRule::default()
         };
-        let found = self
-            .engine
-            .bucket(&names::bucket(bucket)?)
-            .await
-            .map_err(from_engine)?;
+        let found = self.engine.bucket(&names::bucket(bucket)?).await.map_err(from_engine)?;
         require_change_log(&self.engine).await?;
         let slot = Arc::clone(&self.slots).try_acquire_owned();
         let slot = slot.map_err(|_| {
-            s3_error!(
-                SlowDown,
-                "This node has {LISTENERS_MAX} listeners already: use a webhook."
-            )
+            s3_error!(SlowDown, "This node has {LISTENERS_MAX} listeners already: use a webhook.")
         })?;
-        let watch = Watch::begin(
-            Logs(Arc::clone(self.gateway.metadata())),
-            bucket.to_owned(),
-            found.id,
-        );
+        let watch =
+            Watch::begin(Logs(Arc::clone(self.gateway.metadata())), bucket.to_owned(), found.id);
         let watch = watch.await.map_err(|error| from_engine(error.into()))?;
-        let listener = Listener {
-            watch,
-            rule,
-            region: self.region.clone(),
-            _slot: slot,
-        };
+        let listener = Listener { watch, rule, region: self.region.clone(), _slot: slot };
         let lines = futures::stream::try_unfold(listener, |listener| Box::pin(listener.next()));
         let lines = futures::StreamExt::chain(futures::stream::iter([Ok(PING)]), lines);
-        let allowed = Allowed {
-            principal,
-            action,
-            resource,
-            context,
-        };
+        let allowed = Allowed { principal, action, resource, context };
         let body = Body::from_stream(self.gateway.watch_request(lines, allowed));
         Ok((HEADERS, body).into_response())
     }
@@ -157,10 +117,8 @@ impl Listener {
                 return Err(io::Error::other("the listener fell behind the change log"));
             }
             let mut lines = String::new();
-            for change in page
-                .changes
-                .iter()
-                .filter(|change| self.rule.matches(change.kind(), &change.key))
+            for change in
+                page.changes.iter().filter(|change| self.rule.matches(change.kind(), &change.key))
             {
                 // MinIO's clients expect the prefix `s3:`, and a key that is not encoded.
                 let mut record = s3_event::record(change, "", &self.region);

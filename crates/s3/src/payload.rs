@@ -67,12 +67,7 @@ impl<B> Payload<B> {
                 Check::Sha256(Box::new(Digest::new(&SHA256)), expected)
             }
         };
-        Ok(Self {
-            body,
-            check,
-            ready: VecDeque::new(),
-            has_ended: false,
-        })
+        Ok(Self { body, check, ready: VecDeque::new(), has_ended: false })
     }
 
     /// Where the trailers will be, if the body is `aws-chunked`.

@@ -68,12 +68,7 @@ enum Kept {
 
 impl SharedAs {
     fn remedy(&self) -> String {
-        let Self {
-            share,
-            schema,
-            table,
-            kept,
-        } = self;
+        let Self { share, schema, table, kept } = self;
         if *kept != Kept::Latest {
             return format!("lakeport table share update ALIAS/{share} --remove {schema}/{table}");
         }
@@ -105,10 +100,9 @@ impl Tables {
             };
             let published = match (&table.publishing, &table.published) {
                 (Publishing::Delayed(delay), _) => Some(Kept::Delayed(*delay)),
-                (_, Some(published)) => Some(Kept::Published(
-                    published.version,
-                    table.needs_later_versions(),
-                )),
+                (_, Some(published)) => {
+                    Some(Kept::Published(published.version, table.needs_later_versions()))
+                }
                 _ => None,
             };
             let latest = table.options.delete_protection.then_some(Kept::Latest);
@@ -135,10 +129,8 @@ impl Tables {
             return Vec::new();
         };
         let parents = key.match_indices('/').map(|(at, _)| &key[..at]);
-        let tables = [""]
-            .into_iter()
-            .chain(parents)
-            .filter_map(|folder| folders.get_key_value(folder));
+        let tables =
+            [""].into_iter().chain(parents).filter_map(|folder| folders.get_key_value(folder));
         tables
             .filter(|(folder, _)| NeededFiles::may_include(&TableRef::new(bucket, folder), key))
             .flat_map(|(folder, names)| names.iter().map(|name| (folder.as_str(), name)))
@@ -208,10 +200,8 @@ impl DeleteProtection {
     async fn check_keys(&self, bucket: &str, keys: &[&str]) -> Vec<Result<(), Protected>> {
         let mut tables = self.tables(Freshness::Confirmed).await;
         // A refusal rests on current state, so that turning the protection off takes effect at once.
-        let is_covered = |tables: &Arc<Tables>| {
-            keys.iter()
-                .any(|key| !tables.around(bucket, key).is_empty())
-        };
+        let is_covered =
+            |tables: &Arc<Tables>| keys.iter().any(|key| !tables.around(bucket, key).is_empty());
         if tables.as_ref().is_ok_and(is_covered) {
             tables = self.tables(Freshness::Linearizable).await;
         }
@@ -222,19 +212,13 @@ impl DeleteProtection {
         let mut by_table: HashMap<(&str, Kept), (&SharedAs, Vec<usize>)> = HashMap::new();
         for (at, key) in keys.iter().enumerate() {
             for (folder, name) in tables.around(bucket, key) {
-                by_table
-                    .entry((folder, name.kept))
-                    .or_insert((name, Vec::new()))
-                    .1
-                    .push(at);
+                by_table.entry((folder, name.kept)).or_insert((name, Vec::new())).1.push(at);
             }
         }
         let mut results = vec![Ok(()); keys.len()];
         for ((folder, kept), (name, positions)) in by_table {
             let inside: Vec<&str> = positions.iter().map(|at| keys[*at]).collect();
-            let needed = self
-                .needed((TableRef::new(bucket, folder), kept), &inside)
-                .await;
+            let needed = self.needed((TableRef::new(bucket, folder), kept), &inside).await;
             for at in positions {
                 results[at] = Err(match &needed {
                     Ok(needed) if needed.contains(keys[at]) => match kept {
@@ -256,9 +240,8 @@ impl DeleteProtection {
         let view = self.metadata.control(freshness).await;
         let view = view.map_err(|_| Protected::Unavailable)?;
         let mut known = self.tables.lock();
-        if let Some(known) = known
-            .as_ref()
-            .filter(|known| known.revision >= view.sharing_revision())
+        if let Some(known) =
+            known.as_ref().filter(|known| known.revision >= view.sharing_revision())
         {
             return Ok(Arc::clone(known));
         }

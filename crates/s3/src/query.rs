@@ -60,21 +60,14 @@ fn is_header(name: &str) -> bool {
 pub(crate) fn hoist(query: &[(String, String)], headers: &mut HeaderMap) -> S3Result<HeaderMap> {
     let mut found = HeaderMap::new();
     for (name, value) in query.iter().filter(|(name, _)| is_header(name)) {
-        let invalid = || {
-            s3_error!(
-                InvalidArgument,
-                "The query parameter {name:?} is not a valid header."
-            )
-        };
+        let invalid =
+            || s3_error!(InvalidArgument, "The query parameter {name:?} is not a valid header.");
         let header = HeaderName::try_from(name.as_str()).map_err(|_| invalid())?;
         let value = HeaderValue::try_from(value.trim_matches(' ')).map_err(|_| invalid())?;
         found.try_append(header, value).map_err(|_| invalid())?;
     }
     // The default of a presigned URL, which leaves its holder free to send a hash.
-    if found
-        .get("x-amz-content-sha256")
-        .is_some_and(|hash| hash == UNSIGNED_PAYLOAD)
-    {
+    if found.get("x-amz-content-sha256").is_some_and(|hash| hash == UNSIGNED_PAYLOAD) {
         found.remove("x-amz-content-sha256");
     }
     for name in found.keys() {
@@ -116,10 +109,7 @@ pub(crate) fn drop_placeholder_checksum(hoisted: &HeaderMap, headers: &mut Heade
 /// The URI with the parameters of the operation alone, in the form that `s3s` parses.
 pub(crate) fn for_operation(uri: &Uri, query: &[(String, String)]) -> S3Result<Uri> {
     let is_dropped = |name: &str| SIGNATURE.contains(&name) || is_header(name);
-    if !query
-        .iter()
-        .any(|(name, _)| is_dropped(name) || name == "response-expires")
-    {
+    if !query.iter().any(|(name, _)| is_dropped(name) || name == "response-expires") {
         return Ok(uri.clone());
     }
     let kept: Vec<String> = query

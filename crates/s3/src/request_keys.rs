@@ -26,11 +26,8 @@ const OF_HEADERS: [(&str, &str); 5] = [
     ("s3:x-amz-metadata-directive", "x-amz-metadata-directive"),
     ("s3:x-amz-storage-class", "x-amz-storage-class"),
 ];
-const OF_NEW_OBJECTS: [(&str, &str); 3] = [
-    (ALGORITHM, sse::ALGORITHM),
-    (KMS_KEY, sse::KMS_KEY),
-    (CUSTOMER, sse::CUSTOMER[0]),
-];
+const OF_NEW_OBJECTS: [(&str, &str); 3] =
+    [(ALGORITHM, sse::ALGORITHM), (KMS_KEY, sse::KMS_KEY), (CUSTOMER, sse::CUSTOMER[0])];
 
 /// The parts of an upload have the encryption and the tags that it was created with.
 pub(crate) fn of(
@@ -45,20 +42,16 @@ pub(crate) fn of(
     keys.values.extend(OF_HEADERS.iter().filter_map(read));
     let source = joined(headers, "x-amz-copy-source");
     let spellings = source.iter().flat_map(|source| copy_source(source));
-    keys.values
-        .extend(spellings.map(|source| ("s3:x-amz-copy-source", source)));
+    keys.values.extend(spellings.map(|source| ("s3:x-amz-copy-source", source)));
     let mut wanted = None;
     match (operation, upload) {
         ("PutObject" | "CopyObject" | "CreateMultipartUpload", _) => {
             keys.values.extend(OF_NEW_OBJECTS.iter().filter_map(read));
             let sets_tags = operation != "CopyObject"
-                || headers
-                    .get("x-amz-tagging-directive")
-                    .is_some_and(|d| d == "REPLACE");
+                || headers.get("x-amz-tagging-directive").is_some_and(|d| d == "REPLACE");
             let tagging = joined(headers, "x-amz-tagging").filter(|_| sets_tags);
-            keys.tags = tagging
-                .and_then(|text| meta::parse_tagging(&text).ok())
-                .unwrap_or_default();
+            keys.tags =
+                tagging.and_then(|text| meta::parse_tagging(&text).ok()).unwrap_or_default();
             wanted = lock::of_write(headers).ok().flatten();
         }
         ("PutObjectTagging", _) => {
@@ -77,15 +70,13 @@ pub(crate) fn of(
                 Some(None) => keys.values.push((CUSTOMER, "AES256".to_owned())),
                 Some(Some((algorithm, key_id))) => {
                     keys.values.push((ALGORITHM, algorithm.to_owned()));
-                    keys.values
-                        .extend(key_id.map(|id| (KMS_KEY, id.to_owned())));
+                    keys.values.extend(key_id.map(|id| (KMS_KEY, id.to_owned())));
                 }
             }
         }
         _ => {}
     }
-    keys.values
-        .extend(wanted.into_iter().flat_map(|lock| of_lock(&lock, now_ms)));
+    keys.values.extend(wanted.into_iter().flat_map(|lock| of_lock(&lock, now_ms)));
     let key_id = keys.values.iter().find(|(key, _)| *key == KMS_KEY);
     if let Some(name) = key_id.and_then(|(_, id)| key_name(id).ok()) {
         let spellings = [name.to_owned(), format!("arn:aws:kms:{name}")];
@@ -96,12 +87,7 @@ pub(crate) fn of(
 
 /// The ways in which a policy may write the source of a copy, however the client wrote it.
 fn copy_source(header: &str) -> Vec<String> {
-    let Ok(CopySource::Bucket {
-        bucket,
-        key,
-        version_id,
-    }) = CopySource::parse(header)
-    else {
+    let Ok(CopySource::Bucket { bucket, key, version_id }) = CopySource::parse(header) else {
         return vec![header.to_owned()];
     };
     let version = version_id.map(|id| format!("?versionId={id}"));
@@ -144,13 +130,8 @@ fn of_lock(
     now_ms: u64,
 ) -> impl Iterator<Item = (&'static str, String)> + use<> {
     let mode = lock::mode_name(wanted.mode());
-    let days = mode.map(|_| {
-        wanted
-            .retain_until_ms
-            .saturating_sub(now_ms)
-            .div_ceil(DAY_MS)
-            .to_string()
-    });
+    let days =
+        mode.map(|_| wanted.retain_until_ms.saturating_sub(now_ms).div_ceil(DAY_MS).to_string());
     let values = [
         ("s3:object-lock-mode", mode.map(str::to_owned)),
         // Date conditions compare seconds since the epoch.
@@ -159,12 +140,7 @@ fn of_lock(
             mode.map(|_| (wanted.retain_until_ms / 1_000).to_string()),
         ),
         ("s3:object-lock-remaining-retention-days", days),
-        (
-            "s3:object-lock-legal-hold",
-            lock::hold_name(wanted.legal_hold()).map(str::to_owned),
-        ),
+        ("s3:object-lock-legal-hold", lock::hold_name(wanted.legal_hold()).map(str::to_owned)),
     ];
-    values
-        .into_iter()
-        .filter_map(|(key, value)| Some((key, value?)))
+    values.into_iter().filter_map(|(key, value)| Some((key, value?)))
 }

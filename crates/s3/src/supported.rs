@@ -29,12 +29,7 @@ const fn versioned(
     of_version: Action,
     parameters: &'static str,
 ) -> Operation {
-    Operation {
-        name,
-        action: Some(action),
-        version_action: Some(of_version),
-        parameters,
-    }
+    Operation { name, action: Some(action), version_action: Some(of_version), parameters }
 }
 
 #[rustfmt::skip]
@@ -133,22 +128,13 @@ const UNSUPPORTED_IN_WRITES: [(&str, &str); 8] = [
     ("x-amz-server-side-encryption", ONLY_IN_UPLOADS),
     ("x-amz-copy-source-server-side-encryption", ONLY_IN_UPLOADS),
     ("x-amz-object-lock-", ONLY_IN_UPLOADS),
-    (
-        "x-amz-grant-",
-        "the only supported ACL is 'private'; grant access with policies",
-    ),
-    (
-        "x-amz-write-offset-bytes",
-        "appending is not supported; upload the whole object",
-    ),
+    ("x-amz-grant-", "the only supported ACL is 'private'; grant access with policies"),
+    ("x-amz-write-offset-bytes", "appending is not supported; upload the whole object"),
     (
         "content-range",
         "partial writes are not supported; upload the whole object, or use a multipart upload",
     ),
-    (
-        "x-amz-rename-source",
-        "renaming is not supported; copy the object and delete the source",
-    ),
+    ("x-amz-rename-source", "renaming is not supported; copy the object and delete the source"),
     (
         "x-minio-source-",
         "MinIO replication is not supported; copy the objects with lakeport migrate minio or mc mirror",
@@ -192,10 +178,7 @@ impl Operation {
                 ));
             }
             if name == "x-id" && value.contains("Copy") && !self.name.contains("Copy") {
-                return Err(s3_error!(
-                    InvalidRequest,
-                    "A copy requires x-amz-copy-source."
-                ));
+                return Err(s3_error!(InvalidRequest, "A copy requires x-amz-copy-source."));
             }
         }
         Ok(())
@@ -217,10 +200,7 @@ impl Operation {
         // (a word without a value), a misspelt parameter or the marker of another listing.
         if value.is_empty() {
             let is_word = name.len() > 2 && name.starts_with(|c: char| c.is_ascii_alphabetic());
-            return !is_word
-                || OPERATIONS
-                    .iter()
-                    .any(|other| contains(other.parameters, name));
+            return !is_word || OPERATIONS.iter().any(|other| contains(other.parameters, name));
         }
         let mut own = self.parameters.split_ascii_whitespace();
         let is_misspelt = own.any(|own| own.eq_ignore_ascii_case(name));
@@ -308,8 +288,5 @@ impl Operation {
 
 /// The error for an operation that is not implemented.
 pub(crate) fn not_implemented(operation: &str) -> S3Error {
-    s3_error!(
-        NotImplemented,
-        "{operation} is not implemented, and the request was not executed."
-    )
+    s3_error!(NotImplemented, "{operation} is not implemented, and the request was not executed.")
 }

@@ -69,10 +69,7 @@ pub(crate) async fn prepare(
         if let Some(trailers) = trailers {
             parts.extensions.insert(trailers);
         }
-        return Ok(Request::from_parts(
-            parts,
-            s3s::Body::http_body_unsync(payload),
-        ));
+        return Ok(Request::from_parts(parts, s3s::Body::http_body_unsync(payload)));
     }
     let body = whole(payload, Timeouts::of(&parts.extensions).body).await?;
     check_document(&mut parts.headers, trailers, &query, &body)?;
@@ -91,9 +88,7 @@ pub(crate) async fn prepare(
 
 /// What the client calls the store: with HTTP/2 it is in the target and not in a header.
 pub(crate) fn host<'a>(headers: &'a HeaderMap, uri: &'a http::Uri) -> Option<&'a str> {
-    let header = headers
-        .get(http::header::HOST)
-        .and_then(|value| value.to_str().ok());
+    let header = headers.get(http::header::HOST).and_then(|value| value.to_str().ok());
     header.or_else(|| uri.authority().map(|authority| authority.as_str()))
 }
 
@@ -142,10 +137,7 @@ fn is_document(method: &Method, query: &[(String, String)], target: &Target) -> 
     let has = |name| parameter(query, name).is_some();
     match *method {
         Method::PUT => {
-            target.is_bucket
-                || ["acl", "tagging", "retention", "legal-hold"]
-                    .into_iter()
-                    .any(has)
+            target.is_bucket || ["acl", "tagging", "retention", "legal-hold"].into_iter().any(has)
         }
         Method::POST => has("delete") || has("uploadId"),
         _ => false,
@@ -192,26 +184,19 @@ fn is_form(headers: &HeaderMap) -> bool {
     const FORM: &[u8] = b"multipart/form-data";
     headers.get_all(CONTENT_TYPE).iter().any(|kind| {
         let kind = kind.as_bytes().trim_ascii_start();
-        kind.get(..FORM.len())
-            .is_some_and(|start| start.eq_ignore_ascii_case(FORM))
+        kind.get(..FORM.len()).is_some_and(|start| start.eq_ignore_ascii_case(FORM))
     })
 }
 
 fn check_md5(headers: &HeaderMap, body: &[u8]) -> S3Result<()> {
     if let Some(md5) = headers.get("content-md5") {
         let expected = md5.to_str().ok().and_then(parse_md5).ok_or_else(|| {
-            s3_error!(
-                InvalidDigest,
-                "Content-MD5 is not a base64-encoded MD5 digest"
-            )
+            s3_error!(InvalidDigest, "Content-MD5 is not a base64-encoded MD5 digest")
         })?;
         let mut hasher = Md5::new();
         hasher.update(body);
         if hasher.finish().0 != expected {
-            return Err(s3_error!(
-                BadDigest,
-                "Content-MD5 does not match the request body"
-            ));
+            return Err(s3_error!(BadDigest, "Content-MD5 does not match the request body"));
         }
     }
     Ok(())
@@ -222,10 +207,7 @@ fn check_checksum(headers: &HeaderMap, body: &[u8]) -> S3Result<()> {
         let mut hasher = Hasher::new(*algorithm);
         hasher.update(body);
         if hasher.finish() != *expected {
-            return Err(s3_error!(
-                BadDigest,
-                "the checksum does not match the request body"
-            ));
+            return Err(s3_error!(BadDigest, "the checksum does not match the request body"));
         }
     }
     Ok(())
@@ -243,12 +225,8 @@ mod tests {
 
     #[test]
     fn no_spelling_of_a_form_reaches_s3s() {
-        let has_type = |kind: &str| {
-            is_form(&HeaderMap::from_iter([(
-                CONTENT_TYPE,
-                kind.parse().unwrap(),
-            )]))
-        };
+        let has_type =
+            |kind: &str| is_form(&HeaderMap::from_iter([(CONTENT_TYPE, kind.parse().unwrap())]));
         for kind in [
             "multipart/form-data; boundary=x",
             "Multipart/Form-Data",
@@ -266,11 +244,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(pause_s)).await;
             Ok(Frame::data(Bytes::from(vec![b' '; len])))
         });
-        whole(
-            http_body_util::StreamBody::new(parts),
-            Duration::from_secs(60),
-        )
-        .await
+        whole(http_body_util::StreamBody::new(parts), Duration::from_secs(60)).await
     }
 
     #[tokio::test(start_paused = true)]

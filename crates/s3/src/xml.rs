@@ -28,9 +28,7 @@ impl Document {
     ) -> S3Result<Self> {
         let mut out = Vec::new();
         let mut writer = Serializer::new(&mut out);
-        let written = writer
-            .decl()
-            .and_then(|()| writer.element_with_ns(root, NAMESPACE, content));
+        let written = writer.decl().and_then(|()| writer.element_with_ns(root, NAMESPACE, content));
         written.map_err(S3Error::internal_error)?;
         Ok(Self(out.into()))
     }
@@ -59,14 +57,8 @@ impl Document {
 
     /// Refuses a request whose document has other elements than these.
     pub(crate) fn check_elements(document: Option<&Self>, known: &str) -> S3Result<()> {
-        match document
-            .map(|document| document.element_outside(known))
-            .transpose()?
-            .flatten()
-        {
-            Some(name) => Err(malformed(format_args!(
-                "the element {name} is not supported here"
-            ))),
+        match document.map(|document| document.element_outside(known)).transpose()?.flatten() {
+            Some(name) => Err(malformed(format_args!("the element {name} is not supported here"))),
             None => Ok(()),
         }
     }
@@ -79,9 +71,7 @@ impl Document {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) if is_in_root => {
                     let span = reader.read_to_end(start.name()).map_err(malformed)?;
-                    let ends = usize::try_from(span.start)
-                        .ok()
-                        .zip(usize::try_from(span.end).ok());
+                    let ends = usize::try_from(span.start).ok().zip(usize::try_from(span.end).ok());
                     let content = ends.and_then(|(from, to)| self.0.get(from..to));
                     let name = start.name().into_inner().to_owned();
                     children.push((name, content.unwrap_or_default()));
@@ -95,10 +85,7 @@ impl Document {
 }
 
 fn malformed(error: impl std::fmt::Display) -> S3Error {
-    s3_error!(
-        MalformedXML,
-        "The XML you provided was not well-formed: {error}"
-    )
+    s3_error!(MalformedXML, "The XML you provided was not well-formed: {error}")
 }
 
 /// Rewrites CDATA sections, which `s3s` drops, and character references, of which it rejects control
@@ -108,10 +95,7 @@ pub(crate) fn simplify(document: Bytes) -> S3Result<Bytes> {
         true => document.slice(3..),
         false => document,
     };
-    if !document
-        .windows(2)
-        .any(|pair| pair == b"<!" || pair == b"&#")
-    {
+    if !document.windows(2).any(|pair| pair == b"<!" || pair == b"&#") {
         return Ok(document);
     }
     let mut reader = Reader::from_reader(&document[..]);
@@ -164,13 +148,9 @@ mod tests {
 
     #[test]
     fn children_of_the_root() {
-        let document = Document(Bytes::from(
-            "<?xml version=\"1.0\"?><A> <B>1</B><E/><C><C>2</C></C></A>",
-        ));
-        let expected = [
-            ("B".to_owned(), &b"1"[..]),
-            ("C".to_owned(), &b"<C>2</C>"[..]),
-        ];
+        let document =
+            Document(Bytes::from("<?xml version=\"1.0\"?><A> <B>1</B><E/><C><C>2</C></C></A>"));
+        let expected = [("B".to_owned(), &b"1"[..]), ("C".to_owned(), &b"<C>2</C>"[..])];
         assert_eq!(document.children().unwrap(), expected);
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn table(text: &str) -> Result<Option<AuditTable>, String> {
     }
     let [warehouse, namespace, name] = text.split('/').collect::<Vec<_>>()[..] else {
         return Err(
-            "expected off, or WAREHOUSE/NAMESPACE/TABLE such as system/access/audit".to_owned(),
+            "expected off, or WAREHOUSE/NAMESPACE/TABLE such as system/access/audit".to_owned()
         );
     };
     BucketName::new(warehouse).map_err(|error| format!("warehouse '{warehouse}': {error}"))?;

@@ -82,12 +82,8 @@ pub fn origins(text: &str) -> Result<Vec<String>, String> {
         let origin = written.trim().trim_end_matches('/').to_ascii_lowercase();
         let sample = origin.replace(":*", ":1").replace('*', "a");
         let is_origin = Url::parse(&sample).is_ok_and(|url| {
-            let port = url
-                .port()
-                .map(|port| format!(":{port}"))
-                .unwrap_or_default();
-            url.host_str()
-                .is_some_and(|host| sample == format!("{}://{host}{port}", url.scheme()))
+            let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+            url.host_str().is_some_and(|host| sample == format!("{}://{host}{port}", url.scheme()))
         });
         match origin == "*" || (is_origin && origin.matches('*').count() <= 1) {
             true => Ok(origin),
@@ -116,9 +112,7 @@ pub fn duration_or_off(text: &str, min: &str, max: &str) -> Result<Option<Durati
 fn within(text: &str, min: &str, max: &str) -> Result<Option<Duration>, String> {
     let parse = |text| parse_duration(text).map_err(|error| error.to_string());
     let value = parse(text)?;
-    Ok((parse(min)?..=parse(max)?)
-        .contains(&value)
-        .then_some(value))
+    Ok((parse(min)?..=parse(max)?).contains(&value).then_some(value))
 }
 
 /// Bytes: a whole number with an optional unit, such as `100MB` or `4GiB`.
@@ -216,10 +210,10 @@ pub fn separator(text: &str) -> Result<char, String> {
     let mut chars = decoded.iter().flat_map(|text| text.chars());
     match (chars.next(), chars.next()) {
         (Some(one), None) if !"/%?#&=+, ".contains(one) && !one.is_alphanumeric() => Ok(one),
-        _ => Err(
-            "use one character that is not a letter, a digit or reserved in URLs, such as %2E"
-                .into(),
-        ),
+        _ => {
+            Err("use one character that is not a letter, a digit or reserved in URLs, such as %2E"
+                .into())
+        }
     }
 }
 
@@ -318,20 +312,14 @@ mod tests {
 
     #[test]
     fn public_urls_may_have_a_path() {
-        for (text, expected) in [
-            ("https://X:443/", "https://x"),
-            ("https://x/data/Lake-1/", "https://x/data/Lake-1"),
-        ] {
+        for (text, expected) in
+            [("https://X:443/", "https://x"), ("https://x/data/Lake-1/", "https://x/data/Lake-1")]
+        {
             assert_eq!(public_url(text).as_deref(), Ok(expected));
         }
-        for bad in [
-            "https://x/a b",
-            "https://x//a",
-            "https://x/a?b",
-            "https://u@x/a",
-            "ftp://x/a",
-            "x:y",
-        ] {
+        for bad in
+            ["https://x/a b", "https://x//a", "https://x/a?b", "https://u@x/a", "ftp://x/a", "x:y"]
+        {
             assert!(public_url(bad).is_err(), "{bad}");
         }
     }

@@ -32,8 +32,7 @@ impl<T> Setting<T> {
 
     /// The current value. It is the default if none is set, or if the stored one is invalid or can't be read.
     pub fn get(&self, source: &impl Source) -> T {
-        self.try_get(source)
-            .unwrap_or_else(|_| self.default_value())
+        self.try_get(source).unwrap_or_else(|_| self.default_value())
     }
 
     /// As [`Self::get`], for callers that must not mistake an unreadable value for the default.
@@ -200,20 +199,8 @@ mod tests {
         check("garbage.grace", &["1m", "7d"], &["0s", "59s", "7d1s"]);
         check(
             "s3.cors_origins",
-            &[
-                "off",
-                "*",
-                "https://*.a.net, http://localhost:*",
-                "http://[::1]:3000/",
-            ],
-            &[
-                "",
-                "a.net",
-                "https://a.net/app",
-                "https://a.net:443",
-                "https://*.*.net",
-                "null",
-            ],
+            &["off", "*", "https://*.a.net, http://localhost:*", "http://[::1]:3000/"],
+            &["", "a.net", "https://a.net/app", "https://a.net:443", "https://*.*.net", "null"],
         );
         check("rebalance", &["on", "off"], &["yes"]);
         check("scrub.every", &["30d", "off"], &["", "1h", "2000d", "on"]);

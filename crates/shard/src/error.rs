@@ -68,10 +68,7 @@ impl Error {
             Drive::OutOfSpace => Self::Full { drive },
             Drive::TooManyWriters { limit } => Self::Busy { drive, limit },
             Drive::Misuse { rule } => Self::Misuse { rule },
-            other => Self::Failed {
-                drive,
-                reason: other.to_string(),
-            },
+            other => Self::Failed { drive, reason: other.to_string() },
         }
     }
 }

@@ -3,11 +3,7 @@
 //! [`run`] takes a store with at least two empty drives and panics at the first thing that is not
 //! as it should be. Faults are not its business: they are each implementation's own.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::missing_panics_doc,
-    reason = "a suite fails by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc, reason = "a suite fails by panicking")]
 
 use crate::error::Error;
 use crate::store::{ShardStore, ShardWrite};
@@ -43,31 +39,18 @@ pub async fn run_far(store: &dyn ShardStore, drives: &[DriveId]) {
 }
 
 fn shard(counter: u64, index: u8) -> ShardId {
-    ShardId {
-        write: WriteId {
-            group: IndexGroupId(3),
-            epoch: 5,
-            incarnation: 7,
-            counter,
-        },
-        index,
-    }
+    ShardId { write: WriteId { group: IndexGroupId(3), epoch: 5, incarnation: 7, counter }, index }
 }
 
 fn place(group: u32, group_epoch: u64) -> ShardPlace {
-    ShardPlace {
-        placement_group: PlacementGroupId(group),
-        group_epoch,
-    }
+    ShardPlace { placement_group: PlacementGroupId(group), group_epoch }
 }
 
 /// Bytes that differ from place to place and from seed to seed.
 fn pattern(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let next = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(99);
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(99);
         (state >> 56) as u8
     };
     std::iter::repeat_with(next).take(len).collect()
@@ -81,11 +64,7 @@ fn trailer(shard: ShardId, data: &[u8]) -> Trailer {
     let mut roots: Vec<Hash> = vec![[9; 32]; own + 2];
     let mut all_blocks: Vec<Vec<Hash>> = vec![vec![[1; 32]; 3]; own + 2];
     (roots[own], all_blocks[own]) = (root, blocks);
-    Trailer {
-        shard_len: len,
-        roots,
-        all_blocks,
-    }
+    Trailer { shard_len: len, roots, all_blocks }
 }
 
 async fn append_all(writer: &mut dyn ShardWrite, shard: ShardId, data: &[u8]) {
@@ -136,16 +115,7 @@ async fn nothing_is_absent(store: &dyn ShardStore, drive: DriveId) {
 }
 
 async fn what_was_written_is_read(store: &dyn ShardStore, drive: DriveId) {
-    let sizes = [
-        1,
-        4_096,
-        BLOCK - 1,
-        BLOCK,
-        BLOCK + 1,
-        CELL,
-        CELL + 5,
-        3 * CELL,
-    ];
+    let sizes = [1, 4_096, BLOCK - 1, BLOCK, BLOCK + 1, CELL, CELL + 5, 3 * CELL];
     for (size, counter) in sizes.into_iter().zip(100..) {
         let (id, data) = (shard(counter, 1), pattern(counter, size));
         write(store, drive, id, place(1, 4), &data).await;
@@ -245,36 +215,16 @@ async fn a_second_write_replaces_the_first(store: &dyn ShardStore, drive: DriveI
     let begun = store.begin(drive, id, place(1, 4), Purpose::Heal).await;
     let mut writer = begun.unwrap();
     append_all(&mut *writer, id, &pattern(7, BLOCK)).await;
-    assert!(
-        read_all(store, drive, id).await == pattern(6, CELL),
-        "until it is finished"
-    );
-    writer
-        .finish(trailer(id, &pattern(7, BLOCK)))
-        .await
-        .unwrap();
+    assert!(read_all(store, drive, id).await == pattern(6, CELL), "until it is finished");
+    writer.finish(trailer(id, &pattern(7, BLOCK))).await.unwrap();
     assert!(read_all(store, drive, id).await == pattern(7, BLOCK));
     assert_eq!(store.verify(drive, id).await, Ok(()));
 }
 
 async fn shards_are_listed_by_group(store: &dyn ShardStore, drive: DriveId) {
     for counter in [705, 701, 703, 702, 704] {
-        write(
-            store,
-            drive,
-            shard(counter, 0),
-            place(77, 1),
-            b"of the group",
-        )
-        .await;
-        write(
-            store,
-            drive,
-            shard(counter + 100, 0),
-            place(78, 1),
-            b"of another",
-        )
-        .await;
+        write(store, drive, shard(counter, 0), place(77, 1), b"of the group").await;
+        write(store, drive, shard(counter + 100, 0), place(78, 1), b"of another").await;
     }
     let group = PlacementGroupId(77);
     let mut found = Vec::new();

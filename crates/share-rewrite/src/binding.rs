@@ -76,9 +76,7 @@ fn named_columns(plan: &Plan) -> BTreeMap<String, Vec<Vec<usize>>> {
 fn digests(plan: &Plan) -> BTreeMap<String, String> {
     let digest = |path: &Vec<usize>| digest(plan, path, plan.partitions.contains(&path[0]));
     let named = named_columns(plan).into_iter();
-    named
-        .map(|(name, paths)| (name, paths.iter().map(digest).collect()))
-        .collect()
+    named.map(|(name, paths)| (name, paths.iter().map(digest).collect())).collect()
 }
 
 /// Whether these columns are the bound ones. A digest also says whether the table was partitioned by its column, which
@@ -228,9 +226,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new() -> Self {
-        Self {
-            verified: Cache::new(TABLES_REMEMBERED),
-        }
+        Self { verified: Cache::new(TABLES_REMEMBERED) }
     }
 
     /// Checks the versions between the bound one and a plan's, as far as the log still has them.
@@ -265,10 +261,7 @@ impl History {
             let is_later = last < plan.version;
             let (start, end) = match is_later {
                 true => (last, plan.version.min(last + COMMITS_AT_ONCE)),
-                false => (
-                    plan.version.max(first.saturating_sub(COMMITS_AT_ONCE)),
-                    first,
-                ),
+                false => (plan.version.max(first.saturating_sub(COMMITS_AT_ONCE)), first),
             };
             let commits = reader.commits_for(&source.table, start..=end, ChangesOf::Files, client);
             match commits.await {

@@ -183,9 +183,7 @@ impl Cache {
         if !range.is_empty() {
             request = request.with_range(RangeSpec::FromTo(range.start, range.end - 1));
         }
-        let failed = |error: ObjectError| StoreError::Unavailable {
-            what: error.to_string(),
-        };
+        let failed = |error: ObjectError| StoreError::Unavailable { what: error.to_string() };
         let answer = match self.engine.get(&request).await {
             // As after a restore of metadata: what has lost its bytes is written again.
             Err(error) if error.class() == ErrorClass::Corruption => {

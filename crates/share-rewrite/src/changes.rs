@@ -158,9 +158,7 @@ pub(crate) async fn plans_of(
 fn adopt(head: &mut Plan, other: &Plan) -> Result<(), Error> {
     let partitions = |plan: &Plan| -> Vec<String> {
         let partitions = plan.partitions.iter();
-        partitions
-            .map(|at| plan.fields[*at].physical.clone())
-            .collect()
+        partitions.map(|at| plan.fields[*at].physical.clone()).collect()
     };
     if partitions(head) != partitions(other) || (other.is_mapped && !head.is_mapped) {
         return Err(Error::Unsupported {

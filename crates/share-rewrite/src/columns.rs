@@ -19,9 +19,7 @@ pub(crate) struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     pub(crate) fn new(source: &'a Located<'a>, positions: &[usize]) -> Result<Self, Error> {
-        let read = positions
-            .iter()
-            .map(|at| Ok((*at, source.plan.target(*at)?)));
+        let read = positions.iter().map(|at| Ok((*at, source.plan.target(*at)?)));
         Ok(Self {
             read: read.collect::<Result<_, Error>>()?,
             constants: source.plan.constants(source.file)?,
@@ -31,24 +29,15 @@ impl<'a> Columns<'a> {
 
     /// Those of the filters; `None` if these read none.
     pub(crate) fn of_filters(source: &'a Located<'a>) -> Result<Option<Self>, Error> {
-        let paths = source
-            .plan
-            .conditions
-            .iter()
-            .flat_map(|condition| &condition.columns);
+        let paths = source.plan.conditions.iter().flat_map(|condition| &condition.columns);
         let mut positions: Vec<usize> = paths.map(|path| path[0]).collect();
         positions.sort_unstable();
         positions.dedup();
-        (!positions.is_empty())
-            .then(|| Self::new(source, &positions))
-            .transpose()
+        (!positions.is_empty()).then(|| Self::new(source, &positions)).transpose()
     }
 
     pub(crate) fn fields(&self) -> Vec<&'a Field> {
-        self.read
-            .iter()
-            .map(|(at, _)| &self.source.plan.fields[*at])
-            .collect()
+        self.read.iter().map(|(at, _)| &self.source.plan.fields[*at]).collect()
     }
 
     /// The table's top-level columns, as far as they are among these.

@@ -67,20 +67,13 @@ fn convert(field: &Field, target: &DataType, stored: &ArrayRef) -> Result<ArrayR
         (Kind::Struct(fields), DataType::Struct(_)) => {
             let rows = stored.as_struct();
             require_ids(fields, rows.fields())?;
-            let columns = fields
-                .iter()
-                .zip(targets)
-                .zip(locate(fields, rows.fields())?);
+            let columns = fields.iter().zip(targets).zip(locate(fields, rows.fields())?);
             columns
                 .map(|((field, target), at)| column(field, target.data_type(), rows, at))
                 .collect()
         }
         (Kind::Array(_), DataType::List(_)) | (Kind::Map(_), DataType::Map(..)) => {
-            let elements = field
-                .children()
-                .iter()
-                .zip(targets)
-                .zip(child_arrays(stored).0);
+            let elements = field.children().iter().zip(targets).zip(child_arrays(stored).0);
             elements
                 .map(|((field, target), stored)| convert(field, target.data_type(), stored))
                 .collect()
@@ -93,10 +86,7 @@ fn convert(field: &Field, target: &DataType, stored: &ArrayRef) -> Result<ArrayR
 }
 
 pub(crate) fn cast(values: &ArrayRef, target: &DataType) -> Option<ArrayRef> {
-    let strict = CastOptions {
-        safe: false,
-        ..CastOptions::default()
-    };
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
     cast_with_options(values, target, &strict).ok()
 }
 
@@ -139,10 +129,7 @@ pub(crate) fn primitive(stored: &ArrayRef, target: &DataType) -> Option<ArrayRef
 pub(crate) fn of_partition(text: Option<&str>, target: &DataType) -> Option<ArrayRef> {
     match text.filter(|text| !text.is_empty()) {
         None => Some(new_null_array(target, 1)),
-        Some(text) => cast(
-            &(Arc::new(StringArray::from(vec![text])) as ArrayRef),
-            target,
-        ),
+        Some(text) => cast(&(Arc::new(StringArray::from(vec![text])) as ArrayRef), target),
     }
 }
 
@@ -177,9 +164,7 @@ pub(crate) fn has_only(fields: &[Field], stored: &Fields) -> bool {
     matches.is_ok_and(|matches| {
         let mut found = matches.fields.iter().zip(stored);
         found.all(|(matched, found)| {
-            matched
-                .column
-                .is_some_and(|at| has_only_nested(&fields[at], found.data_type()))
+            matched.column.is_some_and(|at| has_only_nested(&fields[at], found.data_type()))
         })
     })
 }
@@ -204,10 +189,7 @@ fn has_type(field: &Field, target: &DataType, stored: &DataType) -> bool {
     let is_same_layout = match (target, stored) {
         (D::Struct(_), D::Struct(stored)) => {
             let is_in_order = |at: Vec<_>| at.into_iter().eq((0..stored.len()).map(Some));
-            fields
-                .iter()
-                .map(|f| &f.name)
-                .eq(stored.iter().map(|f| f.name()))
+            fields.iter().map(|f| &f.name).eq(stored.iter().map(|f| f.name()))
                 && locate(fields, stored).is_ok_and(is_in_order)
         }
         (D::List(_), D::List(_)) | (D::Map(..), D::Map(..)) => fields.len() == found.len(),
@@ -226,10 +208,7 @@ mod tests {
     use lakeport_table_read::delta_schema::LocalTimes;
 
     fn file(names: &[&str]) -> Fields {
-        names
-            .iter()
-            .map(|name| ArrowField::new(*name, DataType::Int64, true))
-            .collect()
+        names.iter().map(|name| ArrowField::new(*name, DataType::Int64, true)).collect()
     }
 
     #[test]
@@ -253,25 +232,13 @@ mod tests {
 
     #[test]
     fn a_column_with_an_id_is_not_read_by_name() {
-        let inner = Field {
-            id: Some(2),
-            ..Field::primitive("x", "long")
-        };
-        assert!(!is_plain(
-            &[(&inner, &DataType::Int64)],
-            &file(&["x"]),
-            false
-        ));
-        let outer = Field {
-            kind: Kind::Struct(vec![inner]),
-            ..Field::primitive("s", "")
-        };
+        let inner = Field { id: Some(2), ..Field::primitive("x", "long") };
+        assert!(!is_plain(&[(&inner, &DataType::Int64)], &file(&["x"]), false));
+        let outer = Field { kind: Kind::Struct(vec![inner]), ..Field::primitive("s", "") };
         let target = outer.to_arrow(LocalTimes::Kept).unwrap();
         let stored = new_null_array(&DataType::Struct(file(&["x"])), 1);
         assert!(!has_type(&outer, target.data_type(), stored.data_type()));
-        let refused = convert(&outer, target.data_type(), &stored)
-            .unwrap_err()
-            .to_string();
+        let refused = convert(&outer, target.data_type(), &stored).unwrap_err().to_string();
         assert!(refused.contains("'x' is read by field id"), "{refused}");
     }
 }

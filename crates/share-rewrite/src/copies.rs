@@ -81,12 +81,8 @@ impl Context {
         }
         let (bucket, key) = file.locate(&self.table)?;
         let (place, size) = (format!("{bucket}/{key}"), size.to_le_bytes());
-        let checked = [
-            plan.checks_layout,
-            plan.is_self_contained,
-            file.is_change_data,
-        ]
-        .map(u8::from);
+        let checked =
+            [plan.checks_layout, plan.is_self_contained, file.is_change_data].map(u8::from);
         let name = self.hash(&[
             plan.fingerprint.as_bytes(),
             place.as_bytes(),
@@ -179,10 +175,7 @@ impl Job {
         Ok(Arc::new(Self {
             context: Arc::clone(context),
             plan: Arc::clone(plan),
-            object: StoredFile {
-                key,
-                size: facts.size,
-            },
+            object: StoredFile { key, size: facts.size },
             identity: facts.identity,
             decoded: OnceLock::new(),
             id,
@@ -215,11 +208,7 @@ impl Job {
                 wants_more = add(&mut state, &batch)?;
                 wants_more.then_some(()).ok_or(Error::Cancelled)
             });
-            if wants_more {
-                read.map(|()| state)
-            } else {
-                Ok(state)
-            }
+            if wants_more { read.map(|()| state) } else { Ok(state) }
         };
         reader.run_blocking(deadline, read).await
     }
@@ -248,10 +237,7 @@ impl Job {
     /// In a cluster, the entry of a large file from the cache or from the file's owner.
     async fn entry_from_owner(&self) -> Result<Option<Entry>, Error> {
         let (rewriter, rules) = (&self.context.rewriter, &self.context.options);
-        let cluster = rewriter
-            .cluster
-            .get()
-            .filter(|_| self.object.size >= DELEGATED_BYTES_MIN);
+        let cluster = rewriter.cluster.get().filter(|_| self.object.size >= DELEGATED_BYTES_MIN);
         let Some((cluster, table)) = cluster.zip(rules.table_id) else {
             return Ok(None);
         };
@@ -264,12 +250,7 @@ impl Job {
         rewriter
             .delegate(
                 cluster,
-                Request {
-                    table,
-                    is_for_iceberg: rules.is_for_iceberg,
-                    id: self.id.clone(),
-                    entry,
-                },
+                Request { table, is_for_iceberg: rules.is_for_iceberg, id: self.id.clone(), entry },
             )
             .await
     }
@@ -309,9 +290,7 @@ impl Job {
             Err(error) => Err(error),
         };
         let derived = source.derive(&target.map_err(unavailable)?);
-        derived.map_err(|conflict| Error::Unsupported {
-            what: conflict.to_string(),
-        })
+        derived.map_err(|conflict| Error::Unsupported { what: conflict.to_string() })
     }
 
     /// Its entry, after rewriting the file if there is none. With `needs_file`, also if only the file was evicted.
@@ -392,10 +371,7 @@ impl Job {
         let renew = async {
             loop {
                 sleep(LEASE_RENEWAL).await;
-                let held = Precondition {
-                    if_match_any: true,
-                    ..Precondition::default()
-                };
+                let held = Precondition { if_match_any: true, ..Precondition::default() };
                 // At worst another node writes the same bytes.
                 if let Err(error) = cache.lease(&self.name, held).await {
                     tracing::debug!(%error, "failed to renew the lease of a rewrite");
@@ -427,10 +403,7 @@ impl Job {
     /// The rewrite on a thread of the table reader, which ends with the statistics, and the bytes that it produces.
     pub(crate) fn start(
         self: &Arc<Self>,
-    ) -> (
-        BoxFuture<'_, Result<Option<String>, Error>>,
-        mpsc::Receiver<Bytes>,
-    ) {
+    ) -> (BoxFuture<'_, Result<Option<String>, Error>>, mpsc::Receiver<Bytes>) {
         let (sink, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
         let rewrite = async move {
             let (reader, job) = (&self.context.reader, Arc::clone(self));
@@ -477,12 +450,7 @@ impl Job {
             });
             let body = stream::iter([first]).chain(rest).map(Ok).chain(end);
             let always = Precondition::default();
-            let put = cache.put(
-                (FILES, &self.name),
-                (always, encryption),
-                None,
-                Box::pin(body),
-            );
+            let put = cache.put((FILES, &self.name), (always, encryption), None, Box::pin(body));
             put.await
         };
         let (stats, stored) = match tokio::join!(rewrite, store) {

@@ -52,10 +52,7 @@ impl DecodedBatch {
 
 impl Decoded {
     pub(crate) fn new(budget: &Arc<Semaphore>) -> Arc<Self> {
-        Arc::new(Self {
-            budget: Arc::clone(budget),
-            batches: OnceLock::new(),
-        })
+        Arc::new(Self { budget: Arc::clone(budget), batches: OnceLock::new() })
     }
 
     /// `None` if they don't fit or can't be read. Each copy then reads the file itself, and reports its errors. Blocks.
@@ -71,9 +68,8 @@ impl Decoded {
                     batch.get_array_memory_size() + batch.num_rows() * size_of::<IndexEntry>(),
                 )
                 .map_err(internal)?;
-                let memory = Arc::clone(&self.budget)
-                    .try_acquire_many_owned(bytes)
-                    .map_err(internal)?;
+                let memory =
+                    Arc::clone(&self.budget).try_acquire_many_owned(bytes).map_err(internal)?;
                 batches.push(DecodedBatch {
                     first,
                     rows: batch,

@@ -46,13 +46,8 @@ pub(crate) struct Request {
 }
 
 pub(crate) fn nodes_up(view: &ControlView) -> Result<Vec<NodeId>, Error> {
-    let map = view
-        .map()?
-        .ok_or_else(|| internal("there is no cluster map"))?;
-    let up = map
-        .nodes
-        .values()
-        .filter(|node| node.state == NodeState::NodeUp);
+    let map = view.map()?.ok_or_else(|| internal("there is no cluster map"))?;
+    let up = map.nodes.values().filter(|node| node.state == NodeState::NodeUp);
     Ok(up.map(|node| node.id).collect())
 }
 
@@ -81,12 +76,7 @@ impl Rewriter {
         cluster: &Cluster,
         request: Request,
     ) -> Result<Option<Entry>, Error> {
-        let view = self
-            .cache
-            .gateway
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await;
+        let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
         let nodes = nodes_up(&view.map_err(unavailable)?)?;
         let owner =
             owner(&nodes, &request.entry.source.path).filter(|owner| *owner != cluster.node);
@@ -96,13 +86,7 @@ impl Rewriter {
         let request = Frame::of(serde_json::to_vec(&request).map_err(internal)?);
         let response = cluster
             .peers
-            .call(
-                owner,
-                Lane::Bulk,
-                (SERVICE, METHOD),
-                request,
-                REWRITE_DEADLINE,
-            )
+            .call(owner, Lane::Bulk, (SERVICE, METHOD), request, REWRITE_DEADLINE)
             .await;
         serde_json::from_slice(&response.map_err(internal)?.head).map_err(internal)
     }
@@ -122,17 +106,13 @@ impl Service for Rewrites {
         if caller == Caller::Joining {
             return Err(Refusal::NotAllowed("only for nodes of the cluster"));
         }
-        let request = serde_json::from_slice(&request.head)
-            .ok()
-            .filter(|_| method == METHOD);
+        let request = serde_json::from_slice(&request.head).ok().filter(|_| method == METHOD);
         let request = request.ok_or_else(|| Refusal::NotUnderstood(method.to_owned()))?;
         let entry = match self.0.upgrade() {
             Some(rewriter) => Box::pin(rewriter.rewrite_for_peer(request)).await,
             None => Err(Error::Cancelled),
         };
         let response = entry.and_then(|entry| serde_json::to_vec(&entry).map_err(internal));
-        response
-            .map(Frame::of)
-            .map_err(|error| Refusal::NotNow(error.to_string()))
+        response.map(Frame::of).map_err(|error| Refusal::NotNow(error.to_string()))
     }
 }

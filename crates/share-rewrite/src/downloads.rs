@@ -59,16 +59,9 @@ impl VirtualFiles for Downloads {
             }
             TableSource::Delta { .. } => reader.open_delta_vector(&vector).await,
             source @ TableSource::Uniform(_) => {
-                let head = self
-                    .0
-                    .head(&view, &table)
-                    .await
-                    .map_err(|error| error.class())?;
+                let head = self.0.head(&view, &table).await.map_err(|error| error.class())?;
                 let state = |found: CatalogTable<'_>| {
-                    found
-                        .for_view(&table.options)
-                        .with_head(head.as_ref())
-                        .state(at)
+                    found.for_view(&table.options).with_head(head.as_ref()).state(at)
                 };
                 match self.0.in_catalog(source, state).await {
                     Ok(state) => reader.open_vector(&state, &vector).await,
@@ -95,11 +88,7 @@ impl VirtualFiles for Downloads {
             (_, place) => place.ok_or(ErrorClass::NotFound)?,
         };
         let reader = Arc::clone(reader);
-        Ok(Box::new(Vector {
-            reader,
-            object,
-            source,
-        }))
+        Ok(Box::new(Vector { reader, object, source }))
     }
 
     async fn find_rewritten(
@@ -108,10 +97,7 @@ impl VirtualFiles for Downloads {
         path: &str,
     ) -> Result<Box<dyn VirtualFile>, ErrorClass> {
         let table = self.0.granted_table(grant.table_id).await?;
-        self.0
-            .download(table, path)
-            .await
-            .map_err(|error| unserved(&error))
+        self.0.download(table, path).await.map_err(|error| unserved(&error))
     }
 }
 
@@ -143,9 +129,7 @@ impl Rewriter {
             None => (path, None),
         };
         let file = file.strip_suffix(".parquet");
-        let (id, etag) = file
-            .and_then(|file| file.split_once('-'))
-            .ok_or_else(|| gone(path))?;
+        let (id, etag) = file.and_then(|file| file.split_once('-')).ok_or_else(|| gone(path))?;
         let name = self.cache.name(&table.source, id).await?;
         let is_listed = |entry: &Entry| entry.etag == etag;
         let mut entry = sealed.and_then(|sealed| self.unseal(id, sealed));
@@ -178,24 +162,11 @@ impl Rewriter {
         self: Arc<Self>,
         request: Request,
     ) -> Result<Entry, Error> {
-        let Request {
-            table,
-            is_for_iceberg,
-            id,
-            entry,
-        } = request;
-        let granted = Granted {
-            is_for_iceberg,
-            ..self.granted_table(table).await.map_err(|_| gone(&id))?
-        };
+        let Request { table, is_for_iceberg, id, entry } = request;
+        let granted =
+            Granted { is_for_iceberg, ..self.granted_table(table).await.map_err(|_| gone(&id))? };
         let name = self.cache.name(&granted.table.source, &id).await?;
-        let copy = Listed {
-            rewriter: self,
-            granted,
-            id,
-            name,
-            entry,
-        };
+        let copy = Listed { rewriter: self, granted, id, name, entry };
         copy.job().await?.ensure(false).await
     }
 
@@ -211,10 +182,7 @@ impl Rewriter {
         if is_stored || entry.size == 0 {
             return Ok(name);
         }
-        let entry = Entry {
-            stats: String::new(),
-            ..entry.clone()
-        };
+        let entry = Entry { stats: String::new(), ..entry.clone() };
         let text = serde_json::to_vec(&entry).map_err(internal)?;
         let sealed = self.cache.gateway.sealer().seal(&purpose(id), &text);
         if sealed.len() > SEALED_BYTES_MAX {
@@ -243,12 +211,7 @@ impl Rewriter {
             };
             let table = view.table(place.share, &place.schema, &place.name);
             if let Some(table) = table.map_err(|error| error.class())? {
-                return Ok(Granted {
-                    view,
-                    share: place.share,
-                    table,
-                    is_for_iceberg: false,
-                });
+                return Ok(Granted { view, share: place.share, table, is_for_iceberg: false });
             }
         }
         Err(ErrorClass::NotFound)
@@ -265,10 +228,7 @@ fn purpose(id: &str) -> String {
 }
 
 fn is_final(error: &Error) -> bool {
-    matches!(
-        error.class(),
-        ErrorClass::NotFound | ErrorClass::InvalidInput
-    )
+    matches!(error.class(), ErrorClass::NotFound | ErrorClass::InvalidInput)
 }
 
 /// A rewritten file that a URL names.
@@ -289,21 +249,10 @@ struct Download {
 
 impl Listed {
     async fn rules(&self) -> Result<Rules, Error> {
-        let Granted {
-            view,
-            share,
-            table,
-            is_for_iceberg,
-        } = &self.granted;
-        let rules = self
-            .rewriter
-            .rules(view, (*share, table), self.entry.arguments.clone())
-            .await?;
-        Ok(if *is_for_iceberg {
-            rules.for_iceberg()
-        } else {
-            rules
-        })
+        let Granted { view, share, table, is_for_iceberg } = &self.granted;
+        let rules =
+            self.rewriter.rules(view, (*share, table), self.entry.arguments.clone()).await?;
+        Ok(if *is_for_iceberg { rules.for_iceberg() } else { rules })
     }
 
     async fn job_at(&self, at: At) -> Result<Arc<Job>, Error> {
@@ -330,12 +279,7 @@ impl Listed {
         let store = context.reader.table_store();
         let identity = store.head(&bucket, &key).await?.identity;
         let is_encrypted = !store.encryption(&bucket, &key).await?.is_plaintext();
-        Ok(SourceObject {
-            bucket,
-            key,
-            identity,
-            is_encrypted,
-        })
+        Ok(SourceObject { bucket, key, identity, is_encrypted })
     }
 
     async fn job(&self) -> Result<Arc<Job>, Error> {
@@ -433,9 +377,7 @@ impl VirtualFile for Vector {
         &self,
         range: ByteRange,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass> {
-        let body = self
-            .reader
-            .read_vector(&self.object, range.start..range.end);
+        let body = self.reader.read_vector(&self.object, range.start..range.end);
         let body = body.await.map_err(|error| error.class())?;
         Ok(body.map(|piece| piece.map_err(io::Error::other)).boxed())
     }

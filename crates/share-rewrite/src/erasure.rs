@@ -111,10 +111,7 @@ impl Rewriter {
             self.listings.clear();
             let unknown = self.cache.erase("").await?;
             let own = self.cache.erase(&folder_of(source)).await?;
-            Ok(Erased {
-                files: own.files + unknown.files,
-                bytes: own.bytes + unknown.bytes,
-            })
+            Ok(Erased { files: own.files + unknown.files, bytes: own.bytes + unknown.bytes })
         })
     }
 

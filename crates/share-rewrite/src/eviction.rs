@@ -112,15 +112,11 @@ impl Cache {
     async fn trim_all(&self, limit: u64, spared: &str) -> Result<Estimate, Error> {
         let mut listed = 0;
         if let Some(bucket) = self.existing_bucket().await? {
-            listed = self
-                .trim(&bucket, FILES, (limit, FILE_AGE_MAX), spared)
-                .await?;
+            listed = self.trim(&bucket, FILES, (limit, FILE_AGE_MAX), spared).await?;
             let entry_bytes = ENTRY_BYTES_MIN.max(limit / SLACK);
             let entry_age = Duration::from_secs(MAX_URL_TTL_S) + ENTRY_REFRESH;
-            self.trim(&bucket, ENTRIES, (entry_bytes, entry_age), "")
-                .await?;
-            self.trim(&bucket, LEASES, (u64::MAX, LEASE_AGE_MAX), "")
-                .await?;
+            self.trim(&bucket, ENTRIES, (entry_bytes, entry_age), "").await?;
+            self.trim(&bucket, LEASES, (u64::MAX, LEASE_AGE_MAX), "").await?;
         }
         metrics::gauge!("lakeport_sharing_rewrite_cache_bytes").set(listed as f64);
         Ok(Estimate { listed, written: 0 })
@@ -148,10 +144,7 @@ impl Cache {
                     break;
                 }
                 bytes -= candidate.size;
-                items.push(DeleteItem::new(
-                    ObjectKey::new(candidate.key).map_err(internal)?,
-                    None,
-                ));
+                items.push(DeleteItem::new(ObjectKey::new(candidate.key).map_err(internal)?, None));
             }
             for items in items.chunks(PAGE.into()) {
                 let deleted = self.engine.delete_many(bucket, items.to_vec(), OWNER).await;

@@ -40,10 +40,7 @@ impl FromStr for Mask {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let count = |n: &str| {
-            n.parse()
-                .map_err(|_| format!("'{n}' is not a number of characters"))
-        };
+        let count = |n: &str| n.parse().map_err(|_| format!("'{n}' is not a number of characters"));
         Ok(match (text, text.split_once(':')) {
             ("null", _) => Self::Null,
             ("redact", _) => Self::Redact(0, 0),
@@ -56,9 +53,7 @@ impl FromStr for Mask {
                 Self::Constant(value.to_owned())
             }
             (_, Some(("constant", _))) => {
-                return Err(format!(
-                    "a constant can have at most {CONSTANT_BYTES_MAX} bytes"
-                ));
+                return Err(format!("a constant can have at most {CONSTANT_BYTES_MAX} bytes"));
             }
             _ => {
                 return Err(
@@ -71,10 +66,7 @@ impl FromStr for Mask {
 }
 
 fn constant(text: &str, target: &DataType) -> Option<ArrayRef> {
-    convert::cast(
-        &(Arc::new(StringArray::from(vec![text])) as ArrayRef),
-        target,
-    )
+    convert::cast(&(Arc::new(StringArray::from(vec![text])) as ArrayRef), target)
 }
 
 fn redact(text: &str, first: usize, last: usize) -> String {
@@ -99,10 +91,7 @@ fn hash(values: &ArrayRef, key: &[u8; 32]) -> Result<ArrayRef, ArrowError> {
         }
         DataType::Binary => {
             let all = values.as_binary::<i32>().iter();
-            Arc::new(
-                all.map(|bytes| Some(*of(bytes?).as_bytes()))
-                    .collect::<BinaryArray>(),
-            )
+            Arc::new(all.map(|bytes| Some(*of(bytes?).as_bytes())).collect::<BinaryArray>())
         }
         _ => {
             let longs = cast(values, &DataType::Int64)?;
@@ -118,9 +107,7 @@ fn hash(values: &ArrayRef, key: &[u8; 32]) -> Result<ArrayRef, ArrowError> {
 impl Mask {
     /// Gives a column the type of its masked values, or says why the mask does not fit it.
     pub(crate) fn retype(&self, field: &mut Field) -> Result<(), String> {
-        let arrow = field
-            .to_arrow(LocalTimes::Kept)
-            .map_err(|error| error.to_string())?;
+        let arrow = field.to_arrow(LocalTimes::Kept).map_err(|error| error.to_string())?;
         let kind = arrow.data_type();
         let is_bytes = matches!(kind, DataType::Utf8 | DataType::Binary);
         let (fits, needed) = match self {
@@ -165,8 +152,7 @@ impl Mask {
             Self::Redact(first, last) => {
                 let all = values.as_string::<i32>().iter();
                 Arc::new(
-                    all.map(|text| Some(redact(text?, *first, *last)))
-                        .collect::<StringArray>(),
+                    all.map(|text| Some(redact(text?, *first, *last))).collect::<StringArray>(),
                 )
             }
             Self::Hash => hash(values, key.ok_or_else(unfit)?)?,
@@ -195,11 +181,7 @@ impl Mask {
 
     fn first_day(&self, day: i32) -> Option<i32> {
         let date = date32_to_datetime(day.rem_euclid(DAYS_OF_400_YEARS))?;
-        day.checked_sub_unsigned(if *self == Self::Year {
-            date.ordinal0()
-        } else {
-            date.day0()
-        })
+        day.checked_sub_unsigned(if *self == Self::Year { date.ordinal0() } else { date.day0() })
     }
 }
 
@@ -211,22 +193,10 @@ mod tests {
     /// Also checks what becomes of a null.
     fn masked(kind: &str, mask: &str, value: &str, key: u8) -> String {
         let (mut field, mask) = (Field::primitive("c", kind), mask.parse::<Mask>().unwrap());
-        let type_of = |field: &Field| {
-            field
-                .to_arrow(LocalTimes::Kept)
-                .unwrap()
-                .data_type()
-                .clone()
-        };
-        let values = cast(
-            &StringArray::from(vec![Some(value), None]),
-            &type_of(&field),
-        )
-        .unwrap();
+        let type_of = |field: &Field| field.to_arrow(LocalTimes::Kept).unwrap().data_type().clone();
+        let values = cast(&StringArray::from(vec![Some(value), None]), &type_of(&field)).unwrap();
         mask.retype(&mut field).unwrap();
-        let values = mask
-            .apply(&values, &type_of(&field), Some(&[key; 32]))
-            .unwrap();
+        let values = mask.apply(&values, &type_of(&field), Some(&[key; 32])).unwrap();
         assert_eq!(values.is_valid(1), matches!(mask, Mask::Constant(_)));
         array_value_to_string(&values, 0).unwrap()
     }
@@ -242,12 +212,7 @@ mod tests {
             ("decimal(5,2)", "constant:1.5", "9", "1.50"),
             ("date", "month", "1968-02-29", "1968-02-01"),
             ("date", "year", "9999-12-31", "9999-01-01"),
-            (
-                "timestamp_ntz",
-                "month",
-                "1969-12-31T23:59:59.9",
-                "1969-12-01T00:00:00",
-            ),
+            ("timestamp_ntz", "month", "1969-12-31T23:59:59.9", "1969-12-01T00:00:00"),
         ] {
             assert_eq!(masked(kind, mask, value, 0), expected, "{mask}");
         }
@@ -255,10 +220,7 @@ mod tests {
 
     #[test]
     fn hashes_depend_on_the_key_and_not_on_the_width() {
-        assert_eq!(
-            masked("short", "hash", "-7", 1),
-            masked("long", "hash", "-7", 1)
-        );
+        assert_eq!(masked("short", "hash", "-7", 1), masked("long", "hash", "-7", 1));
         for kind in ["long", "string", "binary"] {
             assert_ne!(masked(kind, "hash", "7", 1), masked(kind, "hash", "7", 2));
             assert_ne!(masked(kind, "hash", "7", 1), masked(kind, "hash", "8", 1));

@@ -70,10 +70,7 @@ impl Rewriter {
             }
             let update = UpdateShare {
                 share_id: Bytes::copy_from_slice(share_id.as_bytes()),
-                based_on: Some(Basis {
-                    absent: false,
-                    revision: share.revision,
-                }),
+                based_on: Some(Basis { absent: false, revision: share.revision }),
                 alter_tables: vec![AlterTable {
                     schema,
                     table: name,
@@ -104,12 +101,9 @@ impl Rewriter {
                     (latest.version, is_renumbered)
                 }
                 TableSource::Uniform(_) if start == 0 => return None,
-                TableSource::Uniform(_) => (
-                    self.in_catalog(&table.source, |t| Ok(t.latest()))
-                        .await
-                        .ok()?,
-                    false,
-                ),
+                TableSource::Uniform(_) => {
+                    (self.in_catalog(&table.source, |t| Ok(t.latest())).await.ok()?, false)
+                }
             };
             let why = if is_renumbered {
                 "it was deleted and written again, and its version numbers have started over, so recipients can read only \

@@ -24,11 +24,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A smaller file is always encoded again, which costs little and gives it a page index.
 const COPIED_BYTES_MIN: u64 = 1 << 20;
 /// What tells Spark the calendar of a file's early dates. Other notes may describe withheld columns.
-const CALENDAR_NOTES: [&str; 3] = [
-    "org.apache.spark.version",
-    "org.apache.spark.legacyDateTime",
-    "org.apache.spark.timeZone",
-];
+const CALENDAR_NOTES: [&str; 3] =
+    ["org.apache.spark.version", "org.apache.spark.legacyDateTime", "org.apache.spark.timeZone"];
 
 /// Which rows of a file count, by their positions.
 #[derive(Default)]
@@ -46,8 +43,7 @@ impl Write for Pipe {
         let piece = Bytes::copy_from_slice(&bytes[..bytes.len().min(PIECE_BYTES)]);
         let len = piece.len();
         let sent = self.0.blocking_send(piece);
-        sent.map(|()| len)
-            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+        sent.map(|()| len).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -64,10 +60,7 @@ struct Output<'a> {
 }
 
 fn change_type(source: &Located<'_>) -> Option<Field> {
-    source
-        .file
-        .is_change_data
-        .then(|| Field::primitive(CHANGE_TYPE, "string"))
+    source.file.is_change_data.then(|| Field::primitive(CHANGE_TYPE, "string"))
 }
 
 fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
@@ -75,9 +68,7 @@ fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
     let written = plan.written.iter().map(|at| &plan.projection.fields[*at]);
     let columns = written.chain(&change_type);
     let columns = columns.map(|field| field.to_arrow(plan.times));
-    Ok(Arc::new(Schema::new(
-        columns.collect::<Result<Fields, _>>()?,
-    )))
+    Ok(Arc::new(Schema::new(columns.collect::<Result<Fields, _>>()?)))
 }
 
 /// Passes on the rows that recipients get, in batches that may be empty. Blocks.
@@ -95,18 +86,11 @@ pub(crate) fn read(
     };
     let mut wanted = output.columns.fields();
     wanted.extend(&output.change_type);
-    match source
-        .decoded
-        .and_then(|decoded| decoded.batches(source, &wanted))
-    {
-        Some(batches) => batches
-            .iter()
-            .try_for_each(|batch| each(output.decoded_rows(batch)?)),
-        None => source.read(
-            &wanted,
-            Columns::of_filters(source)?.as_ref(),
-            &mut |first, batch| each(output.rows(first.., batch)?),
-        ),
+    match source.decoded.and_then(|decoded| decoded.batches(source, &wanted)) {
+        Some(batches) => batches.iter().try_for_each(|batch| each(output.decoded_rows(batch)?)),
+        None => source.read(&wanted, Columns::of_filters(source)?.as_ref(), &mut |first, batch| {
+            each(output.rows(first.., batch)?)
+        }),
     }
 }
 
@@ -148,23 +132,14 @@ fn copy_chunks(
     {
         return Ok(None);
     }
-    let (reader, schema) = (
-        ParquetReader::open(&source.files, &source.object)?,
-        schema_of(source)?,
-    );
-    let roots = convert::locate(
-        plan.written.iter().map(|at| &plan.fields[*at]),
-        reader.columns(),
-    );
+    let (reader, schema) =
+        (ParquetReader::open(&source.files, &source.object)?, schema_of(source)?);
+    let roots = convert::locate(plan.written.iter().map(|at| &plan.fields[*at]), reader.columns());
     let roots: Option<Vec<usize>> = roots.ok().and_then(|roots| roots.into_iter().collect());
     let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
     let chunks = roots.and_then(|roots| reader.chunks(&roots, &plan.spec, &schema, descriptor));
     let is_as_recorded = |n_rows: i64| {
-        source
-            .file
-            .origin
-            .iter()
-            .all(|origin| origin.n_records == n_rows.unsigned_abs())
+        source.file.origin.iter().all(|origin| origin.n_records == n_rows.unsigned_abs())
     };
     let Some(chunks) =
         chunks.filter(|chunks| chunks.size() < limit / 2 && is_as_recorded(chunks.n_rows()))
@@ -245,28 +220,16 @@ impl Output<'_> {
     /// As [`Self::rows`], which still applies all filters to the candidates.
     fn decoded_rows(&self, batch: &DecodedBatch) -> Result<RecordBatch, Error> {
         let narrow = || {
-            let equality = self
-                .source
-                .plan
-                .conditions
-                .iter()
-                .find_map(Condition::equality)?;
+            let equality = self.source.plan.conditions.iter().find_map(Condition::equality)?;
             let columns = self.columns.of(&batch.rows.clone().into()).ok()?;
             let candidates =
                 batch.candidates(equality, columns[equality.0].as_ref()?.as_string_opt()?)?;
-            Some((
-                take_record_batch(&batch.rows, &candidates).ok()?,
-                candidates,
-            ))
+            Some((take_record_batch(&batch.rows, &candidates).ok()?, candidates))
         };
         match narrow() {
-            Some((rows, candidates)) => self.rows(
-                candidates
-                    .values()
-                    .iter()
-                    .map(|at| batch.first + u64::from(*at)),
-                rows,
-            ),
+            Some((rows, candidates)) => {
+                self.rows(candidates.values().iter().map(|at| batch.first + u64::from(*at)), rows)
+            }
             None => self.rows(batch.first.., batch.rows.clone()),
         }
     }
@@ -309,14 +272,10 @@ impl Output<'_> {
         // Filters see the stored values, and masks only the rows that pass.
         let (_, mut written, _) = rows.map_err(unfit)?.into_parts();
         let key = plan.mask_key.as_ref().map(|key| key.expose());
-        for ((column, at), field) in written
-            .iter_mut()
-            .zip(&plan.written)
-            .zip(self.schema.fields())
+        for ((column, at), field) in written.iter_mut().zip(&plan.written).zip(self.schema.fields())
         {
-            *column = plan.projection.shapes[*at]
-                .apply(column, field.data_type(), key)
-                .map_err(unfit)?;
+            *column =
+                plan.projection.shapes[*at].apply(column, field.data_type(), key).map_err(unfit)?;
         }
         RecordBatch::try_new(Arc::clone(&self.schema), written).map_err(unfit)
     }

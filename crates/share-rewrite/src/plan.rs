@@ -100,11 +100,7 @@ impl Plan {
         metadata: &TableMetadata,
         options: &Rules,
     ) -> Result<Self, Error> {
-        binding::verify(
-            Self::new(version, metadata, None, options),
-            version,
-            options,
-        )
+        binding::verify(Self::new(version, metadata, None, options), version, options)
     }
 
     fn new(
@@ -127,9 +123,7 @@ impl Plan {
             None => partitions = positions(&fields, &metadata.partition_columns)?,
         }
         let mut projection = Projection::new(&fields, options).map_err(invalid)?;
-        projection
-            .shared
-            .retain(|at| !(options.is_for_iceberg && fields[*at].is("void")));
+        projection.shared.retain(|at| !(options.is_for_iceberg && fields[*at].is("void")));
         let parse = |name: &str, text: &str| {
             filter::parse(text, &fields, &options.arguments).map_err(|error| match error {
                 Error::InvalidView { what } => invalid(format!("invalid {name}: {what}")),
@@ -224,10 +218,8 @@ impl Plan {
         if (is_projected || rules.is_for_iceberg)
             && self.written.iter().any(|at| self.partitions.contains(at))
         {
-            let unpartitioned = TableMetadata {
-                partition_columns: Vec::new(),
-                ..self.source_metadata.clone()
-            };
+            let unpartitioned =
+                TableMetadata { partition_columns: Vec::new(), ..self.source_metadata.clone() };
             self.spec = WriteSpec::shared_copy(&unpartitioned, &self.fields, facts);
         }
         if rules.is_for_iceberg {
@@ -235,16 +227,9 @@ impl Plan {
         }
         self.rewrites_all |= is_projected || rules.is_for_iceberg;
         if is_projected || is_reference || rules.is_for_iceberg {
-            let more = json!([
-                rules.columns,
-                rules.masks,
-                is_reference,
-                rules.is_for_iceberg
-            ]);
+            let more = json!([rules.columns, rules.masks, is_reference, rules.is_for_iceberg]);
             let mut hasher = blake3::Hasher::new();
-            hasher
-                .update(self.fingerprint.as_bytes())
-                .update(more.to_string().as_bytes());
+            hasher.update(self.fingerprint.as_bytes()).update(more.to_string().as_bytes());
             hasher.update(self.mask_key.as_ref().map_or(&[], |key| &key.expose()[..]));
             self.fingerprint = hasher.finalize();
         }
@@ -259,17 +244,11 @@ impl Plan {
         }
         let constants = self.constants(file)?;
         let arguments = self.conditions.iter().map(|condition| {
-            let is_decided = condition
-                .columns
-                .iter()
-                .all(|path| constants[path[0]].is_some());
+            let is_decided = condition.columns.iter().all(|path| constants[path[0]].is_some());
             json!((!is_decided).then_some(&condition.arguments))
         });
         let arguments = arguments.collect::<Value>().to_string();
-        Ok(blake3::keyed_hash(
-            self.fingerprint.as_bytes(),
-            arguments.as_bytes(),
-        ))
+        Ok(blake3::keyed_hash(self.fingerprint.as_bytes(), arguments.as_bytes()))
     }
 
     /// The same with the partition columns among the written ones.
@@ -402,12 +381,7 @@ impl Plan {
     /// The protocol for recipients.
     pub(crate) fn protocol(&self, of_source: &TableProtocol) -> TableProtocol {
         let mut has_local_times = false;
-        for at in self
-            .projection
-            .shared
-            .iter()
-            .filter(|_| self.times == LocalTimes::Kept)
-        {
+        for at in self.projection.shared.iter().filter(|_| self.times == LocalTimes::Kept) {
             self.fields[*at].walk(&mut |field| has_local_times |= field.is("timestamp_ntz"));
         }
         let names = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
@@ -438,16 +412,9 @@ impl Plan {
         });
         let (schema_string, partition_columns) = match self.is_plain {
             true => {
-                let shared = self
-                    .projection
-                    .shared
-                    .iter()
-                    .map(|at| &self.projection.fields[*at]);
+                let shared = self.projection.shared.iter().map(|at| &self.projection.fields[*at]);
                 let partitions = self.listed_partitions().map(|field| field.name.clone());
-                (
-                    schema::to_json(shared, self.times).to_string(),
-                    partitions.collect(),
-                )
+                (schema::to_json(shared, self.times).to_string(), partitions.collect())
             }
             false => {
                 let schema = delta_schema::retain_metadata(&source.schema_string, is_for_readers)?;
@@ -501,9 +468,7 @@ fn written_columns(
         stored.clone().partition(|at| partitions.contains(at));
     match is_self_contained
         || data.is_empty()
-        || constant
-            .iter()
-            .any(|at| fields[*at].is("timestamp_ntz") || !projection.is_whole(*at))
+        || constant.iter().any(|at| fields[*at].is("timestamp_ntz") || !projection.is_whole(*at))
     {
         true => stored.collect(),
         false => data,

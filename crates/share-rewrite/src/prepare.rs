@@ -84,8 +84,7 @@ impl Rewriter {
             job.allow_long_rounds();
             let mut attempts = HashMap::new();
             loop {
-                job.round_after(POLL, preparer.round(&mut attempts).boxed())
-                    .await;
+                job.round_after(POLL, preparer.round(&mut attempts).boxed()).await;
             }
         });
     }
@@ -94,9 +93,7 @@ impl Rewriter {
 fn is_chosen(view: &ControlView, share: &str) -> bool {
     let names = SHARING_PREPARE_COPIES.get(view);
     !view.is_read_only()
-        && names
-            .iter()
-            .any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
+        && names.iter().any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
 }
 
 /// Runs all of them, and returns the first error.
@@ -108,10 +105,7 @@ async fn run_all(work: Vec<BoxFuture<'_, Result<(), Error>>>, at_once: usize) ->
 impl Preparer {
     async fn view(&self) -> Result<ControlView, Error> {
         let metadata = self.rewriter.cache.gateway.metadata();
-        metadata
-            .control(Freshness::Confirmed)
-            .await
-            .map_err(unavailable)
+        metadata.control(Freshness::Confirmed).await.map_err(unavailable)
     }
 
     async fn round(&self, attempts: &mut HashMap<Uuid, Attempt>) -> Result<(), Failure> {
@@ -134,11 +128,8 @@ impl Preparer {
             let Ok(Some(work)) = self.open(share, table).await else {
                 continue;
             };
-            let (table, snapshot, arguments) = (
-                &work.table,
-                &work.snapshot,
-                Vec::from_iter(work.arguments.keys()),
-            );
+            let (table, snapshot, arguments) =
+                (&work.table, &work.snapshot, Vec::from_iter(work.arguments.keys()));
             let state = self.hasher.hash_one((
                 table.generation,
                 &snapshot.metadata.id,
@@ -173,14 +164,10 @@ impl Preparer {
     async fn open(&self, share: Uuid, table: SharedTable) -> Result<Option<Work>, Error> {
         let (view, rewriter, mut arguments) = (self.view().await?, &self.rewriter, BTreeMap::new());
         for id in view.recipients_of_share(share, None, usize::MAX)? {
-            if let Some(recipient) = view
-                .recipient(id)?
-                .filter(|recipient| !recipient.is_suspended)
+            if let Some(recipient) = view.recipient(id)?.filter(|recipient| !recipient.is_suspended)
             {
-                let attributes = Attributes {
-                    properties: recipient.properties,
-                    ..Attributes::default()
-                };
+                let attributes =
+                    Attributes { properties: recipient.properties, ..Attributes::default() };
                 // It may lack a property, and claims are known only in a request.
                 if let Ok(own) = Arguments::new(&table.options, Some(&attributes), rewriter.today())
                 {
@@ -192,22 +179,10 @@ impl Preparer {
             return Ok(None);
         }
         let nodes = nodes_up(&view)?;
-        let rules = rewriter
-            .rules(&view, (share, &table), Arguments::default())
-            .await?;
-        let table = ResolvedTable {
-            table,
-            rules,
-            epoch: 0,
-        };
+        let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
+        let table = ResolvedTable { table, rules, epoch: 0 };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
-        Ok(Some(Work {
-            share,
-            table,
-            snapshot,
-            arguments,
-            nodes,
-        }))
+        Ok(Some(Work { share, table, snapshot, arguments, nodes }))
     }
 
     async fn prepare_table(&self, work: &Work) -> Result<(), Error> {
@@ -215,18 +190,13 @@ impl Preparer {
         for some in Vec::from_iter(&work.arguments).chunks(VARIANTS_PER_PASS) {
             let (mut variants, mut pass) = (Vec::new(), 0);
             for &(text, arguments) in some {
-                let rules = Rules {
-                    arguments: arguments.clone(),
-                    ..work.table.rules.clone()
-                };
+                let rules = Rules { arguments: arguments.clone(), ..work.table.rules.clone() };
                 let context = rewriter.context((&work.table.source, &rules), &work.snapshot);
                 let plan = match context.plan(&work.snapshot).await {
                     Err(Error::Parameter { .. }) => continue,
                     plan => plan?,
                 };
-                pass = self
-                    .hasher
-                    .hash_one((pass, work.table.id, text, plan.fingerprint));
+                pass = self.hasher.hash_one((pass, work.table.id, text, plan.fingerprint));
                 variants.push((context, Arc::new(plan)));
             }
             let at_once = (rewriter.n_rewrites / variants.len().max(1)).max(1);
@@ -255,10 +225,8 @@ impl Preparer {
         pass: u64,
         after: Option<u64>,
     ) -> Result<BTreeMap<u64, FileBatch>, Error> {
-        let (mut files, mut pending) = (
-            self.rewriter.reader.files(&work.snapshot).await?,
-            BTreeMap::new(),
-        );
+        let (mut files, mut pending) =
+            (self.rewriter.reader.files(&work.snapshot).await?, BTreeMap::new());
         while let Some(batch) = files.next().await.transpose()? {
             for (at, row) in batch.rows().enumerate() {
                 let key = self.hasher.hash_one((
@@ -285,9 +253,8 @@ impl Preparer {
     /// Stops the work when the setting or the table's options have changed, or it has left its share.
     async fn check_wanted(&self, Work { share, table, .. }: &Work) -> Result<(), Error> {
         let view = self.view().await?;
-        let is_chosen = view
-            .share_by_id(*share)?
-            .is_some_and(|share| is_chosen(&view, &share.name));
+        let is_chosen =
+            view.share_by_id(*share)?.is_some_and(|share| is_chosen(&view, &share.name));
         match is_chosen && view.is_shared(*share, table.id, table.generation)? {
             true => Ok(()),
             false => Err(Error::Cancelled),
@@ -303,10 +270,7 @@ impl Preparer {
     ) -> Result<(), Error> {
         self.check_wanted(work).await?;
         let (row, mut jobs) = (listed.row(0), BTreeMap::new());
-        let (file, logged) = (
-            SourceFile::of(&row, None),
-            (row.size(), row.modification_time()),
-        );
+        let (file, logged) = (SourceFile::of(&row, None), (row.size(), row.modification_time()));
         for (context, plan) in variants {
             if let Some(all_pass) = plan.all_pass(&file, &row)?
                 && !(all_pass && context.is_plain(plan, &file, logged).await?)

@@ -58,10 +58,8 @@ impl Rows {
     /// Returns whether there is room for more.
     fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
         let options = FormatOptions::new().with_null("null");
-        let formats = batch
-            .columns()
-            .iter()
-            .map(|column| ArrayFormatter::try_new(column, &options));
+        let formats =
+            batch.columns().iter().map(|column| ArrayFormatter::try_new(column, &options));
         let formats: Vec<_> = formats.collect::<Result<_, _>>().map_err(internal)?;
         for row in 0..batch.num_rows() {
             if self.is_full() {
@@ -69,9 +67,7 @@ impl Rows {
             }
             let values = batch.columns().iter().zip(&formats);
             let values = values.map(|(column, format)| {
-                column
-                    .is_valid(row)
-                    .then(|| cut(format.value(row).to_string()))
+                column.is_valid(row).then(|| cut(format.value(row).to_string()))
             });
             let values: Vec<_> = values.collect();
             self.bytes += values.iter().flatten().map(String::len).sum::<usize>();
@@ -101,18 +97,13 @@ impl Rewriter {
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
-            let mut rules = self.rules_of_owner(&TableOptions {
-                rewrite: true,
-                ..options
-            })?;
+            let mut rules = self.rules_of_owner(&TableOptions { rewrite: true, ..options })?;
             rules.arguments = Arguments::new(&rules.options, recipient, self.today())?;
             let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
             if rules.arguments.lacks_recipient {
                 let what = "its rows depend on the recipient: see them with `lakeport share preview ALIAS/SHARE --as RECIPIENT`";
-                return Err(Error::InvalidView {
-                    what: what.to_owned(),
-                });
+                return Err(Error::InvalidView { what: what.to_owned() });
             }
             plan.times = LocalTimes::Kept;
             self.first_rows(&context, &snapshot, plan, limit).await
@@ -131,19 +122,12 @@ impl Rewriter {
         Box::pin(async move {
             // Recipients can ask for it, and it takes the memory of a rewrite.
             let _permit = self.rewrites.acquire().await.map_err(internal)?;
-            let version = self
-                .open(table, At::Latest)
-                .await?
-                .view(None)
-                .await?
-                .snapshot()
-                .version;
+            let version = self.open(table, At::Latest).await?.view(None).await?.snapshot().version;
             // Where the recipient's client would apply deletes and column mapping, the server has to.
             let mut rules = table.rules.clone();
             rules.options.rewrite = true;
-            let (context, snapshot) = self
-                .open_source((&table.source, &rules), At::Version(version))
-                .await?;
+            let (context, snapshot) =
+                self.open_source((&table.source, &rules), At::Version(version)).await?;
             let mut plan = context.plan(&snapshot).await?;
             if !rewrites_files(&table.options) {
                 plan.times = LocalTimes::Kept;
@@ -160,12 +144,8 @@ impl Rewriter {
         limit: usize,
     ) -> Result<Preview, Error> {
         let plan = Arc::new(plan.for_preview());
-        let mut rows = Rows {
-            rows: Vec::new(),
-            bytes: 0,
-            limit,
-            deadline: Instant::now() + TIME_MAX,
-        };
+        let mut rows =
+            Rows { rows: Vec::new(), bytes: 0, limit, deadline: Instant::now() + TIME_MAX };
         let mut files = self.reader.files(snapshot).await?;
         while !rows.is_full()
             && let Some(batch) = files.next().await.transpose()?
@@ -186,11 +166,7 @@ impl Rewriter {
         }
         Ok(Preview {
             version: plan.version,
-            columns: plan
-                .written
-                .iter()
-                .map(|at| plan.fields[*at].name.clone())
-                .collect(),
+            columns: plan.written.iter().map(|at| plan.fields[*at].name.clone()).collect(),
             types: plan
                 .written
                 .iter()

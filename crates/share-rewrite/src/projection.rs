@@ -88,11 +88,7 @@ impl Named {
     /// The shared fields directly below a path, in the order of the list; `None` if it names none there.
     fn listed_in(&self, path: &[usize]) -> Option<Vec<usize>> {
         let mut all = Vec::new();
-        for at in self
-            .listed
-            .iter()
-            .filter_map(|own| own.strip_prefix(path)?.first())
-        {
+        for at in self.listed.iter().filter_map(|own| own.strip_prefix(path)?.first()) {
             if !all.contains(at) {
                 all.push(*at);
             }
@@ -131,25 +127,17 @@ impl Projection {
     pub(crate) fn new(source: &[Field], options: &TableOptions) -> Result<Self, String> {
         let listed = listed(source, &options.columns)
             .map_err(|why| format!("invalid column list: {why}"))?;
-        let mut named = Named {
-            listed,
-            masks: Vec::new(),
-        };
+        let mut named = Named { listed, masks: Vec::new() };
         for (name, mask) in &options.masks {
             named
                 .add_mask(source, name, mask)
                 .map_err(|why| format!("invalid mask of column '{name}': {why}"))?;
         }
         let mut fields = source.to_vec();
-        let shapes = fields
-            .iter_mut()
-            .enumerate()
-            .map(|(at, field)| named.project(field, &[at]));
+        let shapes = fields.iter_mut().enumerate().map(|(at, field)| named.project(field, &[at]));
         Ok(Self {
             shapes: shapes.collect::<Result<_, _>>()?,
-            shared: named
-                .listed_in(&[])
-                .unwrap_or_else(|| (0..source.len()).collect()),
+            shared: named.listed_in(&[]).unwrap_or_else(|| (0..source.len()).collect()),
             named: named
                 .listed
                 .into_iter()

@@ -138,18 +138,14 @@ impl Rewriter {
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
         let state = (Arc::clone(self), is_leader);
-        jobs.spawn(
-            "rewrite-cache",
-            &state,
-            |(rewriter, is_leader), job| async move {
-                job.allow_long_rounds();
-                let mut last = Progress::default();
-                loop {
-                    let round = rewriter.maintain(&*is_leader, &mut last);
-                    job.round_after(SETTING_EVERY, round).await;
-                }
-            },
-        );
+        jobs.spawn("rewrite-cache", &state, |(rewriter, is_leader), job| async move {
+            job.allow_long_rounds();
+            let mut last = Progress::default();
+            loop {
+                let round = rewriter.maintain(&*is_leader, &mut last);
+                job.round_after(SETTING_EVERY, round).await;
+            }
+        });
     }
 
     async fn maintain(
@@ -166,16 +162,12 @@ impl Rewriter {
         let configured = lakeport_settings::SHARING_REWRITE_CACHE.get(&view);
         let limit = self.cache.affordable(configured);
         let is_in_use = view.bucket(BucketName::REWRITE_CACHE)?.is_some();
-        let has_level = view
-            .cluster()?
-            .is_some_and(|cluster| cluster.feature_level >= PROTECTION);
+        let has_level = view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION);
         let (dropped, shares) = (view.counters().last_drop_revision, view.sharing_revision());
         let (wanted, is_read_only) = ((limit, view.settings_revision()), view.is_read_only());
         drop(view);
         let is_recent = |at: Instant| at.elapsed() < SWEEP_EVERY;
-        let is_swept = last
-            .evicted
-            .is_some_and(|(old, at)| old == wanted && is_recent(at));
+        let is_swept = last.evicted.is_some_and(|(old, at)| old == wanted && is_recent(at));
         if is_in_use && !is_swept {
             self.cache.sweep(limit).await?;
             last.evicted = Some((wanted, Instant::now()));
@@ -226,9 +218,7 @@ impl Rewriter {
                 context.check_specs(&plan, &snapshot).await?;
                 reader.check_view(&snapshot, plan.is_plain).await?
             } else if let TableSource::Delta { bucket, location } = source {
-                reader
-                    .check(&delta_place(bucket, location, options))
-                    .await?
+                reader.check(&delta_place(bucket, location, options)).await?
             } else {
                 let state = self.in_catalog(source, |t| t.state(At::Latest)).await?;
                 reader.check_iceberg(&state).await?
@@ -282,9 +272,7 @@ impl Context {
     pub(crate) async fn plan(&self, snapshot: &TableSnapshot) -> Result<Plan, Error> {
         let (plan, options) = (Plan::of(snapshot, &self.options)?, &self.options);
         let history = &self.rewriter.history;
-        history
-            .verify(&self.reader, snapshot, &plan, options)
-            .await?;
+        history.verify(&self.reader, snapshot, &plan, options).await?;
         Ok(plan)
     }
 

@@ -54,10 +54,7 @@ impl Rules {
 
 /// Whether the options need the key of hash masks.
 pub fn has_hash_mask(options: &TableOptions) -> bool {
-    options
-        .masks
-        .values()
-        .any(|mask| mask.parse() == Ok(Mask::Hash))
+    options.masks.values().any(|mask| mask.parse() == Ok(Mask::Hash))
 }
 
 /// A shared table as one request may read it. Only such a table can be opened.
@@ -88,9 +85,7 @@ impl ResolvedTable {
         let claims = &self.rules.arguments.claims;
         match self.epoch == 0 && claims.is_empty() {
             true => Vec::new(),
-            false => serde_json::json!([self.epoch, claims])
-                .to_string()
-                .into_bytes(),
+            false => serde_json::json!([self.epoch, claims]).to_string().into_bytes(),
         }
     }
 
@@ -126,11 +121,7 @@ impl Rewriter {
             if matches!(table.publishing, Publishing::Reference(_)) {
                 (table.history, table.start_version) = (false, 0);
             }
-            Ok(ResolvedTable {
-                table,
-                rules,
-                epoch: recipient.epoch,
-            })
+            Ok(ResolvedTable { table, rules, epoch: recipient.epoch })
         })
     }
 
@@ -170,16 +161,10 @@ impl Rewriter {
     fn mask_key(&self, view: &ControlView, share: Uuid) -> Result<Arc<Secret<[u8; 32]>>, Error> {
         let row = view.sealed_secret(MASK_KEY)?;
         let row = row.ok_or_else(|| internal("the store has no key for hash masks"))?;
-        let root = self
-            .cache
-            .gateway
-            .sealer()
-            .open(MASK_KEY, &row.sealed_secret)
-            .map_err(internal)?;
+        let root =
+            self.cache.gateway.sealer().open(MASK_KEY, &row.sealed_secret).map_err(internal)?;
         let root = root.expose()[..].try_into().map_err(internal)?;
-        Ok(Arc::new(Secret::new(
-            blake3::keyed_hash(root, share.as_bytes()).into(),
-        )))
+        Ok(Arc::new(Secret::new(blake3::keyed_hash(root, share.as_bytes()).into())))
     }
 
     /// The version of a table that is the latest for recipients; `None` if they see every commit.
@@ -216,13 +201,9 @@ impl Rewriter {
 
     async fn committed_by(&self, table: &SharedTable, time: i64) -> Result<Option<u64>, Error> {
         let TableSource::Delta { bucket, location } = &table.source else {
-            return self
-                .in_catalog(&table.source, |found| found.committed_by(time))
-                .await;
+            return self.in_catalog(&table.source, |found| found.committed_by(time)).await;
         };
-        self.reader
-            .committed_by(&delta_place(bucket, location, &table.options), time)
-            .await
+        self.reader.committed_by(&delta_place(bucket, location, &table.options), time).await
     }
 
     async fn reference(
@@ -238,11 +219,7 @@ impl Rewriter {
             Box::pin(async move {
                 let key = (state.clone(), name.to_owned());
                 let read = async {
-                    Ok(self
-                        .reader
-                        .reference(state, name.to_owned())
-                        .await?
-                        .map(Arc::new))
+                    Ok(self.reader.reference(state, name.to_owned()).await?.map(Arc::new))
                 };
                 self.references.get_or_insert_async(&key, read).await
             })

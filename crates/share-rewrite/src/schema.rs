@@ -16,9 +16,7 @@ pub(crate) fn assign_ids(fields: &mut [Field], schema: &IcebergSchema) {
     }
     let columns = schema.columns();
     let parent_id = |parent: Option<usize>| parent.map(|at| columns[at].id);
-    let ids = columns
-        .iter()
-        .map(|c| ((parent_id(c.parent), c.name), c.id));
+    let ids = columns.iter().map(|c| ((parent_id(c.parent), c.name), c.id));
     assign(fields, None, &ids.collect());
 }
 
@@ -99,11 +97,7 @@ mod tests {
     fn cache_keys_keep_their_form() {
         let key = |name: &str, kind: Value, is_collated: bool| json!({"name": name, "physical": name, "id": null, "kind": kind, "is_collated": is_collated});
         let leaf = |name: &str, kind: &str| key(name, json!({ "Primitive": kind }), false);
-        let list = key(
-            "value",
-            json!({"Array": leaf("element", "timestamp_ntz")}),
-            false,
-        );
+        let list = key("value", json!({"Array": leaf("element", "timestamp_ntz")}), false);
         let map = key("m", json!({"Map": [leaf("key", "string"), list]}), true);
         let encoding = [leaf("metadata", "binary"), leaf("value", "binary")];
         let variant = key("v", json!({ "Variant": encoding }), false);
@@ -123,9 +117,6 @@ mod tests {
             r#"{"metadata":{},"name":"value","nullable":true,"type":"binary"}],"type":"struct"}}"#,
             r#"],"type":"struct"}}],"type":"struct"}"#,
         );
-        assert_eq!(
-            to_json(fields().iter(), LocalTimes::AsUtc).to_string(),
-            expected
-        );
+        assert_eq!(to_json(fields().iter(), LocalTimes::AsUtc).to_string(), expected);
     }
 }

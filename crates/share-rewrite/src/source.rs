@@ -121,11 +121,7 @@ impl Located<'_> {
     pub(crate) fn is_plain(&self) -> Result<bool, Error> {
         let stored = match self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
             Some((reader, origin)) => reader.complete_columns(&self.files, &self.object, origin)?,
-            None => Some(
-                ParquetReader::open(&self.files, &self.object)?
-                    .columns()
-                    .clone(),
-            ),
+            None => Some(ParquetReader::open(&self.files, &self.object)?.columns().clone()),
         };
         if !self.plan.checks_layout {
             return Ok(stored.is_some_and(|stored| {
@@ -136,9 +132,8 @@ impl Located<'_> {
         }
         let change_type = Field::primitive(CHANGE_TYPE, "string");
         let written = self.plan.written.iter().map(|at| &self.plan.fields[*at]);
-        let fields: Vec<&Field> = written
-            .chain(self.file.is_change_data.then_some(&change_type))
-            .collect();
+        let fields: Vec<&Field> =
+            written.chain(self.file.is_change_data.then_some(&change_type)).collect();
         let targets = fields.iter().map(|field| field.to_arrow(self.plan.times));
         let targets = targets.collect::<Result<Fields, _>>()?;
         let types = targets.iter().map(|target| target.data_type());
@@ -162,13 +157,7 @@ impl Located<'_> {
             for field in filtered {
                 field.walk(&mut |field| ids.extend(field.id));
             }
-            return reader.read(
-                &self.files,
-                &self.object,
-                origin,
-                Some(&ids).zip(filter),
-                each,
-            );
+            return reader.read(&self.files, &self.object, origin, Some(&ids).zip(filter), each);
         }
         let reader = ParquetReader::open(&self.files, &self.object)?;
         let roots = |fields: &[&Field]| {

@@ -60,12 +60,7 @@ impl Rewriter {
             Box::pin(self.snapshot((&table.source, &table.rules), at, state))
         };
         // A branch or tag has no history, so only a signed token names one of its versions.
-        if table
-            .rules
-            .head
-            .as_ref()
-            .is_none_or(|head| head.is_reference)
-        {
+        if table.rules.head.as_ref().is_none_or(|head| head.is_reference) {
             return open(at).await;
         }
         let head = open(At::Latest).await?;
@@ -131,8 +126,7 @@ impl Rewriter {
                         .await
                 }
                 source @ TableSource::Uniform(_) => {
-                    self.in_catalog(source, |found| found.version_from(timestamp))
-                        .await
+                    self.in_catalog(source, |found| found.version_from(timestamp)).await
                 }
             };
             match (found, &table.rules.head) {
@@ -148,11 +142,7 @@ impl Rewriter {
     }
 
     fn source_table(self: &Arc<Self>, table: &ResolvedTable, subject: Subject) -> SourceTable {
-        SourceTable {
-            rewriter: Arc::clone(self),
-            table: Arc::new(table.clone()),
-            subject,
-        }
+        SourceTable { rewriter: Arc::clone(self), table: Arc::new(table.clone()), subject }
     }
 
     /// A Delta table at `at`, or an Iceberg table in the state that `state` finds for that.
@@ -211,12 +201,9 @@ impl Rewriter {
         };
         let metadata = self.cache.gateway.metadata();
         let view = metadata.control(Freshness::Linearizable).await;
-        let view = view.map_err(|error| StoreError::Unavailable {
-            what: format!("the catalog: {error}"),
-        })?;
-        let absent = || Error::NotATable {
-            table: source.to_string(),
-        };
+        let view = view
+            .map_err(|error| StoreError::Unavailable { what: format!("the catalog: {error}") })?;
+        let absent = || Error::NotATable { table: source.to_string() };
         look(CatalogTable::find(&view, source)?.ok_or_else(absent)?)
     }
 }
@@ -228,10 +215,7 @@ impl SourceTable {
     }
 
     fn with_subject(&self, subject: Subject) -> Self {
-        Self {
-            subject,
-            ..self.clone()
-        }
+        Self { subject, ..self.clone() }
     }
 
     /// The version that was opened. For commits, the latest when they were first requested.

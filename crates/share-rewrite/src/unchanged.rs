@@ -54,13 +54,7 @@ impl Unchanged {
         client: Uuid,
         candidate: &Candidate<'_>,
     ) -> Result<Self, Error> {
-        let view = context
-            .rewriter
-            .cache
-            .gateway
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await;
+        let view = context.rewriter.cache.gateway.metadata().control(Freshness::Confirmed).await;
         let (mut all, start) = (Self::default(), commits.first.version);
         if !view.map_err(unavailable)?.has_level(SHARING_RULES)? {
             return Ok(all);
@@ -97,9 +91,7 @@ impl Unchanged {
         {
             return 0;
         }
-        commit
-            .files
-            .sort_by(|a, b| (&a.0.path, a.1).cmp(&(&b.0.path, b.1)));
+        commit.files.sort_by(|a, b| (&a.0.path, a.1).cmp(&(&b.0.path, b.1)));
         self.0.entry(version).or_insert(commit).bytes
     }
 
@@ -113,20 +105,13 @@ impl Unchanged {
         let Some(commit) = self.0.get(&version) else {
             return Ok(false);
         };
-        let is_unchanged = commit
-            .is_unchanged
-            .get_or_try_init(|| Box::pin(commit.compare(context, plan)))
-            .await?;
-        let first = commit
-            .files
-            .partition_point(|(own, _)| own.path < file.path);
+        let is_unchanged =
+            commit.is_unchanged.get_or_try_init(|| Box::pin(commit.compare(context, plan))).await?;
+        let first = commit.files.partition_point(|(own, _)| own.path < file.path);
         let is_it = |(own, is_added): &(SourceFile, bool)| {
             own == file && *is_added == (action == Some(FileAction::Add))
         };
-        Ok(commit.files[first..]
-            .iter()
-            .position(is_it)
-            .is_some_and(|at| is_unchanged[first + at]))
+        Ok(commit.files[first..].iter().position(is_it).is_some_and(|at| is_unchanged[first + at]))
     }
 }
 
@@ -163,10 +148,7 @@ impl Commit {
 /// All files if both sides have the same rows, and otherwise pairs of them.
 fn cancel(files: &[(Digest, bool)]) -> Vec<bool> {
     let sum = |side| {
-        files
-            .iter()
-            .filter(|file| file.1 == side)
-            .fold(0, |sum, file| file.0.wrapping_add(sum))
+        files.iter().filter(|file| file.1 == side).fold(0, |sum, file| file.0.wrapping_add(sum))
     };
     let mut is_unchanged = vec![sum(true) == sum(false); files.len()];
     let mut unpaired: HashMap<(Digest, bool), Vec<usize>> = HashMap::new();
@@ -184,28 +166,19 @@ async fn digest(
     plan: &Arc<Plan>,
     file: &SourceFile,
 ) -> Result<Digest, Error> {
-    let (rewriter, job) = (
-        &context.rewriter,
-        Job::new(context, plan, file.clone()).await?,
-    );
-    let partition: Vec<_> = plan
-        .listed_partitions()
-        .map(|field| file.partition_value(field))
-        .collect();
+    let (rewriter, job) = (&context.rewriter, Job::new(context, plan, file.clone()).await?);
+    let partition: Vec<_> =
+        plan.listed_partitions().map(|field| file.partition_value(field)).collect();
     let key = context.hash(&[b"rows", &serde_json::to_vec(&partition).map_err(internal)?]);
     let name = format!("{}{}", job.id, &key.to_hex()[..32]);
     let add = move |sum: &mut Digest, batch: &RecordBatch| {
-        let fields = batch
-            .columns()
-            .iter()
-            .map(|c| SortField::new(c.data_type().clone()));
+        let fields = batch.columns().iter().map(|c| SortField::new(c.data_type().clone()));
         let rows = RowConverter::new(fields.collect())
             .and_then(|all| all.convert_columns(batch.columns()));
         for row in &rows.map_err(internal)? {
             let hash = blake3::keyed_hash(key.as_bytes(), row.data());
-            *sum = sum.wrapping_add(Digest::from_le_bytes(std::array::from_fn(|at| {
-                hash.as_bytes()[at]
-            })));
+            *sum = sum
+                .wrapping_add(Digest::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])));
         }
         Ok(true)
     };
@@ -224,9 +197,6 @@ mod tests {
     fn only_equal_rows_cancel() {
         assert_eq!(cancel(&[(2, false), (3, false), (5, true)]), [true; 3]);
         assert_eq!(cancel(&[(2, false), (3, true)]), [false; 2]);
-        assert_eq!(
-            cancel(&[(2, true), (2, false), (2, true)]),
-            [true, true, false]
-        );
+        assert_eq!(cancel(&[(2, true), (2, false), (2, true)]), [true, true, false]);
     }
 }

@@ -147,11 +147,7 @@ impl Job {
             && let Ok(size) = u32::try_from(size)
             && let Ok(memory) = Arc::clone(&unstored.memory).try_acquire_many_owned(size)
         {
-            let kept = Kept {
-                etag,
-                pieces,
-                memory,
-            };
+            let kept = Kept { etag, pieces, memory };
             unstored.files.insert(self.id.clone(), Arc::new(kept));
         }
         Ok(written)

@@ -26,10 +26,7 @@ use uuid::Uuid;
 /// How many times the files that are rewritten at once are listed together. Cores idle while the last ones finish.
 const ROUNDS_PER_CHUNK: usize = 4;
 /// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
-const COUNTED_MAX: Totals = Totals {
-    n_files: 64,
-    bytes: 32 << 20,
-};
+const COUNTED_MAX: Totals = Totals { n_files: 64, bytes: 32 << 20 };
 
 /// A request for changes, as far as a view depends on it.
 #[derive(Clone, Copy, Debug)]
@@ -183,10 +180,8 @@ impl TableView {
             let Some(mapping) = mapping else {
                 return Ok((batch.files, rows));
             };
-            let (action, chosen) = (
-                batch.commit.map(|(_, action)| action),
-                batch.files.take(&rows)?,
-            );
+            let (action, chosen) =
+                (batch.commit.map(|(_, action)| action), batch.files.take(&rows)?);
             let files = mapping.files(batch.version, action, chosen).await?;
             let rows = (0..files.len()).collect();
             Ok((files, rows))
@@ -333,11 +328,7 @@ impl TableMapping {
         if !plan.is_plain {
             return self.as_it_is(file, &row).map(Some);
         }
-        if self
-            .unchanged
-            .contains((&self.context, plan), (version, action), &file)
-            .await?
-        {
+        if self.unchanged.contains((&self.context, plan), (version, action), &file).await? {
             return Ok(None);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
@@ -393,11 +384,7 @@ impl TableMapping {
             || self.source.may_have_deletion_vectors();
         let uses_stats = !(hides_rows && rewrites_files(options));
         schema.columns.retain(|column| {
-            let whole = plan
-                .projection
-                .shared
-                .iter()
-                .filter(|at| plan.projection.is_whole(**at));
+            let whole = plan.projection.shared.iter().filter(|at| plan.projection.is_whole(**at));
             let mut shared = whole.map(|at| &plan.fields[*at].name);
             let is_retyped = column.type_name == "timestamp_ntz" && plan.times == LocalTimes::AsUtc;
             shared.any(|name| *name == column.path[0])

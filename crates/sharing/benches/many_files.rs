@@ -2,11 +2,7 @@
 //! `cargo bench -p lakeport-sharing -- N`.
 
 #[path = "../tests/it/support.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "the tests use it, and the rest"
-)]
+#[allow(dead_code, clippy::unwrap_used, reason = "the tests use it, and the rest")]
 mod support;
 
 use axum::body::Body;
@@ -18,14 +14,8 @@ use tower::ServiceExt as _;
 
 fn resident_kb() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("VmHWM"))
-        .unwrap_or_default();
-    line.split_whitespace()
-        .nth(1)
-        .and_then(|kb| kb.parse().ok())
-        .unwrap_or(0)
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default();
+    line.split_whitespace().nth(1).and_then(|kb| kb.parse().ok()).unwrap_or(0)
 }
 
 /// Reads an answer without keeping it: when its first bytes came, its lines and its bytes.
@@ -35,10 +25,7 @@ async fn drain(world: &World) -> (Duration, usize, usize) {
     request.extensions_mut().insert(info());
     let began = Instant::now();
     let response = world.router.clone().oneshot(request).await;
-    let mut body = response
-        .expect("never fails")
-        .into_body()
-        .into_data_stream();
+    let mut body = response.expect("never fails").into_body().into_data_stream();
     let (mut first, mut lines, mut bytes) = (None, 0, 0);
     while let Some(chunk) = body.next().await {
         let chunk = chunk.expect("the answer is whole");

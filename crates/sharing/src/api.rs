@@ -66,13 +66,7 @@ impl SharingApi {
         engine: Engine,
         settings: Settings,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            gateway,
-            tables,
-            engine,
-            settings,
-            submitted: Cache::new(SUBMISSIONS_MAX),
-        })
+        Arc::new(Self { gateway, tables, engine, settings, submitted: Cache::new(SUBMISSIONS_MAX) })
     }
 
     pub(crate) async fn view(&self, freshness: Freshness) -> Result<ControlView, Error> {
@@ -98,10 +92,7 @@ impl SharingApi {
         let absent = || Error::absent(format!("share '{name}' does not exist"));
         let found = self.find(|view| Ok(view.share(name)?)).await?;
         let (view, share) = found.ok_or_else(absent)?;
-        caller
-            .authorize(&Resource::Share(share.id))
-            .await
-            .map_err(|_| absent())?;
+        caller.authorize(&Resource::Share(share.id)).await.map_err(|_| absent())?;
         Ok(FoundShare { view, share })
     }
 
@@ -124,16 +115,12 @@ impl SharingApi {
         name: &str,
     ) -> Result<Option<(ControlView, SharedTable)>, Error> {
         let view = self.view(Freshness::Confirmed).await?;
-        if let Some(table) = view
-            .table(share, schema, name)?
-            .filter(|table| !table.is_held_back())
+        if let Some(table) = view.table(share, schema, name)?.filter(|table| !table.is_held_back())
         {
             return Ok(Some((view, table)));
         }
         let view = self.view(Freshness::Linearizable).await?;
-        let table = view
-            .table(share, schema, name)?
-            .filter(|table| !table.awaits_publishing());
+        let table = view.table(share, schema, name)?.filter(|table| !table.awaits_publishing());
         Ok(table.map(|table| (view, table)))
     }
 
@@ -152,11 +139,7 @@ impl SharingApi {
             let absent = || Error::absent(format!("table '{}' does not exist", name()));
             let (view, table) = found.await?.ok_or_else(absent)?;
             if view.is_ahead_of_data(table.data_revision()) {
-                let now = self
-                    .gateway
-                    .metadata()
-                    .control(Freshness::Linearizable)
-                    .await?;
+                let now = self.gateway.metadata().control(Freshness::Linearizable).await?;
                 if !now.is_ahead_of_data(table.data_revision()) {
                     continue;
                 }
@@ -184,9 +167,7 @@ impl SharingApi {
                         (share.id, table.clone()),
                         &recipient_of(caller)?.attributes,
                     );
-                    let table = resolved
-                        .await
-                        .map_err(|error| Error::of_table(&table, error))?;
+                    let table = resolved.await.map_err(|error| Error::of_table(&table, error))?;
                     return Ok(FoundTable { view, share, table });
                 }
             }
@@ -304,9 +285,7 @@ impl FoundTable {
         if self.table.history {
             return Ok(());
         }
-        Err(Error::parameter(format!(
-            "{what} needs a table that is shared with its history"
-        )))
+        Err(Error::parameter(format!("{what} needs a table that is shared with its history")))
     }
 
     /// Refuses changes from a version that a recipient may have counted in the table that this one replaced.
@@ -339,8 +318,6 @@ impl FoundTable {
         if version >= start {
             return Ok(());
         }
-        Err(Error::parameter(format!(
-            "You can only query table data since version {start}."
-        )))
+        Err(Error::parameter(format!("You can only query table data since version {start}.")))
     }
 }

@@ -74,10 +74,8 @@ impl Capabilities {
                 let Some((key, values)) = part.split_once('=') else {
                     continue;
                 };
-                let values = values
-                    .split(',')
-                    .map(|v| v.trim().to_owned())
-                    .filter(|v| !v.is_empty());
+                let values =
+                    values.split(',').map(|v| v.trim().to_owned()).filter(|v| !v.is_empty());
                 match key.trim() {
                     "responseformat" => {
                         // Nothing named is nothing asked for.
@@ -109,9 +107,7 @@ impl Capabilities {
                 Ok("parquet") => Some("parquet"),
                 Ok("delta") => Some("delta"),
                 _ => {
-                    return Err(Error::parameter(
-                        "'fileidhash' must be 'parquet' or 'delta'",
-                    ));
+                    return Err(Error::parameter("'fileidhash' must be 'parquet' or 'delta'"));
                 }
             };
         }
@@ -121,9 +117,7 @@ impl Capabilities {
     /// Whether a feature was listed, by its name without regard to case; a name that ends in
     /// `-preview` counts as the feature.
     pub(crate) fn has(&self, feature: &str) -> bool {
-        self.reader_features
-            .iter()
-            .any(|f| f.strip_suffix("-preview").unwrap_or(f) == feature)
+        self.reader_features.iter().any(|f| f.strip_suffix("-preview").unwrap_or(f) == feature)
     }
 
     /// Whether the client lists a feature among its reader features.
@@ -189,12 +183,7 @@ mod tests {
     #[test]
     fn echoes_are_lower_case_without_spaces() {
         let mut headers = HeaderMap::new();
-        parse("responseformat=delta")
-            .unwrap()
-            .echo(&mut headers, Format::Delta, true);
-        assert_eq!(
-            headers[CAPABILITIES],
-            "responseformat=delta;includeendstreamaction=true"
-        );
+        parse("responseformat=delta").unwrap().echo(&mut headers, Format::Delta, true);
+        assert_eq!(headers[CAPABILITIES], "responseformat=delta;includeendstreamaction=true");
     }
 }

@@ -38,11 +38,9 @@ impl Access {
                 auxiliary_locations: directory.auxiliary,
                 access_modes: &["url", "dir"],
             },
-            None => Self {
-                location: None,
-                auxiliary_locations: Vec::new(),
-                access_modes: &["url"],
-            },
+            None => {
+                Self { location: None, auxiliary_locations: Vec::new(), access_modes: &["url"] }
+            }
         }
     }
 }
@@ -106,11 +104,7 @@ pub(crate) async fn volume_credentials(
         ));
     }
     check_overlap(&found.view, found.share.id, &directory)?;
-    let asset = SharedAsset {
-        share: found.share.id,
-        id: volume.id,
-        generation: volume.generation,
-    };
+    let asset = SharedAsset { share: found.share.id, id: volume.id, generation: volume.generation };
     let mut credentials = api.credentials(caller, &found.view, asset).await?;
     credentials["location"] = directory.uri().into();
     Ok(secret(&credentials))
@@ -130,11 +124,7 @@ fn check_overlap(view: &ControlView, share: Uuid, directory: &Directory) -> Resu
 }
 
 pub(crate) fn forbidden(message: impl Into<String>) -> Error {
-    Error {
-        status: StatusCode::FORBIDDEN,
-        code: "PERMISSION_DENIED",
-        message: message.into(),
-    }
+    Error { status: StatusCode::FORBIDDEN, code: "PERMISSION_DENIED", message: message.into() }
 }
 
 fn secret(body: &Value) -> Response {
@@ -153,10 +143,7 @@ impl SharingApi {
         asset: SharedAsset,
     ) -> Result<Value, Error> {
         let (recipient, context) = (recipient_of(caller)?, caller.context());
-        let vended = self
-            .gateway
-            .vend_directory(recipient, &context, asset)
-            .await;
+        let vended = self.gateway.vend_directory(recipient, &context, asset).await;
         let credentials = vended.map_err(|error: VendError| match error.class() {
             ErrorClass::Forbidden => forbidden(error.to_string()),
             _ => {

@@ -33,11 +33,7 @@ struct Body_<'a> {
 
 impl Error {
     fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self {
-            status,
-            code,
-            message: message.into(),
-        }
+        Self { status, code, message: message.into() }
     }
 
     /// A parameter that can't be.
@@ -156,15 +152,10 @@ impl HasClass for Error {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        let body = Body_ {
-            error_code: self.code,
-            message: &self.message,
-        };
+        let body = Body_ { error_code: self.code, message: &self.message };
         let mut response = json(self.status, &body);
         if self.status == StatusCode::TOO_MANY_REQUESTS {
-            response
-                .headers_mut()
-                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }
@@ -175,9 +166,7 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let text = serde_json::to_vec(body).unwrap_or_default();
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     response
 }
 
@@ -185,16 +174,12 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
 pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response {
     let answer = match error.class() {
         _ if matches!(error, AuthError::StaleStandby) => AuthError::StaleStandby.into(),
-        _ if matches!(error, AuthError::Restricted { .. }) => Error::new(
-            StatusCode::FORBIDDEN,
-            "PERMISSION_DENIED",
-            error.to_string(),
-        ),
-        _ if matches!(error, AuthError::Rejected(_)) => Error::new(
-            StatusCode::UNAUTHORIZED,
-            "UNAUTHENTICATED",
-            error.to_string(),
-        ),
+        _ if matches!(error, AuthError::Restricted { .. }) => {
+            Error::new(StatusCode::FORBIDDEN, "PERMISSION_DENIED", error.to_string())
+        }
+        _ if matches!(error, AuthError::Rejected(_)) => {
+            Error::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", error.to_string())
+        }
         ErrorClass::Unauthenticated | ErrorClass::InvalidInput | ErrorClass::Forbidden => {
             let message = match error {
                 AuthError::Missing => "a bearer token is required",
@@ -212,9 +197,7 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
     let mut response = answer.into_response();
     if needs_token {
         let challenge = HeaderValue::from_static("Bearer realm=\"delta-sharing\"");
-        response
-            .headers_mut()
-            .insert(header::WWW_AUTHENTICATE, challenge);
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }
     response
 }

@@ -32,11 +32,7 @@ pub(crate) fn choose(
         )));
     }
     // Power BI asks again before every query, and has no time travel.
-    let possible = if capabilities.is_power_bi {
-        &[][..]
-    } else {
-        possible
-    };
+    let possible = if capabilities.is_power_bi { &[][..] } else { possible };
     let mut features = needed.iter().chain(possible);
     match capabilities.parquet && !features.any(|f| capabilities.reads(*f)) {
         true => Ok(Format::Parquet),
@@ -56,10 +52,7 @@ pub(crate) async fn check_files(
 ) -> Result<(), Error> {
     let (client, readability) = if capabilities.is_power_bi && format == Format::Delta {
         let readability = view.for_power_bi().await;
-        (
-            "Power BI",
-            readability.map_err(|error| found.explain(error))?,
-        )
+        ("Power BI", readability.map_err(|error| found.explain(error))?)
     } else if capabilities.is_tableau && !rewrites_files(&found.table.options) {
         ("Tableau", view.for_tableau().await)
     } else {
@@ -136,12 +129,8 @@ mod tests {
         let both = [Feature::DeletionVectors, Feature::ColumnMapping];
         let check = |parquet, delta, features: &[&str], needed: &[Feature], expected| {
             let reader_features = features.iter().map(|f| (*f).to_owned()).collect();
-            let client = Capabilities {
-                parquet,
-                delta,
-                reader_features,
-                ..Capabilities::default()
-            };
+            let client =
+                Capabilities { parquet, delta, reader_features, ..Capabilities::default() };
             let got = choose(&client, needed, &[]).ok();
             assert_eq!(got, expected, "{parquet} {delta} {features:?} {needed:?}");
         };
@@ -153,22 +142,9 @@ mod tests {
         check(true, false, &["deletionvectors"], &dv, None);
         check(true, true, &["deletionvectors"], &dv, Some(Delta));
         check(true, true, &[], &dv, None);
-        check(
-            false,
-            true,
-            &["deletionvectors", "columnmapping"],
-            &both,
-            Some(Delta),
-        );
+        check(false, true, &["deletionvectors", "columnmapping"], &both, Some(Delta));
         check(false, true, &["deletionvectors"], &both, None);
-        let error = choose(
-            &Capabilities {
-                parquet: true,
-                ..Capabilities::default()
-            },
-            &dv,
-            &[],
-        );
+        let error = choose(&Capabilities { parquet: true, ..Capabilities::default() }, &dv, &[]);
         assert!(error.unwrap_err().message.contains("deletionVectors"));
     }
 }

@@ -22,10 +22,7 @@ pub(crate) struct Observed {
 
 impl Observed {
     pub(crate) fn begin(route: &'static str) -> Self {
-        Self {
-            route,
-            began: Instant::now(),
-        }
+        Self { route, began: Instant::now() }
     }
 
     /// Counts an answer that is whole.

@@ -12,10 +12,7 @@ const SAMPLE_ROWS: usize = 20;
 async fn latest(api: &SharingApi, found: &FoundTable) -> Result<TableView, Error> {
     let source = api.open(&found.table, At::Latest).await?;
     api.check_opened(found, &source, At::Latest).await?;
-    source
-        .view(None)
-        .await
-        .map_err(|error| found.explain(error))
+    source.view(None).await.map_err(|error| found.explain(error))
 }
 
 /// `GET …/details`. Unlike the metadata, it does not count the files.

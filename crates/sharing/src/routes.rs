@@ -122,9 +122,7 @@ pub fn routes(api: &Arc<SharingApi>) -> Router {
     // For extra slashes in and after the first base; the last base covers the second.
     let (below, nothing) = ("/_delta-sharing/{*rest}", handler(OTHER, Endpoint::Nothing));
     routes = routes.on(M::GET.or(M::POST), below, A::SharingGetShare, nothing);
-    let router = routes
-        .with_state(Arc::clone(api))
-        .merge(sign_in::routes(api));
+    let router = routes.with_state(Arc::clone(api)).merge(sign_in::routes(api));
     ignore_empty_segments(router.method_not_allowed_fallback(wrong_method))
 }
 
@@ -176,9 +174,9 @@ async fn serve(
         Endpoint::AllVolumes => lists::all_volumes(api, caller, share, &parts).await,
         Endpoint::Volume => lists::volume(api, caller, volume).await,
         Endpoint::VolumeCredentials => directories::volume_credentials(api, caller, volume).await,
-        Endpoint::NotImplemented => Err(Error::not_implemented(
-            "this part of the protocol is not available on this server",
-        )),
+        Endpoint::NotImplemented => {
+            Err(Error::not_implemented("this part of the protocol is not available on this server"))
+        }
         Endpoint::Nothing => Err(Error::absent("no endpoint exists at this path")),
     };
     response.map(Outcome::Complete)

@@ -42,10 +42,7 @@ pub(crate) fn routes(api: &Arc<SharingApi>) -> Router {
     for base in BASES {
         router = router.route(&format!("{base}{PATH}"), get(of_store));
     }
-    router.with_state(Arc::new(SignIn {
-        api: Arc::clone(api),
-        documents: Cache::new(ISSUERS),
-    }))
+    router.with_state(Arc::new(SignIn { api: Arc::clone(api), documents: Cache::new(ISSUERS) }))
 }
 
 async fn of_store(State(sign_in): State<Arc<SignIn>>) -> Response {
@@ -86,9 +83,7 @@ impl SignIn {
             Some(id) => view.token(id)?,
             None => view.token_of_only_issuer()?,
         };
-        Ok(token
-            .and_then(|token| token.federation)
-            .map(|policy| policy.issuer))
+        Ok(token.and_then(|token| token.federation).map(|policy| policy.issuer))
     }
 
     async fn document(&self, issuer: &str) -> Option<Value> {

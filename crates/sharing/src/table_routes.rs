@@ -65,9 +65,7 @@ pub(crate) async fn version(
     };
     api.check_latest(found, version).await?;
     let mut response = Response::new(Body::empty());
-    response
-        .headers_mut()
-        .insert(TABLE_VERSION, HeaderValue::from(version));
+    response.headers_mut().insert(TABLE_VERSION, HeaderValue::from(version));
     Ok(response)
 }
 
@@ -91,10 +89,7 @@ pub(crate) async fn metadata(
     let open = || async {
         let source = api.open(&found.table, at).await?;
         api.check_opened(found, &source, at).await?;
-        let view = source
-            .view(None)
-            .await
-            .map_err(|error| found.explain(error))?;
+        let view = source.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(&capabilities, &view).await?;
         let limit = match capabilities.is_power_bi {
             true => POWER_BI_COUNTING_MAX,

@@ -67,9 +67,8 @@ impl Faults {
     /// Ends and begins what is due; `false` when there is nothing more to come.
     pub(crate) fn step(&mut self, sim: &mut Sim<'_>, world: &World) -> bool {
         let now = sim.elapsed();
-        let (over, active) = std::mem::take(&mut self.active)
-            .into_iter()
-            .partition(|(until, _)| *until <= now);
+        let (over, active) =
+            std::mem::take(&mut self.active).into_iter().partition(|(until, _)| *until <= now);
         self.active = active;
         for (_, fault) in over {
             self.end(sim, world, fault);
@@ -91,8 +90,7 @@ impl Faults {
         }
         world.note(format_args!("fault for {lasts} ms: {fault:?}"));
         self.begin(sim, world, &fault);
-        self.active
-            .push((now + Duration::from_millis(lasts), fault));
+        self.active.push((now + Duration::from_millis(lasts), fault));
         true
     }
 
@@ -149,18 +147,11 @@ impl Faults {
             return None;
         }
         let is = |node: &NodeId| world.machines[node].state().belonging.clone();
-        if let Some(spare) = world
-            .plan
-            .spare()
-            .filter(|spare| is(spare) == Belonging::Spare)
-        {
+        if let Some(spare) = world.plan.spare().filter(|spare| is(spare) == Belonging::Spare) {
             world.machines[&spare].state().belonging = Belonging::Joins(None);
             return Some(Wish::Join(spare));
         }
-        let members = world
-            .machines
-            .keys()
-            .filter(|node| is(node) == Belonging::Member);
+        let members = world.machines.keys().filter(|node| is(node) == Belonging::Member);
         let members: Vec<NodeId> = members.copied().collect();
         // With three nodes each is needed.
         if members.len() <= 3 || world.machines.keys().any(|node| world.leaves(*node)) {

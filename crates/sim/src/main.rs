@@ -47,19 +47,12 @@ fn main() -> anyhow::Result<ExitCode> {
         let is_fine = many::run_all(&args, seeds.clone())?;
         return Ok(ExitCode::from(u8::from(!is_fine)));
     }
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(&args.log))
-        .without_time()
-        .init();
+    tracing_subscriber::fmt().with_env_filter(EnvFilter::new(&args.log)).without_time().init();
     // From here on every random number in this process follows from the seed: those of tokio, of openraft and
     // of hash maps too. It also stops the machine's clocks.
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(args.seed));
-    let options = Options {
-        seed: args.seed,
-        steps: args.steps,
-        mutant: args.mutant,
-        print: args.trace,
-    };
+    let options =
+        Options { seed: args.seed, steps: args.steps, mutant: args.mutant, print: args.trace };
     // Each thread draws the secret of its hash maps when it makes its first one: this one has made some.
     let thread = thread::Builder::new().stack_size(STACK_BYTES);
     let report = thread.spawn(move || run(options))?.join();
@@ -71,12 +64,7 @@ fn main() -> anyhow::Result<ExitCode> {
         report.n_lines,
         report.elapsed.as_secs(),
     );
-    let Coverage {
-        n_incarnations,
-        n_leaders,
-        n_purges,
-        n_snapshots,
-    } = report.coverage;
+    let Coverage { n_incarnations, n_leaders, n_purges, n_snapshots } = report.coverage;
     println!(
         "  {} operations, {n_incarnations} lives, {n_leaders} leaders, {n_purges} purges, {n_snapshots} snapshots",
         report.n_operations
@@ -89,9 +77,7 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
-    let parts = text
-        .split_once("..")
-        .ok_or("seeds are given as FIRST..END")?;
+    let parts = text.split_once("..").ok_or("seeds are given as FIRST..END")?;
     let number = |part: &str| part.parse::<u64>().map_err(|e| e.to_string());
     let seeds = number(parts.0)?..number(parts.1)?;
     match seeds.is_empty() {

@@ -43,19 +43,14 @@ pub(crate) fn run_all(args: &Args, seeds: Range<u64>) -> Result<bool> {
                 tally.done += 1;
                 if let Some(found) = found {
                     tally.found += 1;
-                    println!(
-                        "{found}\n  again: {}",
-                        command_of(seed, args.steps, args.mutant)
-                    );
+                    println!("{found}\n  again: {}", command_of(seed, args.steps, args.mutant));
                 }
                 if tally.done % TELL_EVERY == 0 {
                     println!("{} of {n} seeds, {} with findings", tally.done, tally.found);
                 }
             }
         };
-        let workers: Vec<_> = (0..args.jobs.unwrap_or(jobs))
-            .map(|_| scope.spawn(work))
-            .collect();
+        let workers: Vec<_> = (0..args.jobs.unwrap_or(jobs)).map(|_| scope.spawn(work)).collect();
         for worker in workers {
             worker.join().expect("a worker does not panic")?;
         }
@@ -80,10 +75,7 @@ fn run_one(args: &Args, seed: u64) -> Result<Option<String>> {
     }
     let said = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    Ok(Some(format!(
-        "seed {seed}: {}\n{said}{errors}",
-        output.status
-    )))
+    Ok(Some(format!("seed {seed}: {}\n{said}{errors}", output.status)))
 }
 
 fn command_of(seed: u64, steps: u32, mutant: Option<Mutant>) -> String {

@@ -16,12 +16,8 @@ pub enum Mutant {
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 4] = [
-        Self::VoteNotFlushed,
-        Self::FlushLies,
-        Self::AckBeforeCommit,
-        Self::OldReadIndex,
-    ];
+    pub const ALL: [Self; 4] =
+        [Self::VoteNotFlushed, Self::FlushLies, Self::AckBeforeCommit, Self::OldReadIndex];
 }
 
 impl fmt::Display for Mutant {
@@ -42,10 +38,7 @@ impl FromStr for Mutant {
         let mut all = Self::ALL.into_iter();
         let found = all.find(|mutant| mutant.to_string() == name);
         found.ok_or_else(|| {
-            format!(
-                "no mutant {name}: there are {:?}",
-                Self::ALL.map(|m| m.to_string())
-            )
+            format!("no mutant {name}: there are {:?}", Self::ALL.map(|m| m.to_string()))
         })
     }
 }

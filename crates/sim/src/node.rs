@@ -36,20 +36,13 @@ async fn start(world: &Arc<World>, me: NodeId) -> Result<(), Error> {
     let peers = peers.expect("nothing else listens on this host");
     let service = PeerService::default();
     tokio::spawn(peers.clone().serve(service.clone()));
-    let clock: Arc<dyn Clock> = Arc::new(MachineClock {
-        machine: machine.clone(),
-        world: world.clone(),
-    });
+    let clock: Arc<dyn Clock> =
+        Arc::new(MachineClock { machine: machine.clone(), world: world.clone() });
     let kv: Arc<dyn Kv> = MachineStore::open(machine.clone(), world.clone());
     if Stored::read(&*kv)?.is_none() {
         begin(world, me, &*kv, &*clock).await?;
     }
-    let deps = Deps {
-        kv,
-        clock,
-        transport: RpcTransport::new(peers),
-        service,
-    };
+    let deps = Deps { kv, clock, transport: RpcTransport::new(peers), service };
     let node = ClusterNode::start(settings(world, me), deps).await?;
     world.begins_incarnation(me, node.incarnation());
     machine.state().running = Arc::downgrade(&node);

@@ -47,11 +47,7 @@ impl Plan {
             n_index_groups: random.random_range(1..=3),
             n_clients: random.random_range(1..=3),
             pause_ms_max: [150, 400][random.random_range(0..2)],
-            kept_log: KeptLog {
-                entries,
-                entries_min: entries / 2,
-                ..KeptLog::default()
-            },
+            kept_log: KeptLog { entries, entries_min: entries / 2, ..KeptLog::default() },
             adds_a_group: false,
             moves_ranges: false,
         };
@@ -77,8 +73,7 @@ impl Plan {
 
     /// The group that the bootstrap leaves out.
     pub(crate) fn late_group(&self) -> Option<IndexGroupId> {
-        self.adds_a_group
-            .then_some(IndexGroupId(self.n_index_groups))
+        self.adds_a_group.then_some(IndexGroupId(self.n_index_groups))
     }
 
     pub(crate) fn index_group(&self, group: IndexGroupId) -> IndexGroupRow {
@@ -103,14 +98,8 @@ impl Plan {
             feature_level: FEATURE_LEVEL,
             ..NodeRow::default()
         });
-        let pool = PoolRow {
-            pool_id: 1,
-            name: "default".into(),
-            ..PoolRow::default()
-        };
-        let bootstrapped = self
-            .index_groups()
-            .filter(|group| Some(*group) != self.late_group());
+        let pool = PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() };
+        let bootstrapped = self.index_groups().filter(|group| Some(*group) != self.late_group());
         let index_groups = bootstrapped.map(|group| self.index_group(group));
         let command = Initialize {
             cluster_id: Bytes::copy_from_slice(CLUSTER.as_bytes()),

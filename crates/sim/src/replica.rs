@@ -146,11 +146,7 @@ impl Replicas {
                     group.installed = mark.upto;
                 }
                 let digest = 0;
-                let event = Event::Applied {
-                    mark,
-                    digest,
-                    is_snapshot,
-                };
+                let event = Event::Applied { mark, digest, is_snapshot };
                 (plane, event)
             }
             StoredRow::State(plane, generation, key) => {

@@ -66,11 +66,7 @@ pub fn run(options: Options) -> Report {
         sim.host(host_name(id), move || node::live(world.clone(), id));
     }
     let mut stage = match world.plan.is_bootstrapped_in_storm {
-        true => Stage::Faults(Box::new(Faults::new(
-            options.seed,
-            options.steps,
-            sim.elapsed(),
-        ))),
+        true => Stage::Faults(Box::new(Faults::new(options.seed, options.steps, sim.elapsed()))),
         false => Stage::Bootstrap,
     };
     while !matches!(stage, Stage::Over) && world.violation().is_none() {

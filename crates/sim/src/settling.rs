@@ -56,9 +56,7 @@ impl Settling {
             workload.set_phase(Phase::Closing);
         }
         if let Some(client) = workload.unfinished(|node| world.machines[&node].is_counted_on()) {
-            return Some(format!(
-                "client {client} has not written to every group yet"
-            ));
+            return Some(format!("client {client} has not written to every group yet"));
         }
         drop(workload);
         let mut machines = world.machines.values();

@@ -12,10 +12,7 @@ pub(crate) struct Trace {
 impl Trace {
     /// Begins a trace; `print` also writes it to standard output.
     pub(crate) fn new(print: bool) -> Self {
-        Self {
-            state: Mutex::new((blake3::Hasher::new(), 0)),
-            print,
-        }
+        Self { state: Mutex::new((blake3::Hasher::new(), 0)), print }
     }
 
     pub(crate) fn note(&self, at: Duration, what: fmt::Arguments<'_>) {

@@ -136,9 +136,7 @@ impl World {
         watch.stored.insert(machine.node, found);
         for group in groups {
             let event = Event::Reopened;
-            let checked = watch
-                .invariants
-                .check(&watch.stored, machine.node, group, &event);
+            let checked = watch.invariants.check(&watch.stored, machine.node, group, &event);
             if let Err(broken) = checked {
                 self.violated(broken);
             }
@@ -163,10 +161,7 @@ impl World {
 
     pub(crate) fn coverage(&self) -> Coverage {
         let watch = self.watch.lock();
-        Coverage {
-            n_incarnations: watch.incarnations.len(),
-            ..watch.coverage
-        }
+        Coverage { n_incarnations: watch.incarnations.len(), ..watch.coverage }
     }
 
     /// Whether all copies of every group are the same now; else what is not, for people.

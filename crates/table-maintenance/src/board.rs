@@ -78,12 +78,7 @@ impl Board {
         let (here, progress) = (Arc::clone(&self.here), Arc::default());
         here.0.lock().insert(name, Arc::clone(&progress));
         observe::running(job.name(), 1.0);
-        UnderWay {
-            name,
-            progress,
-            job,
-            here,
-        }
+        UnderWay { name, progress, job, here }
     }
 
     /// Looks at a run, on whichever node it is.
@@ -149,9 +144,7 @@ impl Service for MaintenanceService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         let Caller::Node(_) = caller else {
-            return Err(Refusal::NotAllowed(
-                "only cluster members may query maintenance jobs",
-            ));
+            return Err(Refusal::NotAllowed("only cluster members may query maintenance jobs"));
         };
         let name = Uuid::from_slice(&request.head);
         let (LOOK, Ok(name)) = (method, name) else {
@@ -171,11 +164,7 @@ mod tests {
     const RUN: Uuid = Uuid::from_u128(7);
 
     fn begun(node: u64) -> Begun {
-        Begun {
-            run: RUN,
-            node,
-            began_ms: 1,
-        }
+        Begun { run: RUN, node, began_ms: 1 }
     }
 
     #[tokio::test]

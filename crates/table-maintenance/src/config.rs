@@ -57,14 +57,8 @@ impl Config {
         let of_server = view.setting_value(job.setting())?;
         let said = [
             (Level::Server, of_line(job, of_server.as_deref())),
-            (
-                Level::Warehouse,
-                of_line(job, of_warehouse.map(|p| p.value.as_str())),
-            ),
-            (
-                Level::Table,
-                table.map_or_else(JobConfig::default, |table| of_table(job, table)),
-            ),
+            (Level::Warehouse, of_line(job, of_warehouse.map(|p| p.value.as_str()))),
+            (Level::Table, table.map_or_else(JobConfig::default, |table| of_table(job, table))),
         ];
         Ok(Self::new(job, said))
     }

@@ -49,10 +49,7 @@ impl DeltaSchedule {
         let (began_ms, mut round) = (api.now().0, Round::Pending);
         // The schedule is read again for each table, because a run may take long.
         while is_on_duty() && self.refresh(api).await? {
-            let due = self
-                .tables
-                .iter_mut()
-                .filter(|(_, entry)| entry.next_ms <= began_ms);
+            let due = self.tables.iter_mut().filter(|(_, entry)| entry.next_ms <= began_ms);
             let Some((table, entry)) = due.min_by_key(|(_, entry)| entry.next_ms) else {
                 let has_failed = self.tables.values().any(|entry| entry.has_failed);
                 return Ok(if has_failed { round } else { Round::Done });
@@ -71,11 +68,7 @@ impl DeltaSchedule {
 
     /// Updates the schedule, and returns whether it may be run.
     async fn refresh(&mut self, api: &CatalogApi) -> Result<bool, Failure> {
-        let view = api
-            .gateway()
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await?;
+        let view = api.gateway().metadata().control(Freshness::Confirmed).await?;
         self.read(&view)?;
         // Commits date the files that they remove, and checkpoints forget the old ones.
         Ok(!view.is_maintenance_suspended() && view.cluster_time().is_ok())
@@ -88,32 +81,22 @@ impl DeltaSchedule {
         // A table in several shares gets the shortest interval.
         let mut intervals: HashMap<TableRef, (u64, u64)> = HashMap::new();
         view.for_each_shared_table(|_, table| {
-            let ms = table
-                .options
-                .maintenance_interval_secs
-                .saturating_mul(1_000);
+            let ms = table.options.maintenance_interval_secs.saturating_mul(1_000);
             if let (TableSource::Delta { bucket, location }, 1..) = (table.source, ms) {
-                let (shortest, generation) = intervals
-                    .entry(TableRef::new(bucket, &location))
-                    .or_insert((ms, 0));
+                let (shortest, generation) =
+                    intervals.entry(TableRef::new(bucket, &location)).or_insert((ms, 0));
                 *generation = table.generation.max(*generation);
                 *shortest = ms.min(*shortest);
             }
         })?;
-        let entries = intervals
-            .into_iter()
-            .map(|(table, (interval_ms, generation))| {
-                let known = self.tables.get(&table).filter(|known| {
-                    (known.interval_ms, known.generation) == (interval_ms, generation)
-                });
-                let new = Entry {
-                    interval_ms,
-                    generation,
-                    next_ms: 0,
-                    has_failed: false,
-                };
-                (table, known.copied().unwrap_or(new))
-            });
+        let entries = intervals.into_iter().map(|(table, (interval_ms, generation))| {
+            let known = self
+                .tables
+                .get(&table)
+                .filter(|known| (known.interval_ms, known.generation) == (interval_ms, generation));
+            let new = Entry { interval_ms, generation, next_ms: 0, has_failed: false };
+            (table, known.copied().unwrap_or(new))
+        });
         self.tables = entries.collect();
         self.revision = Some(view.sharing_revision());
         Ok(())
@@ -203,10 +186,9 @@ pub(crate) fn remove_leftovers() {
     let folder = std::env::temp_dir();
     match lakeport_table_write::remove_leftovers(&folder) {
         Ok(0) => {}
-        Ok(folders) => tracing::info!(
-            folders,
-            "removed temporary files of interrupted Delta maintenance"
-        ),
+        Ok(folders) => {
+            tracing::info!(folders, "removed temporary files of interrupted Delta maintenance")
+        }
         Err(error) => tracing::debug!(%error, "can't search the temporary folder"),
     }
 }

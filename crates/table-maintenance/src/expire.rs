@@ -38,9 +38,7 @@ pub(crate) async fn expire(
             now_ms,
             max_age_ms: ms(max_age_hours.saturating_mul(HOUR_MS)),
             min_to_keep: usize::try_from(min_to_keep).unwrap_or(usize::MAX),
-            max_ref_age_ms: max_ref_age_ms
-                .and_then(|ms| ms.parse().ok())
-                .unwrap_or(i64::MAX),
+            max_ref_age_ms: max_ref_age_ms.and_then(|ms| ms.parse().ok()).unwrap_or(i64::MAX),
             read_since_ms: now_ms.saturating_sub(reading_ms),
         });
         published.spare(table, &mut updates);

@@ -42,12 +42,7 @@ pub(crate) fn expired(table: &str, n: usize) {
 /// Counts files that no table needed.
 pub(crate) fn swept(table: &str, n_files: u64, n_bytes: u64) {
     if n_files > 0 {
-        tracing::info!(
-            table,
-            files = n_files,
-            bytes = n_bytes,
-            "deleted unreferenced files"
-        );
+        tracing::info!(table, files = n_files, bytes = n_bytes, "deleted unreferenced files");
         metrics::counter!("lakeport_catalog_files_swept_total").increment(n_files);
         metrics::counter!("lakeport_catalog_bytes_swept_total").increment(n_bytes);
     }

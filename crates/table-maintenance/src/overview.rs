@@ -179,10 +179,7 @@ struct Cursor {
 
 impl Cursor {
     fn first_in(levels: &[String]) -> Self {
-        Self {
-            levels: levels.to_vec(),
-            after: None,
-        }
+        Self { levels: levels.to_vec(), after: None }
     }
 
     fn written(&self) -> String {
@@ -247,10 +244,7 @@ mod tests {
     fn cursors() {
         let levels = ["a \"b\"".to_owned(), "c".to_owned()];
         let first = Cursor::first_in(&levels);
-        let behind = Cursor {
-            after: Some("t".to_owned()),
-            ..Cursor::first_in(&levels)
-        };
+        let behind = Cursor { after: Some("t".to_owned()), ..Cursor::first_in(&levels) };
         for cursor in [first, behind] {
             assert_eq!(Cursor::parse(&cursor.written()).unwrap(), cursor);
         }

@@ -65,29 +65,20 @@ impl Maintenance {
     /// Starts one job for Iceberg tables and one for Delta tables, so that neither waits for the other.
     pub fn start(self, jobs: &mut JobSet) {
         let state = (self.api, self.board, self.is_on_duty);
-        jobs.spawn(
-            "iceberg-maintenance",
-            &state,
-            |(api, board, is_on_duty), job| async move {
-                job.allow_long_rounds();
-                let mut maintenance = Self::new(api, board, is_on_duty);
-                loop {
-                    job.round_after(ROUND_EVERY, maintenance.round()).await;
-                }
-            },
-        );
-        jobs.spawn(
-            "delta-maintenance",
-            &state,
-            |(api, _, is_on_duty), job| async move {
-                job.allow_long_rounds();
-                let mut schedule = DeltaSchedule::default();
-                loop {
-                    job.round_after(TICK, schedule.round(&api, &*is_on_duty))
-                        .await;
-                }
-            },
-        );
+        jobs.spawn("iceberg-maintenance", &state, |(api, board, is_on_duty), job| async move {
+            job.allow_long_rounds();
+            let mut maintenance = Self::new(api, board, is_on_duty);
+            loop {
+                job.round_after(ROUND_EVERY, maintenance.round()).await;
+            }
+        });
+        jobs.spawn("delta-maintenance", &state, |(api, _, is_on_duty), job| async move {
+            job.allow_long_rounds();
+            let mut schedule = DeltaSchedule::default();
+            loop {
+                job.round_after(TICK, schedule.round(&api, &*is_on_duty)).await;
+            }
+        });
     }
 
     /// Looks at every table once, finishes what is left of purges, and deletes stale Iceberg metadata of Delta tables.
@@ -113,9 +104,7 @@ impl Maintenance {
                 };
                 after = Some(last.name().to_owned());
                 for warehouse in &warehouses {
-                    let purged = finish_purges(&self.api, warehouse)
-                        .await
-                        .map_err(Failure::from);
+                    let purged = finish_purges(&self.api, warehouse).await.map_err(Failure::from);
                     let tended = self.tend_all(warehouse, &mut next).await;
                     if let Err(Failure(error)) = purged.and(tended) {
                         result = Err(format!("warehouse {}: {error}", warehouse.name()).into());
@@ -151,11 +140,7 @@ impl Maintenance {
             let Some(row) = view.entry_by_uuid(warehouse.id, *table)? else {
                 continue;
             };
-            let revisions = [
-                row.revision,
-                warehouse.row.revision,
-                view.settings_revision(),
-            ];
+            let revisions = [row.revision, warehouse.row.revision, view.settings_revision()];
             let now_ms = self.api.now().0;
             let known = self.next.get(table);
             let known = known.filter(|n| n.revisions == revisions && now_ms < n.at_ms);

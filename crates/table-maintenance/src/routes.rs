@@ -31,14 +31,8 @@ pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error
 pub(crate) async fn put_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
     let config = said::read(job, &req.body)?;
-    let property = Property {
-        name: job.setting().to_owned(),
-        value: config.line(job),
-    };
-    let set = UpdateWarehouse {
-        set: vec![property],
-        ..UpdateWarehouse::default()
-    };
+    let property = Property { name: job.setting().to_owned(), value: config.line(job) };
+    let set = UpdateWarehouse { set: vec![property], ..UpdateWarehouse::default() };
     update_warehouse(&req, set).await
 }
 
@@ -68,14 +62,8 @@ async fn add_to_warehouse(
     let own = properties.find(|property| property.name == job.setting());
     let line = said::added_to(more, job, own.map(|property| property.value.as_str()))?;
     let set = UpdateWarehouse {
-        set: vec![Property {
-            name: job.setting().to_owned(),
-            value: line,
-        }],
-        based_on: Some(Basis {
-            absent: false,
-            revision: row.revision,
-        }),
+        set: vec![Property { name: job.setting().to_owned(), value: line }],
+        based_on: Some(Basis { absent: false, revision: row.revision }),
         ..UpdateWarehouse::default()
     };
     update_warehouse(req, set).await
@@ -84,10 +72,8 @@ async fn add_to_warehouse(
 /// `DELETE /warehouses/{warehouse}/maintenance/{job}`
 pub(crate) async fn forget_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let unset = UpdateWarehouse {
-        unset: vec![job.setting().to_owned()],
-        ..UpdateWarehouse::default()
-    };
+    let unset =
+        UpdateWarehouse { unset: vec![job.setting().to_owned()], ..UpdateWarehouse::default() };
     update_warehouse(&req, unset).await
 }
 

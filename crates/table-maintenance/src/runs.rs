@@ -174,18 +174,14 @@ mod tests {
         let mut runs = Runs::default();
         let successful = run(Outcome::Successful, 1_795_132_800_000);
         runs.end(Job::Snapshots, NAME, successful);
-        let failed = Run {
-            failure: "no luck".to_owned(),
-            ..run(Outcome::Failed, 1_795_132_800_001)
-        };
+        let failed =
+            Run { failure: "no luck".to_owned(), ..run(Outcome::Failed, 1_795_132_800_001) };
         runs.end(Job::Files, NAME, failed);
         check(include_str!("../tests/data/v1/runs.json"), &runs);
 
         let mut runs = Runs::default();
-        let warned = Run {
-            warning: "not all".to_owned(),
-            ..run(Outcome::Successful, 1_795_132_800_002)
-        };
+        let warned =
+            Run { warning: "not all".to_owned(), ..run(Outcome::Successful, 1_795_132_800_002) };
         runs.end(Job::Compaction, NAME, warned);
         check(include_str!("../tests/data/v1/warned.json"), &runs);
 
@@ -202,11 +198,7 @@ mod tests {
             ..run(Outcome::Successful, 1_795_132_800_003)
         };
         runs.end(Job::Compaction, NAME, counted);
-        let begun = Begun {
-            run: NAME,
-            node: 2,
-            began_ms: 1_795_132_800_005,
-        };
+        let begun = Begun { run: NAME, node: 2, began_ms: 1_795_132_800_005 };
         runs.begin(Job::Files, begun);
         check(include_str!("../tests/data/v1/begun.json"), &runs);
     }
@@ -214,11 +206,7 @@ mod tests {
     #[test]
     fn a_run_ends_no_other() {
         let mut runs = Runs::default();
-        let begun = |run| Begun {
-            run,
-            node: 0,
-            began_ms: 1,
-        };
+        let begun = |run| Begun { run, node: 0, began_ms: 1 };
         runs.begin(Job::Files, begun(NAME));
         let next = begun(Uuid::from_u128(2));
         runs.begin(Job::Files, next);
@@ -234,10 +222,7 @@ mod tests {
         let mut counts = Counts::default();
         assert!(counts.is_empty());
         for files in [Some(0), Some(2), None] {
-            counts.add(Counts {
-                files,
-                ..Counts::default()
-            });
+            counts.add(Counts { files, ..Counts::default() });
         }
         assert_eq!((counts.files, counts.bytes), (Some(2), None));
     }

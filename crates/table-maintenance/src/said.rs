@@ -37,9 +37,7 @@ pub(crate) fn parse_job(name: &str) -> Result<Job, Error> {
     let job = jobs.find(|job| job.name().eq_ignore_ascii_case(name));
     job.ok_or_else(|| {
         let names = Job::ALL.map(Job::name).join(", ");
-        Error::malformed(format!(
-            "unknown maintenance job {name:?}: expected one of {names}"
-        ))
+        Error::malformed(format!("unknown maintenance job {name:?}: expected one of {names}"))
     })
 }
 
@@ -61,9 +59,7 @@ pub(crate) fn read(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
 pub(crate) fn read_some(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
     let said = parse_body(job, body)?;
     match said == JobConfig::default() {
-        true => Err(Error::malformed(
-            "the request must have a status or settings",
-        )),
+        true => Err(Error::malformed("the request must have a status or settings")),
         false => Ok(said),
     }
 }
@@ -89,16 +85,12 @@ fn parse_body(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
         serde_json::from_slice(body).map_err(|error| Error::malformed(error.to_string()))?;
     let WantedValue { status, settings } = wanted.value;
     let is_enabled = status.as_deref().map(parse_status).transpose();
-    let mut said = JobConfig {
-        is_enabled: is_enabled.map_err(Error::malformed)?,
-        ..JobConfig::default()
-    };
+    let mut said =
+        JobConfig { is_enabled: is_enabled.map_err(Error::malformed)?, ..JobConfig::default() };
     for (of, numbers) in settings {
         if of != job.name() {
-            let message = format!(
-                "the settings are for {of}, but the path names the job {}",
-                job.name()
-            );
+            let message =
+                format!("the settings are for {of}, but the path names the job {}", job.name());
             return Err(Error::malformed(message));
         }
         for (name, value) in numbers {
@@ -203,16 +195,9 @@ mod tests {
         check(interval.clone(), Some("interval=6"), "interval=5");
         let own = Some("disabled minSnapshotsToKeep=3");
         check(interval, own, "disabled minSnapshotsToKeep=3 interval=5");
-        check(
-            json!({"status": "enabled"}),
-            own,
-            "enabled minSnapshotsToKeep=3",
-        );
+        check(json!({"status": "enabled"}), own, "enabled minSnapshotsToKeep=3");
         assert!(read_some(job, br#"{"value": {}}"#).is_err());
         let said = read_some(job, br#"{"value": {"status": "enabled"}}"#).unwrap();
-        assert_eq!(
-            added_to(&said, job, Some("maxAge=3")).unwrap_err().kind,
-            Kind::Invalid
-        );
+        assert_eq!(added_to(&said, job, Some("maxAge=3")).unwrap_err().kind, Kind::Invalid);
     }
 }

@@ -84,15 +84,8 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         place: &place_of(&row)?,
         owner: &warehouse.row.owner,
     };
-    let work = Work {
-        api,
-        board: &board,
-        warehouse: &warehouse,
-        row: &row,
-        site,
-        config: &config,
-        mode,
-    };
+    let work =
+        Work { api, board: &board, warehouse: &warehouse, row: &row, site, config: &config, mode };
     let run = work.run(job).await?.ok_or_else(|| {
         let message = "this job is already running on the table: see its status for progress";
         Error::new(Kind::NotNow, message)
@@ -109,16 +102,14 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
 fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
     let truncates_timestamps = req.flag(TRUNCATE_TIMESTAMPS)?;
     match req.flag(REWRITE_ALL)? {
-        true if job == Job::Compaction => Ok(RewriteMode::All {
-            truncates_timestamps,
-        }),
+        true if job == Job::Compaction => Ok(RewriteMode::All { truncates_timestamps }),
         true => Err(Error::malformed(format!(
             "{REWRITE_ALL} applies only to {}",
             Job::Compaction.name()
         ))),
-        false if truncates_timestamps => Err(Error::malformed(format!(
-            "{TRUNCATE_TIMESTAMPS} requires {REWRITE_ALL}"
-        ))),
+        false if truncates_timestamps => {
+            Err(Error::malformed(format!("{TRUNCATE_TIMESTAMPS} requires {REWRITE_ALL}")))
+        }
         false => Ok(RewriteMode::Compact),
     }
 }
@@ -160,10 +151,7 @@ impl Known {
     ) -> Result<Self, Error> {
         let last = runs.last(job).cloned();
         let Some(begun) = runs.begun(job) else {
-            return Ok(Self {
-                running: None,
-                last,
-            });
+            return Ok(Self { running: None, last });
         };
         let running = |reached, message| Running {
             started_ms: begun.began_ms,
@@ -187,16 +175,10 @@ impl Known {
                     true => Some(cut_off(begun)),
                     false => runs.last(job).cloned(),
                 };
-                return Ok(Self {
-                    running: None,
-                    last,
-                });
+                return Ok(Self { running: None, last });
             }
         };
-        Ok(Self {
-            running: Some(running),
-            last,
-        })
+        Ok(Self { running: Some(running), last })
     }
 
     /// As clients get it.
@@ -249,10 +231,7 @@ fn ended(run: &Run) -> Map<String, Value> {
         Outcome::Failed => "Failed",
     };
     let mut messages = Map::new();
-    for (name, message) in [
-        ("failureMessage", &run.failure),
-        ("warningMessage", &run.warning),
-    ] {
+    for (name, message) in [("failureMessage", &run.failure), ("warningMessage", &run.warning)] {
         if !message.is_empty() {
             messages.insert(name.to_owned(), message.as_str().into());
         }

@@ -106,10 +106,7 @@ impl Known<'_> {
                 *n_spared,
                 format!("such as '{example}', which another table uses or has in its folder"),
             ),
-            (
-                *n_doubtful,
-                format!("because {}", Borrowed::unreadable_message(table)),
-            ),
+            (*n_doubtful, format!("because {}", Borrowed::unreadable_message(table))),
             (
                 n_locked,
                 "which Object Lock protects: a later run deletes them when their locks have ended"
@@ -183,13 +180,9 @@ impl Sweep<'_> {
             self.progress.end_step(sizes(old));
         }
         if !locked.is_empty() {
-            self.progress.count(Counts {
-                locked_files: Some(locked.len() as u64),
-                ..Counts::default()
-            });
-            let waiting = marked
-                .iter()
-                .filter(|mark| locked.contains(&mark.commit_order));
+            self.progress
+                .count(Counts { locked_files: Some(locked.len() as u64), ..Counts::default() });
+            let waiting = marked.iter().filter(|mark| locked.contains(&mark.commit_order));
             found.marks.extend(waiting.cloned());
         }
         if found.marks != marked {
@@ -203,11 +196,7 @@ impl Sweep<'_> {
     }
 
     fn mark(&self, object: &ObjectInfo) -> Mark {
-        Mark {
-            key: object.key.clone(),
-            commit_order: object.commit_order,
-            since_ms: self.now.0,
-        }
+        Mark { key: object.key.clone(), commit_order: object.commit_order, since_ms: self.now.0 }
     }
 
     /// Brings what is known up to the table as it is now.
@@ -303,28 +292,14 @@ impl Sweep<'_> {
         needed: &Needed<'_>,
         own: u64,
     ) -> Result<Vec<u64>, Error> {
-        let old = old
-            .iter()
-            .copied()
-            .filter(|object| !needed.has(&object.key));
+        let old = old.iter().copied().filter(|object| !needed.has(&object.key));
         let (locked, old): (Vec<_>, Vec<_>) =
             old.partition(|object| self.site.engine.is_locked(object));
         let mut locked: Vec<u64> = locked.iter().map(|object| object.commit_order).collect();
-        let (items, old): (Vec<_>, Vec<&ObjectInfo>) = old
-            .into_iter()
-            .filter_map(|object| Some((this_very(object)?, object)))
-            .unzip();
-        let Site {
-            engine,
-            bucket,
-            owner,
-            ..
-        } = self.site;
-        let eraser = Eraser {
-            engine,
-            bucket,
-            owner,
-        };
+        let (items, old): (Vec<_>, Vec<&ObjectInfo>) =
+            old.into_iter().filter_map(|object| Some((this_very(object)?, object))).unzip();
+        let Site { engine, bucket, owner, .. } = self.site;
+        let eraser = Eraser { engine, bucket, owner };
         let failed = |error| Error::of_file(&error, &self.site.place.url());
         let outcomes = engine.delete_many(bucket, items, owner).await;
         for (outcome, object) in outcomes.map_err(failed)?.into_iter().zip(old) {

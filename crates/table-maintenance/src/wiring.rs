@@ -27,14 +27,7 @@ impl MaintainedCatalog {
         neighbours: Option<Neighbours>,
     ) -> Self {
         let board = Arc::new(Board::new(neighbours.as_ref()));
-        let api = CatalogApi::new(
-            gateway,
-            engine,
-            rewriter,
-            settings,
-            neighbours,
-            board.clone(),
-        );
+        let api = CatalogApi::new(gateway, engine, rewriter, settings, neighbours, board.clone());
         Self { api, board }
     }
 
@@ -57,10 +50,6 @@ impl MaintainedCatalog {
     /// enough, and two do no harm.
     pub fn scheduler(&self, is_on_duty: impl Fn() -> bool + Send + Sync + 'static) -> Maintenance {
         crate::delta::remove_leftovers();
-        Maintenance::new(
-            Arc::clone(&self.api),
-            Arc::clone(&self.board),
-            Arc::new(is_on_duty),
-        )
+        Maintenance::new(Arc::clone(&self.api), Arc::clone(&self.board), Arc::new(is_on_duty))
     }
 }

@@ -44,9 +44,7 @@ impl Work<'_> {
         let Some(stamp) = self.begin(job, under_way.name).await? else {
             return Ok(None);
         };
-        let now = trusted
-            .filter(|now| is_future(stamp.0, *now))
-            .unwrap_or(stamp);
+        let now = trusted.filter(|now| is_future(stamp.0, *now)).unwrap_or(stamp);
         let began = Instant::now();
         let done = self.work(job, now, &under_way).await;
         observe::maintained(job.name(), done.is_ok());
@@ -91,11 +89,7 @@ impl Work<'_> {
         {
             return Ok(None);
         }
-        let begun = Begun {
-            run: name,
-            node: board.node(),
-            began_ms: self.api.now().0,
-        };
+        let begun = Begun { run: name, node: board.node(), began_ms: self.api.now().0 };
         let begin = |runs: &mut Runs| {
             // Others may have been faster.
             let is_free = runs.begun(job).is_none_or(|now| Some(now) == before);
@@ -114,48 +108,21 @@ impl Work<'_> {
         now: TimestampMs,
         under_way: &UnderWay,
     ) -> Result<String, Error> {
-        let Self {
-            api,
-            warehouse,
-            row,
-            site,
-            config,
-            mode,
-            ..
-        } = *self;
+        let Self { api, warehouse, row, site, config, mode, .. } = *self;
         let (table, progress) = (id_of("entry", &row.uuid)?, &under_way.progress);
         match job {
             Job::Compaction => {
-                let compaction = Compaction {
-                    api,
-                    warehouse,
-                    table,
-                    site,
-                    config,
-                    mode,
-                    progress,
-                };
+                let compaction = Compaction { api, warehouse, table, site, config, mode, progress };
                 Box::pin(compaction.run()).await
             }
             Job::Snapshots => {
                 let n_expired = expire(api, warehouse, row, config, now).await?;
                 observe::expired(&row.name, n_expired);
-                progress.count(Counts {
-                    snapshots: Some(n_expired as u64),
-                    ..Counts::default()
-                });
+                progress.count(Counts { snapshots: Some(n_expired as u64), ..Counts::default() });
                 Ok(String::new())
             }
             Job::Files => {
-                let sweep = Sweep {
-                    api,
-                    warehouse,
-                    table,
-                    site,
-                    config,
-                    now,
-                    progress,
-                };
+                let sweep = Sweep { api, warehouse, table, site, config, now, progress };
                 let swept = Box::pin(sweep.run(row)).await;
                 let Counts { files, bytes, .. } = progress.counts();
                 observe::swept(&row.name, files.unwrap_or(0), bytes.unwrap_or(0));

@@ -66,9 +66,7 @@ pub fn parse(schema: &str, mapping: ColumnMapping) -> Result<Vec<Field>, Error> 
 }
 
 fn invalid(what: &str) -> Error {
-    Error::InvalidLog {
-        what: format!("the schema {what}"),
-    }
+    Error::InvalidLog { what: format!("the schema {what}") }
 }
 
 fn parse_fields(json: &Value, mapping: ColumnMapping, depth: usize) -> Result<Vec<Field>, Error> {
@@ -95,10 +93,8 @@ fn parse_kind(json: &Value, mapping: ColumnMapping, depth: usize) -> Result<Kind
         return Err(invalid(&format!("is nested more than {DEPTH_MAX} deep")));
     }
     let element = |name: &str, key: &str, is_nullable: bool| {
-        parse_kind(&json[key], mapping, depth + 1).map(|kind| Field {
-            is_nullable,
-            ..Field::new(name, kind)
-        })
+        parse_kind(&json[key], mapping, depth + 1)
+            .map(|kind| Field { is_nullable, ..Field::new(name, kind) })
     };
     Ok(match (json.as_str(), json["type"].as_str()) {
         (Some("variant"), _) => {

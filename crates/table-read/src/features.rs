@@ -65,9 +65,7 @@ impl TableSchema {
             (self.is_widened, Feature::TypeWidening),
             (self.has_type("variant"), Feature::Variant),
         ];
-        uses.into_iter()
-            .filter_map(|(is_used, feature)| is_used.then_some(feature))
-            .collect()
+        uses.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
     }
 }
 

@@ -153,10 +153,7 @@ async fn add_manifests(
     units: Vec<Unit>,
     cached: Vec<Option<Arc<FileIndex>>>,
 ) -> Option<Vec<Arc<FileIndex>>> {
-    let mut missing = units
-        .iter()
-        .zip(&cached)
-        .filter(|(_, index)| index.is_none());
+    let mut missing = units.iter().zip(&cached).filter(|(_, index)| index.is_none());
     let (n_units, n_files) = missing.try_fold((0, 0_u64), |(n_units, n_files), (unit, _)| {
         Some((n_units + 1, n_files.checked_add(unit.n_files?)?))
     })?;
@@ -177,9 +174,7 @@ async fn add_manifests(
             Some(scanning.indexes.insert(unit, index))
         };
         let both = units.iter().zip(cached);
-        Ok(both
-            .map(|(unit, index)| index.or_else(|| add(unit)))
-            .collect())
+        Ok(both.map(|(unit, index)| index.or_else(|| add(unit))).collect())
     };
     reader.pool.run(SNAPSHOT_DEADLINE, work).await.ok()?
 }
@@ -211,9 +206,7 @@ fn scan_all(
 ) -> Result<(), Error> {
     let cancel = giver.cancel.clone();
     let units = snapshot.units();
-    let permit = units
-        .as_ref()
-        .and_then(|_| snapshot.indexing.try_acquire().ok());
+    let permit = units.as_ref().and_then(|_| snapshot.indexing.try_acquire().ok());
     let mut builder = permit.as_ref().map(|_| Builder::new(&reader.indexes));
     let (mut totals, mut built, mut is_too_large) = (Totals::default(), Vec::new(), false);
     let parts: Vec<Option<&Unit>> = match &units {
@@ -237,10 +230,7 @@ fn scan_all(
         if !is_wanted {
             break;
         }
-        match builder
-            .as_mut()
-            .and_then(|builder| builder.finish(snapshot.checkpoint()))
-        {
+        match builder.as_mut().and_then(|builder| builder.finish(snapshot.checkpoint())) {
             Some(index) => built.push(index),
             None => is_too_large |= builder.take().is_some_and(|failed| failed.is_too_large()),
         }
@@ -253,9 +243,8 @@ fn scan_all(
     let _ = snapshot.totals.set(totals);
     if builder.is_some() {
         let both = units.iter().flatten().zip(built);
-        let indexes: Vec<_> = both
-            .map(|(unit, index)| reader.indexes.insert(unit, index))
-            .collect();
+        let indexes: Vec<_> =
+            both.map(|(unit, index)| reader.indexes.insert(unit, index)).collect();
         snapshot.learn_from(&indexes);
         reader.catch_up_index(snapshot);
     }

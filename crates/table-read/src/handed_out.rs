@@ -98,19 +98,12 @@ impl<T: Item> HandedOut<T> {
     pub(crate) async fn next(&mut self) -> Option<Result<T, Error>> {
         let item = loop {
             let next_state = match &mut self.state {
-                State::Running {
-                    results,
-                    next_state,
-                    ..
-                } => {
+                State::Running { results, next_state, .. } => {
                     if let Some(item) = poll_fn(|cx| results.lock().poll_recv(cx)).await {
                         break item;
                     }
-                    let lost = |_| {
-                        Err(internal(
-                            "the thread that read the table ended unexpectedly",
-                        ))
-                    };
+                    let lost =
+                        |_| Err(internal("the thread that read the table ended unexpectedly"));
                     next_state.await.unwrap_or_else(lost)
                 }
                 State::Suspended { ready, .. } => match ready.pop_front() {
@@ -177,11 +170,7 @@ impl<T: Item> Scan<T> {
                 false => outcome.map(|()| State::Over),
             });
         })?;
-        Ok(State::Running {
-            results,
-            next_state,
-            _cancel: CancelOnDrop(cancel),
-        })
+        Ok(State::Running { results, next_state, _cancel: CancelOnDrop(cancel) })
     }
 }
 
@@ -199,10 +188,7 @@ fn suspended<T: Item>(reader: &TableReader, queue: &Weak<Mutex<mpsc::Receiver<T>
     if memory.is_err() {
         ready.clear();
     }
-    State::Suspended {
-        ready,
-        _memory: memory.ok(),
-    }
+    State::Suspended { ready, _memory: memory.ok() }
 }
 
 /// The thread's side of one run of a scan.
@@ -289,9 +275,7 @@ fn changed() -> Error {
 }
 
 fn internal(what: &str) -> Error {
-    Error::Internal {
-        what: what.to_owned(),
-    }
+    Error::Internal { what: what.to_owned() }
 }
 
 impl TableReader {
@@ -314,10 +298,6 @@ impl TableReader {
             ends: Instant::now() + SCAN_DEADLINE,
         };
         let state = scan.start(slots, thread, Position::default())?;
-        Ok(HandedOut {
-            scan,
-            taken: Position::default(),
-            state,
-        })
+        Ok(HandedOut { scan, taken: Position::default(), state })
     }
 }

@@ -118,11 +118,7 @@ impl LogFolder {
     /// The version in `_last_checkpoint`, if that file is valid and the checkpoint is complete.
     pub(crate) async fn hinted_checkpoint(&self) -> Result<Option<u64>, StoreError> {
         let key = format!("{}{LAST_CHECKPOINT}", self.prefix);
-        let hint = match self
-            .store
-            .read_all(&self.bucket, &key, HINT_BYTES_MAX)
-            .await
-        {
+        let hint = match self.store.read_all(&self.bucket, &key, HINT_BYTES_MAX).await {
             Err(StoreError::NotFound { .. } | StoreError::TooLarge { .. }) => return Ok(None),
             read => serde_json::from_slice::<serde_json::Value>(&read?),
         };
@@ -212,12 +208,7 @@ impl Pages {
         self.max = LIST_PAGE;
         let files = page.objects.into_iter().filter_map(|facts| {
             let (version, role) = parse_name(facts.key.strip_prefix(&self.folder.prefix)?)?;
-            Some(LogFile {
-                facts,
-                version,
-                role,
-                revision: page.log_revision,
-            })
+            Some(LogFile { facts, version, role, revision: page.log_revision })
         });
         Ok(Some((files.collect(), self)))
     }
@@ -276,16 +267,10 @@ mod tests {
         for (suffix, expected) in [
             (".json", Some(Role::Commit)),
             (".crc", Some(Role::Checksum)),
-            (
-                ".00000000000000000009.compacted.json",
-                Some(Role::Compacted),
-            ),
+            (".00000000000000000009.compacted.json", Some(Role::Compacted)),
             (".checkpoint.parquet", checkpoint(1)),
             (".checkpoint.0000000002.0000000003.parquet", checkpoint(3)),
-            (
-                ".checkpoint.80a083e8-7026-4e79-81be-64bd76c43a11.json",
-                checkpoint(1),
-            ),
+            (".checkpoint.80a083e8-7026-4e79-81be-64bd76c43a11.json", checkpoint(1)),
             (".checkpoint.0000000004.0000000003.parquet", None),
             (".checkpoint.old.parquet", None),
             (".json.tmp", None),

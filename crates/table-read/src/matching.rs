@@ -115,22 +115,14 @@ impl<'a> Matcher<'a> {
             let similar = by_lowercase.entry(column.name.to_lowercase());
             similar.and_modify(|one| *one = None).or_insert(Some(at));
         }
-        Self {
-            columns,
-            by_id,
-            by_name,
-            by_lowercase,
-        }
+        Self { columns, by_id, by_name, by_lowercase }
     }
 
     /// The column with exactly this name, or else the only one whose name differs in case alone.
     pub fn find(&self, name: &str) -> Option<(usize, Basis)> {
         match self.by_name.get(name) {
             Some(at) => Some((*at, Basis::Name)),
-            None => Some((
-                (*self.by_lowercase.get(&name.to_lowercase())?)?,
-                Basis::Case,
-            )),
+            None => Some(((*self.by_lowercase.get(&name.to_lowercase())?)?, Basis::Case)),
         }
     }
 
@@ -209,22 +201,14 @@ fn iceberg_id(
 
 impl FieldMatch {
     fn new(column: Option<usize>, id: Option<i32>, basis: Basis) -> Self {
-        Self {
-            column,
-            shadowed_by: None,
-            id,
-            basis,
-        }
+        Self { column, shadowed_by: None, id, basis }
     }
 }
 
 impl fmt::Display for Ambiguous {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [first, second] = &self.fields;
-        write!(
-            f,
-            "the fields '{first}' and '{second}' both resolve to the same column"
-        )
+        write!(f, "the fields '{first}' and '{second}' both resolve to the same column")
     }
 }
 

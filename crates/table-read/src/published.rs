@@ -31,22 +31,13 @@ pub struct Head {
 impl Head {
     /// One of the table's own versions.
     pub fn at(version: u64) -> Self {
-        Self {
-            version,
-            ..Self::default()
-        }
+        Self { version, ..Self::default() }
     }
 
     /// The version that the owner published.
     pub fn pinned(published: &PublishedVersion) -> Self {
-        let states = published
-            .state
-            .iter()
-            .map(|state| (published.version, state.clone()));
-        Self {
-            states: states.collect(),
-            ..Self::at(published.version)
-        }
+        let states = published.state.iter().map(|state| (published.version, state.clone()));
+        Self { states: states.collect(), ..Self::at(published.version) }
     }
 
     /// As in engines, a branch has the table's current schema, and a tag that of its snapshot.
@@ -70,11 +61,7 @@ impl Head {
         let recent = table.snapshots().iter().rev().take(RECENT_SNAPSHOTS);
         let mut states: BTreeMap<_, _> = recent.map(state).collect();
         states.insert(version, own);
-        Some(Self {
-            version,
-            is_reference: true,
-            states,
-        })
+        Some(Self { version, is_reference: true, states })
     }
 }
 

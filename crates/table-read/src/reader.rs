@@ -51,11 +51,7 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            threads: KERNEL_THREADS,
-            cache_bytes: CACHE_BYTES,
-            stall: SUSPEND_AFTER,
-        }
+        Self { threads: KERNEL_THREADS, cache_bytes: CACHE_BYTES, stall: SUSPEND_AFTER }
     }
 }
 
@@ -138,14 +134,9 @@ impl TableReader {
                 return Ok(latest);
             }
             if version > latest.version {
-                return Err(Error::NoSuchVersion {
-                    version,
-                    latest: latest.version,
-                });
+                return Err(Error::NoSuchVersion { version, latest: latest.version });
             }
-            let Log {
-                engine, revision, ..
-            } = latest.log()?.clone();
+            let Log { engine, revision, .. } = latest.log()?.clone();
             let for_load = Arc::clone(&engine);
             let load = move |cancel: &_| load(&*for_load, Some(version), cancel);
             let loaded = match self.pool.run(SNAPSHOT_DEADLINE, load).await {
@@ -281,12 +272,7 @@ impl TableReader {
     }
 
     async fn advance(&self, known: Arc<TableSnapshot>) -> Result<Arc<TableSnapshot>, Error> {
-        let Log {
-            engine,
-            kernel,
-            revision,
-            ..
-        } = known.log()?.clone();
+        let Log { engine, kernel, revision, .. } = known.log()?.clone();
         let for_load = Arc::clone(&engine);
         let load = move |cancel: &_| load_newer(&*for_load, kernel, cancel);
         let loaded = match self.pool.run(SNAPSHOT_DEADLINE, load).await {
@@ -297,16 +283,13 @@ impl TableReader {
         if loaded.kernel.version() == known.version {
             return Ok(known);
         }
-        self.remember(&known.table, loaded, engine, revision, Some(&known))
-            .await
+        self.remember(&known.table, loaded, engine, revision, Some(&known)).await
     }
 
     async fn load_latest(&self, table: &TableRef) -> Result<Arc<TableSnapshot>, Error> {
         // Before the log is read: a change during the load then invalidates its result.
         let Some(revision) = self.log_of(table).revision().await? else {
-            return Err(Error::NotATable {
-                table: table.to_string(),
-            });
+            return Err(Error::NotATable { table: table.to_string() });
         };
         let engine = build_engine(&self.store, table, &self.executor);
         let for_load = Arc::clone(&engine);
@@ -327,20 +310,11 @@ impl TableReader {
         let (head, next) = self.around_end(table, version).await?;
         // The kernel ends at a gap; what lies behind it would never be seen.
         if let Some(next) = next.filter(|next| *next > version + 1) {
-            let what = format!(
-                "version {} is missing, and there is a version {next}",
-                version + 1
-            );
+            let what = format!("version {} is missing, and there is a version {next}", version + 1);
             return Err(Error::InvalidLog { what });
         }
         let head = head.map(|(identity, _)| identity);
-        let snapshot = Arc::new(TableSnapshot::new(
-            table.clone(),
-            loaded,
-            engine,
-            head,
-            revision,
-        )?);
+        let snapshot = Arc::new(TableSnapshot::new(table.clone(), loaded, engine, head, revision)?);
         if let Some(earlier) = earlier {
             self.update_index(earlier, &snapshot).await;
         }

@@ -32,10 +32,7 @@ impl Drop for Waiting<'_> {
 
 impl Slots {
     pub(crate) fn new(n: usize) -> Arc<Self> {
-        Arc::new(Self {
-            permits: Arc::new(Semaphore::new(n)),
-            waiters: AtomicUsize::new(0),
-        })
+        Arc::new(Self { permits: Arc::new(Semaphore::new(n)), waiters: AtomicUsize::new(0) })
     }
 
     pub(crate) fn waiters(&self) -> usize {
@@ -47,10 +44,7 @@ impl Slots {
         self.waiters.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&self.waiters);
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        Ok(Slot {
-            slots: Arc::clone(self),
-            _permit: permit.map_err(|_| Error::Busy)?,
-        })
+        Ok(Slot { slots: Arc::clone(self), _permit: permit.map_err(|_| Error::Busy)? })
     }
 
     /// Waits for a slot for as long as a new query may. Cancel safe.
@@ -76,10 +70,7 @@ pub(crate) struct ScanLimits {
 
 impl ScanLimits {
     pub(crate) fn new(for_each: usize) -> Self {
-        Self {
-            for_each,
-            clients: Mutex::default(),
-        }
+        Self { for_each, clients: Mutex::default() }
     }
 
     pub(crate) fn of(&self, client: Uuid) -> Arc<Slots> {

@@ -100,9 +100,7 @@ impl TableSchema {
 
     fn add_type(&mut self, field: &Field) {
         let changes = field.metadata.get("delta.typeChanges");
-        self.is_widened |= changes
-            .and_then(Value::as_array)
-            .is_some_and(|c| !c.is_empty());
+        self.is_widened |= changes.and_then(Value::as_array).is_some_and(|c| !c.is_empty());
         let name = field.type_name().split('(').next().unwrap_or_default();
         if !self.has_type(name) {
             self.types.push(name.to_owned());

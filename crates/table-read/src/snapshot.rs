@@ -117,12 +117,7 @@ impl TableSnapshot {
             timestamp: loaded.timestamp,
             protocol: loaded.protocol,
             metadata: loaded.metadata,
-            source: Source::Log(Log {
-                kernel: loaded.kernel,
-                engine,
-                head,
-                revision,
-            }),
+            source: Source::Log(Log { kernel: loaded.kernel, engine, head, revision }),
             indexing: Semaphore::new(1),
             uses_vectors: OnceLock::new(),
             is_view: false,
@@ -171,10 +166,7 @@ impl TableSnapshot {
             table: self.table.clone(),
             version: self.version,
             timestamp: self.timestamp,
-            schema: TableSchema {
-                is_mapping_identity: self.schema.is_mapping_identity,
-                ..parsed
-            },
+            schema: TableSchema { is_mapping_identity: self.schema.is_mapping_identity, ..parsed },
             protocol,
             metadata,
             source: self.source.clone(),
@@ -197,9 +189,9 @@ impl TableSnapshot {
     pub fn log(&self) -> Result<&Log, Error> {
         match &self.source {
             Source::Log(log) => Ok(log),
-            Source::Iceberg(..) => Err(Error::Internal {
-                what: "an Iceberg table has no Delta log".to_owned(),
-            }),
+            Source::Iceberg(..) => {
+                Err(Error::Internal { what: "an Iceberg table has no Delta log".to_owned() })
+            }
         }
     }
 
@@ -311,8 +303,7 @@ impl TableMetadata {
 
     /// Whether a boolean table property is set.
     pub fn is_on(&self, name: &str) -> bool {
-        self.property(name)
-            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.property(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     pub(crate) fn of(metadata: &Metadata) -> Result<Self, Error> {

@@ -60,9 +60,7 @@ impl TableRef {
     pub fn of_shared(bucket: &str, prefix: &str, options: &TableOptions) -> Result<Self, Error> {
         if needs_view(options) {
             let what = "it is shared with a column list, a filter or rewritten files, which this read does not enforce";
-            return Err(Error::InvalidView {
-                what: what.to_owned(),
-            });
+            return Err(Error::InvalidView { what: what.to_owned() });
         }
         Ok(Self::new(bucket, prefix))
     }
@@ -145,9 +143,7 @@ impl TableRef {
     /// # Errors
     /// [`Error::OutsidePath`] for what is not in the table, also where it only might not be.
     pub fn resolve(&self, path: &str) -> Result<String, Error> {
-        self.try_resolve(path).ok_or_else(|| Error::OutsidePath {
-            path: path.to_owned(),
-        })
+        self.try_resolve(path).ok_or_else(|| Error::OutsidePath { path: path.to_owned() })
     }
 
     /// Where the bytes of a deletion vector are.
@@ -198,12 +194,7 @@ impl TableRef {
             let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
             return Err(Error::Unsupported { what });
         }
-        Ok(Some(VirtualVector::of_delta(
-            bucket,
-            &key,
-            offset.into(),
-            len,
-        )))
+        Ok(Some(VirtualVector::of_delta(bucket, &key, offset.into(), len)))
     }
 
     fn try_resolve(&self, path: &str) -> Option<String> {
@@ -309,10 +300,7 @@ mod tests {
         check("a%ffb", None);
         check("", None);
         assert_eq!(TableRef::new("lake", "").resolve("a/b").unwrap(), "a/b");
-        assert_eq!(
-            TableRef::new("lake", "").resolve("s3://lake/a/b").unwrap(),
-            "a/b"
-        );
+        assert_eq!(TableRef::new("lake", "").resolve("s3://lake/a/b").unwrap(), "a/b");
     }
 
     #[test]
@@ -327,10 +315,7 @@ mod tests {
         assert_eq!(open(|o| o.row_filter = "a".into()), None);
         assert_eq!(open(|o| o.partition_filter = "a".into()), None);
         assert_eq!(open(|o| o.rewrite = true), None);
-        assert_eq!(
-            open(|o| o.masks = [("a".into(), "null".into())].into()),
-            None
-        );
+        assert_eq!(open(|o| o.masks = [("a".into(), "null".into())].into()), None);
     }
 
     #[test]
@@ -359,12 +344,7 @@ mod tests {
         let found = table.in_other_bucket("s3://other/t/a%20b");
         assert_eq!(found, Some(("other", "t/a b".to_owned())));
         assert!(table.resolve("s3://other/t/a").is_err());
-        for outside in [
-            "a",
-            "s3://other/t2/a",
-            "s3://other/t/../a",
-            "s3://third/t/a",
-        ] {
+        for outside in ["a", "s3://other/t2/a", "s3://other/t/../a", "s3://third/t/a"] {
             assert_eq!(table.in_other_bucket(outside), None, "{outside}");
         }
     }
@@ -396,10 +376,7 @@ mod tests {
             place("u", "^-aqEH.-t@S}K{vb[*k^"),
             Ok(VectorPlace::Object(format!("t/{name}")))
         );
-        assert_eq!(
-            place("p", "s3://lake/t/x.bin"),
-            Ok(VectorPlace::Object("t/x.bin".into()))
-        );
+        assert_eq!(place("p", "s3://lake/t/x.bin"), Ok(VectorPlace::Object("t/x.bin".into())));
         assert!(place("p", "s3://lake/other/x.bin").is_err());
         for bad in [
             "",

@@ -21,10 +21,7 @@ pub struct Totals {
 
 impl Totals {
     /// For a table that was not counted. Spark needs a size, and takes this one for "unknown".
-    pub const UNKNOWN: Self = Self {
-        n_files: 0,
-        bytes: BYTES_MAX,
-    };
+    pub const UNKNOWN: Self = Self { n_files: 0, bytes: BYTES_MAX };
 
     /// Whether these are [`Self::UNKNOWN`].
     pub fn is_unknown(self) -> bool {
@@ -53,10 +50,9 @@ impl std::iter::Sum for Totals {
 impl TableSnapshot {
     /// Its totals, if they are known without a scan.
     pub fn known_totals(&self) -> Option<Totals> {
-        let of_iceberg = self.iceberg_totals().map(|(n_files, bytes)| Totals {
-            bytes: bytes.min(BYTES_MAX),
-            n_files,
-        });
+        let of_iceberg = self
+            .iceberg_totals()
+            .map(|(n_files, bytes)| Totals { bytes: bytes.min(BYTES_MAX), n_files });
         let of_iceberg = of_iceberg.filter(|_| !self.is_view);
         of_iceberg.or_else(|| self.totals.get().copied())
     }

@@ -33,28 +33,15 @@ pub fn with_children(
         }
         (DataType::List(_), DataType::List(element), [values]) => {
             let offsets = array.as_list::<i32>().offsets().clone();
-            Arc::new(ListArray::try_new(
-                Arc::clone(element),
-                offsets,
-                Arc::clone(values),
-                nulls,
-            )?)
+            Arc::new(ListArray::try_new(Arc::clone(element), offsets, Arc::clone(values), nulls)?)
         }
         (DataType::Map(..), DataType::Map(entry, _), [_, _]) => {
             let entries = StructArray::try_new(children(target).into(), new, None)?;
             let offsets = array.as_map().offsets().clone();
-            Arc::new(MapArray::try_new(
-                Arc::clone(entry),
-                offsets,
-                entries,
-                nulls,
-                false,
-            )?)
+            Arc::new(MapArray::try_new(Arc::clone(entry), offsets, entries, nulls, false)?)
         }
         (found, ..) => {
-            return Err(ArrowError::CastError(format!(
-                "{found} is not nested like {target}"
-            )));
+            return Err(ArrowError::CastError(format!("{found} is not nested like {target}")));
         }
     })
 }

@@ -19,19 +19,13 @@ pub struct FileIo {
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
 fn split(uri: &str) -> Result<(&str, &str), StoreError> {
-    split_uri(uri).ok_or_else(|| StoreError::NotFound {
-        key: uri.to_owned(),
-    })
+    split_uri(uri).ok_or_else(|| StoreError::NotFound { key: uri.to_owned() })
 }
 
 impl FileIo {
     /// The files in a store.
     pub fn new(store: Arc<dyn TableStore>) -> Self {
-        Self {
-            store,
-            created: Arc::default(),
-            source: Mutex::default(),
-        }
+        Self { store, created: Arc::default(), source: Mutex::default() }
     }
 
     /// How the files are encrypted that it has read or inherited from.

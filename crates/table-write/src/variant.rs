@@ -222,12 +222,8 @@ fn read_numbers(bytes: &mut &[u8], count: usize, width: usize) -> Result<Vec<usi
     let parts = bytes.split_at_checked(count.saturating_mul(width));
     let (numbers, rest) = parts.ok_or(TRUNCATED)?;
     *bytes = rest;
-    let number = |digits: &[u8]| {
-        digits
-            .iter()
-            .rev()
-            .fold(0, |n, digit| (n << 8) | usize::from(*digit))
-    };
+    let number =
+        |digits: &[u8]| digits.iter().rev().fold(0, |n, digit| (n << 8) | usize::from(*digit));
     Ok(numbers.chunks(width).map(number).collect())
 }
 
@@ -275,11 +271,7 @@ fn write_object(
     }
     let name = |field: &(usize, usize)| names.names[field.0];
     fields.sort_by_key(name);
-    if fields
-        .iter()
-        .zip(fields.iter().skip(1))
-        .any(|(a, b)| name(a) == name(b))
-    {
+    if fields.iter().zip(fields.iter().skip(1)).any(|(a, b)| name(a) == name(b)) {
         return Err("an object has a field twice");
     }
     let (ids, offsets): (Vec<usize>, Vec<usize>) = fields.into_iter().unzip();
@@ -330,17 +322,11 @@ fn write_primitive(column: &ArrayRef, row: usize, out: &mut Vec<u8>) -> Result<(
             out.extend_from_slice(part);
         }
     };
-    let length = |bytes: &[u8]| {
-        u32::try_from(bytes.len())
-            .map(u32::to_le_bytes)
-            .map_err(|_| TOO_LARGE)
-    };
+    let length =
+        |bytes: &[u8]| u32::try_from(bytes.len()).map(u32::to_le_bytes).map_err(|_| TOO_LARGE);
     macro_rules! bytes {
         ($kind:ident) => {
-            column
-                .as_primitive::<types::$kind>()
-                .value(row)
-                .to_le_bytes()
+            column.as_primitive::<types::$kind>().value(row).to_le_bytes()
         };
     }
     match column.data_type() {
@@ -356,10 +342,7 @@ fn write_primitive(column: &ArrayRef, row: usize, out: &mut Vec<u8>) -> Result<(
                 10..=18 => (9, 8),
                 _ => (10, 16),
             };
-            write(
-                id,
-                &[&scale.to_le_bytes(), &bytes!(Decimal128Type)[..width]],
-            );
+            write(id, &[&scale.to_le_bytes(), &bytes!(Decimal128Type)[..width]]);
         }
         D::Date32 => write(11, &[&bytes!(Date32Type)]),
         D::Timestamp(Microsecond, Some(_)) => write(12, &[&bytes!(TimestampMicrosecondType)]),
@@ -405,25 +388,14 @@ mod tests {
     }
 
     fn int8(value: Option<i8>) -> ArrayRef {
-        group(vec![(
-            TYPED_VALUE,
-            Arc::new(Int8Array::from(vec![value])) as ArrayRef,
-        )])
+        group(vec![(TYPED_VALUE, Arc::new(Int8Array::from(vec![value])) as ArrayRef)])
     }
 
     fn value_of(metadata: &[u8], value: Option<&[u8]>, typed: ArrayRef) -> Result<Vec<u8>, String> {
-        let columns = vec![
-            (METADATA, bytes(Some(metadata))),
-            (VALUE, bytes(value)),
-            (TYPED_VALUE, typed),
-        ];
+        let columns =
+            vec![(METADATA, bytes(Some(metadata))), (VALUE, bytes(value)), (TYPED_VALUE, typed)];
         let rows = unshred("v", &group(columns)).map_err(|error| error.to_string())?;
-        Ok(rows
-            .as_struct()
-            .column(1)
-            .as_binary::<i32>()
-            .value(0)
-            .to_vec())
+        Ok(rows.as_struct().column(1).as_binary::<i32>().value(0).to_vec())
     }
 
     #[test]
@@ -439,11 +411,7 @@ mod tests {
     fn a_string_is_short_up_to_63_bytes() {
         for (len, head) in [(63, &[0xfd_u8][..]), (64, &[0x40, 64, 0, 0, 0][..])] {
             let text = "x".repeat(len);
-            let found = value_of(
-                NAMES,
-                None,
-                Arc::new(StringArray::from(vec![text.as_str()])),
-            );
+            let found = value_of(NAMES, None, Arc::new(StringArray::from(vec![text.as_str()])));
             assert_eq!(found.unwrap(), [head, text.as_bytes()].concat());
         }
     }
@@ -451,11 +419,7 @@ mod tests {
     #[test]
     fn shredded_fields_are_merged_with_the_rest_in_the_order_of_names() {
         let rest = [OBJECT, 1, 2, 0, 1, 0x04];
-        let typed = group(vec![
-            ("c", int8(Some(3))),
-            ("absent", int8(None)),
-            ("a", int8(Some(1))),
-        ]);
+        let typed = group(vec![("c", int8(Some(3))), ("absent", int8(None)), ("a", int8(Some(1)))]);
         let expected = [OBJECT, 3, 1, 2, 0, 3, 0, 1, 5, 0x04, 0x0c, 3, 0x0c, 1];
         assert_eq!(value_of(NAMES, Some(&rest), typed).unwrap(), expected);
     }
@@ -484,12 +448,7 @@ mod tests {
         refused(NAMES, &[NULL], object("a"), "not an object");
         refused(NAMES, &with_b, object("b"), "twice");
         refused(NAMES, &with_b, object("z"), "lacks the name");
-        refused(
-            NAMES,
-            &[OBJECT, 1, 9, 0, 1, 0x04],
-            object("a"),
-            "lacks the name",
-        );
+        refused(NAMES, &[OBJECT, 1, 9, 0, 1, 0x04], object("a"), "lacks the name");
         for end in 0..with_b.len() {
             refused(NAMES, &with_b[..end], object("a"), "truncated");
         }

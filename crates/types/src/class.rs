@@ -37,10 +37,7 @@ pub enum ErrorClass {
 impl ErrorClass {
     /// Whether the same request may succeed later without change.
     pub fn is_retryable(self) -> bool {
-        matches!(
-            self,
-            Self::Throttled | Self::Unavailable | Self::OutcomeUnknown
-        )
+        matches!(self, Self::Throttled | Self::Unavailable | Self::OutcomeUnknown)
     }
 
     /// Stable name for logs and metric labels.

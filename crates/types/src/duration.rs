@@ -12,10 +12,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     let mut number: Option<u64> = None;
     for c in text.trim().chars() {
         if let Some(digit) = c.to_digit(10) {
-            let next = number
-                .unwrap_or(0)
-                .checked_mul(10)
-                .and_then(|n| n.checked_add(digit.into()));
+            let next =
+                number.unwrap_or(0).checked_mul(10).and_then(|n| n.checked_add(digit.into()));
             number = Some(next.ok_or_else(fail)?);
             continue;
         }
@@ -27,10 +25,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
             'w' => 604_800,
             _ => return Err(fail()),
         };
-        let part = number
-            .take()
-            .and_then(|n| n.checked_mul(unit_s))
-            .ok_or_else(fail)?;
+        let part = number.take().and_then(|n| n.checked_mul(unit_s)).ok_or_else(fail)?;
         total = total.checked_add(part).ok_or_else(fail)?;
     }
     // 1,000 years: nothing beyond it is meant, and it keeps sums with dates in range.
@@ -46,11 +41,7 @@ mod tests {
     use super::*;
 
     fn check(text: &str, expected_s: Option<u64>) {
-        assert_eq!(
-            parse_duration(text).ok().map(|d| d.as_secs()),
-            expected_s,
-            "{text}"
-        );
+        assert_eq!(parse_duration(text).ok().map(|d| d.as_secs()), expected_s, "{text}");
     }
 
     #[test]
@@ -60,17 +51,7 @@ mod tests {
         check("30m", Some(1_800));
         check("1h30m", Some(5_400));
         check("2w", Some(14 * 86_400));
-        for bad in [
-            "",
-            "0s",
-            "d",
-            "5",
-            "-1d",
-            "1y",
-            "99999999999999999999d",
-            "1.5h",
-            "400000d",
-        ] {
+        for bad in ["", "0s", "d", "5", "-1d", "1y", "99999999999999999999d", "1.5h", "400000d"] {
             check(bad, None);
         }
     }

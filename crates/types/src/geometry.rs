@@ -77,11 +77,7 @@ mod tests {
     #[test]
     fn write_quorum_follows_the_promise() {
         let check = |k, m, s, d, w| {
-            assert_eq!(
-                Geometry::new(k, m).unwrap().write_quorum(s, d),
-                w,
-                "{k}+{m} s={s} d={d}"
-            );
+            assert_eq!(Geometry::new(k, m).unwrap().write_quorum(s, d), w, "{k}+{m} s={s} d={d}");
         };
         check(1, 0, 1, 0, 1);
         check(2, 2, 1, 0, 3);

@@ -77,9 +77,7 @@ fn is_valid_bucket(name: &str) -> bool {
     let bytes = name.as_bytes();
     let edge = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     (3..=63).contains(&bytes.len())
-        && bytes
-            .iter()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b".-".contains(b))
+        && bytes.iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b".-".contains(b))
         && edge(bytes.first())
         && edge(bytes.last())
         && !name.contains("..")
@@ -135,48 +133,23 @@ mod tests {
         for good in ["abc", "a-b.c", "123", "my.bucket-1"] {
             assert!(BucketName::new(good).is_ok(), "{good}");
         }
-        for bad in [
-            "ab",
-            "Abc",
-            "-ab",
-            "ab-",
-            "a..b",
-            "a.-b",
-            "1.2.3.4",
-            "a_b",
-            "",
-            &"a".repeat(64),
-        ] {
+        for bad in
+            ["ab", "Abc", "-ab", "ab-", "a..b", "a.-b", "1.2.3.4", "a_b", "", &"a".repeat(64)]
+        {
             assert_eq!(BucketName::new(bad), Err(NameError::InvalidBucket), "{bad}");
         }
         for reserved in ["_iceberg", "minio", "delta-sharing", "_delta-sharing"] {
-            assert_eq!(
-                BucketName::new(reserved),
-                Err(NameError::ReservedBucket),
-                "{reserved}"
-            );
+            assert_eq!(BucketName::new(reserved), Err(NameError::ReservedBucket), "{reserved}");
         }
     }
 
     #[test]
     fn keys_are_opaque() {
-        for good in [
-            "a",
-            "/",
-            "../x",
-            "a//b",
-            "./a",
-            "\u{1}",
-            "é",
-            &"k".repeat(1024),
-        ] {
+        for good in ["a", "/", "../x", "a//b", "./a", "\u{1}", "é", &"k".repeat(1024)] {
             assert!(ObjectKey::new(good).is_ok(), "{good}");
         }
         assert_eq!(ObjectKey::new(""), Err(NameError::EmptyKey));
-        assert_eq!(
-            ObjectKey::new("k".repeat(1025)),
-            Err(NameError::KeyTooLong(1025))
-        );
+        assert_eq!(ObjectKey::new("k".repeat(1025)), Err(NameError::KeyTooLong(1025)));
         assert_eq!(ObjectKey::new("a\0b"), Err(NameError::NulInKey));
     }
 }

@@ -48,11 +48,7 @@ impl WriteId {
 
 impl fmt::Display for WriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}.{}.{}.{}",
-            self.group.0, self.epoch, self.incarnation, self.counter
-        )
+        write!(f, "{}.{}.{}.{}", self.group.0, self.epoch, self.incarnation, self.counter)
     }
 }
 

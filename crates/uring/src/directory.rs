@@ -51,12 +51,7 @@ impl Directory {
     pub(crate) fn open(path: &Path, direct: DirectIo, health: Arc<SyncHealth>) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = openat(CWD, path, flags, Mode::empty())?;
-        let mut directory = Self {
-            fd,
-            direct: false,
-            health,
-            creating: Mutex::new(()),
-        };
+        let mut directory = Self { fd, direct: false, health, creating: Mutex::new(()) };
         directory.discard(NEW_FILE);
         directory.discard(PROBE_FILE);
         directory.direct = direct == DirectIo::WherePossible && directory.allows_direct()?;
@@ -110,9 +105,7 @@ impl Directory {
         match retry_on_intr(|| fsync(&fd)) {
             // Nobody's data is lost by that: the file is new.
             Err(errno) if is_out_of_space(errno) => return Err(io::ErrorKind::StorageFull.into()),
-            result => self
-                .health
-                .judge("fsync of a new file", result.map_err(Into::into))?,
+            result => self.health.judge("fsync of a new file", result.map_err(Into::into))?,
         }
         let flags = RenameFlags::NOREPLACE;
         retry_on_intr(|| renameat_with(&self.fd, new_name, &self.fd, name.as_str(), flags))?;
@@ -146,10 +139,7 @@ impl Directory {
                 && name.starts_with(NEW_PREFIX)
                 && name != NEW_FILE
             {
-                tracing::info!(
-                    name,
-                    "removing a temporary file left by an interrupted create"
-                );
+                tracing::info!(name, "removing a temporary file left by an interrupted create");
                 self.discard(name);
             }
             if matches!(entry.file_type(), FileType::RegularFile | FileType::Unknown) {
@@ -192,10 +182,7 @@ impl Directory {
     /// `NotFound` when the directory was removed since it was opened.
     pub(crate) fn space(&self) -> io::Result<Space> {
         if rustix::fs::fstat(&self.fd)?.st_nlink == 0 {
-            return Err(io::Error::new(
-                io::ErrorKind::NotFound,
-                "the directory was removed",
-            ));
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the directory was removed"));
         }
         let stat = fstatvfs(&self.fd)?;
         Ok(Space {
@@ -240,11 +227,7 @@ impl Directory {
 
 fn open_flags(direct: bool) -> OFlags {
     let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    if direct {
-        flags | OFlags::DIRECT
-    } else {
-        flags
-    }
+    if direct { flags | OFlags::DIRECT } else { flags }
 }
 
 /// Reserves the space of a new file and gives it its length.
@@ -264,11 +247,7 @@ fn reserve(fd: BorrowedFd<'_>, len: u64) -> io::Result<()> {
 
 /// The error of a call that takes space; over quota is full, too.
 fn out_of_space_is_full(errno: Errno) -> io::Error {
-    if is_out_of_space(errno) {
-        io::ErrorKind::StorageFull.into()
-    } else {
-        errno.into()
-    }
+    if is_out_of_space(errno) { io::ErrorKind::StorageFull.into() } else { errno.into() }
 }
 
 fn is_out_of_space(errno: Errno) -> bool {
@@ -311,19 +290,14 @@ mod tests {
         fs::write(dir.path().join(NEW_FILE), [1; 100]).unwrap();
         fs::write(dir.path().join("segment-1"), [1; 4096]).unwrap();
         let directory = open(dir.path());
-        let left: Vec<_> = fs::read_dir(dir.path())
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name())
-            .collect();
+        let left: Vec<_> =
+            fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["segment-1"]);
         let of_earlier_release = dir.path().join(".new-0-segment");
         fs::write(&of_earlier_release, [1; 100]).unwrap();
         assert_eq!(directory.names().unwrap(), ["segment-1"]);
         assert!(!of_earlier_release.exists());
-        assert_eq!(
-            directory.list().unwrap(),
-            [("segment-1".to_owned(), 4096u64)]
-        );
+        assert_eq!(directory.list().unwrap(), [("segment-1".to_owned(), 4096u64)]);
     }
 
     #[test]
@@ -345,9 +319,7 @@ mod tests {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let directory = open(dir.path());
         let too_much = directory.space().unwrap().total.next_multiple_of(4096) + 4096;
-        let refused = directory
-            .create_as(".new-0-huge", &name("huge"), too_much)
-            .unwrap_err();
+        let refused = directory.create_as(".new-0-huge", &name("huge"), too_much).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
         let refused = directory.create(&name("huge"), too_much).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
@@ -360,25 +332,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let directory = open(dir.path());
         fs::write(dir.path().join("a"), "the winner's").unwrap();
-        let refused = directory
-            .create_as(".new-0-a", &name("a"), 4096)
-            .unwrap_err();
+        let refused = directory.create_as(".new-0-a", &name("a"), 4096).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(
-            fs::read(dir.path().join("a")).unwrap(),
-            b"the winner's".to_vec()
-        );
+        assert_eq!(fs::read(dir.path().join("a")).unwrap(), b"the winner's".to_vec());
     }
 
     /// `/proc` refuses every create, and a file system without direct I/O refuses the flag; the
     /// probe must not take one for the other.
     #[test]
     fn a_directory_that_takes_no_files_is_an_error() {
-        let opened = Directory::open(
-            Path::new("/proc/self"),
-            DirectIo::WherePossible,
-            Arc::default(),
-        );
+        let opened =
+            Directory::open(Path::new("/proc/self"), DirectIo::WherePossible, Arc::default());
         assert!(opened.is_err());
     }
 

@@ -39,10 +39,7 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     pub(crate) fn new(dir: &Path, settings: Settings) -> Result<Self, Error> {
-        let failed = |source: io::Error| Error::Directory {
-            path: dir.to_owned(),
-            source,
-        };
+        let failed = |source: io::Error| Error::Directory { path: dir.to_owned(), source };
         if !std::fs::metadata(dir).map_err(failed)?.is_dir() {
             let path = dir.to_owned();
             return Err(Error::NotADirectory { path });
@@ -58,18 +55,9 @@ impl Prepared {
             .map_err(|source| Error::Threads { source })?;
         let opener = WorkerPool::<Job>::start("drive-open", OPENERS, &lock, |job| job())
             .map_err(|source| Error::Threads { source })?;
-        let common = Arc::new(Common {
-            metrics: IoMetrics::new(&settings.label),
-            health,
-            helper,
-            opener,
-        });
-        Ok(Self {
-            label: settings.label,
-            directory,
-            common,
-            lock,
-        })
+        let common =
+            Arc::new(Common { metrics: IoMetrics::new(&settings.label), health, helper, opener });
+        Ok(Self { label: settings.label, directory, common, lock })
     }
 
     pub(crate) fn lock(&self) -> &DriveLock {
@@ -293,19 +281,15 @@ impl Drop for DirectoryDrive {
 fn punch(file: &OpenFile, offset: u64, len: u64) -> io::Result<()> {
     let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     match rustix::io::retry_on_intr(|| rustix::fs::fallocate(file, flags, offset, len)) {
-        Err(Errno::OPNOTSUPP) => Err(io::Error::new(
-            io::ErrorKind::Unsupported,
-            "the file system can't punch holes",
-        )),
+        Err(Errno::OPNOTSUPP) => {
+            Err(io::Error::new(io::ErrorKind::Unsupported, "the file system can't punch holes"))
+        }
         result => Ok(result?),
     }
 }
 
 fn past_end() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidInput,
-        "the range ends past the end of the file",
-    )
+    io::Error::new(io::ErrorKind::InvalidInput, "the range ends past the end of the file")
 }
 
 /// `DriveIo` for a newtype around [`DirectoryDrive`].
@@ -360,8 +344,7 @@ macro_rules! delegate_drive_io {
                 offset: u64,
                 buf: lakeport_env::AlignedBuf,
             ) -> lakeport_env::IoFuture<(std::io::Result<()>, lakeport_env::AlignedBuf)> {
-                self.0
-                    .transfer(crate::transfer::Direction::Write, file, offset, buf)
+                self.0.transfer(crate::transfer::Direction::Write, file, offset, buf)
             }
 
             fn read_at(
@@ -370,8 +353,7 @@ macro_rules! delegate_drive_io {
                 offset: u64,
                 buf: lakeport_env::AlignedBuf,
             ) -> lakeport_env::IoFuture<(std::io::Result<()>, lakeport_env::AlignedBuf)> {
-                self.0
-                    .transfer(crate::transfer::Direction::Read, file, offset, buf)
+                self.0.transfer(crate::transfer::Direction::Read, file, offset, buf)
             }
 
             fn sync(

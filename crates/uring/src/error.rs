@@ -58,6 +58,5 @@ impl HasClass for Error {
 }
 
 fn by_process(pid: Option<u32>) -> String {
-    pid.map(|pid| format!(" by process {pid}"))
-        .unwrap_or_default()
+    pid.map(|pid| format!(" by process {pid}")).unwrap_or_default()
 }

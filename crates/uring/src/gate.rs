@@ -13,9 +13,7 @@ pub(crate) struct Gate {
 
 impl Gate {
     pub(crate) fn new(n_permits: usize) -> Self {
-        Self {
-            permits: Arc::new(Semaphore::new(n_permits)),
-        }
+        Self { permits: Arc::new(Semaphore::new(n_permits)) }
     }
 
     /// Starts an operation: now when there is room, else when the future is polled and its turn
@@ -36,10 +34,7 @@ impl Gate {
         }
         let permits = Arc::clone(&self.permits);
         Box::pin(async move {
-            let permit = permits
-                .acquire_owned()
-                .await
-                .expect("the semaphore is never closed");
+            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
             submit(permit, answer);
             answered.await.unwrap_or_else(|_| lost())
         })
@@ -58,10 +53,7 @@ mod tests {
 
     fn start(gate: &Gate, started: &Started, number: u32) -> IoFuture<u32> {
         let started = Arc::clone(started);
-        gate.start(
-            move |permit, answer| started.lock().push((number, permit, answer)),
-            || 0,
-        )
+        gate.start(move |permit, answer| started.lock().push((number, permit, answer)), || 0)
     }
 
     fn numbers(started: &Started) -> Vec<u32> {

@@ -27,10 +27,7 @@ impl DriveLock {
     /// # Errors
     /// [`Error::InUse`] when another open drive holds it, in this process or another.
     pub fn acquire(dir: &Path) -> Result<Self, Error> {
-        let failed = |source: io::Error| Error::Directory {
-            path: dir.to_owned(),
-            source,
-        };
+        let failed = |source: io::Error| Error::Directory { path: dir.to_owned(), source };
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let fd = rustix::fs::open(dir.join(LOCK_FILE), flags, Mode::from_raw_mode(0o600))
             .map_err(|errno| failed(errno.into()))?;
@@ -38,10 +35,7 @@ impl DriveLock {
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => {
-                return Err(Error::InUse {
-                    path: dir.to_owned(),
-                    holder_pid: read_pid(&mut file),
-                });
+                return Err(Error::InUse { path: dir.to_owned(), holder_pid: read_pid(&mut file) });
             }
             Err(errno) => return Err(failed(errno.into())),
         }
@@ -49,9 +43,7 @@ impl DriveLock {
         if let Err(error) = write_pid(&mut file) {
             tracing::debug!(dir = %dir.display(), %error, "can't write the process id to the lock file");
         }
-        Ok(Self {
-            _file: Arc::new(file),
-        })
+        Ok(Self { _file: Arc::new(file) })
     }
 }
 

@@ -34,10 +34,7 @@ pub fn device_id(dir: &Path) -> io::Result<DeviceId> {
 /// What `statx` says.
 pub fn is_mount_point(dir: &Path) -> io::Result<bool> {
     let here = stat(dir)?;
-    if here
-        .stx_attributes_mask
-        .contains(StatxAttributes::MOUNT_ROOT)
-    {
+    if here.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT) {
         return Ok(here.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
     }
     // Kernels before 5.8 don't tell. Another device above, or no "above" at all, is a mount point;
@@ -52,10 +49,7 @@ fn stat(path: &Path) -> io::Result<Statx> {
 }
 
 fn device_of(stat: &Statx) -> DeviceId {
-    DeviceId {
-        major: stat.stx_dev_major,
-        minor: stat.stx_dev_minor,
-    }
+    DeviceId { major: stat.stx_dev_major, minor: stat.stx_dev_minor }
 }
 
 #[cfg(test)]
@@ -68,14 +62,9 @@ mod tests {
         assert!(!is_mount_point(dir.path()).unwrap());
         assert!(is_mount_point(Path::new("/")).unwrap());
         assert!(is_mount_point(Path::new("/proc")).unwrap());
-        assert_ne!(
-            device_id(Path::new("/proc")).unwrap(),
-            device_id(dir.path()).unwrap()
-        );
+        assert_ne!(device_id(Path::new("/proc")).unwrap(), device_id(dir.path()).unwrap());
         assert_eq!(
-            is_mount_point(&dir.path().join("absent"))
-                .unwrap_err()
-                .kind(),
+            is_mount_point(&dir.path().join("absent")).unwrap_err().kind(),
             io::ErrorKind::NotFound
         );
     }

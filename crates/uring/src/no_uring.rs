@@ -83,9 +83,7 @@ impl NoUring {
             // Some runtimes answer as if the kernel were older.
             Some(libc::ENOSYS) if around.filtered && around.disabled.is_some() => Self::Seccomp,
             Some(libc::ENOSYS) => Self::NotInKernel,
-            Some(libc::ENOMEM) => Self::NoMemory {
-                memlock_bytes: around.memlock_bytes,
-            },
+            Some(libc::ENOMEM) => Self::NoMemory { memlock_bytes: around.memlock_bytes },
             _ => Self::Other { source },
         }
     }
@@ -114,16 +112,11 @@ impl Surroundings {
 
 /// Mode 2 of the line `Seccomp:` is a filter.
 fn has_seccomp_filter(status: &str) -> bool {
-    status
-        .lines()
-        .filter_map(|line| line.strip_prefix("Seccomp:"))
-        .any(|mode| mode.trim() == "2")
+    status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).any(|mode| mode.trim() == "2")
 }
 
 fn memlock_text(bytes: Option<u64>) -> String {
-    bytes.map_or("unlimited".to_owned(), |bytes| {
-        format!("{} KiB", bytes / 1024)
-    })
+    bytes.map_or("unlimited".to_owned(), |bytes| format!("{} KiB", bytes / 1024))
 }
 
 #[cfg(test)]
@@ -131,11 +124,7 @@ mod tests {
     use super::*;
 
     fn check(errno: i32, disabled: Option<u32>, filtered: bool, expected: &str) {
-        let around = Surroundings {
-            disabled,
-            filtered,
-            memlock_bytes: Some(64 * 1024),
-        };
+        let around = Surroundings { disabled, filtered, memlock_bytes: Some(64 * 1024) };
         let text = NoUring::explain(io::Error::from_raw_os_error(errno), &around).to_string();
         assert!(text.contains(expected), "{text}");
     }
@@ -155,9 +144,7 @@ mod tests {
 
     #[test]
     fn reads_the_filter_from_the_status() {
-        assert!(has_seccomp_filter(
-            "Name:\tx\nSeccomp:\t2\nSeccomp_filters:\t1\n"
-        ));
+        assert!(has_seccomp_filter("Name:\tx\nSeccomp:\t2\nSeccomp_filters:\t1\n"));
         assert!(!has_seccomp_filter("Seccomp:\t0\nSeccomp_filters:\t2\n"));
         assert!(!has_seccomp_filter(""));
     }

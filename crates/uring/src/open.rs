@@ -72,10 +72,7 @@ pub struct Opened {
 /// # Errors
 /// As [`open_drive_io_with`].
 pub fn open_drive_io(dir: &Path, choice: Choice) -> Result<Opened, Error> {
-    let settings = Settings {
-        label: dir.display().to_string(),
-        ..Settings::default()
-    };
+    let settings = Settings { label: dir.display().to_string(), ..Settings::default() };
     open_drive_io_with(dir, choice, settings)
 }
 
@@ -101,12 +98,7 @@ pub fn open_drive_io_with(dir: &Path, choice: Choice, settings: Settings) -> Res
             "drive I/O opened without io_uring"
         ),
     }
-    Ok(Opened {
-        io,
-        backend,
-        direct,
-        why_not_uring,
-    })
+    Ok(Opened { io, backend, direct, why_not_uring })
 }
 
 type Started = (Backend, Arc<dyn DriveIo>, Option<NoUring>);
@@ -119,17 +111,9 @@ fn start(choice: Choice, prepared: Prepared) -> Result<Started, Error> {
             Ok(io) => return Ok((Backend::Uring, Arc::new(io), None)),
             Err((_, reason)) if choice == Choice::Uring => return Err(Error::NoUring { reason }),
             Err((prepared, reason)) => {
-                return Ok((
-                    Backend::Threads,
-                    Arc::new(ThreadIo::start(*prepared)?),
-                    Some(reason),
-                ));
+                return Ok((Backend::Threads, Arc::new(ThreadIo::start(*prepared)?), Some(reason)));
             }
         },
     };
-    Ok((
-        Backend::Threads,
-        Arc::new(ThreadIo::start(prepared)?),
-        reason,
-    ))
+    Ok((Backend::Threads, Arc::new(ThreadIo::start(prepared)?), reason))
 }

@@ -41,13 +41,7 @@ pub(crate) struct OpenFile {
 
 impl OpenFile {
     pub(crate) fn new(fd: OwnedFd, len: u64, common: Arc<Common>) -> Self {
-        Self {
-            fd: Some(fd),
-            len,
-            syncs: SyncRounds::default(),
-            common,
-            on_close: Mutex::new(None),
-        }
+        Self { fd: Some(fd), len, syncs: SyncRounds::default(), common, on_close: Mutex::new(None) }
     }
 
     /// Is told when the file is closed, after the last operation.
@@ -73,9 +67,7 @@ impl Drop for OpenFile {
         let close: Job = Box::new(move || {
             let started = Instant::now();
             drop(fd);
-            common
-                .metrics
-                .observe(Op::Close, started.elapsed(), &Ok(()));
+            common.metrics.observe(Op::Close, started.elapsed(), &Ok(()));
             // Nobody may wait for it.
             let _ = on_close.map(|told| told.send(()));
         });

@@ -34,13 +34,7 @@ impl SyncGuard {
     }
 
     fn new(file: Arc<OpenFile>) -> Self {
-        Self {
-            file,
-            round: None,
-            started: Instant::now(),
-            passing_failures: 0,
-            ended: false,
-        }
+        Self { file, round: None, started: Instant::now(), passing_failures: 0, ended: false }
     }
 
     pub(crate) fn file(&self) -> &OpenFile {
@@ -96,10 +90,7 @@ impl Drop for SyncGuard {
 /// drive's folder, or the file, under the running server. That is no success.
 fn still_has_a_name(file: &OpenFile) -> io::Result<()> {
     match rustix::fs::fstat(file)?.st_nlink {
-        0 => Err(io::Error::new(
-            io::ErrorKind::NotFound,
-            "the file was removed while it was open",
-        )),
+        0 => Err(io::Error::new(io::ErrorKind::NotFound, "the file was removed while it was open")),
         _ => Ok(()),
     }
 }

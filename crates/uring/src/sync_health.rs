@@ -17,9 +17,9 @@ impl SyncHealth {
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.failed.get() {
             None => Ok(()),
-            Some(cause) => Err(io::Error::other(format!(
-                "an earlier flush of this drive failed: {cause}"
-            ))),
+            Some(cause) => {
+                Err(io::Error::other(format!("an earlier flush of this drive failed: {cause}")))
+            }
         }
     }
 
@@ -55,11 +55,7 @@ mod tests {
     fn a_failure_is_final() {
         let health = SyncHealth::default();
         health.flush("fdatasync", || Ok(())).unwrap();
-        let eio = || {
-            Err(io::Error::from_raw_os_error(
-                rustix::io::Errno::IO.raw_os_error(),
-            ))
-        };
+        let eio = || Err(io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error()));
         health.flush("fdatasync", eio).unwrap_err();
         let later = health.flush("fdatasync", || Ok(())).unwrap_err();
         assert!(later.to_string().contains("earlier flush"), "{later}");

@@ -42,9 +42,7 @@ impl SyncRounds {
 
     /// Begins a round: for everybody who has joined, and nobody who joins from now on.
     pub(crate) fn begin(&self) -> SyncRound {
-        SyncRound {
-            waiters: std::mem::take(&mut self.state.lock().waiting),
-        }
+        SyncRound { waiters: std::mem::take(&mut self.state.lock().waiting) }
     }
 
     /// Answers a round's callers. True when others wait for the next one, which the caller must
@@ -99,10 +97,7 @@ mod tests {
         assert!(rounds.join(first));
         assert!(!rounds.join(second));
         let round = rounds.begin();
-        assert!(
-            !rounds.join(third),
-            "the one who runs a round runs the next"
-        );
+        assert!(!rounds.join(third), "the one who runs a round runs the next");
         assert!(rounds.end(round, &Ok(())));
         first_answer.try_recv().unwrap().unwrap();
         second_answer.try_recv().unwrap().unwrap();

@@ -79,11 +79,7 @@ impl Transfer {
     pub(crate) fn piece(&mut self) -> (&OpenFile, u64, &mut [u8]) {
         let done = self.progress.done;
         let end = self.buf.capacity().min(done + MAX_PIECE_BYTES);
-        (
-            &self.file,
-            self.offset + done as u64,
-            &mut self.buf.whole_mut()[done..end],
-        )
+        (&self.file, self.offset + done as u64, &mut self.buf.whole_mut()[done..end])
     }
 
     /// Takes note of what became of the piece.
@@ -123,12 +119,7 @@ struct Progress {
 
 impl Progress {
     fn new(direction: Direction, capacity: usize) -> Self {
-        Self {
-            direction,
-            capacity,
-            done: 0,
-            passing_failures: 0,
-        }
+        Self { direction, capacity, done: 0, passing_failures: 0 }
     }
 
     fn advance(&mut self, result: io::Result<usize>) -> Step {
@@ -226,15 +217,10 @@ mod tests {
     #[test]
     fn passing_failures_are_tried_again_but_not_for_ever() {
         let interrupted = || Err(ErrorKind::Interrupted.into());
-        let few = (0..MAX_PASSING_FAILURES)
-            .map(|_| interrupted())
-            .chain([Ok(3 * ALIGN)]);
+        let few = (0..MAX_PASSING_FAILURES).map(|_| interrupted()).chain([Ok(3 * ALIGN)]);
         assert_eq!(check(Direction::Write, few), (Ok(()), 3 * ALIGN));
         let many = (0..=MAX_PASSING_FAILURES).map(|_| interrupted());
-        assert_eq!(
-            check(Direction::Write, many),
-            (Err(ErrorKind::Interrupted), 0)
-        );
+        assert_eq!(check(Direction::Write, many), (Err(ErrorKind::Interrupted), 0));
     }
 
     proptest::proptest! {

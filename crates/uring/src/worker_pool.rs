@@ -41,18 +41,14 @@ impl<T: Send + 'static> WorkerPool<T> {
     ) -> io::Result<Self> {
         let pool = Self {
             queue: Arc::new(Queue {
-                state: Mutex::new(QueueState {
-                    items: VecDeque::new(),
-                    open: true,
-                }),
+                state: Mutex::new(QueueState { items: VecDeque::new(), open: true }),
                 changed: Condvar::new(),
             }),
             threads: Threads::default(),
         };
         for _ in 0..n_threads {
             let queue = Arc::clone(&pool.queue);
-            pool.threads
-                .spawn(name, lock.clone(), move || queue.work(handle))?;
+            pool.threads.spawn(name, lock.clone(), move || queue.work(handle))?;
         }
         Ok(pool)
     }

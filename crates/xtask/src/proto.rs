@@ -18,21 +18,15 @@ pub(crate) fn run(check: bool) -> Result<()> {
     let (proto, out) = (root.join("proto"), root.join("crates/proto/src/generated"));
     let fresh = std::env::temp_dir().join(format!("lakeport-proto-{}", std::process::id()));
     std::fs::create_dir_all(&fresh)?;
-    let made = generate(&proto, &fresh).and_then(|()| {
-        if check {
-            compare(&fresh, &out)
-        } else {
-            copy(&fresh, &out)
-        }
-    });
+    let made = generate(&proto, &fresh)
+        .and_then(|()| if check { compare(&fresh, &out) } else { copy(&fresh, &out) });
     std::fs::remove_dir_all(&fresh)?;
     made
 }
 
 fn generate(proto: &Path, out: &Path) -> Result<()> {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(proto)?
-        .map(|entry| entry.map(|e| e.path()))
-        .collect::<Result<_, _>>()?;
+    let mut files: Vec<PathBuf> =
+        std::fs::read_dir(proto)?.map(|entry| entry.map(|e| e.path())).collect::<Result<_, _>>()?;
     files.retain(|path| path.extension().is_some_and(|e| e == "proto"));
     files.sort();
     let descriptors = protox::compile(&files, [proto]).context("proto files do not compile")?;

@@ -78,10 +78,8 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
             manifests.push(read_manifest(&path)?);
         }
     }
-    let layers: BTreeMap<&str, i64> = manifests
-        .iter()
-        .map(|m| (m.name.as_str(), m.layer))
-        .collect();
+    let layers: BTreeMap<&str, i64> =
+        manifests.iter().map(|m| (m.name.as_str(), m.layer)).collect();
     let mut faults = Vec::new();
     let fast = std::fs::read_to_string(root.join(FAST_BUILD))?;
     for m in &manifests {
@@ -106,14 +104,8 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
 fn read_manifest(path: &Path) -> Result<Manifest> {
     let text = std::fs::read_to_string(path)?;
     let toml: toml::Table = text.parse().with_context(|| path.display().to_string())?;
-    let package = toml
-        .get("package")
-        .and_then(|p| p.as_table())
-        .context("no [package]")?;
-    let name = package
-        .get("name")
-        .and_then(|n| n.as_str())
-        .context("no name")?;
+    let package = toml.get("package").and_then(|p| p.as_table()).context("no [package]")?;
+    let name = package.get("name").and_then(|n| n.as_str()).context("no name")?;
     let layer = package
         .get("metadata")
         .and_then(|m| m.get("lakeport"))
@@ -123,18 +115,9 @@ fn read_manifest(path: &Path) -> Result<Manifest> {
     let ours = toml
         .get("dependencies")
         .and_then(|d| d.as_table())
-        .map(|d| {
-            d.keys()
-                .filter(|k| k.starts_with("lakeport-"))
-                .cloned()
-                .collect()
-        })
+        .map(|d| d.keys().filter(|k| k.starts_with("lakeport-")).cloned().collect())
         .unwrap_or_default();
-    Ok(Manifest {
-        name: name.to_owned(),
-        layer,
-        ours,
-    })
+    Ok(Manifest { name: name.to_owned(), layer, ours })
 }
 
 fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
@@ -161,17 +144,10 @@ fn check_source(root: &Path, path: &Path, faults: &mut Vec<String>) -> Result<()
         .display()
         .to_string()
         .replace("crates/xtask/../../", "");
-    let krate = name
-        .trim_start_matches("crates/")
-        .split('/')
-        .next()
-        .unwrap_or_default()
-        .to_owned();
+    let krate = name.trim_start_matches("crates/").split('/').next().unwrap_or_default().to_owned();
     let n_lines = text.lines().count();
     if n_lines > MAX_LINES {
-        faults.push(format!(
-            "{name} has {n_lines} lines, more than {MAX_LINES}: is it a folder?"
-        ));
+        faults.push(format!("{name} has {n_lines} lines, more than {MAX_LINES}: is it a folder?"));
     }
     let is_test = name.contains("/tests/") || name.ends_with("tests.rs");
     let is_entry =
@@ -188,14 +164,7 @@ fn check_source(root: &Path, path: &Path, faults: &mut Vec<String>) -> Result<()
         if code.contains("unsafe ") && !UNSAFE_CRATES.contains(&krate.as_str()) {
             faults.push(format!("{at}: unsafe lives in {UNSAFE_CRATES:?} only"));
         }
-        for word in [
-            "todo!(",
-            "unimplemented!(",
-            "#[ignore",
-            "FIXME",
-            "XXX",
-            "thread::sleep",
-        ] {
+        for word in ["todo!(", "unimplemented!(", "#[ignore", "FIXME", "XXX", "thread::sleep"] {
             if line.contains(word) {
                 faults.push(format!("{at}: {word} does not land"));
             }
@@ -212,11 +181,7 @@ fn check_formats(root: &Path, faults: &mut Vec<String>) -> Result<()> {
             .split('`')
             .filter(|word| word.starts_with("crates/") && word.contains("/tests/data/"))
             .collect();
-        let name = path
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if goldens.is_empty() {
             faults.push(format!(
                 "docs/formats/{name} names no golden file (`crates/…/tests/data/…`)"
@@ -224,9 +189,7 @@ fn check_formats(root: &Path, faults: &mut Vec<String>) -> Result<()> {
         }
         for golden in goldens {
             if !root.join(golden).exists() {
-                faults.push(format!(
-                    "docs/formats/{name} names {golden}, which does not exist"
-                ));
+                faults.push(format!("docs/formats/{name} names {golden}, which does not exist"));
             }
         }
     }
@@ -240,19 +203,14 @@ fn check_metrics(root: &Path, faults: &mut Vec<String>) -> Result<()> {
     let is_metric = |word: &&str| {
         word.starts_with("lakeport_")
             && !word.ends_with('_')
-            && word
-                .chars()
-                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+            && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
     };
     let mut missing = BTreeSet::new();
     for file in sources(&root.join("crates"))? {
         let text = std::fs::read_to_string(&file)?;
         let metrics = text.split('"').filter(is_metric);
-        missing.extend(
-            metrics
-                .filter(|name| !page.contains(&format!("`{name}`")))
-                .map(str::to_owned),
-        );
+        missing
+            .extend(metrics.filter(|name| !page.contains(&format!("`{name}`"))).map(str::to_owned));
     }
     faults.extend(missing.iter().map(|name| format!("{PAGE} lacks {name}")));
     Ok(())
@@ -261,10 +219,7 @@ fn check_metrics(root: &Path, faults: &mut Vec<String>) -> Result<()> {
 fn check_spawns(root: &Path, faults: &mut Vec<String>) -> Result<()> {
     for entry in std::fs::read_dir(root.join("crates"))? {
         let entry = entry?;
-        let (name, src) = (
-            entry.file_name().display().to_string(),
-            entry.path().join("src"),
-        );
+        let (name, src) = (entry.file_name().display().to_string(), entry.path().join("src"));
         if MAY_SPAWN.contains(&name.as_str()) || !src.exists() {
             continue;
         }
@@ -288,16 +243,10 @@ fn check_spawns(root: &Path, faults: &mut Vec<String>) -> Result<()> {
 
 /// Uses of `spawn` before a file's tests. A job's is followed by its name, and a thread's by a closure.
 fn count_spawns(source: &str) -> usize {
-    let code = source
-        .split("#[cfg(test)]\nmod tests {")
-        .next()
-        .unwrap_or_default();
+    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let calls = code.split(".spawn(").skip(1).map(str::trim_start);
-    let calls = calls.filter(|rest| {
-        !["\"", "move |", "|"]
-            .iter()
-            .any(|start| rest.starts_with(start))
-    });
+    let calls =
+        calls.filter(|rest| !["\"", "move |", "|"].iter().any(|start| rest.starts_with(start)));
     calls.count() + code.matches("::spawn(").count() + code.matches("::spawn)").count()
 }
 

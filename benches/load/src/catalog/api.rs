@@ -25,11 +25,7 @@ impl CatalogApi {
         if !token.is_empty() {
             headers += &format!("authorization: Bearer {token}\r\n");
         }
-        Self {
-            connection: Connection::new(address),
-            headers,
-            said: Vec::new(),
-        }
+        Self { connection: Connection::new(address), headers, said: Vec::new() }
     }
 
     /// Sends a request and gives the status of its answer. `more` are header lines with their ends.

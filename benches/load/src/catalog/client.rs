@@ -41,10 +41,7 @@ pub(super) fn run(shared: &Shared<'_>, index: usize) -> Done {
         seen.n_faults = 1;
         seen.told.push(fault);
     }
-    Done {
-        seen,
-        conflicts: client.conflicts,
-    }
+    Done { seen, conflicts: client.conflicts }
 }
 
 struct Client<'a> {
@@ -178,9 +175,7 @@ impl<'a> Client<'a> {
                 status => return Err(self.api.complaint(&format!("POST {path}"), status)),
             }
         }
-        Err(self
-            .api
-            .complaint("a commit that others always preceded", 409))
+        Err(self.api.complaint("a commit that others always preceded", 409))
     }
 
     fn refresh(&mut self, at: usize) -> Result<(), String> {

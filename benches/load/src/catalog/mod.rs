@@ -49,12 +49,8 @@ fn list(args: &Args, token: &str) -> Result<Value, String> {
 }
 
 fn load(args: &Args, token: &str) -> Value {
-    let shared = Shared {
-        args,
-        token,
-        next: AtomicU64::new(0),
-        start: Barrier::new(args.clients + 1),
-    };
+    let shared =
+        Shared { args, token, next: AtomicU64::new(0), start: Barrier::new(args.clients + 1) };
     let client = |index| client::run(&shared, index);
     let begin = || {
         shared.start.wait();

@@ -17,10 +17,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(n: u64) -> Self {
-        Self {
-            name: name(n),
-            ..Self::default()
-        }
+        Self { name: name(n), ..Self::default() }
     }
 
     /// Takes over what the catalog says. Searched and not parsed: the client is to cost little, and
@@ -42,16 +39,12 @@ impl Table {
     pub(super) fn append(&self, n_new: i64, kept: i64, now_ms: u64) -> String {
         let last = self.last + n_new;
         let known = (self.last > 0).then_some(ID_BASE + self.last);
-        let mut updates: Vec<Value> = (self.last + 1..=last)
-            .map(|number| self.snapshot(number, now_ms))
-            .collect();
-        updates.push(
-            json!({"action": "set-snapshot-ref", "ref-name": "main", "type": "branch",
-            "snapshot-id": ID_BASE + last}),
-        );
-        let old: Vec<i64> = ((self.last - kept).max(0) + 1..=last - kept)
-            .map(|number| ID_BASE + number)
-            .collect();
+        let mut updates: Vec<Value> =
+            (self.last + 1..=last).map(|number| self.snapshot(number, now_ms)).collect();
+        updates.push(json!({"action": "set-snapshot-ref", "ref-name": "main", "type": "branch",
+            "snapshot-id": ID_BASE + last}));
+        let old: Vec<i64> =
+            ((self.last - kept).max(0) + 1..=last - kept).map(|number| ID_BASE + number).collect();
         if !old.is_empty() {
             updates.push(json!({"action": "remove-snapshots", "snapshot-ids": old}));
         }
@@ -90,12 +83,7 @@ fn name(n: u64) -> String {
 
 /// A new table of four columns.
 pub(super) fn create(n: u64) -> String {
-    let columns = [
-        ("id", "long"),
-        ("name", "string"),
-        ("price", "double"),
-        ("at", "timestamptz"),
-    ];
+    let columns = [("id", "long"), ("name", "string"), ("price", "double"), ("at", "timestamptz")];
     let columns = columns.iter().zip(1..);
     let columns: Vec<Value> = columns
         .map(|((name, kind), id)| json!({"id": id, "name": name, "type": kind, "required": false}))
@@ -130,9 +118,7 @@ mod tests {
         let body: Value = serde_json::from_str(body).unwrap();
         let updates = body["updates"].as_array().unwrap().iter();
         let removed = |update: &Value| update["snapshot-ids"].as_array().map_or(0, Vec::len);
-        updates
-            .map(|u| (u["action"].as_str().unwrap().to_owned(), removed(u)))
-            .collect()
+        updates.map(|u| (u["action"].as_str().unwrap().to_owned(), removed(u))).collect()
     }
 
     #[test]
@@ -142,11 +128,7 @@ mod tests {
         table.refresh(ANSWER).unwrap();
         assert_eq!((&*table.location, table.last), ("s3://w/t", 7));
         let body = table.append(1, 5, 0);
-        let expected = [
-            ("add-snapshot", 0),
-            ("set-snapshot-ref", 0),
-            ("remove-snapshots", 1),
-        ];
+        let expected = [("add-snapshot", 0), ("set-snapshot-ref", 0), ("remove-snapshots", 1)];
         assert_eq!(actions(&body), expected.map(|(a, n)| (a.to_owned(), n)));
         // The one that has five younger ones from now on.
         assert!(body.contains(&format!("\"snapshot-ids\":[{}]", ID_BASE + 3)));

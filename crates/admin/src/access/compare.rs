@@ -56,12 +56,9 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
             (format!("{share}.{name}"), lines)
         }
         (Object::Recipient, Some(old)) => (format!("recipient {name}"), wider_recipient(old, new)),
-        (
-            Object::Share,
-            Some(Access {
-                publish: Some(old), ..
-            }),
-        ) if new.publish.as_ref() != Some(old) => {
+        (Object::Share, Some(Access { publish: Some(old), .. }))
+            if new.publish.as_ref() != Some(old) =>
+        {
             let new = new.publish.as_deref().unwrap_or("immediate");
             (
                 holder,
@@ -73,10 +70,8 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
         (Object::Grant, None) => (holder, vec![format!("can now read share {name}")]),
         (Object::Token, _) => {
             let end = new.expires_at.as_ref();
-            let until = end.map_or_else(
-                || "never expires".to_owned(),
-                |end| format!("is valid until {end}"),
-            );
+            let until = end
+                .map_or_else(|| "never expires".to_owned(), |end| format!("is valid until {end}"));
             let line = match old.map(|old| old.expires_at.as_ref()) {
                 None => format!("has the new token {name}, which {until}"),
                 Some(Some(was)) if end.is_none_or(|end| end > was) => {
@@ -109,10 +104,9 @@ fn newly_shared(object: &Object, new: &Access) -> String {
         Object::Source if new.exclude.is_empty() => {
             format!("every present and future table of {source}")
         }
-        Object::Source => format!(
-            "every present and future table of {source} except {}",
-            new.exclude.join(", ")
-        ),
+        Object::Source => {
+            format!("every present and future table of {source} except {}", new.exclude.join(", "))
+        }
         _ => source.to_owned(),
     };
     let mut terms = vec![
@@ -127,18 +121,11 @@ fn newly_shared(object: &Object, new: &Access) -> String {
     ];
     terms.extend(new.masks.keys().map(|column| format!("{column} masked")));
     if new.history == Some(true) {
-        terms.push(format!(
-            "history from version {}",
-            new.start_version.unwrap_or(0)
-        ));
+        terms.push(format!("history from version {}", new.start_version.unwrap_or(0)));
     }
     terms.extend(new.directory_access.then(|| "directory access".to_owned()));
     terms.extend(new.by_name.then(|| "later tables of that name".to_owned()));
-    terms.extend(
-        new.allowed_locations
-            .iter()
-            .map(|folder| format!("files in {folder}")),
-    );
+    terms.extend(new.allowed_locations.iter().map(|folder| format!("files in {folder}")));
     format!("now shares {what} ({})", terms.join("; "))
 }
 
@@ -153,10 +140,9 @@ fn added(old: &[String], new: &[String]) -> Option<String> {
 pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
     let mut lines = Vec::new();
     match (old.columns.is_empty(), new.columns.is_empty()) {
-        (false, true) => lines.push(format!(
-            "now shares all columns, not only {}",
-            old.columns.join(", ")
-        )),
+        (false, true) => {
+            lines.push(format!("now shares all columns, not only {}", old.columns.join(", ")))
+        }
         (false, false) => lines.extend(
             added(&old.columns, &new.columns)
                 .map(|names| format!("now also shares the columns {names}")),
@@ -165,37 +151,25 @@ pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
     }
     for (what, old, new) in [
         ("row filter", &old.row_filter, &new.row_filter),
-        (
-            "partition filter",
-            &old.partition_filter,
-            &new.partition_filter,
-        ),
+        ("partition filter", &old.partition_filter, &new.partition_filter),
     ] {
         match (old, new) {
-            (Some(_), None) => lines.push(format!(
-                "the {what} is removed, so the rows that it withheld are shared"
-            )),
-            (Some(old), Some(new)) if old != new => lines.push(format!(
-                "the {what} is changed, so rows that it withheld may be shared"
-            )),
+            (Some(_), None) => lines
+                .push(format!("the {what} is removed, so the rows that it withheld are shared")),
+            (Some(old), Some(new)) if old != new => {
+                lines.push(format!("the {what} is changed, so rows that it withheld may be shared"))
+            }
             _ => {}
         }
     }
     lines.extend(wider_masks(old, new));
-    if let Some((was, now)) = old
-        .published_version
-        .zip(new.published_version)
-        .filter(|(was, now)| was != now)
+    if let Some((was, now)) =
+        old.published_version.zip(new.published_version).filter(|(was, now)| was != now)
     {
         lines.push(format!("now publishes version {now}, after {was}"));
     }
     let filters = |of: &Access| {
-        (
-            of.masks.clone(),
-            of.columns.clone(),
-            of.row_filter.clone(),
-            of.partition_filter.clone(),
-        )
+        (of.masks.clone(), of.columns.clone(), of.row_filter.clone(), of.partition_filter.clone())
     };
     if old.binding.is_some() && old.binding != new.binding && filters(old) == filters(new) {
         lines.push("its columns and filters now refer to the table's current schema".to_owned());
@@ -217,10 +191,7 @@ pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
             !old.directory_access && new.directory_access,
             "directory access now opens every object in its folder",
         ),
-        (
-            !old.by_name && new.by_name,
-            "now also shares later tables of the same name",
-        ),
+        (!old.by_name && new.by_name, "now also shares later tables of the same name"),
     ] {
         lines.extend(is_wider.then(|| line.to_owned()));
     }
@@ -236,9 +207,9 @@ fn wider_masks(old: &Access, new: &Access) -> Vec<String> {
     for (column, mask) in &old.masks {
         match new.masks.get(column) {
             None => lines.push(format!("column {column} is no longer masked")),
-            Some(other) if other != mask && other != "null" => lines.push(format!(
-                "column {column} is now masked with {other}, not {mask}"
-            )),
+            Some(other) if other != mask && other != "null" => {
+                lines.push(format!("column {column} is now masked with {other}, not {mask}"))
+            }
             Some(_) => {}
         }
     }
@@ -250,23 +221,18 @@ fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {
     if old.enabled == Some(false) && new.enabled == Some(true) {
         lines.push("is no longer suspended".to_owned());
     }
-    let changed = new
-        .properties
-        .iter()
-        .filter(|(name, digest)| old.properties.get(*name) != Some(digest));
+    let changed =
+        new.properties.iter().filter(|(name, digest)| old.properties.get(*name) != Some(digest));
     lines.extend(changed.map(|(name, _)| {
         format!("property {name} has a new value, so filters may pass other rows")
     }));
     let (old, new) = (&old.allowed_addresses, &new.allowed_addresses);
-    let further = new
-        .iter()
-        .filter(|range| !old.iter().any(|was| covers(was, range)));
+    let further = new.iter().filter(|range| !old.iter().any(|was| covers(was, range)));
     let further: Vec<&str> = further.map(String::as_str).collect();
     match (old.is_empty(), new.is_empty()) {
-        (false, true) => lines.push(format!(
-            "may now connect from any address, not only {}",
-            old.join(", ")
-        )),
+        (false, true) => {
+            lines.push(format!("may now connect from any address, not only {}", old.join(", ")))
+        }
         (false, false) if !further.is_empty() => {
             lines.push(format!("may now also connect from {}", further.join(", ")))
         }
@@ -300,12 +266,8 @@ mod tests {
 
     fn lines(object: &Object, old: &Value, new: &Value) -> Vec<String> {
         let access = |json: &Value| serde_json::from_value::<Access>(json.clone()).unwrap();
-        let item = Item {
-            object: object.clone(),
-            name: "s.t".to_owned(),
-            id: None,
-            access: access(new),
-        };
+        let item =
+            Item { object: object.clone(), name: "s.t".to_owned(), id: None, access: access(new) };
         widenings("sales", Some(&access(old)), &item)
     }
 
@@ -322,36 +284,16 @@ mod tests {
     fn a_wider_table_is_named_and_a_narrower_one_is_not() {
         let table = &Object::Table;
         assert_one_way(&[
-            (
-                table,
-                json!({ "columns": ["id"] }),
-                json!({}),
-                "all columns",
-            ),
+            (table, json!({ "columns": ["id"] }), json!({}), "all columns"),
             (
                 table,
                 json!({ "columns": ["id"] }),
                 json!({ "columns": ["ssn", "id"] }),
                 "columns ssn",
             ),
-            (
-                table,
-                json!({ "rowFilter": "a" }),
-                json!({}),
-                "row filter is removed",
-            ),
-            (
-                table,
-                json!({ "partitionFilter": "a" }),
-                json!({}),
-                "partition filter is removed",
-            ),
-            (
-                table,
-                json!({ "history": false }),
-                json!({ "history": true }),
-                "history",
-            ),
+            (table, json!({ "rowFilter": "a" }), json!({}), "row filter is removed"),
+            (table, json!({ "partitionFilter": "a" }), json!({}), "partition filter is removed"),
+            (table, json!({ "history": false }), json!({ "history": true }), "history"),
             (
                 table,
                 json!({ "history": true, "startVersion": 5 }),
@@ -360,19 +302,9 @@ mod tests {
             ),
             (table, json!({ "closed": true }), json!({}), "now shares"),
             (table, json!({ "rewrite": true }), json!({}), "as stored"),
-            (
-                table,
-                json!({}),
-                json!({ "directoryAccess": true }),
-                "directory access",
-            ),
+            (table, json!({}), json!({ "directoryAccess": true }), "directory access"),
             (table, json!({}), json!({ "byName": true }), "later tables"),
-            (
-                table,
-                json!({}),
-                json!({ "allowedLocations": ["s3://b/x"] }),
-                "s3://b/x",
-            ),
+            (table, json!({}), json!({ "allowedLocations": ["s3://b/x"] }), "s3://b/x"),
             (
                 &Object::Source,
                 json!({ "exclude": ["a", "b"] }),
@@ -387,37 +319,17 @@ mod tests {
         let recipient = &Object::Recipient;
         let addresses = |range: &str| json!({ "allowedAddresses": [range] });
         assert_one_way(&[
-            (
-                recipient,
-                json!({ "enabled": false }),
-                json!({ "enabled": true }),
-                "suspended",
-            ),
+            (recipient, json!({ "enabled": false }), json!({ "enabled": true }), "suspended"),
             (recipient, addresses("10.0.0.1"), json!({}), "any address"),
-            (
-                recipient,
-                addresses("10.0.0.0/24"),
-                addresses("10.0.0.0/8"),
-                "10.0.0.0/8",
-            ),
-            (
-                recipient,
-                addresses("2001:db8::1"),
-                addresses("2001:db8::/32"),
-                "2001:db8::/32",
-            ),
+            (recipient, addresses("10.0.0.0/24"), addresses("10.0.0.0/8"), "10.0.0.0/8"),
+            (recipient, addresses("2001:db8::1"), addresses("2001:db8::/32"), "2001:db8::/32"),
             (
                 &Object::Token,
                 json!({ "expiresAt": "2027" }),
                 json!({ "expiresAt": "2028" }),
                 "2028",
             ),
-            (
-                &Object::Token,
-                json!({ "expiresAt": "2027" }),
-                json!({}),
-                "never",
-            ),
+            (&Object::Token, json!({ "expiresAt": "2027" }), json!({}), "never"),
         ]);
     }
 

@@ -138,10 +138,7 @@ fn terms(history: bool, start_version: u64, options: &TableOptions) -> Access {
 
 pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Access, AdminError> {
     let source = Source::of_table(view, &table.source)?;
-    let bucket = table
-        .buckets
-        .iter()
-        .find(|b| b.name == table.source.bucket());
+    let bucket = table.buckets.iter().find(|b| b.name == table.source.bucket());
     Ok(Access {
         source: Some(source.name),
         source_id: source.id,
@@ -194,12 +191,7 @@ impl Description {
             _ => fold_name(name),
         };
         let key = [object.to_string(), folded, recipient];
-        let item = Item {
-            object,
-            name: name.to_owned(),
-            id: id.map(|id| id.to_string()),
-            access,
-        };
+        let item = Item { object, name: name.to_owned(), id: id.map(|id| id.to_string()), access };
         self.items.insert(key, item);
     }
 
@@ -254,10 +246,7 @@ impl Description {
         let Some(recipient) = view.recipient(id)? else {
             return Ok(());
         };
-        let (name, addresses) = (
-            recipient.name.unwrap_or_default(),
-            recipient.allowed_addresses,
-        );
+        let (name, addresses) = (recipient.name.unwrap_or_default(), recipient.allowed_addresses);
         self.add_settings(
             (Some(id), &name),
             recipient.is_suspended,
@@ -282,10 +271,7 @@ impl Description {
         properties: &Properties,
     ) {
         let digests = properties.iter().filter_map(|(name, values)| {
-            Some((
-                name.clone(),
-                digest_of(serde_json::json!(values).to_string())?,
-            ))
+            Some((name.clone(), digest_of(serde_json::json!(values).to_string())?))
         });
         let access = Access {
             properties: digests.collect(),
@@ -297,10 +283,7 @@ impl Description {
     }
 
     fn add_grant(&mut self, share: (Option<Uuid>, &str), recipient: &str) {
-        let access = Access {
-            recipient: Some(recipient.to_owned()),
-            ..Access::default()
-        };
+        let access = Access { recipient: Some(recipient.to_owned()), ..Access::default() };
         self.add(Object::Grant, share, access);
     }
 
@@ -313,11 +296,7 @@ impl Description {
             subjects: subjects.unwrap_or_default(),
             ..Access::default()
         };
-        self.add(
-            Object::Token,
-            (Some(token.id), &token.id.to_string()),
-            access,
-        );
+        self.add(Object::Token, (Some(token.id), &token.id.to_string()), access);
     }
 
     fn add_key(&mut self, key: AccessKey) {
@@ -333,11 +312,8 @@ impl Description {
     }
 
     fn add_identity(&mut self, view: &ControlView, scope: &Scope) -> Result<(), AdminError> {
-        let holder = |enabled, policies| Access {
-            enabled: Some(enabled),
-            policies,
-            ..Access::default()
-        };
+        let holder =
+            |enabled, policies| Access { enabled: Some(enabled), policies, ..Access::default() };
         let (object, name, access) = match scope {
             Scope::User(name) => {
                 for key in view.access_keys_of(name)? {

@@ -58,9 +58,7 @@ impl Difference {
         };
         let after = view.preview(command, now);
         let after = after.map_err(|error| AdminError::internal(error.to_string()))?;
-        after
-            .map(|after| Self::between(view, &after, &scope))
-            .transpose()
+        after.map(|after| Self::between(view, &after, &scope)).transpose()
     }
 
     pub(crate) fn widens(&self) -> Vec<String> {
@@ -70,10 +68,7 @@ impl Difference {
     /// For an audit event.
     pub(crate) fn recorded(&self) -> Changes {
         let items = self.changes.iter().map(|change| serde_json::json!(change));
-        Changes {
-            items: items.collect(),
-            ..self.about.clone()
-        }
+        Changes { items: items.collect(), ..self.about.clone() }
     }
 }
 
@@ -96,10 +91,7 @@ pub(crate) fn widens_by_discovery(
     source: &SchemaSource,
 ) -> Result<Vec<String>, AdminError> {
     let old = describe::table_access(view, table)?;
-    let new = Access {
-        binding: old.binding.clone(),
-        ..describe::source_access(source)
-    };
+    let new = Access { binding: old.binding.clone(), ..describe::source_access(source) };
     let lines = compare::wider_terms(&old, &new).into_iter();
     Ok(lines.map(|line| format!("{name}: {line}")).collect())
 }

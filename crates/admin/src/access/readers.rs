@@ -33,10 +33,9 @@ pub(crate) fn routes(
         let name = (table.schema.as_str(), table.name.as_str());
         // A table that was renamed is still found by the name under which it was shared.
         let was_named = match &table.source {
-            TableSource::Uniform(shared) if !filter.has_location() => filter.is(&Source {
-                name: shared.to_string(),
-                ..source.clone()
-            }),
+            TableSource::Uniform(shared) if !filter.has_location() => {
+                filter.is(&Source { name: shared.to_string(), ..source.clone() })
+            }
             _ => false,
         };
         let through = if filter.is(&source) || was_named {
@@ -45,11 +44,7 @@ pub(crate) fn routes(
             "table"
         } else if options.directory_access && filter.overlaps(&source.name) {
             "directoryAccess"
-        } else if options
-            .allowed_locations
-            .iter()
-            .any(|url| filter.overlaps(url))
-        {
+        } else if options.allowed_locations.iter().any(|url| filter.overlaps(url)) {
             "allowedLocation"
         } else {
             continue;
@@ -75,12 +70,7 @@ pub(crate) fn add_readers(
     if let Some(wanted) = query.table.as_deref().map(fold_name) {
         routes.retain(|route| {
             let (schema, table) = (fold_name(&route.schema), fold_name(&route.table));
-            [
-                format!("{schema}.{table}"),
-                format!("{schema}/{table}"),
-                table,
-            ]
-            .contains(&wanted)
+            [format!("{schema}.{table}"), format!("{schema}/{table}"), table].contains(&wanted)
         });
     }
     if routes.is_empty() {
@@ -96,21 +86,13 @@ pub(crate) fn add_readers(
         let own = tokens.first().filter(|_| recipient.name.is_none());
         let name = recipient.name.or(own.map(|t| format!("token:{}", t.id)));
         let ids = tokens.iter().map(|token| token.id).chain([id]);
-        let mut names = ids
-            .map(|id| id.to_string())
-            .chain(name.as_deref().map(fold_name));
-        if wanted
-            .as_ref()
-            .is_some_and(|wanted| !names.any(|name| name == *wanted))
-        {
+        let mut names = ids.map(|id| id.to_string()).chain(name.as_deref().map(fold_name));
+        if wanted.as_ref().is_some_and(|wanted| !names.any(|name| name == *wanted)) {
             continue;
         }
         let blocked = match recipient.is_suspended {
             true => Some("suspended"),
-            false => tokens
-                .iter()
-                .all(|t| is_over(t, now))
-                .then_some("no valid token"),
+            false => tokens.iter().all(|t| is_over(t, now)).then_some("no valid token"),
         };
         let description = own.map(|t| t.description.clone()).filter(|d| !d.is_empty());
         holders.push((name, description, blocked));
@@ -120,19 +102,12 @@ pub(crate) fn add_readers(
         holders.push((None, None, Some("no recipient")));
     }
     let rows = routes.iter().flat_map(|route| {
-        holders
-            .iter()
-            .map(|(recipient, description, blocked)| SourceReader {
-                recipient: recipient.clone(),
-                description: description.clone(),
-                blocked: route
-                    .access
-                    .closed
-                    .then_some("closed")
-                    .or(*blocked)
-                    .map(str::to_owned),
-                ..route.clone()
-            })
+        holders.iter().map(|(recipient, description, blocked)| SourceReader {
+            recipient: recipient.clone(),
+            description: description.clone(),
+            blocked: route.access.closed.then_some("closed").or(*blocked).map(str::to_owned),
+            ..route.clone()
+        })
     });
     let room = (READERS_MAX + 1).saturating_sub(readers.len());
     readers.extend(rows.take(room));

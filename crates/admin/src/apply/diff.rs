@@ -15,9 +15,7 @@ pub(super) struct Diff {
 
 impl Diff {
     pub(super) fn create(&mut self, object: &str, name: &str, new: &impl Serialize) {
-        let details = fields(new)
-            .into_iter()
-            .map(|(field, value)| format!("{field}: {value}"));
+        let details = fields(new).into_iter().map(|(field, value)| format!("{field}: {value}"));
         self.push("create", object, name, details.collect());
     }
 
@@ -26,16 +24,9 @@ impl Diff {
         let text =
             |value: Option<&Value>| value.map_or_else(|| "(none)".to_owned(), Value::to_string);
         let all: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-        let changed = all
-            .into_iter()
-            .filter(|field| old.get(*field) != new.get(*field));
-        let details = changed.map(|field| {
-            format!(
-                "{field}: {} -> {}",
-                text(old.get(field)),
-                text(new.get(field))
-            )
-        });
+        let changed = all.into_iter().filter(|field| old.get(*field) != new.get(*field));
+        let details = changed
+            .map(|field| format!("{field}: {} -> {}", text(old.get(field)), text(new.get(field))));
         self.push("update", object, name, details.collect());
     }
 
@@ -79,11 +70,7 @@ fn fields(value: &impl Serialize) -> BTreeMap<String, Value> {
         }
     }
     let mut all = BTreeMap::new();
-    add(
-        "",
-        serde_json::to_value(value).unwrap_or_default(),
-        &mut all,
-    );
+    add("", serde_json::to_value(value).unwrap_or_default(), &mut all);
     all.remove("name");
     all
 }

@@ -28,9 +28,7 @@ use lakeport_metadata::control::{ControlView, Share, fold_name};
 use std::collections::BTreeSet;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::EXPORT_SHARING, export)
-        .on(&api::APPLY_SHARING, apply)
+    routes.on(&api::EXPORT_SHARING, export).on(&api::APPLY_SHARING, apply)
 }
 
 async fn export(
@@ -74,10 +72,7 @@ async fn apply(
         let mut outcome = Box::pin(plan.build(&request)).await;
         // A later attempt only has what the first one left.
         let diff = first.get_or_insert(std::mem::take(&mut plan.diff));
-        let changes = diff
-            .changes
-            .iter()
-            .map(|c| format!("{} {} {}", c.action, c.object, c.name));
+        let changes = diff.changes.iter().map(|c| format!("{} {} {}", c.action, c.object, c.name));
         audit::detail(&format_args!(
             "dry_run={} changes={:?}",
             request.dry_run,
@@ -90,12 +85,7 @@ async fn apply(
         }
         match outcome {
             Ok(()) => {
-                let Diff {
-                    changes,
-                    notes,
-                    warnings,
-                    widens,
-                } = std::mem::take(diff);
+                let Diff { changes, notes, warnings, widens } = std::mem::take(diff);
                 return Ok(Json(ApplyResult {
                     dry_run: request.dry_run,
                     changes,
@@ -163,9 +153,7 @@ impl Plan<'_> {
     async fn share(&mut self, wanted: &api::ShareConfig, path: &str) -> Result<(), AdminError> {
         let at = |error: AdminError| error.about(path);
         let resource = Resource::NamedShare(wanted.name.clone());
-        self.authorize(Action::DeltaSharingListShares, resource.clone())
-            .await
-            .map_err(at)?;
+        self.authorize(Action::DeltaSharingListShares, resource.clone()).await.map_err(at)?;
         let existing = self.view.share(&wanted.name)?;
         let (mut edit, action) = match &existing {
             Some(share) => (
@@ -181,9 +169,7 @@ impl Plan<'_> {
         let n_changes = self.diff.changes.len();
         shares::plan(&mut edit, &mut self.diff, (existing.as_ref(), wanted), path).await?;
         for warning in edit.warnings().map_err(at)? {
-            self.diff
-                .warnings
-                .push(format!("{}: {warning}", wanted.name));
+            self.diff.warnings.push(format!("{}: {warning}", wanted.name));
         }
         if self.diff.changes.len() == n_changes {
             return Ok(());
@@ -195,17 +181,14 @@ impl Plan<'_> {
             self.diff.widens.extend(difference.widens());
         }
         let (report, name) = (edit.report(), &wanted.name);
-        self.diff
-            .notes
-            .extend(report.notes.iter().map(|note| format!("{name}.{note}")));
+        self.diff.notes.extend(report.notes.iter().map(|note| format!("{name}.{note}")));
         for check in report.checks {
             let warnings = check.warnings.iter();
             self.diff
                 .warnings
                 .extend(warnings.map(|warning| format!("{name}.{}: {warning}", check.table)));
         }
-        self.shares
-            .push((edit, existing.map(|share| share.revision)));
+        self.shares.push((edit, existing.map(|share| share.revision)));
         Ok(())
     }
 

@@ -58,10 +58,8 @@ pub(super) async fn export(
 }
 
 async fn visible(caller: &Caller, view: &ControlView) -> Result<Vec<Recipient>, AdminError> {
-    let (action, recipients) = (
-        Action::DeltaSharingListRecipients,
-        view.recipients(None, usize::MAX)?,
-    );
+    let (action, recipients) =
+        (Action::DeltaSharingListRecipients, view.recipients(None, usize::MAX)?);
     let resource = |one: &Recipient| Resource::NamedRecipient(one.name.clone().unwrap_or_default());
     Ok(caller.allowed(action, recipients, resource).await?)
 }
@@ -89,10 +87,7 @@ async fn spec_of(
 /// The names of `a` that `b` does not have.
 fn missing(a: &[String], b: &[String]) -> Vec<String> {
     let b: Vec<String> = b.iter().map(|name| fold_name(name)).collect();
-    a.iter()
-        .filter(|name| !b.contains(&fold_name(name)))
-        .cloned()
-        .collect()
+    a.iter().filter(|name| !b.contains(&fold_name(name))).cloned().collect()
 }
 
 impl Plan<'_> {
@@ -108,9 +103,7 @@ impl Plan<'_> {
             let path = format!("recipients[{i}]");
             names.add("recipient", &spec.name, &path)?;
             self.check_grants(spec, shares, &path).await?;
-            self.recipient(spec)
-                .await
-                .map_err(|error| error.about(&path))?;
+            self.recipient(spec).await.map_err(|error| error.about(&path))?;
         }
         let mut unlisted = visible(self.caller, self.view).await?;
         unlisted.retain(|one| !names.has(one.name.as_deref().unwrap_or_default()));
@@ -119,8 +112,7 @@ impl Plan<'_> {
             return Ok(());
         }
         for recipient in unlisted {
-            self.authorize_on(Action::DeltaSharingDeleteRecipient, &recipient)
-                .await?;
+            self.authorize_on(Action::DeltaSharingDeleteRecipient, &recipient).await?;
             let name = recipient.name.unwrap_or_default();
             self.diff.remove("recipient", &name);
             self.before.push(Step::Remove(name));
@@ -150,11 +142,8 @@ impl Plan<'_> {
             let share = self.view.share(name)?;
             let stays =
                 share.is_some_and(|share| self.pruned.iter().all(|pruned| pruned.id != share.id));
-            let is_usable = stays
-                && self
-                    .caller
-                    .allows(&Resource::NamedShare(name.clone()))
-                    .await?;
+            let is_usable =
+                stays && self.caller.allows(&Resource::NamedShare(name.clone())).await?;
             if !shares.has(name) && !is_usable {
                 let error = AdminError::no_such("NoSuchShare", "share", name).about(&path);
                 return Err(error.with_remedy("list it under `shares`, or correct its name"));
@@ -166,8 +155,7 @@ impl Plan<'_> {
     async fn recipient(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
         let new = checked_spec(wanted.clone())?;
         let (name, resource) = (new.name.clone(), Resource::NamedRecipient(new.name.clone()));
-        self.authorize(Action::DeltaSharingListRecipients, resource.clone())
-            .await?;
+        self.authorize(Action::DeltaSharingListRecipients, resource.clone()).await?;
         require_level(self.view)?;
         let settings = |spec: &RecipientSpec| RecipientSpec {
             name: String::new(),
@@ -175,8 +163,7 @@ impl Plan<'_> {
             ..spec.clone()
         };
         let Some(existing) = self.view.recipient_by_name(&name)? else {
-            self.authorize(Action::DeltaSharingCreateRecipient, resource)
-                .await?;
+            self.authorize(Action::DeltaSharingCreateRecipient, resource).await?;
             self.diff.create("recipient", &name, &settings(&new));
             self.grants(&name, &new.shares).await?;
             self.diff.widens.extend(widens_recipient(None, &new));
@@ -187,21 +174,16 @@ impl Plan<'_> {
         self.diff.widens.extend(widens_recipient(Some(&old), &new));
         let revoked = missing(&old.shares, &new.shares);
         for share in &revoked {
-            self.authorize(
-                Action::DeltaSharingRevokeShare,
-                Resource::NamedShare(share.clone()),
-            )
-            .await?;
+            self.authorize(Action::DeltaSharingRevokeShare, Resource::NamedShare(share.clone()))
+                .await?;
             self.diff.remove("grant", &format!("{share} to {name}"));
         }
         if !revoked.is_empty() {
             self.before.push(Step::Revoke(name.clone(), revoked));
         }
         if settings(&old) != settings(&new) {
-            self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing)
-                .await?;
-            self.diff
-                .update("recipient", &name, &settings(&old), &settings(&new));
+            self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing).await?;
+            self.diff.update("recipient", &name, &settings(&old), &settings(&new));
             let removed = old.properties.keys().map(|name| (name.clone(), Vec::new()));
             let change = RecipientChange {
                 properties: removed.chain(new.properties).collect(),
@@ -212,20 +194,13 @@ impl Plan<'_> {
                 limits: Some(new.limits),
                 based_on: None,
             };
-            let steps = if old.suspended {
-                &mut self.after
-            } else {
-                &mut self.before
-            };
+            let steps = if old.suspended { &mut self.after } else { &mut self.before };
             steps.push(Step::Change(name.clone(), change));
         }
         let granted = missing(&new.shares, &old.shares);
         if !granted.is_empty() {
             self.grants(&name, &granted).await?;
-            let rendered = self
-                .admin
-                .recipient_view(self.caller, self.view, existing)
-                .await?;
+            let rendered = self.admin.recipient_view(self.caller, self.view, existing).await?;
             let warnings = grant_warnings(self.caller, &rendered).into_iter();
             self.diff
                 .warnings
@@ -238,15 +213,12 @@ impl Plan<'_> {
     async fn grants(&mut self, recipient: &str, shares: &[String]) -> Result<(), AdminError> {
         let action = Action::DeltaSharingGrantShare;
         for name in shares {
-            self.authorize(action, Resource::NamedRecipient(recipient.to_owned()))
-                .await?;
-            self.authorize(action, Resource::NamedShare(name.clone()))
-                .await?;
+            self.authorize(action, Resource::NamedRecipient(recipient.to_owned())).await?;
+            self.authorize(action, Resource::NamedShare(name.clone())).await?;
             if let Some(share) = self.view.share(name)? {
                 may_read_share(self.caller, self.view, &share).await?;
             }
-            self.diff
-                .create("grant", &format!("{name} to {recipient}"), &json!({}));
+            self.diff.create("grant", &format!("{name} to {recipient}"), &json!({}));
         }
         Ok(())
     }
@@ -258,11 +230,6 @@ impl Plan<'_> {
             Resource::NamedRecipient(recipient.name.clone().unwrap_or_default()),
         )
         .await?;
-        authorize_shares(
-            self.caller,
-            action,
-            &granted_shares(self.view, recipient.id)?,
-        )
-        .await
+        authorize_shares(self.caller, action, &granted_shares(self.view, recipient.id)?).await
     }
 }

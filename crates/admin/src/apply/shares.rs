@@ -51,18 +51,9 @@ fn table_config(table: &TableView) -> TableConfig {
     };
     match table.source.clone() {
         TableRef::Delta { bucket, location } => config.delta = Some(folder_url(&bucket, &location)),
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            leave_out_columns,
-        } => {
-            config.iceberg = Some(IcebergTableRef {
-                warehouse,
-                namespace,
-                table,
-                leave_out_columns,
-            });
+        TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => {
+            config.iceberg =
+                Some(IcebergTableRef { warehouse, namespace, table, leave_out_columns });
         }
         TableRef::Other(_) => {}
     }
@@ -73,28 +64,12 @@ fn table_ref(table: &TableConfig) -> Result<TableRef, AdminError> {
     match (&table.delta, table.iceberg.clone()) {
         (Some(url), None) => {
             let (bucket, location) = parse_folder(url)?;
-            Ok(TableRef::Delta {
-                bucket: bucket.to_owned(),
-                location: location.to_owned(),
-            })
+            Ok(TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() })
         }
-        (
-            None,
-            Some(IcebergTableRef {
-                warehouse,
-                namespace,
-                table,
-                leave_out_columns,
-            }),
-        ) => Ok(TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            leave_out_columns,
-        }),
-        _ => Err(AdminError::invalid(
-            "a table needs exactly one of `delta` and `iceberg`",
-        )),
+        (None, Some(IcebergTableRef { warehouse, namespace, table, leave_out_columns })) => {
+            Ok(TableRef::Uniform { warehouse, namespace, table, leave_out_columns })
+        }
+        _ => Err(AdminError::invalid("a table needs exactly one of `delta` and `iceberg`")),
     }
 }
 
@@ -106,10 +81,8 @@ pub(super) async fn plan(
     path: &str,
 ) -> Result<(), AdminError> {
     check_sizes(wanted).map_err(|error| error.about(path))?;
-    let publishing = edit
-        .set_publishing(wanted.publish.as_deref())
-        .await
-        .map_err(|error| error.about(path))?;
+    let publishing =
+        edit.set_publishing(wanted.publish.as_deref()).await.map_err(|error| error.about(path))?;
     let new = json!({ "description": wanted.description, "publish": publishing.text() });
     match existing
         .map(|old| json!({ "description": old.description, "publish": old.publishing.text() }))
@@ -118,8 +91,7 @@ pub(super) async fn plan(
         Some(old) if old != new => diff.update("share", &wanted.name, &old, &new),
         Some(_) => {}
     }
-    edit.describe(&wanted.description)
-        .map_err(|error| error.about(path))?;
+    edit.describe(&wanted.description).map_err(|error| error.about(path))?;
     let mut names = Names::default();
     for (i, schema) in wanted.schemas.iter().enumerate() {
         let path = format!("{path}.schemas[{i}]");
@@ -153,16 +125,8 @@ fn check_sizes(share: &ShareConfig) -> Result<(), AdminError> {
     let sum = |count: fn(&SchemaConfig) -> usize| share.schemas.iter().map(count).sum::<usize>();
     for (what, n, max) in [
         ("schemas", share.schemas.len(), SCHEMAS_PER_SHARE_MAX),
-        (
-            "tables",
-            sum(|schema| schema.tables.len()),
-            TABLES_PER_SHARE_MAX,
-        ),
-        (
-            "volumes",
-            sum(|schema| schema.volumes.len()),
-            VOLUMES_PER_SHARE_MAX,
-        ),
+        ("tables", sum(|schema| schema.tables.len()), TABLES_PER_SHARE_MAX),
+        ("volumes", sum(|schema| schema.volumes.len()), VOLUMES_PER_SHARE_MAX),
     ] {
         if n > max as usize {
             return Err(AdminError::invalid(format!(
@@ -191,29 +155,19 @@ impl SchemaPlan<'_, '_> {
         let (view, share, wanted) = (self.edit.view, self.edit.id, self.wanted);
         let existing = view.schema(share, &wanted.name)?;
         let old = existing.as_ref().map(|schema| schema.description.as_str());
-        self.diff
-            .describe("schema", &self.name, old, &wanted.description);
+        self.diff.describe("schema", &self.name, old, &wanted.description);
         self.edit
             .put_schema(&wanted.name, &wanted.description)
             .map_err(|error| error.about(path))?;
-        let tables = view
-            .tables_of_schema(share, &wanted.name, None, usize::MAX)?
-            .into_iter();
-        let mut tables: BTreeMap<_, _> = tables
-            .filter(|t| !t.discovered)
-            .map(|t| (fold_name(&t.name), t))
-            .collect();
-        let volumes = view
-            .volumes_of_schema(share, &wanted.name, None, usize::MAX)?
-            .into_iter();
+        let tables = view.tables_of_schema(share, &wanted.name, None, usize::MAX)?.into_iter();
+        let mut tables: BTreeMap<_, _> =
+            tables.filter(|t| !t.discovered).map(|t| (fold_name(&t.name), t)).collect();
+        let volumes = view.volumes_of_schema(share, &wanted.name, None, usize::MAX)?.into_iter();
         let mut volumes: BTreeMap<_, _> = volumes
             .map(|v| {
                 (
                     fold_name(&v.name),
-                    VolumeConfig {
-                        location: folder_url(&v.bucket, &v.location),
-                        name: v.name,
-                    },
+                    VolumeConfig { location: folder_url(&v.bucket, &v.location), name: v.name },
                 )
             })
             .collect();
@@ -222,17 +176,13 @@ impl SchemaPlan<'_, '_> {
             let path = format!("{path}.tables[{i}]");
             names.add("table", &table.name, &path)?;
             let old = tables.remove(&fold_name(&table.name));
-            self.table(old.as_ref(), table)
-                .await
-                .map_err(|error| error.about(&path))?;
+            self.table(old.as_ref(), table).await.map_err(|error| error.about(&path))?;
         }
         for (i, volume) in wanted.volumes.iter().enumerate() {
             let path = format!("{path}.volumes[{i}]");
             names.add("table or volume", &volume.name, &path)?;
             let old = volumes.remove(&fold_name(&volume.name));
-            self.volume(old.as_ref(), volume)
-                .await
-                .map_err(|error| error.about(&path))?;
+            self.volume(old.as_ref(), volume).await.map_err(|error| error.about(&path))?;
         }
         for table in tables.values() {
             self.edit.remove_table(&wanted.name, &table.name);
@@ -278,10 +228,7 @@ impl SchemaPlan<'_, '_> {
         let (schema, name) = (self.wanted.name.as_str(), self.qualified(&wanted.name));
         let source = table_ref(wanted)?;
         refuse_empty(&wanted.options)?;
-        let config = |terms: Terms| TableConfig {
-            options: terms.view(),
-            ..wanted.clone()
-        };
+        let config = |terms: Terms| TableConfig { options: terms.view(), ..wanted.clone() };
         let Some(old) = old else {
             let terms = self
                 .edit
@@ -310,12 +257,9 @@ impl SchemaPlan<'_, '_> {
             self.edit.alter_table(old, &change).await?
         } else {
             self.edit.remove_table(schema, &old.name);
-            self.edit
-                .add_table((schema, &wanted.name), &source, &wanted.options, false)
-                .await?
+            self.edit.add_table((schema, &wanted.name), &source, &wanted.options, false).await?
         };
-        self.diff
-            .update("table", &name, &table_config(&rendered), &config(terms));
+        self.diff.update("table", &name, &table_config(&rendered), &config(terms));
         Ok(())
     }
 
@@ -334,9 +278,7 @@ impl SchemaPlan<'_, '_> {
             }
             None => self.diff.create("volume", &name, wanted),
         }
-        self.edit
-            .add_volume((schema, &wanted.name), bucket, location)
-            .await
+        self.edit.add_volume((schema, &wanted.name), bucket, location).await
     }
 
     async fn source(
@@ -362,16 +304,12 @@ impl SchemaPlan<'_, '_> {
         if source::view_of(old) == rendered {
             return Ok(());
         }
-        self.diff
-            .update("source", &name, &source::view_of(old), &rendered);
+        self.diff.update("source", &name, &source::view_of(old), &rendered);
         if source::place(old) != source::place(&new) {
             return self.edit.add_source(schema, new).await;
         }
         let change = Terms::of_source(&new).change_from(&Terms::of_source(old));
-        let new = SchemaSource {
-            bucket_id: old.bucket_id,
-            ..new
-        };
+        let new = SchemaSource { bucket_id: old.bucket_id, ..new };
         self.edit.alter_source(schema, (old, new), &change).await
     }
 }

@@ -74,10 +74,7 @@ impl HealBacklog {
         group: IndexGroupId,
         metadata: &dyn MetadataClient,
     ) -> Result<bool, MetadataError> {
-        let mut ask = ListDegraded {
-            max: PAGE,
-            ..ListDegraded::default()
-        };
+        let mut ask = ListDegraded { max: PAGE, ..ListDegraded::default() };
         let mut has_skipped = false;
         loop {
             let query = query::Kind::ListDegraded(ask.clone());
@@ -100,11 +97,8 @@ impl HealBacklog {
     ) -> Result<(), MetadataError> {
         let mut after = None;
         loop {
-            let query = query::Kind::ListAtRisk(ListAtRisk {
-                after,
-                max: PAGE,
-                one_per_class: true,
-            });
+            let query =
+                query::Kind::ListAtRisk(ListAtRisk { after, max: PAGE, one_per_class: true });
             let Some((_, last)) = self.add_page(group, metadata, query).await? else {
                 return Ok(());
             };

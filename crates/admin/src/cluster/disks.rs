@@ -182,11 +182,7 @@ mod tests {
                 };
                 members.iter().filter(is_lost).count()
             });
-            let search = Search {
-                members: &members,
-                spare,
-                copies: &copies,
-            };
+            let search = Search { members: &members, spare, copies: &copies };
             assert_eq!(
                 search.breaks(&nodes, &BTreeSet::new(), budget.into()),
                 losses.any(|lost| lost > spare),

@@ -34,9 +34,7 @@ use lakeport_types::{DriveId, ErrorClass, Geometry, HasClass, PlacementGroupId, 
 use std::sync::Arc;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&api::PLAN_EXPANSION, preview)
-        .on(&api::EXPAND_CLUSTER, apply)
+    routes.on(&api::PLAN_EXPANSION, preview).on(&api::EXPAND_CLUSTER, apply)
 }
 
 /// Groups of one command. The widest have 16 positions of 20 bytes, so that a command stays below half of
@@ -45,10 +43,8 @@ const GROUPS_PER_COMMAND: usize = 1_000;
 
 /// The storage classes that S3 clients may name, and the settings that say how their objects are cut. Without its setting
 /// the first has the geometry that fits the drives, and objects of the second lie where those of the first do.
-const CLASSES: [(&str, Setting<Option<Geometry>>); 2] = [
-    ("STANDARD", STORAGE_STANDARD),
-    ("REDUCED_REDUNDANCY", STORAGE_REDUCED_REDUNDANCY),
-];
+const CLASSES: [(&str, Setting<Option<Geometry>>); 2] =
+    [("STANDARD", STORAGE_STANDARD), ("REDUCED_REDUNDANCY", STORAGE_REDUCED_REDUNDANCY)];
 
 async fn preview(
     State(admin): State<Admin>,
@@ -147,10 +143,7 @@ impl Growth {
         let open: Vec<&PlacementGroup> = open.collect();
         let newest = open.iter().max_by_key(|group| group.layout_generation);
         let now = newest.map(|newest| Layout {
-            chosen: Chosen {
-                geometry: newest.geometry,
-                most_per_node: newest.most_per_node,
-            },
+            chosen: Chosen { geometry: newest.geometry, most_per_node: newest.most_per_node },
             n_groups: u32::try_from(open.len()).unwrap_or(u32::MAX),
             on_one_node: open.iter().any(|group| is_on_one_node(group, &map)),
         });
@@ -185,17 +178,10 @@ impl Growth {
         let text =
             |chosen: Option<Chosen>| chosen.map_or_else(String::new, |c| c.geometry.to_string());
         let mut nodes = sizes(&node_sizes(self.places()));
-        let members = self
-            .map
-            .nodes
-            .values()
-            .filter(|n| n.leaving_since.is_none());
+        let members = self.map.nodes.values().filter(|n| n.leaving_since.is_none());
         nodes.extend(members.filter(|n| self.map.is_witness(n.id)).map(|_| 0));
         // The fewest metadata copies on a node that was started with `--meta-dir`.
-        let members = self
-            .drives
-            .iter()
-            .filter_map(|d| self.map.nodes.get(&d.node));
+        let members = self.drives.iter().filter_map(|d| self.map.nodes.get(&d.node));
         let copies = members.filter_map(|node| node.metadata_copies.as_ref());
         let fixed = copies.filter(|copies| copies.is_fixed);
         let fixed = fixed.map(|c| c.drives.len() + c.n_elsewhere as usize).min();
@@ -216,11 +202,7 @@ impl Growth {
             new_groups,
             new_index_groups: missing_index_groups(&self.map).len(),
             closes_older,
-            obstacles: self
-                .down()
-                .into_iter()
-                .chain(self.weakness.clone())
-                .collect(),
+            obstacles: self.down().into_iter().chain(self.weakness.clone()).collect(),
         }
     }
 
@@ -249,9 +231,7 @@ impl Growth {
         let known = &self.map.placement_groups;
         let is_missing = |id: &u32| !known.contains_key(&PlacementGroupId(*id));
         let groups = (self.first..).zip(groups).filter(|(id, _)| is_missing(id));
-        Ok(groups
-            .map(|(id, drives)| self.row(id, chosen, drives))
-            .collect())
+        Ok(groups.map(|(id, drives)| self.row(id, chosen, drives)).collect())
     }
 
     fn row(&self, id: u32, chosen: Chosen, drives: Vec<DriveId>) -> PlacementGroupRow {
@@ -284,10 +264,7 @@ fn weakness(nodes: &[u16], requested: Geometry) -> Option<Obstacle> {
         }
     };
     let of_node = chosen.most_per_node;
-    let (needed, left) = (
-        requested.write_quorum(of_node, of_node),
-        requested.width() - of_node,
-    );
+    let (needed, left) = (requested.write_quorum(of_node, of_node), requested.width() - of_node);
     let is_cluster = nodes.iter().filter(|drives| **drives > 0).count() > 1;
     let message = format!(
         "{requested} puts up to {of_node} shards of an object on one node: while that node is down, writes fail, because they \
@@ -326,10 +303,7 @@ fn next_layout(map: &ClusterMap, class: &str, expansion: Expansion) -> (u32, u32
     let newest = newest.unwrap_or(0);
     let begun: Vec<&PlacementGroup> = groups.filter(|g| g.layout_generation == newest).collect();
     let goes_on = begun.iter().all(|group| {
-        let like = Chosen {
-            geometry: group.geometry,
-            most_per_node: group.most_per_node,
-        };
+        let like = Chosen { geometry: group.geometry, most_per_node: group.most_per_node };
         let is_wanted = match expansion {
             Expansion::Nothing => false,
             Expansion::MoreGroups { chosen, .. } | Expansion::NewGroups { chosen, .. } => {

@@ -78,8 +78,7 @@ impl Departure {
             obstacles: self.obstacles(&drives, &meanwhile, bytes),
             notes: Vec::new(),
         };
-        plan.notes
-            .extend(super::zones::lost_by_leaving(&self.map, &drives));
+        plan.notes.extend(super::zones::lost_by_leaving(&self.map, &drives));
         for stuck in moves.into_iter().flat_map(|plan| plan.stuck) {
             // A lost node's positions are lost already, and an empty node may come to take them.
             match self.lost {
@@ -99,10 +98,7 @@ impl Departure {
                 *takers.entry(taker.node).or_default() += 1;
             }
         }
-        let takers = takers.into_iter().map(|(node, positions)| Taker {
-            node: node.0,
-            positions,
-        });
+        let takers = takers.into_iter().map(|(node, positions)| Taker { node: node.0, positions });
         takers.collect()
     }
 
@@ -159,9 +155,7 @@ pub(crate) fn positions_by<K: Ord>(
     let mut counts = BTreeMap::new();
     let groups = map.placement_groups.values();
     for position in groups.flat_map(|group| &group.positions) {
-        let drives = [Some(position.drive), position.previous]
-            .into_iter()
-            .flatten();
+        let drives = [Some(position.drive), position.previous].into_iter().flatten();
         let drives = drives.filter_map(|drive| map.drives.get(&drive));
         for key in drives.map(&key).collect::<BTreeSet<K>>() {
             *counts.entry(key).or_default() += 1;

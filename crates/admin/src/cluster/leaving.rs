@@ -194,11 +194,8 @@ impl Leaver {
     fn state_when_kept(&self, drive: &Drive) -> Result<(DriveState, String), AdminError> {
         let node = self.map.nodes.get(&drive.node);
         if node.is_some_and(|node| node.leaving_since.is_some()) {
-            let message = format!(
-                "{} is being removed together with node {}",
-                self.name(),
-                drive.node
-            );
+            let message =
+                format!("{} is being removed together with node {}", self.name(), drive.node);
             let remedy = format!("`lakeport admin node keep ALIAS {}` keeps both", drive.node);
             return Err(wrong_state(message).with_remedy(remedy));
         }

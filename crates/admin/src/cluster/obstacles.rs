@@ -152,11 +152,7 @@ impl Departure {
             bytes >> 30,
             free >> 30
         );
-        Some(Obstacle::new(
-            "NoSpace",
-            message,
-            "add drives, or delete data",
-        ))
+        Some(Obstacle::new("NoSpace", message, "add drives, or delete data"))
     }
 }
 

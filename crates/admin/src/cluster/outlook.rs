@@ -35,9 +35,8 @@ impl Outlook {
         let (unhealed, takes_writes) = (store.unhealed_groups(), store.takes_writes());
         let mut complaints = Vec::new();
         if unhealed > 0 {
-            complaints.push(format!(
-                "a lost drive is not healed yet in {unhealed} placement groups"
-            ));
+            complaints
+                .push(format!("a lost drive is not healed yet in {unhealed} placement groups"));
         }
         if unreadable > 0 {
             let all = store.map.placement_groups.len();

@@ -104,14 +104,8 @@ fn layouts(map: &ClusterMap) -> Vec<api::Layout> {
         *all += 1;
         *open += usize::from(group.open);
     }
-    let layouts = layouts
-        .into_iter()
-        .map(|((generation, class, geometry), (all, open))| api::Layout {
-            generation,
-            storage_class: class.clone(),
-            geometry,
-            groups: all,
-            open,
-        });
+    let layouts = layouts.into_iter().map(|((generation, class, geometry), (all, open))| {
+        api::Layout { generation, storage_class: class.clone(), geometry, groups: all, open }
+    });
     layouts.collect()
 }

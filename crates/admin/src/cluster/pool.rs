@@ -18,10 +18,7 @@ pub(super) struct Pool {
 /// Whether a drive was told to give all its positions away.
 pub(super) fn is_leaving(drive: &Drive, map: &ClusterMap) -> bool {
     let node_leaves = |node: &Node| node.leaving_since.is_some();
-    let is_told = matches!(
-        drive.state,
-        DriveState::DriveDraining | DriveState::DriveFailed
-    );
+    let is_told = matches!(drive.state, DriveState::DriveDraining | DriveState::DriveFailed);
     is_told || map.nodes.get(&drive.node).is_some_and(node_leaves)
 }
 
@@ -63,10 +60,7 @@ impl Pool {
             at_worst: loosened.get(&group.id).copied(),
             ..placed(group, map)
         });
-        Self {
-            drives: drives.collect(),
-            groups: groups.collect(),
-        }
+        Self { drives: drives.collect(), groups: groups.collect() }
     }
 
     /// What should move next.

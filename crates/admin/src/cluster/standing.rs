@@ -123,13 +123,7 @@ mod tests {
     use lakeport_types::IndexGroupId;
 
     fn standing(index_group: Option<u32>, leader: u64, term: u64, behind: &[u64]) -> GroupStanding {
-        GroupStanding {
-            index_group,
-            leader,
-            term,
-            voters: vec![1, 2, 3],
-            behind: behind.to_vec(),
-        }
+        GroupStanding { index_group, leader, term, voters: vec![1, 2, 3], behind: behind.to_vec() }
     }
 
     #[test]

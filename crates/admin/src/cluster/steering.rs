@@ -106,11 +106,7 @@ async fn lead(
         obeyed(handed, "NotTaken")?;
     }
     let lasts = is_first || is_named;
-    let done = api::LeaderChosen {
-        group: group.to_string(),
-        leader: node.0,
-        lasts,
-    };
+    let done = api::LeaderChosen { group: group.to_string(), leader: node.0, lasts };
     Ok(Json(done))
 }
 
@@ -136,10 +132,7 @@ async fn move_vote(
         return Err(refused("Rebalanced", message).with_remedy(remedy));
     }
     if !row.voters.contains(&from) || row.voters.contains(&to) {
-        let message = format!(
-            "FROM must be a voter of {}, and TO must not be",
-            steered.group
-        );
+        let message = format!("FROM must be a voter of {}, and TO must not be", steered.group);
         let remedy = "`lakeport admin cluster groups ALIAS` lists the voters";
         return Err(refused("NoVote", message).with_remedy(remedy));
     }

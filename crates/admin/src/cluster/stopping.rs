@@ -25,14 +25,7 @@ pub async fn against_stopping(
     behind: Behind,
     usable: BTreeSet<DriveId>,
 ) -> Vec<String> {
-    against(
-        Stopped::Node(node),
-        metadata,
-        control_voters,
-        behind,
-        usable,
-    )
-    .await
+    against(Stopped::Node(node), metadata, control_voters, behind, usable).await
 }
 
 /// The same for stopping all nodes of a zone at once.
@@ -43,14 +36,7 @@ pub async fn against_stopping_zone(
     behind: Behind,
     usable: BTreeSet<DriveId>,
 ) -> Vec<String> {
-    against(
-        Stopped::Zone(zone),
-        metadata,
-        control_voters,
-        behind,
-        usable,
-    )
-    .await
+    against(Stopped::Zone(zone), metadata, control_voters, behind, usable).await
 }
 
 /// What is to be stopped.
@@ -92,24 +78,13 @@ async fn against(
     if matches!(stopped, Stopped::Zone(_)) && map.zones().contains_key(&Zone::NONE) {
         return vec![format!("some nodes have no zone, and may be in {name}")];
     }
-    let others = map
-        .nodes
-        .keys()
-        .filter(|other| !stopped.includes(**other, &map));
+    let others = map.nodes.keys().filter(|other| !stopped.includes(**other, &map));
     if !others.into_iter().any(|other| is_up(*other, &map)) {
         return vec!["no other node is up".to_owned()];
     }
-    let own = map
-        .drives
-        .values()
-        .filter(|drive| stopped.includes(drive.node, &map));
+    let own = map.drives.values().filter(|drive| stopped.includes(drive.node, &map));
     let own: BTreeSet<DriveId> = own.map(|drive| drive.id).collect();
-    let left = Strength {
-        map: &map,
-        control_voters,
-        behind,
-        usable,
-    };
+    let left = Strength { map: &map, control_voters, behind, usable };
     let left = left.without(&own);
     let mut reasons = votes_against(stopped, &left);
     let unreadable = left.unreadable_groups();
@@ -120,9 +95,7 @@ async fn against(
         ));
     }
     if !left.takes_writes() {
-        reasons.push(format!(
-            "without {name} too few drives would answer for writes"
-        ));
+        reasons.push(format!("without {name} too few drives would answer for writes"));
     }
     if reasons.is_empty() {
         reasons.extend(backlog_against(&name, metadata, &left).await);
@@ -140,9 +113,7 @@ async fn newest_map(
 /// Groups of the metadata that would have no majority.
 fn votes_against(stopped: Stopped, store: &Strength<'_>) -> Vec<String> {
     let loses = |group: Plane, voters: &[NodeId]| {
-        let left = voters
-            .iter()
-            .filter(|voter| !stopped.includes(**voter, store.map));
+        let left = voters.iter().filter(|voter| !stopped.includes(**voter, store.map));
         let left = left.filter(|voter| store.can_decide(group, **voter));
         left.count() < majority(voters)
     };

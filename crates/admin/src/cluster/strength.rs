@@ -57,10 +57,7 @@ impl<'a> Strength<'a> {
             let is_lost = shards.count_ones() < u32::from(group.geometry.data)
                 && backlog.has(group.id, shards);
             least = least.min(match is_lost {
-                true => Tolerance {
-                    drives: 0,
-                    nodes: 0,
-                },
+                true => Tolerance { drives: 0, nodes: 0 },
                 false => self.tolerance_among(group, shards, &endings)?,
             });
         }
@@ -179,10 +176,7 @@ impl<'a> Strength<'a> {
     }
 
     fn tolerance_of_votes(&self, endings: &Endings) -> Option<Tolerance> {
-        let mut least = Tolerance {
-            drives: u8::MAX,
-            nodes: u8::MAX,
-        };
+        let mut least = Tolerance { drives: u8::MAX, nodes: u8::MAX };
         for (group, voters) in self.councils() {
             if self.n_up(voters) < majority(voters) {
                 return None;

@@ -24,10 +24,8 @@ pub(super) fn report(store: &Strength<'_>, backlog: &HealBacklog) -> Option<Zone
         return None;
     }
     let zones: Vec<Zone> = members.into_keys().collect();
-    let mut report = ZoneReport {
-        names: zones.iter().map(Zone::to_string).collect(),
-        ..ZoneReport::default()
-    };
+    let mut report =
+        ZoneReport { names: zones.iter().map(Zone::to_string).collect(), ..ZoneReport::default() };
     if let Some(nodes) = unlabelled {
         let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
         report.reasons.push(format!(
@@ -55,10 +53,7 @@ pub(super) fn report(store: &Strength<'_>, backlog: &HealBacklog) -> Option<Zone
 pub(super) fn lost_by_leaving(map: &ClusterMap, leaving: &BTreeSet<DriveId>) -> Option<String> {
     let open = map.placement_groups.values().filter(|group| group.open);
     let group = open.max_by_key(|group| group.layout_generation)?;
-    let chosen = Chosen {
-        geometry: group.geometry,
-        most_per_node: group.most_per_node,
-    };
+    let chosen = Chosen { geometry: group.geometry, most_per_node: group.most_per_node };
     // 0: not at all; 1: for reads; 2: for writes too.
     let survives = |gone: &BTreeSet<DriveId>| {
         let drives = map.drives.values();
@@ -73,11 +68,7 @@ pub(super) fn lost_by_leaving(map: &ClusterMap, leaving: &BTreeSet<DriveId>) -> 
         shards.map_or(0, |most| 1 + u8::from(most < chosen.geometry.parity))
     };
     let after = survives(leaving);
-    let what = if after == 0 {
-        "reads and writes"
-    } else {
-        "writes"
-    };
+    let what = if after == 0 { "reads and writes" } else { "writes" };
     (after < survives(&BTreeSet::new())).then(|| {
         format!("afterwards the loss of a zone stops {what}, until nodes or drives are added")
     })
@@ -112,24 +103,21 @@ fn against_votes(store: &Strength<'_>, zones: &[Zone]) -> Option<String> {
 /// Shards that some zone leaves too few of.
 fn against_reads(store: &Strength<'_>, backlog: &HealBacklog) -> Option<String> {
     let map = store.map;
-    store
-        .shard_sets(backlog)
-        .into_iter()
-        .find_map(|(group, shards)| {
-            let positions = group.positions.iter().enumerate();
-            let held = positions.filter(|(shard, _)| shards & (1 << *shard) != 0);
-            let sources = held.filter_map(|(_, position)| Some(map.source(position)?.id));
-            let live = by_zone(map, sources.filter(|drive| store.usable.contains(drive)));
-            let fullest = live.iter().max_by_key(|(_, n)| **n);
-            let (zone, lost) = fullest.map_or((Zone::NONE, 0), |(zone, n)| (*zone, *n));
-            (live.values().sum::<usize>() - lost < group.geometry.k()).then(|| {
-                let help = help(map, group, group.geometry.parity);
-                match zone.is_none() {
-                    true => format!("some data can't be read even now; {help}"),
-                    false => format!("without zone {zone} some data can't be read; {help}"),
-                }
-            })
+    store.shard_sets(backlog).into_iter().find_map(|(group, shards)| {
+        let positions = group.positions.iter().enumerate();
+        let held = positions.filter(|(shard, _)| shards & (1 << *shard) != 0);
+        let sources = held.filter_map(|(_, position)| Some(map.source(position)?.id));
+        let live = by_zone(map, sources.filter(|drive| store.usable.contains(drive)));
+        let fullest = live.iter().max_by_key(|(_, n)| **n);
+        let (zone, lost) = fullest.map_or((Zone::NONE, 0), |(zone, n)| (*zone, *n));
+        (live.values().sum::<usize>() - lost < group.geometry.k()).then(|| {
+            let help = help(map, group, group.geometry.parity);
+            match zone.is_none() {
+                true => format!("some data can't be read even now; {help}"),
+                false => format!("without zone {zone} some data can't be read; {help}"),
+            }
         })
+    })
 }
 
 /// A zone without which no open group has a write quorum.
@@ -166,10 +154,7 @@ fn by_zone(map: &ClusterMap, drives: impl Iterator<Item = DriveId>) -> BTreeMap<
 
 /// What would help a group of which a zone may hold `spare` shards.
 fn help(map: &ClusterMap, group: &PlacementGroup, spare: u8) -> String {
-    let drives = group
-        .positions
-        .iter()
-        .map(|p| p.previous.unwrap_or(p.drive));
+    let drives = group.positions.iter().map(|p| p.previous.unwrap_or(p.drive));
     let most = by_zone(map, drives).into_values().max().unwrap_or(0);
     if most <= usize::from(spare) {
         return "drives are down, or shards are not healed yet".to_owned();
@@ -178,10 +163,7 @@ fn help(map: &ClusterMap, group: &PlacementGroup, spare: u8) -> String {
     let staying = staying.filter(|d| d.pool == group.pool && !d.is_gone() && !is_leaving(d, map));
     let nodes = node_sizes(staying.map(|drive| place_of(drive, map)));
     let geometry = group.geometry;
-    let now = Chosen {
-        geometry,
-        most_per_node: group.most_per_node,
-    };
+    let now = Chosen { geometry, most_per_node: group.most_per_node };
     let default = choose_geometry(&nodes, None).ok();
     let remedy = if most_per_zone(&nodes, now).is_some_and(|most| most <= spare) {
         format!("shards are spread {BY_REBALANCING}")

@@ -51,10 +51,7 @@ impl Wanted {
             Ok(Value::Object(fields)) if fields.is_empty() => Ok(String::new()),
             _ => checked_policy(text),
         };
-        self.policy
-            .as_ref()
-            .map(|raw| stored(raw.get()))
-            .transpose()
+        self.policy.as_ref().map(|raw| stored(raw.get())).transpose()
     }
 
     fn description(&self) -> String {
@@ -128,21 +125,11 @@ pub(super) async fn update(
     caller.authorize(&Resource::Server).await?;
     let password = Password::of(&admin, &caller, &headers).await?;
     let wanted: Wanted = password.read(body).await?;
-    let (key, user) = find(
-        &admin.control(Freshness::Linearizable).await?,
-        &query.subject("accessKey").0,
-    )?;
-    let enabled = wanted
-        .new_status
-        .as_deref()
-        .map(is_enabled)
-        .transpose()?
-        .unwrap_or(key.enabled);
-    let (description, expires_ms, based_on) = (
-        wanted.description(),
-        wanted.expires_ms()?,
-        basis_revision(key.revision),
-    );
+    let (key, user) =
+        find(&admin.control(Freshness::Linearizable).await?, &query.subject("accessKey").0)?;
+    let enabled = wanted.new_status.as_deref().map(is_enabled).transpose()?.unwrap_or(key.enabled);
+    let (description, expires_ms, based_on) =
+        (wanted.description(), wanted.expires_ms()?, basis_revision(key.revision));
     let policy = wanted.policy()?;
     // A new secret, a longer life or another policy is as good as a new key.
     let is_reissued = wanted.secret_key.is_some() || expires_ms.is_some() || policy.is_some();
@@ -171,10 +158,7 @@ pub(super) async fn update(
         row.enabled = enabled;
         row.expires_ms = expires_ms.unwrap_or(row.expires_ms);
         row.policy = policy.unwrap_or(row.policy);
-        command::Kind::PutAccessKey(PutAccessKey {
-            key: Some(row),
-            based_on,
-        })
+        command::Kind::PutAccessKey(PutAccessKey { key: Some(row), based_on })
     };
     admin.propose(command, &key.id).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -221,10 +205,7 @@ pub(super) async fn get(
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
-    let (key, _) = find(
-        &admin.control(Freshness::Linearizable).await?,
-        &query.one("accessKey"),
-    )?;
+    let (key, _) = find(&admin.control(Freshness::Linearizable).await?, &query.one("accessKey"))?;
     let mut info = rendered(&key);
     info["policy"] = key.policy.into();
     encrypted::response(&admin, &caller, &headers, &info).await
@@ -253,11 +234,7 @@ pub(super) async fn list_bulk(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut users = query.all("users");
     if query.one("all") == "true" {
-        users = view
-            .users(None, usize::MAX)?
-            .into_iter()
-            .map(|user| user.name)
-            .collect();
+        users = view.users(None, usize::MAX)?.into_iter().map(|user| user.name).collect();
         if !view.access_keys_of(AccessKey::ROOT)?.is_empty() {
             users.push(AccessKey::ROOT.to_owned());
         }

@@ -59,21 +59,15 @@ impl Stream {
             .ok()?,
             _ => return None,
         }
-        let algorithm: &Algorithm = if kind == ARGON2_CHACHA {
-            &CHACHA20_POLY1305
-        } else {
-            &AES_256_GCM
-        };
+        let algorithm: &Algorithm =
+            if kind == ARGON2_CHACHA { &CHACHA20_POLY1305 } else { &AES_256_GCM };
         let mut stream = Self {
             key: LessSafeKey::new(UnboundKey::new(algorithm, &key).ok()?),
             nonce,
             first_tag: Vec::new(),
         };
         let mut tag = Vec::new();
-        stream
-            .key
-            .seal_in_place_append_tag(stream.nonce(0), Aad::empty(), &mut tag)
-            .ok()?;
+        stream.key.seal_in_place_append_tag(stream.nonce(0), Aad::empty(), &mut tag).ok()?;
         stream.first_tag = tag;
         Some(stream)
     }
@@ -138,16 +132,11 @@ impl Password {
         headers: &HeaderMap,
     ) -> Result<Self, AdminError> {
         let claim = parse_header(headers)?;
-        let token = claim
-            .session_token
-            .as_ref()
-            .map(|token| token.expose().as_str());
+        let token = claim.session_token.as_ref().map(|token| token.expose().as_str());
         let credential = admin.gateway.credential(&claim.access_key, token).await?;
         // A request of the console is authenticated by its session, and may name any key.
-        let is_own = (
-            credential.principal.name(),
-            credential.principal.access_key(),
-        ) == (caller.principal.name(), caller.principal.access_key());
+        let is_own = (credential.principal.name(), credential.principal.access_key())
+            == (caller.principal.name(), caller.principal.access_key());
         is_own
             .then_some(Self(credential.secret))
             .ok_or_else(|| AdminError::invalid("sign this call with your own access key"))
@@ -173,10 +162,7 @@ impl Password {
             seal(self.0.expose(), (salt, nonce), plain.as_bytes())
         })
         .await;
-        sealed
-            .ok()
-            .flatten()
-            .ok_or_else(|| AdminError::internal("the response can't be encrypted"))
+        sealed.ok().flatten().ok_or_else(|| AdminError::internal("the response can't be encrypted"))
     }
 }
 
@@ -201,9 +187,6 @@ mod tests {
         let sealed = seal("secret", ([1; 32], [2; 8]), &plain).expect("sealed");
         assert_eq!(open("secret", &sealed), Some(plain));
         assert_eq!(open("other", &sealed), None);
-        assert_eq!(
-            open("secret", &sealed[..sealed.len() - 1 - TAG_BYTES]),
-            None
-        );
+        assert_eq!(open("secret", &sealed[..sealed.len() - 1 - TAG_BYTES]), None);
     }
 }

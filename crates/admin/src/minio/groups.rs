@@ -27,16 +27,8 @@ pub(super) async fn update_members(
     caller: Caller,
     body: Bytes,
 ) -> Result<StatusCode, Error> {
-    let Members {
-        group,
-        members,
-        is_remove,
-    } = parse(&body)?;
-    let action = if is_remove {
-        Action::RemoveUserFromGroup
-    } else {
-        Action::AddUserToGroup
-    };
+    let Members { group, members, is_remove } = parse(&body)?;
+    let action = if is_remove { Action::RemoveUserFromGroup } else { Action::AddUserToGroup };
     caller.authorize_also(action, &Resource::Server).await?;
     let (members, mut change) = (members.unwrap_or_default(), UserGroupChange::default());
     match is_remove {
@@ -63,19 +55,12 @@ pub(super) async fn set_status(
     let enabled = is_enabled(&query.one("status"))?;
     caller
         .authorize_also(
-            if enabled {
-                Action::EnableGroup
-            } else {
-                Action::DisableGroup
-            },
+            if enabled { Action::EnableGroup } else { Action::DisableGroup },
             &Resource::Server,
         )
         .await?;
     let name = user_groups::find(&admin, &query.one("group")).await?.name;
-    let change = UserGroupChange {
-        enabled: Some(enabled),
-        ..UserGroupChange::default()
-    };
+    let change = UserGroupChange { enabled: Some(enabled), ..UserGroupChange::default() };
     user_groups::change(&admin, &caller, &name, &HeaderMap::new(), change).await?;
     Ok(StatusCode::OK)
 }
@@ -98,7 +83,5 @@ pub(super) async fn get(
 
 pub(super) async fn list(admin: State<Admin>, caller: Caller) -> Result<Json<Value>, Error> {
     let Json(list) = user_groups::list(admin, caller).await?;
-    Ok(Json(
-        list.groups.into_iter().map(|group| group.name).collect(),
-    ))
+    Ok(Json(list.groups.into_iter().map(|group| group.name).collect()))
 }

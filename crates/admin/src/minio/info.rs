@@ -21,9 +21,7 @@ fn is_online(drive: &Drive) -> bool {
 }
 
 fn used(drive: &Drive) -> u64 {
-    drive
-        .free_bytes
-        .map_or(0, |free| drive.capacity_bytes.saturating_sub(free))
+    drive.free_bytes.map_or(0, |free| drive.capacity_bytes.saturating_sub(free))
 }
 
 /// `mc` adds up the drives, so those on one file system each get an equal part of it.
@@ -54,26 +52,17 @@ fn rendered(drive: &Drive) -> Value {
 pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, Error> {
     caller.authorize(&Resource::Server).await?;
     let map = admin.map().await?;
-    let (mut nodes, mut drives) = (
-        nodes::describe(&admin, &map),
-        drives::describe(&admin, &map),
-    );
+    let (mut nodes, mut drives) = (nodes::describe(&admin, &map), drives::describe(&admin, &map));
     nodes.retain(|node| node.state != NodeState::Removed);
     drives.retain(|drive| !matches!(drive.state, DriveState::Replaced | DriveState::Removed));
     drives.retain(|drive| !drive.witness);
     divide_shared_space(&mut drives);
     let endpoint = |address: &str| address.rsplit("://").next().unwrap_or_default().to_owned();
     let state = |state: &NodeState| {
-        if *state == NodeState::Ok {
-            "online"
-        } else {
-            "offline"
-        }
+        if *state == NodeState::Ok { "online" } else { "offline" }
     };
-    let network: Value = nodes
-        .iter()
-        .map(|node| (endpoint(&node.api_address), state(&node.state)))
-        .collect();
+    let network: Value =
+        nodes.iter().map(|node| (endpoint(&node.api_address), state(&node.state))).collect();
     let now = admin.gateway.clock().wall().secs();
     let servers = nodes.iter().map(|node| {
         json!({
@@ -90,11 +79,8 @@ pub(super) async fn get(State(admin): State<Admin>, caller: Caller) -> Result<Js
     let view = admin.control(Freshness::Confirmed).await?;
     let n_buckets = view.n_user_buckets()?;
     let n_online = drives.iter().filter(|drive| is_online(drive)).count();
-    let parity = map
-        .placement_groups
-        .values()
-        .rfind(|group| group.open)
-        .map(|group| group.geometry.parity);
+    let parity =
+        map.placement_groups.values().rfind(|group| group.open).map(|group| group.geometry.parity);
     Ok(Json(json!({
         "mode": "online",
         "deploymentID": map.cluster.id.to_string(),
@@ -159,8 +145,7 @@ pub(super) async fn usage(
     info["lastUpdate"] = print_time(admin.gateway.clock().wall()).into();
     info["bucketsCount"] = page.buckets.len().into();
     let buckets = page.buckets.iter();
-    info["bucketsUsageInfo"] = buckets
-        .map(|usage| (usage.bucket.clone(), counts(usage, "size")))
-        .collect();
+    info["bucketsUsageInfo"] =
+        buckets.map(|usage| (usage.bucket.clone(), counts(usage, "size"))).collect();
     Ok(Json(info))
 }

@@ -58,132 +58,32 @@ pub(crate) fn router(admin: Admin) -> Router {
     })
     .on(M::GET, &at("info"), A::ServerInfo, info::get)
     .on(M::GET, &at("datausageinfo"), A::DataUsageInfo, info::usage)
-    .on(
-        M::GET,
-        &at("get-bucket-quota"),
-        A::GetBucketQuota,
-        get_quota,
-    )
-    .on(
-        M::PUT,
-        &at("set-bucket-quota"),
-        A::SetBucketQuota,
-        set_quota,
-    )
+    .on(M::GET, &at("get-bucket-quota"), A::GetBucketQuota, get_quota)
+    .on(M::PUT, &at("set-bucket-quota"), A::SetBucketQuota, set_quota)
     .on(M::PUT, &at("add-user"), A::CreateUser, users::add)
     .on(M::DELETE, &at("remove-user"), A::DeleteUser, users::remove)
     .on(M::GET, &at("list-users"), A::ListUsers, users::list)
     .on(M::GET, &at("user-info"), A::GetUser, users::get)
-    .on(
-        M::PUT,
-        &at("set-user-status"),
-        A::EnableUser,
-        users::set_status,
-    )
-    .on(
-        M::PUT,
-        &at("update-group-members"),
-        A::AddUserToGroup,
-        groups::update_members,
-    )
+    .on(M::PUT, &at("set-user-status"), A::EnableUser, users::set_status)
+    .on(M::PUT, &at("update-group-members"), A::AddUserToGroup, groups::update_members)
     .on(M::GET, &at("group"), A::GetGroup, groups::get)
     .on(M::GET, &at("groups"), A::ListGroups, groups::list)
-    .on(
-        M::PUT,
-        &at("set-group-status"),
-        A::EnableGroup,
-        groups::set_status,
-    )
-    .on(
-        M::PUT,
-        &at("add-canned-policy"),
-        A::CreatePolicy,
-        policies::put,
-    )
-    .on(
-        M::DELETE,
-        &at("remove-canned-policy"),
-        A::DeletePolicy,
-        policies::remove,
-    )
-    .on(
-        M::GET,
-        &at("info-canned-policy"),
-        A::GetPolicy,
-        policies::get,
-    )
-    .on(
-        M::GET,
-        &at("list-canned-policies"),
-        A::ListPolicies,
-        policies::list,
-    )
-    .on(
-        M::PUT,
-        &at("set-user-or-group-policy"),
-        A::AttachPolicy,
-        policies::replace,
-    )
-    .on(
-        M::POST,
-        &at("idp/builtin/policy/attach"),
-        A::AttachPolicy,
-        policies::attach,
-    )
-    .on(
-        M::POST,
-        &at("idp/builtin/policy/detach"),
-        A::AttachPolicy,
-        policies::detach,
-    )
-    .on(
-        M::GET,
-        &at("idp/builtin/policy-entities"),
-        A::ListUsers,
-        policies::entities,
-    )
-    .on(
-        M::PUT,
-        &at("add-service-account"),
-        A::CreateAccessKey,
-        access_keys::add,
-    )
-    .on(
-        M::POST,
-        &at("update-service-account"),
-        A::UpdateAccessKey,
-        access_keys::update,
-    )
-    .on(
-        M::DELETE,
-        &at("delete-service-account"),
-        A::RemoveAccessKey,
-        access_keys::remove,
-    )
-    .on(
-        M::GET,
-        &at("list-service-accounts"),
-        A::ListAccessKeys,
-        access_keys::list,
-    )
-    .on(
-        M::GET,
-        &at("list-access-keys-bulk"),
-        A::ListAccessKeys,
-        access_keys::list_bulk,
-    )
-    .on(
-        M::GET,
-        &at("info-service-account"),
-        A::ListAccessKeys,
-        access_keys::get,
-    )
-    .on(
-        M::GET,
-        &at("info-access-key"),
-        A::ListAccessKeys,
-        access_keys::get,
-    )
+    .on(M::PUT, &at("set-group-status"), A::EnableGroup, groups::set_status)
+    .on(M::PUT, &at("add-canned-policy"), A::CreatePolicy, policies::put)
+    .on(M::DELETE, &at("remove-canned-policy"), A::DeletePolicy, policies::remove)
+    .on(M::GET, &at("info-canned-policy"), A::GetPolicy, policies::get)
+    .on(M::GET, &at("list-canned-policies"), A::ListPolicies, policies::list)
+    .on(M::PUT, &at("set-user-or-group-policy"), A::AttachPolicy, policies::replace)
+    .on(M::POST, &at("idp/builtin/policy/attach"), A::AttachPolicy, policies::attach)
+    .on(M::POST, &at("idp/builtin/policy/detach"), A::AttachPolicy, policies::detach)
+    .on(M::GET, &at("idp/builtin/policy-entities"), A::ListUsers, policies::entities)
+    .on(M::PUT, &at("add-service-account"), A::CreateAccessKey, access_keys::add)
+    .on(M::POST, &at("update-service-account"), A::UpdateAccessKey, access_keys::update)
+    .on(M::DELETE, &at("delete-service-account"), A::RemoveAccessKey, access_keys::remove)
+    .on(M::GET, &at("list-service-accounts"), A::ListAccessKeys, access_keys::list)
+    .on(M::GET, &at("list-access-keys-bulk"), A::ListAccessKeys, access_keys::list_bulk)
+    .on(M::GET, &at("info-service-account"), A::ListAccessKeys, access_keys::get)
+    .on(M::GET, &at("info-access-key"), A::ListAccessKeys, access_keys::get)
     .with_state(admin)
     .route("/minio/admin/{*call}", any(not_implemented))
     .route("/minio/kms/{*call}", any(not_implemented))
@@ -213,11 +113,7 @@ impl IntoResponse for Error {
             "" => body.message.clone(),
             remedy => format!("{}: {remedy}", body.message),
         };
-        (
-            self.0.status(),
-            Json(json!({ "Code": code, "Message": message })),
-        )
-            .into_response()
+        (self.0.status(), Json(json!({ "Code": code, "Message": message }))).into_response()
     }
 }
 
@@ -228,17 +124,12 @@ fn unsupported(message: &str, remedy: &str) -> Error {
 }
 
 async fn not_implemented(uri: Uri) -> Error {
-    let found = REPLACEMENTS
-        .iter()
-        .find(|(word, _)| uri.path().contains(word));
+    let found = REPLACEMENTS.iter().find(|(word, _)| uri.path().contains(word));
     let remedy = match found {
         Some((_, command)) => format!("use `{command}`"),
         None => "see `lakeport admin --help` for what it offers".to_owned(),
     };
-    unsupported(
-        "Lakeport does not implement this call of MinIO's admin API",
-        &remedy,
-    )
+    unsupported("Lakeport does not implement this call of MinIO's admin API", &remedy)
 }
 
 /// The parameters of a request.
@@ -251,11 +142,7 @@ impl Query {
     }
 
     fn all(&self, name: &str) -> Vec<String> {
-        self.0
-            .iter()
-            .filter(|(found, _)| found == name)
-            .map(|(_, value)| value.clone())
-            .collect()
+        self.0.iter().filter(|(found, _)| found == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// The parameter that names what is changed. The path doesn't, so it is noted for the audit log.
@@ -270,11 +157,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         let query = parts.uri.query().unwrap_or_default();
-        Ok(Self(
-            url::form_urlencoded::parse(query.as_bytes())
-                .into_owned()
-                .collect(),
-        ))
+        Ok(Self(url::form_urlencoded::parse(query.as_bytes()).into_owned().collect()))
     }
 }
 
@@ -288,9 +171,7 @@ fn is_enabled(status: &str) -> Result<bool, AdminError> {
     match status {
         "enabled" | "on" => Ok(true),
         "disabled" | "off" => Ok(false),
-        _ => Err(AdminError::invalid(
-            "the status must be enabled or disabled",
-        )),
+        _ => Err(AdminError::invalid("the status must be enabled or disabled")),
     }
 }
 
@@ -303,9 +184,7 @@ async fn get_quota(
     caller: Caller,
     query: Query,
 ) -> Result<Json<Value>, Error> {
-    let bytes = buckets::get_quota(admin, caller, Path(query.one("bucket")))
-        .await?
-        .bytes;
+    let bytes = buckets::get_quota(admin, caller, Path(query.one("bucket"))).await?.bytes;
     Ok(Json(
         json!({ "quota": bytes, "size": bytes, "quotatype": if bytes > 0 { "hard" } else { "" } }),
     ))
@@ -328,9 +207,7 @@ async fn set_quota(
 ) -> Result<StatusCode, Error> {
     let bytes = parse(&body).and_then(|wanted: Quota| match (wanted.rate, wanted.requests) {
         (0, 0) => Ok(wanted.size.max(wanted.quota)),
-        _ => Err(AdminError::invalid(
-            "a quota limits only the size of a bucket",
-        )),
+        _ => Err(AdminError::invalid("a quota limits only the size of a bucket")),
     });
     let _ = buckets::set_quota(&admin, &caller, &query.one("bucket"), bytes).await?;
     Ok(StatusCode::OK)

@@ -53,12 +53,7 @@ pub(super) async fn get(
 
 pub(super) async fn list(admin: State<Admin>, caller: Caller) -> Result<Json<Value>, Error> {
     let Json(list) = policies::list(admin, caller).await?;
-    Ok(Json(
-        list.policies
-            .into_iter()
-            .map(|policy| (policy.name, policy.document))
-            .collect(),
-    ))
+    Ok(Json(list.policies.into_iter().map(|policy| (policy.name, policy.document)).collect()))
 }
 
 #[derive(Default, Deserialize)]
@@ -132,8 +127,7 @@ async fn associate(
     let wanted: Association = password.read(body).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     for name in &wanted.policies {
-        view.policy(name)?
-            .ok_or_else(|| AdminError::no_such("NoSuchPolicy", "policy", name))?;
+        view.policy(name)?.ok_or_else(|| AdminError::no_such("NoSuchPolicy", "policy", name))?;
     }
     let change = |held: &mut Vec<String>| {
         for name in &wanted.policies {
@@ -142,11 +136,7 @@ async fn associate(
         }
     };
     wanted.edit(admin, caller, &change).await?;
-    let field = if attaches {
-        "policiesAttached"
-    } else {
-        "policiesDetached"
-    };
+    let field = if attaches { "policiesAttached" } else { "policiesDetached" };
     let response =
         json!({ field: wanted.policies, "updatedAt": print_time(admin.gateway.clock().wall()) });
     Ok(password.write(admin, &response).await?)
@@ -165,17 +155,12 @@ pub(super) async fn replace(
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
         .collect();
-    let mut wanted = Association {
-        policies,
-        ..Association::default()
-    };
+    let mut wanted = Association { policies, ..Association::default() };
     match query.one("isGroup").as_str() {
         "true" => wanted.group = query.one("userOrGroup"),
         _ => wanted.user = query.one("userOrGroup"),
     }
-    wanted
-        .edit(&admin, &caller, &|held| held.clone_from(&wanted.policies))
-        .await?;
+    wanted.edit(&admin, &caller, &|held| held.clone_from(&wanted.policies)).await?;
     Ok(StatusCode::OK)
 }
 
@@ -187,23 +172,15 @@ pub(super) async fn entities(
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
-    caller
-        .authorize_also(Action::ListGroups, &Resource::Server)
-        .await?;
+    caller.authorize_also(Action::ListGroups, &Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let (users, groups) = (
-        view.users(None, usize::MAX)?,
-        view.groups(None, usize::MAX)?,
-    );
+    let (users, groups) = (view.users(None, usize::MAX)?, view.groups(None, usize::MAX)?);
     let [named_users, named_groups, named_policies] =
         ["user", "group", "policy"].map(|name| query.all(name));
     let of_groups = |names: &[String]| -> Value {
-        let named = groups
-            .iter()
-            .filter(|group| names.contains(&group.name) && !group.policies.is_empty());
-        named
-            .map(|group| json!({ "group": group.name, "policies": group.policies }))
-            .collect()
+        let named =
+            groups.iter().filter(|group| names.contains(&group.name) && !group.policies.is_empty());
+        named.map(|group| json!({ "group": group.name, "policies": group.policies })).collect()
     };
     let of_users = users.iter().filter(|user| named_users.contains(&user.name));
     let of_users: Value = of_users.map(|user| json!({ "user": user.name, "policies": user.policies, "memberOfMappings": of_groups(&user.groups) })).collect();

@@ -40,10 +40,7 @@ pub(super) async fn add(
     let name = query.subject("accessKey").0;
     authorize_issuing(&caller, Action::CreateAccessKey, &name).await?;
     check_identity_name(&name).map_err(|e| AdminError::invalid(format!("user '{name}': {e}")))?;
-    let wanted: NewUser = Password::of(&admin, &caller, &headers)
-        .await?
-        .read(body)
-        .await?;
+    let wanted: NewUser = Password::of(&admin, &caller, &headers).await?.read(body).await?;
     if !wanted.policy.is_empty() {
         return Err(unsupported(
             "a policy can't be attached while the user is added",
@@ -59,23 +56,16 @@ pub(super) async fn add(
     let (mut key, _) = new_key(&admin, name.clone(), spec, None)?;
     let view = admin.control(Freshness::Linearizable).await?;
     let old = view.access_key(&name)?;
-    if old
-        .as_ref()
-        .is_some_and(|key| key.user.as_ref() != Some(&name))
-    {
+    if old.as_ref().is_some_and(|key| key.user.as_ref() != Some(&name)) {
         return Err(
-            AdminError::invalid(format!("'{name}' is an access key of another user")).into(),
+            AdminError::invalid(format!("'{name}' is an access key of another user")).into()
         );
     }
     match view.user(&name)? {
         Some(user) if user.enabled == enabled => {}
         Some(_) => change_status(&admin, &caller, &name, enabled).await?,
         None => {
-            let user = Some(UserRow {
-                name: name.clone(),
-                enabled,
-                ..UserRow::default()
-            });
+            let user = Some(UserRow { name: name.clone(), enabled, ..UserRow::default() });
             let based_on = basis_absent();
             let put = command::Kind::PutUser(PutUser { user, based_on });
             admin.propose(put, &name).await?;
@@ -102,11 +92,7 @@ async fn change_status(
     name: &str,
     enabled: bool,
 ) -> Result<(), AdminError> {
-    let action = if enabled {
-        Action::EnableUser
-    } else {
-        Action::DisableUser
-    };
+    let action = if enabled { Action::EnableUser } else { Action::DisableUser };
     caller.authorize_also(action, &Resource::Server).await?;
     let changed = users::edit(admin, name, &|row| row.enabled = enabled).await;
     lakeport_gateway::audit::detail(&format_args!("user={name} enabled={enabled}"));
@@ -118,13 +104,8 @@ pub(super) async fn set_status(
     caller: Caller,
     query: Query,
 ) -> Result<StatusCode, Error> {
-    change_status(
-        &admin,
-        &caller,
-        &query.one("accessKey"),
-        is_enabled(&query.one("status"))?,
-    )
-    .await?;
+    change_status(&admin, &caller, &query.one("accessKey"), is_enabled(&query.one("status"))?)
+        .await?;
     Ok(StatusCode::OK)
 }
 
@@ -154,13 +135,7 @@ pub(super) async fn list(
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
     caller.authorize(&Resource::Server).await?;
-    let users = admin
-        .control(Freshness::Linearizable)
-        .await?
-        .users(None, usize::MAX)?;
-    let users = users
-        .iter()
-        .map(|user| (user.name.clone(), rendered(user)))
-        .collect();
+    let users = admin.control(Freshness::Linearizable).await?.users(None, usize::MAX)?;
+    let users = users.iter().map(|user| (user.name.clone(), rendered(user))).collect();
     encrypted::response(&admin, &caller, &headers, &users).await
 }

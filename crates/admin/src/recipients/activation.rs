@@ -98,9 +98,7 @@ impl Refusal {
             false => (status, Json(json!({"errorCode": code, "message": message}))).into_response(),
         };
         if let Self::Guessing(wait) = self {
-            response
-                .headers_mut()
-                .insert(http::header::RETRY_AFTER, wait.as_secs().into());
+            response.headers_mut().insert(http::header::RETRY_AFTER, wait.as_secs().into());
         }
         response
     }
@@ -124,10 +122,7 @@ async fn serve(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> R
         (REFERRER_POLICY, "no-referrer"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (CONTENT_SECURITY_POLICY, &policy),
-        (
-            http::HeaderName::from_static("cross-origin-opener-policy"),
-            "same-origin",
-        ),
+        (http::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     ];
     (headers, response).into_response()
 }

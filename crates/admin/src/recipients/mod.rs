@@ -61,10 +61,7 @@ async fn create(
     audit::detail(&format_args!("recipient={name} shares={:?}", spec.shares));
     let widens = admin.create_recipient(&caller, spec).await?;
     let created = admin.current_recipient(&caller, &name).await?;
-    Ok((
-        StatusCode::CREATED,
-        Json(RecipientView { widens, ..created }),
-    ))
+    Ok((StatusCode::CREATED, Json(RecipientView { widens, ..created })))
 }
 
 async fn list(
@@ -112,15 +109,10 @@ async fn update(
     caller.authorize(&resource).await?;
     let change = body.parse()?;
     // Like filters, their values may be data.
-    let recorded = RecipientChange {
-        properties: Properties::new(),
-        ..change.clone()
-    };
+    let recorded = RecipientChange { properties: Properties::new(), ..change.clone() };
     let detail = serde_json::to_string(&recorded).unwrap_or_default();
     audit::detail(&format_args!("recipient={name} change={detail}"));
-    let widens = admin
-        .edit_recipient(&caller, &name, &Edit::Change(&change))
-        .await?;
+    let widens = admin.edit_recipient(&caller, &name, &Edit::Change(&change)).await?;
     let changed = admin.current_recipient(&caller, &name).await?;
     Ok(Json(RecipientView { widens, ..changed }))
 }
@@ -134,9 +126,7 @@ async fn grant(
     let resource = Resource::NamedRecipient(name.clone());
     caller.authorize(&resource).await?;
     let shares = named_shares(&name, &body)?;
-    let widens = admin
-        .edit_recipient(&caller, &name, &Edit::Grant(&shares))
-        .await?;
+    let widens = admin.edit_recipient(&caller, &name, &Edit::Grant(&shares)).await?;
     let mut granted = admin.current_recipient(&caller, &name).await?;
     let warnings = grant_warnings(&caller, &granted);
     granted.warnings.extend(warnings);
@@ -166,19 +156,11 @@ async fn revoke(
 ) -> Result<Json<RecipientView>, AdminError> {
     caller.authorize(&Resource::SomeShare).await?;
     let shares = named_shares(&name, &body)?;
-    admin
-        .edit_recipient(&caller, &name, &Edit::Revoke(&shares))
-        .await?;
-    if caller
-        .allows(&Resource::NamedRecipient(name.clone()))
-        .await?
-    {
+    admin.edit_recipient(&caller, &name, &Edit::Revoke(&shares)).await?;
+    if caller.allows(&Resource::NamedRecipient(name.clone())).await? {
         return admin.current_recipient(&caller, &name).await.map(Json);
     }
-    Ok(Json(RecipientView {
-        name,
-        ..RecipientView::default()
-    }))
+    Ok(Json(RecipientView { name, ..RecipientView::default() }))
 }
 
 async fn remove(
@@ -229,13 +211,9 @@ impl Admin {
         caller: &Caller,
         spec: RecipientSpec,
     ) -> Result<Vec<String>, AdminError> {
-        let (resource, grant) = (
-            Resource::NamedRecipient(spec.name.clone()),
-            Action::DeltaSharingGrantShare,
-        );
-        caller
-            .authorize_also(Action::DeltaSharingCreateRecipient, &resource)
-            .await?;
+        let (resource, grant) =
+            (Resource::NamedRecipient(spec.name.clone()), Action::DeltaSharingGrantShare);
+        caller.authorize_also(Action::DeltaSharingCreateRecipient, &resource).await?;
         if !spec.shares.is_empty() {
             caller.authorize_also(grant, &resource).await?;
         }
@@ -339,10 +317,7 @@ async fn command_for(
             let new = properties::changed(recipient.properties.clone(), &change.properties)?;
             properties::require_level(view, &new)?;
             // A new value opens other rows.
-            if new
-                .iter()
-                .any(|(name, values)| recipient.properties.get(name) != Some(values))
-            {
+            if new.iter().any(|(name, values)| recipient.properties.get(name) != Some(values)) {
                 for share in granted_shares(view, recipient.id)? {
                     may_read_share(caller, view, &share).await?;
                 }

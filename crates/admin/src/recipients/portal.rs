@@ -28,24 +28,9 @@ const SEARCH_WAIT: Duration = Duration::from_secs(20);
 pub(crate) fn routes(admin: Admin) -> Router {
     let path = |name| format!("{PORTAL}/api/{name}");
     Routes::new(Arc::clone(&admin.gateway), Proof::Bearer, auth_error)
-        .on(
-            MethodFilter::GET,
-            &path("account"),
-            Action::SharingListShares,
-            account,
-        )
-        .on(
-            MethodFilter::GET,
-            &path("usage"),
-            Action::SharingListShares,
-            usage,
-        )
-        .on(
-            MethodFilter::POST,
-            &path("rotate"),
-            Action::SharingRotateToken,
-            rotate,
-        )
+        .on(MethodFilter::GET, &path("account"), Action::SharingListShares, account)
+        .on(MethodFilter::GET, &path("usage"), Action::SharingListShares, usage)
+        .on(MethodFilter::POST, &path("rotate"), Action::SharingRotateToken, rotate)
         .with_state(admin)
 }
 
@@ -57,16 +42,9 @@ fn recipient_of(caller: &Caller) -> Result<&RecipientInfo, AdminError> {
 }
 
 async fn account(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, AdminError> {
-    let (recipient, view) = (
-        recipient_of(&caller)?,
-        admin.control(Freshness::Linearizable).await?,
-    );
-    let token = view
-        .token(recipient.token_id)?
-        .ok_or(AuthError::InvalidToken)?;
-    let may_rotate = caller
-        .allows_also(Action::SharingRotateToken, &Resource::Server)
-        .await?;
+    let (recipient, view) = (recipient_of(&caller)?, admin.control(Freshness::Linearizable).await?);
+    let token = view.token(recipient.token_id)?.ok_or(AuthError::InvalidToken)?;
+    let may_rotate = caller.allows_also(Action::SharingRotateToken, &Resource::Server).await?;
     Ok(Json(json!({
         "provider": SHARING_PROVIDER_NAME.get(&view),
         "recipient": recipient.recipient_name,
@@ -128,16 +106,10 @@ async fn rotate(
     caller: Caller,
     body: Body<Rotation>,
 ) -> Result<Json<Option<Profile>>, AdminError> {
-    caller
-        .authorize(&Resource::Server)
-        .await
-        .map_err(|denied| {
-            AdminError::from(denied).with_remedy("ask the provider for a new profile")
-        })?;
-    let issued = admin.rotate_own(
-        &caller,
-        recipient_of(&caller)?,
-        body.parse_or_default()?.immediately,
-    );
+    caller.authorize(&Resource::Server).await.map_err(|denied| {
+        AdminError::from(denied).with_remedy("ask the provider for a new profile")
+    })?;
+    let issued =
+        admin.rotate_own(&caller, recipient_of(&caller)?, body.parse_or_default()?.immediately);
     Ok(Json(issued.await?.profile))
 }

@@ -25,11 +25,7 @@ pub(super) fn changed(mut all: Properties, change: &Properties) -> Result<Proper
         all.insert(name.clone(), values);
     }
     all.retain(|_, values| !values.is_empty());
-    let bytes: usize = all
-        .keys()
-        .chain(all.values().flatten())
-        .map(String::len)
-        .sum();
+    let bytes: usize = all.keys().chain(all.values().flatten()).map(String::len).sum();
     if bytes > BYTES_MAX {
         return Err(AdminError::invalid(format!(
             "the properties have {bytes} bytes; the limit is {BYTES_MAX}"
@@ -41,8 +37,8 @@ pub(super) fn changed(mut all: Properties, change: &Properties) -> Result<Proper
 pub(super) fn require_level(view: &ControlView, properties: &Properties) -> Result<(), AdminError> {
     match properties.is_empty() || view.has_level(SHARING_RULES)? {
         true => Ok(()),
-        false => Err(AdminError::needs_upgrade(format!(
-            "properties need feature level {SHARING_RULES}"
-        ))),
+        false => {
+            Err(AdminError::needs_upgrade(format!("properties need feature level {SHARING_RULES}")))
+        }
     }
 }

@@ -67,9 +67,7 @@ async fn create(
         Some(TokenType::Oauth) => TokenKind::Oauth,
         Some(TokenType::Oidc) => TokenKind::Oidc,
         Some(TokenType::Other(_)) => {
-            return Err(AdminError::invalid(
-                "the type must be bearer, oauth or oidc",
-            ));
+            return Err(AdminError::invalid("the type must be bearer, oauth or oidc"));
         }
     };
     let ttl = lifetime("expires", request.expires.as_deref())?;
@@ -120,10 +118,7 @@ async fn rotate(
 ) -> Result<(StatusCode, Json<RecipientToken>), AdminError> {
     let (view, recipient) = admin.recipient_to_issue_for(&caller, &name).await?;
     // It also ends the old token.
-    let (action, resource) = (
-        Action::DeltaSharingDeleteToken,
-        Resource::NamedRecipient(name),
-    );
+    let (action, resource) = (Action::DeltaSharingDeleteToken, Resource::NamedRecipient(name));
     caller.authorize_also(action, &resource).await?;
     authorize_shares(&caller, action, &granted_shares(&view, recipient.id)?).await?;
     let request = body.parse_or_default()?;
@@ -174,12 +169,9 @@ impl Admin {
         is_immediate: bool,
     ) -> Result<RecipientToken, AdminError> {
         let view = self.control(Freshness::Linearizable).await?;
-        let found = view
-            .recipient(own.recipient_id)?
-            .filter(|recipient| !recipient.is_suspended);
-        let (recipient, old) = found
-            .zip(view.token(own.token_id)?)
-            .ok_or(AuthError::InvalidToken)?;
+        let found = view.recipient(own.recipient_id)?.filter(|recipient| !recipient.is_suspended);
+        let (recipient, old) =
+            found.zip(view.token(own.token_id)?).ok_or(AuthError::InvalidToken)?;
         if old.replaced_by.is_some() {
             return Err(AdminError::invalid("this token was already rotated")
                 .with_remedy("use the new profile, or ask the provider for one"));
@@ -192,14 +184,7 @@ impl Admin {
             link_ttl: None,
             limits: old.limits.into(),
             federation: None,
-            replaces: Some((
-                old.id,
-                if is_immediate {
-                    Duration::ZERO
-                } else {
-                    OVERLAP
-                },
-            )),
+            replaces: Some((old.id, if is_immediate { Duration::ZERO } else { OVERLAP })),
         };
         self.issue(caller, recipient, wanted).await
     }
@@ -260,9 +245,7 @@ impl Admin {
             (None, TokenKind::Oauth | TokenKind::Oidc) => SecretKind::Client,
         };
         let secret = secret.issue(self.gateway.random().as_ref());
-        let link_ttl = wanted
-            .link_ttl
-            .map(|link| link.min(wanted.ttl.unwrap_or(link)));
+        let link_ttl = wanted.link_ttl.map(|link| link.min(wanted.ttl.unwrap_or(link)));
         let end = |ttl: Option<Duration>| ttl.map_or(0, |ttl| now.plus(ttl).0);
         let (replaced, overlap) = wanted.replaces.unzip();
         let command = command::Kind::IssueToken(IssueToken {
@@ -315,9 +298,7 @@ impl Admin {
             activation_url: has_link.then(|| activation_url(&endpoint, secret)),
             link_expires_at: token.link_expires.map(print_time),
             description: token.description,
-            replaced: replaced
-                .map(|old| self.token_view(&view, old))
-                .transpose()?,
+            replaced: replaced.map(|old| self.token_view(&view, old)).transpose()?,
             guessed_endpoint: is_guessed.then_some(endpoint),
             widens,
         })
@@ -335,14 +316,8 @@ fn check_not_shadowed(
     let others = others.filter(|token| token.recipient != recipient && !token.is_expired(now));
     let is_shadowed = others.filter_map(|token| token.federation).any(|other| {
         other.subject_claim == policy.subject_claim
-            && other
-                .audiences
-                .iter()
-                .any(|audience| policy.audiences.contains(audience))
-            && policy
-                .subjects
-                .iter()
-                .any(|subject| other.allows_subject(subject))
+            && other.audiences.iter().any(|audience| policy.audiences.contains(audience))
+            && policy.subjects.iter().any(|subject| other.allows_subject(subject))
     });
     match is_shadowed {
         false => Ok(()),
@@ -357,9 +332,9 @@ fn link_ttl(is_wanted: bool, text: Option<&str>) -> Result<Option<Duration>, Adm
     match (is_wanted, lifetime("linkExpires", text)?) {
         (false, None) => Ok(None),
         (false, Some(_)) => Err(AdminError::invalid("linkExpires needs activationLink")),
-        (true, Some(ttl)) if ttl > LINK_TTL_MAX => Err(AdminError::invalid(
-            "an activation link can be valid for at most 30d",
-        )),
+        (true, Some(ttl)) if ttl > LINK_TTL_MAX => {
+            Err(AdminError::invalid("an activation link can be valid for at most 30d"))
+        }
         (true, ttl) => Ok(Some(ttl.unwrap_or(LINK_TTL))),
     }
 }

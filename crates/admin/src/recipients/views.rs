@@ -34,10 +34,7 @@ impl Admin {
         let uses = tokens.iter().filter_map(|t| self.gateway.last_use(t));
         let last_use = uses.chain(recipient.last_use).max_by_key(|used| used.at);
         let resource = Resource::NamedRecipient(name.clone());
-        if !caller
-            .allows_also(Action::DeltaSharingListTokens, &resource)
-            .await?
-        {
+        if !caller.allows_also(Action::DeltaSharingListTokens, &resource).await? {
             tokens.clear();
         }
         let now = view.now(self.gateway.clock().wall());
@@ -120,15 +117,9 @@ fn warning(view: &ControlView, token: &Token, now: TimestampMs) -> Option<String
     } else if token.kind != TokenKind::Oidc
         && lakeport_settings::SHARING_MAX_TOKEN_LIFETIME
             .get(view)
-            .is_some_and(|max| {
-                token
-                    .expires
-                    .is_none_or(|end| end > now.plus(max + CLOCK_SLACK))
-            })
+            .is_some_and(|max| token.expires.is_none_or(|end| end > now.plus(max + CLOCK_SLACK)))
     {
-        Some(format!(
-            "token {id} outlives delta_sharing.max_token_lifetime: rotate it"
-        ))
+        Some(format!("token {id} outlives delta_sharing.max_token_lifetime: rotate it"))
     } else {
         let end = token.expires.filter(|_| expires_soon(view, token, now))?;
         Some(format!("token {id} expires at {}", print_time(end)))
@@ -167,21 +158,14 @@ pub(crate) fn profile(endpoint: &str, token: &Token, secret: &str) -> Profile {
     };
     let (token_endpoint, client_id, client_secret) = match token.kind {
         TokenKind::Bearer => {
-            return Profile {
-                bearer_token: secret.to_owned(),
-                ..common
-            };
+            return Profile { bearer_token: secret.to_owned(), ..common };
         }
-        TokenKind::Oauth => (
-            format!("{endpoint}{OAUTH_TOKEN_PATH}"),
-            token.recipient.to_string(),
-            secret,
-        ),
-        TokenKind::Oidc => (
-            "YOUR_TOKEN_ENDPOINT".to_owned(),
-            "YOUR_CLIENT_ID".to_owned(),
-            "YOUR_CLIENT_SECRET",
-        ),
+        TokenKind::Oauth => {
+            (format!("{endpoint}{OAUTH_TOKEN_PATH}"), token.recipient.to_string(), secret)
+        }
+        TokenKind::Oidc => {
+            ("YOUR_TOKEN_ENDPOINT".to_owned(), "YOUR_CLIENT_ID".to_owned(), "YOUR_CLIENT_SECRET")
+        }
     };
     Profile {
         share_credentials_version: 2,

@@ -33,22 +33,11 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     for added in &change.add {
         let (schema, table) = (added.schema.as_str(), &added.table);
         let options = alterations.of_table(schema, &table.name).or(&table.options);
-        edit.add_table(
-            (schema, &table.name),
-            &table.source,
-            &options,
-            default_history,
-        )
-        .await?;
+        edit.add_table((schema, &table.name), &table.source, &options, default_history).await?;
         edit.need_schema(schema)?;
     }
     for volume in &change.add_volumes {
-        edit.add_volume(
-            (&volume.schema, &volume.name),
-            &volume.bucket,
-            &volume.location,
-        )
-        .await?;
+        edit.add_volume((&volume.schema, &volume.name), &volume.bucket, &volume.location).await?;
         edit.need_schema(&volume.schema)?;
     }
     if !change.alter.is_empty() {
@@ -121,11 +110,7 @@ async fn change_sources(
         if sources.remove(&fold_name(schema)).is_none() {
             let message =
                 format!("schema '{schema}' of the share has no namespace or prefix to remove");
-            return Err(AdminError::new(
-                ErrorClass::NotFound,
-                "NoSuchTable",
-                message,
-            ));
+            return Err(AdminError::new(ErrorClass::NotFound, "NoSuchTable", message));
         }
         edit.remove_source(schema)?;
     }
@@ -137,10 +122,8 @@ async fn change_sources(
             let remedy = format!(
                 "use another schema, or replace it by also passing --remove \"{schema}/*\""
             );
-            return Err(
-                AdminError::new(ErrorClass::AlreadyExists, "AlreadyExists", message)
-                    .with_remedy(remedy),
-            );
+            return Err(AdminError::new(ErrorClass::AlreadyExists, "AlreadyExists", message)
+                .with_remedy(remedy));
         }
         added.push(folded);
         let mut source = source::parse(&new.source)?;
@@ -186,13 +169,8 @@ impl<'a> Alterations<'a> {
                 "a request can have at most {ALTERATIONS_MAX} alterations"
             )));
         }
-        if all
-            .iter()
-            .any(|one| one.name.is_some() && one.schema.is_none())
-        {
-            return Err(AdminError::invalid(
-                "an alteration with `name` needs `schema`",
-            ));
+        if all.iter().any(|one| one.name.is_some() && one.schema.is_none()) {
+            return Err(AdminError::invalid("an alteration with `name` needs `schema`"));
         }
         let pending = all.iter().map(|alteration| Pending {
             alteration,
@@ -208,19 +186,13 @@ impl<'a> Alterations<'a> {
     /// Whether one is for this table alone.
     fn names(&self, schema: &str, name: &str) -> bool {
         let (schema, name) = (fold_name(schema), fold_name(name));
-        self.0
-            .iter()
-            .any(|one| one.name.is_some() && one.is_for(&schema, Some(&name)))
+        self.0.iter().any(|one| one.name.is_some() && one.is_for(&schema, Some(&name)))
     }
 
     fn of_table(&mut self, schema: &str, name: &str) -> TableOptionsView {
         let (schema, name) = (fold_name(schema), fold_name(name));
         let mut options = TableOptionsView::default();
-        for one in self
-            .0
-            .iter_mut()
-            .filter(|one| one.is_for(&schema, Some(&name)))
-        {
+        for one in self.0.iter_mut().filter(|one| one.is_for(&schema, Some(&name))) {
             one.met_table = true;
             options = one.alteration.options.or(&options);
         }
@@ -236,11 +208,8 @@ impl<'a> Alterations<'a> {
         let (folded, mut options) = (fold_name(schema), TableOptionsView::default());
         for one in self.0.iter_mut().filter(|one| one.is_for(&folded, None)) {
             one.met_source = true;
-            one.unknown_patterns
-                .retain(|pattern| !source.exclude.contains(pattern));
-            source
-                .exclude
-                .retain(|pattern| !one.alteration.unexclude.contains(pattern));
+            one.unknown_patterns.retain(|pattern| !source.exclude.contains(pattern));
+            source.exclude.retain(|pattern| !one.alteration.unexclude.contains(pattern));
             source::exclude(source, &one.alteration.exclude)?;
             options = one.alteration.options.or(&options);
         }
@@ -251,22 +220,14 @@ impl<'a> Alterations<'a> {
 
     fn finish(self) -> Result<(), AdminError> {
         for one in self.0 {
-            let Alteration {
-                schema,
-                name,
-                exclude,
-                ..
-            } = one.alteration;
-            let target = format!(
-                "{}.{}",
-                schema.as_deref().unwrap_or("*"),
-                name.as_deref().unwrap_or("*")
-            );
+            let Alteration { schema, name, exclude, .. } = one.alteration;
+            let target =
+                format!("{}.{}", schema.as_deref().unwrap_or("*"), name.as_deref().unwrap_or("*"));
             let info = "`lakeport table share info ALIAS/SHARE` shows what the share has";
             if !one.met_table && !one.met_source {
                 let message = format!("the share has no table '{target}'");
                 return Err(
-                    AdminError::new(ErrorClass::NotFound, "NoSuchTable", message).with_remedy(info),
+                    AdminError::new(ErrorClass::NotFound, "NoSuchTable", message).with_remedy(info)
                 );
             }
             if !one.met_source && !exclude.is_empty() {

@@ -23,9 +23,5 @@ pub(super) async fn erase(
     let erased = erased.map_err(|error| {
         AdminError::unavailable(format!("copies of '{name}' may remain: {error}"))
     })?;
-    Ok(Json(ErasedCopies {
-        table: name,
-        erased_files: erased.files,
-        erased_bytes: erased.bytes,
-    }))
+    Ok(Json(ErasedCopies { table: name, erased_files: erased.files, erased_bytes: erased.bytes }))
 }

@@ -92,12 +92,7 @@ impl ShareDiscovery {
         engine: Engine,
         audit: Arc<dyn AuditLog>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            gateway,
-            rewriter,
-            engine,
-            audit,
-        })
+        Arc::new(Self { gateway, rewriter, engine, audit })
     }
 
     /// Starts the job that polls all sources whenever `is_leader` holds.
@@ -107,28 +102,24 @@ impl ShareDiscovery {
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
         let state = (Arc::clone(self), is_leader);
-        jobs.spawn(
-            "share-discovery",
-            &state,
-            |(discovery, is_leader), job| async move {
-                job.allow_long_rounds();
-                let (mut watched, mut revision) = (BTreeMap::new(), 0);
-                let mut followed = Followed::default();
-                loop {
-                    job.round_after(TICK, async {
-                        let view = discovery.gateway.metadata().control(Freshness::Confirmed);
-                        match is_leader() && !view.await?.is_read_only() {
-                            true => {
-                                Box::pin(discovery.poll_successors(&mut followed)).await?;
-                                Box::pin(discovery.poll(&mut watched, &mut revision)).await
-                            }
-                            false => Ok(()),
+        jobs.spawn("share-discovery", &state, |(discovery, is_leader), job| async move {
+            job.allow_long_rounds();
+            let (mut watched, mut revision) = (BTreeMap::new(), 0);
+            let mut followed = Followed::default();
+            loop {
+                job.round_after(TICK, async {
+                    let view = discovery.gateway.metadata().control(Freshness::Confirmed);
+                    match is_leader() && !view.await?.is_read_only() {
+                        true => {
+                            Box::pin(discovery.poll_successors(&mut followed)).await?;
+                            Box::pin(discovery.poll(&mut watched, &mut revision)).await
                         }
-                    })
-                    .await;
-                }
-            },
-        );
+                        false => Ok(()),
+                    }
+                })
+                .await;
+            }
+        });
     }
 
     /// Runs a round for each source that is due. `revision` is that of the shares that `watched` was read from.
@@ -137,11 +128,7 @@ impl ShareDiscovery {
         watched: &mut BTreeMap<(Uuid, String), Watched>,
         revision: &mut u64,
     ) -> Result<(), Failure> {
-        let view = self
-            .gateway
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await?;
+        let view = self.gateway.metadata().control(Freshness::Confirmed).await?;
         if view.sharing_revision() != *revision {
             (*watched, *revision) = (sources(&view, watched)?, view.sharing_revision());
         }
@@ -167,23 +154,14 @@ impl ShareDiscovery {
             };
             let rest = next_rest(source.rest, began.elapsed());
             source.rest = rest;
-            source.due = began
-                + if source.is_delta {
-                    rest.max(prefix_interval)
-                } else {
-                    rest
-                };
+            source.due = began + if source.is_delta { rest.max(prefix_interval) } else { rest };
         }
         Ok(())
     }
 
     /// Adds and removes tables of one schema. `false` if another round has more to do.
     pub(crate) async fn round(&self, share: Uuid, schema: &str) -> Result<bool, AdminError> {
-        let view = self
-            .gateway
-            .metadata()
-            .control(Freshness::Linearizable)
-            .await?;
+        let view = self.gateway.metadata().control(Freshness::Linearizable).await?;
         let source = view.schema(share, schema)?.and_then(|schema| schema.source);
         let (Some(share), Some(source)) = (view.share_by_id(share)?, source) else {
             return Ok(true);
@@ -236,11 +214,7 @@ impl ShareDiscovery {
             return Ok(true);
         }
         let added: Vec<String> = update.add_tables.iter().map(|t| t.name.clone()).collect();
-        let removed: Vec<String> = update
-            .remove_tables
-            .iter()
-            .map(|t| t.table.clone())
-            .collect();
+        let removed: Vec<String> = update.remove_tables.iter().map(|t| t.table.clone()).collect();
         update.share_id = Bytes::copy_from_slice(share.id.as_bytes());
         update.based_on = basis_revision(share.revision);
         let command = command::Kind::UpdateShare(update);
@@ -317,9 +291,9 @@ impl ShareDiscovery {
                 Ok(()) if taken.contains(&folded) || spellings[&folded] > 1 => Err(format!(
                     "another table or volume has the same name, ignoring case: {rename}"
                 )),
-                Ok(()) if n_staying + n_added >= TABLES_PER_SHARE_MAX as usize => Err(format!(
-                    "the share has reached the limit of {TABLES_PER_SHARE_MAX} tables"
-                )),
+                Ok(()) if n_staying + n_added >= TABLES_PER_SHARE_MAX as usize => {
+                    Err(format!("the share has reached the limit of {TABLES_PER_SHARE_MAX} tables"))
+                }
                 Ok(()) => Ok(table),
             });
             let table = match table {
@@ -388,10 +362,7 @@ impl ShareDiscovery {
         view: &ControlView,
         source: &SchemaSource,
     ) -> Result<Candidates, AdminError> {
-        if view
-            .bucket(&source.bucket)?
-            .is_none_or(|bucket| bucket.id.0 != source.bucket_id)
-        {
+        if view.bucket(&source.bucket)?.is_none_or(|bucket| bucket.id.0 != source.bucket_id) {
             let reason =
                 "the bucket was deleted: remove this source from the share, and add it again";
             return Ok([("*".to_owned(), Err(reason.to_owned()))].into());
@@ -478,18 +449,12 @@ impl ShareDiscovery {
             after,
             max_keys,
         };
-        self.engine
-            .list_objects(&request)
-            .await
-            .map_err(|error| unlisted(&error))
+        self.engine.list_objects(&request).await.map_err(|error| unlisted(&error))
     }
 
     async fn bucket(&self, name: &str) -> Result<BucketHandle, AdminError> {
         let name = BucketName::new(name).map_err(|error| AdminError::invalid(error.to_string()))?;
-        self.engine
-            .bucket(&name)
-            .await
-            .map_err(|error| unlisted(&error))
+        self.engine.bucket(&name).await.map_err(|error| unlisted(&error))
     }
 }
 
@@ -514,11 +479,7 @@ impl Round<'_> {
     fn withhold(&self, candidates: &mut Candidates) -> Result<(), AdminError> {
         // A table that was restricted in another schema after it was discovered here stays, with a warning.
         let mut staying = BTreeSet::new();
-        for table in self
-            .tables
-            .iter()
-            .filter(|table| table.schema != self.schema)
-        {
+        for table in self.tables.iter().filter(|table| table.schema != self.schema) {
             if lineage::withholds_more(table, self.source)
                 && let Some(name) = name_in(self.view, self.source, &table.source)?
                 && let Some(twin) = self.view.table(self.share.id, self.schema, &name)?
@@ -527,9 +488,7 @@ impl Round<'_> {
                 staying.insert(name);
             }
         }
-        for (name, candidate) in candidates
-            .iter_mut()
-            .filter(|(name, _)| !staying.contains(*name))
+        for (name, candidate) in candidates.iter_mut().filter(|(name, _)| !staying.contains(*name))
         {
             let entry = match candidate {
                 Ok(TableSource::Uniform(table)) if self.withheld.has_ids() => {
@@ -593,18 +552,14 @@ impl Round<'_> {
                     history: table.history,
                     start_version: table.start_version,
                     description: table.description,
-                    options: Some(TableOptions {
-                        lineage: Some(lineage),
-                        ..table.options
-                    }),
+                    options: Some(TableOptions { lineage: Some(lineage), ..table.options }),
                 });
             }
         }
         if source != *self.source {
-            self.command.set_sources.push(SetSchemaSource {
-                schema: self.schema.to_owned(),
-                source: Some(source),
-            });
+            self.command
+                .set_sources
+                .push(SetSchemaSource { schema: self.schema.to_owned(), source: Some(source) });
         }
         Ok(self.command)
     }
@@ -661,10 +616,7 @@ impl Round<'_> {
         let bytes: usize = self.skipped.iter().map(Message::encoded_len).sum();
         // The rest of the row is for exclusions and options.
         if self.skipped.len() < SKIPPED_MAX && bytes < 32 * 1024 {
-            self.skipped.push(SkippedTable {
-                name: cut(name),
-                reason: cut(reason),
-            });
+            self.skipped.push(SkippedTable { name: cut(name), reason: cut(reason) });
         }
     }
 }
@@ -674,19 +626,12 @@ fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidate
         return Ok(Candidates::new());
     };
     let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
-    let entries = view.entries(
-        id,
-        &source.namespace,
-        EntryKind::EntryTable,
-        None,
-        CANDIDATES_MAX + 1,
-    )?;
+    let entries =
+        view.entries(id, &source.namespace, EntryKind::EntryTable, None, CANDIDATES_MAX + 1)?;
     if entries.len() > CANDIDATES_MAX {
         return Err(too_large(source));
     }
-    let included = entries
-        .into_iter()
-        .filter(|entry| !is_excluded(source, &entry.name));
+    let included = entries.into_iter().filter(|entry| !is_excluded(source, &entry.name));
     let tables = included.map(|entry| {
         let table = lineage::named(&source.bucket, &entry.levels, &entry.name);
         (entry.name, Ok(TableSource::Uniform(table)))
@@ -708,15 +653,7 @@ fn sources(
             let key = (share.id, schema.name);
             let due = known.get(&key).map_or_else(Instant::now, |known| known.due);
             let rest = known.get(&key).map_or(Duration::ZERO, |known| known.rest);
-            found.insert(
-                key,
-                Watched {
-                    due,
-                    rest,
-                    is_delta: is_delta(&source),
-                    revisions: None,
-                },
-            );
+            found.insert(key, Watched { due, rest, is_delta: is_delta(&source), revisions: None });
         }
     }
     Ok(found)

@@ -111,9 +111,7 @@ impl<'a> Edit<'a> {
             admin,
             caller,
             view,
-            id: existing
-                .as_ref()
-                .map_or_else(|| admin.new_uuid(), |share| share.id),
+            id: existing.as_ref().map_or_else(|| admin.new_uuid(), |share| share.id),
             name: name.to_owned(),
             existing,
             command: UpdateShare::default(),
@@ -138,10 +136,9 @@ impl<'a> Edit<'a> {
     pub(crate) fn put_schema(&mut self, name: &str, description: &str) -> Result<(), AdminError> {
         check_name(name)?;
         check_description(description)?;
-        self.command.add_schemas.push(NewSchema {
-            name: name.to_owned(),
-            description: description.to_owned(),
-        });
+        self.command
+            .add_schemas
+            .push(NewSchema { name: name.to_owned(), description: description.to_owned() });
         Ok(())
     }
 
@@ -177,10 +174,7 @@ impl<'a> Edit<'a> {
 
     fn mark_removed(&mut self, schema: &str, name: &str) -> TableName {
         self.removed.insert((fold_name(schema), fold_name(name)));
-        TableName {
-            schema: schema.to_owned(),
-            table: name.to_owned(),
-        }
+        TableName { schema: schema.to_owned(), table: name.to_owned() }
     }
 
     /// Removes a discovered table, whose name or source is now shared explicitly.
@@ -208,8 +202,7 @@ impl<'a> Edit<'a> {
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)));
         let mut terms = terms.map_err(|error| error.about(&format!("table '{full_name}'")))?;
         let source = Source::find(self.view, schema, name, table)?;
-        self.authorize(&full_name, &source.table, &Terms::default(), &terms)
-            .await?;
+        self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
         may_list(self.caller, &source.place.bucket, &source.place.prefix).await?;
         let mut check = self.read(&source, options, &mut terms).await?;
         self.sample(&source.table, &terms, &mut check).await;
@@ -222,22 +215,15 @@ impl<'a> Edit<'a> {
             // What the restriction of the table that it replaces has kept from being discovered stays withheld.
             terms.options.lineage = Some(lineage::inherited(self.view, &old)?);
         }
-        source
-            .identify(&self.admin.rewriter, &mut terms.options)
-            .await?;
+        source.identify(&self.admin.rewriter, &mut terms.options).await?;
         self.displace(schema, name)?;
-        if let Some(whole) = self
-            .view
-            .schema(self.id, schema)?
-            .and_then(|schema| schema.source)
+        if let Some(whole) = self.view.schema(self.id, schema)?.and_then(|schema| schema.source)
             && let Some(discovered_as) = name_in(self.view, &whole, &source.table)?
         {
             self.displace(schema, &discovered_as)?;
         }
         self.expose(full_name, &terms);
-        self.command
-            .add_tables
-            .push(source.into_row(self.admin.new_uuid(), &terms));
+        self.command.add_tables.push(source.into_row(self.admin.new_uuid(), &terms));
         Ok(terms)
     }
 
@@ -315,10 +301,7 @@ impl<'a> Edit<'a> {
         change: &TableOptionsView,
         addressed: Addressed,
     ) -> Result<(Terms, Option<TableCheckView>), AdminError> {
-        let (name, old) = (
-            format!("{}.{}", table.schema, table.name),
-            Terms::of_table(table),
-        );
+        let (name, old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
         let new = old.changed(change, is_delta(&table.source));
         let mut new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
         let followed = match old.options.by_name {
@@ -328,9 +311,7 @@ impl<'a> Edit<'a> {
         self.authorize(&name, &followed, &old, &new).await?;
         let find = || Source::find(self.view, &table.schema, &table.name, table.source.clone());
         if new.options.by_name && !old.options.by_name && is_delta(&table.source) {
-            find()?
-                .identify(&self.admin.rewriter, &mut new.options)
-                .await?;
+            find()?.identify(&self.admin.rewriter, &mut new.options).await?;
         }
         let adds_location = new
             .options
@@ -390,26 +371,20 @@ impl<'a> Edit<'a> {
         change: &TableOptionsView,
         terms: &mut Terms,
     ) -> Result<TableCheckView, AdminError> {
-        let check = source
-            .check(&self.admin.rewriter, &self.name, &mut terms.options)
-            .await?;
+        let check = source.check(&self.admin.rewriter, &self.name, &mut terms.options).await?;
         let about = format!("table '{}'", check.table);
         match change.start_version {
             Some(StartVersion::Current) => terms.start_version = check.version,
             Some(StartVersion::Number(start)) if start > check.version => {
-                let message = format!(
-                    "start version {start} is after its latest version, {}",
-                    check.version
-                );
+                let message =
+                    format!("start version {start} is after its latest version, {}", check.version);
                 return Err(AdminError::invalid(message)
                     .about(&about)
                     .with_remedy("give an existing version, or `current`"));
             }
             _ => {}
         }
-        terms
-            .validate(is_delta(&source.table))
-            .map_err(|error| error.about(&about))?;
+        terms.validate(is_delta(&source.table)).map_err(|error| error.about(&about))?;
         Ok(check)
     }
 
@@ -422,23 +397,15 @@ impl<'a> Edit<'a> {
         check_name(schema)?;
         check_name(name)?;
         let location = check_folder(bucket, location)?;
-        may_read_folder(
-            self.caller,
-            &format!("volume '{schema}.{name}'"),
-            bucket,
-            location,
-        )
-        .await?;
+        may_read_folder(self.caller, &format!("volume '{schema}.{name}'"), bucket, location)
+            .await?;
         if self.view.bucket(bucket)?.is_none() {
             return Err(AdminError::no_such("NoSuchBucket", "bucket", bucket));
         }
         self.displace(schema, name)?;
         let exposure =
             "recipients can list and read every object in the folder, including those added later";
-        self.exposed
-            .entry(exposure.to_owned())
-            .or_default()
-            .push(format!("{schema}.{name}"));
+        self.exposed.entry(exposure.to_owned()).or_default().push(format!("{schema}.{name}"));
         self.command.add_volumes.push(VolumeRow {
             volume_id: bytes_of(self.admin.new_uuid()),
             schema: schema.to_owned(),
@@ -529,10 +496,7 @@ impl<'a> Edit<'a> {
         if let Some(error) = refusal.filter(|_| n_altered == 0) {
             return Err(error.about(&format!("the options fit no table of {}", place(&new))));
         }
-        let new = SchemaSource {
-            former: old.former.clone(),
-            ..new
-        };
+        let new = SchemaSource { former: old.former.clone(), ..new };
         if new != *old {
             self.push_source(schema, Some(new));
         }
@@ -555,18 +519,14 @@ impl<'a> Edit<'a> {
 
     /// The discovered tables of a schema that this edit has not removed.
     fn discovered(&self, schema: &str) -> Result<Vec<SharedTable>, AdminError> {
-        let mut tables = self
-            .view
-            .tables_of_schema(self.id, schema, None, usize::MAX)?;
+        let mut tables = self.view.tables_of_schema(self.id, schema, None, usize::MAX)?;
         tables.retain(|table| table.discovered && !self.is_removed(schema, &table.name));
         Ok(tables)
     }
 
     fn push_source(&mut self, schema: &str, source: Option<SchemaSource>) {
         let schema = schema.to_owned();
-        self.command
-            .set_sources
-            .push(SetSchemaSource { schema, source });
+        self.command.set_sources.push(SetSchemaSource { schema, source });
     }
 
     fn expose(&mut self, name: String, terms: &Terms) {
@@ -601,26 +561,10 @@ impl<'a> Edit<'a> {
     pub(crate) fn validate(&self) -> Result<(), AdminError> {
         let update = &self.command;
         for (what, n, max) in [
-            (
-                "schemas",
-                update.add_schemas.len(),
-                SCHEMAS_PER_SHARE_MAX as usize,
-            ),
-            (
-                "tables",
-                update.add_tables.len(),
-                TABLES_PER_SHARE_MAX as usize,
-            ),
-            (
-                "volumes",
-                update.add_volumes.len(),
-                VOLUMES_PER_SHARE_MAX as usize,
-            ),
-            (
-                "bytes",
-                update.encoded_len() + self.name.len() + 64,
-                COMMAND_BYTES_MAX,
-            ),
+            ("schemas", update.add_schemas.len(), SCHEMAS_PER_SHARE_MAX as usize),
+            ("tables", update.add_tables.len(), TABLES_PER_SHARE_MAX as usize),
+            ("volumes", update.add_volumes.len(), VOLUMES_PER_SHARE_MAX as usize),
+            ("bytes", update.encoded_len() + self.name.len() + 64, COMMAND_BYTES_MAX),
         ] {
             if n > max {
                 let message = format!(
@@ -631,15 +575,11 @@ impl<'a> Edit<'a> {
                 return Err(error.with_remedy("split it into several changes or shares"));
             }
         }
-        let has_parameters = self
-            .options()
-            .any(|options| !lakeport_share_rewrite::parameters(options).is_empty());
+        let has_parameters =
+            self.options().any(|options| !lakeport_share_rewrite::parameters(options).is_empty());
         let needed =
             level_of(&self.command(None)).max(if has_parameters { SHARING_RULES } else { 0 });
-        let level = self
-            .view
-            .cluster()?
-            .map_or(0, |cluster| cluster.feature_level);
+        let level = self.view.cluster()?.map_or(0, |cluster| cluster.feature_level);
         if level < needed {
             let message = format!(
                 "this change needs feature level {needed}, and the cluster is at level {level}"
@@ -651,9 +591,7 @@ impl<'a> Edit<'a> {
         };
         publishing::validate(&after, self.id)?;
         let overlaps = exposure::new_overlaps((self.view, &after), self.id)?;
-        overlaps
-            .first()
-            .map_or(Ok(()), |first| Err(first.refusal()))
+        overlaps.first().map_or(Ok(()), |first| Err(first.refusal()))
     }
 
     /// The state after this edit; `None` if it would be refused.
@@ -676,32 +614,22 @@ impl<'a> Edit<'a> {
         self.remember_removed()?;
         self.validate()?;
         Box::pin(self.prepare_rules()).await?;
-        self.admin
-            .propose(self.command(based_on), &self.name)
-            .await?;
+        self.admin.propose(self.command(based_on), &self.name).await?;
         let mut report = self.report();
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
             let _ = Box::pin(self.admin.discovery.follow(self.id, false)).await;
         }
-        for set in self
-            .command
-            .set_sources
-            .iter()
-            .filter(|set| set.source.is_some())
-        {
-            report.notes.extend(
-                self.admin
-                    .discover(self.id, &set.schema)
-                    .await
-                    .unwrap_or_else(|error| {
-                        Some(format!(
-                            "{}.*: its tables will be added in the background: {}",
-                            set.schema,
-                            error.body().message
-                        ))
-                    }),
-            );
+        for set in self.command.set_sources.iter().filter(|set| set.source.is_some()) {
+            report.notes.extend(self.admin.discover(self.id, &set.schema).await.unwrap_or_else(
+                |error| {
+                    Some(format!(
+                        "{}.*: its tables will be added in the background: {}",
+                        set.schema,
+                        error.body().message
+                    ))
+                },
+            ));
         }
         if self.existing.is_none() && self.pins() {
             Box::pin(self.admin.publish(self.caller, &self.name)).await?;
@@ -722,9 +650,7 @@ impl<'a> Edit<'a> {
         let added = self.command.add_tables.iter().map(|table| &table.options);
         let altered = self.command.alter_tables.iter().map(|table| &table.options);
         let sources = self.command.set_sources.iter().flat_map(|set| &set.source);
-        let options = added
-            .chain(altered)
-            .chain(sources.map(|source| &source.options));
+        let options = added.chain(altered).chain(sources.map(|source| &source.options));
         options.flatten()
     }
 
@@ -743,11 +669,7 @@ impl<'a> Edit<'a> {
         ];
         let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());
         let warnings = warnings.map(|(names, what)| format!("{}: {what}", some_of(names)));
-        Report {
-            checks: self.checks.clone(),
-            notes: notes.collect(),
-            warnings: warnings.collect(),
-        }
+        Report { checks: self.checks.clone(), notes: notes.collect(), warnings: warnings.collect() }
     }
 }
 

@@ -103,10 +103,8 @@ impl Folders {
     fn of(view: &ControlView, share: Uuid, tables: &[SharedTable]) -> Result<Self, AdminError> {
         let mut folders = Self::default();
         for volume in view.volumes(share, None, usize::MAX)? {
-            let (name, url) = (
-                (&*volume.schema, &*volume.name),
-                folder_url(&volume.bucket, &volume.location),
-            );
+            let (name, url) =
+                ((&*volume.schema, &*volume.name), folder_url(&volume.bucket, &volume.location));
             if !view.has_lost_bucket(&volume)? {
                 folders.opened.push(Folder::new(Kind::Volume, name, &url));
             }
@@ -131,9 +129,7 @@ impl Folders {
         for (schema, source) in sources(view, share)? {
             let options = Terms::of_source(&source).options;
             if needs_view(&options)
-                || view
-                    .share_by_id(share)?
-                    .is_some_and(|share| share.publishing.text().is_some())
+                || view.share_by_id(share)?.is_some_and(|share| share.publishing.text().is_some())
             {
                 let own = folder_url(&source.bucket, &source.prefix);
                 let urls = [&own].into_iter().chain(&options.allowed_locations);
@@ -146,14 +142,8 @@ impl Folders {
 
     fn overlaps(&self, withheld: &[Folder]) -> BTreeSet<Overlap> {
         let all = withheld.iter().flat_map(|withheld| {
-            let opened = self
-                .opened
-                .iter()
-                .filter(move |opened| opened.opens(withheld));
-            opened.map(move |opened| Overlap {
-                opened: opened.clone(),
-                withheld: withheld.clone(),
-            })
+            let opened = self.opened.iter().filter(move |opened| opened.opens(withheld));
+            opened.map(move |opened| Overlap { opened: opened.clone(), withheld: withheld.clone() })
         });
         all.take(OVERLAPS_MAX).collect()
     }
@@ -198,13 +188,9 @@ pub(super) fn warnings(view: &ControlView, share: Uuid) -> Result<Vec<String>, A
     }
     let folders = Folders::of(view, share, &tables)?;
     for overlap in folders.overlaps(&folders.filtered) {
-        let (message, remedy) = (
-            overlap.message("would open the unfiltered files"),
-            overlap.remedy(),
-        );
-        all.push(format!(
-            "{message}, so recipients get no credentials for it: {remedy}"
-        ));
+        let (message, remedy) =
+            (overlap.message("would open the unfiltered files"), overlap.remedy());
+        all.push(format!("{message}, so recipients get no credentials for it: {remedy}"));
     }
     for overlap in folders.overlaps(&folders.current) {
         let message = overlap.message("opens the withheld history");
@@ -215,13 +201,7 @@ pub(super) fn warnings(view: &ControlView, share: Uuid) -> Result<Vec<String>, A
         if let Some(bucket) = view.lost_bucket(table)? {
             let message = lost_bucket_message(&bucket, (schema, name));
             all.extend((!table.discovered).then(|| format!("{schema}.{name}: {message}")));
-        } else if table.history
-            && table
-                .options
-                .lineage
-                .as_ref()
-                .is_some_and(|l| l.is_successor)
-        {
+        } else if table.history && table.options.lineage.as_ref().is_some_and(|l| l.is_successor) {
             all.push(format!(
                 "{schema}.{name} has replaced another table, so streams and change feeds that begin after version 0 are \
                  refused. Once recipients have discarded their checkpoints, set `--start-version` again"
@@ -253,9 +233,8 @@ fn source_warnings(
         let owner = format!("{}.{}", table.schema, table.name);
         if let Some(name) = name_in(view, source, &table.source)?
             && schema != table.schema
-            && let Some(twin) = tables
-                .iter()
-                .find(|t| t.discovered && t.schema == schema && t.name == name)
+            && let Some(twin) =
+                tables.iter().find(|t| t.discovered && t.schema == schema && t.name == name)
         {
             warnings.push(format!(
                 "{owner} is also shared without its restriction, as {schema}.{name}: pass `--remove \"{schema}/{}\"`",

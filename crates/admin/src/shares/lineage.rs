@@ -36,9 +36,7 @@ fn id_of(known: &str) -> String {
 }
 
 pub(super) fn id_of_entry(entry: &EntryRow) -> String {
-    Uuid::from_slice(&entry.uuid)
-        .unwrap_or_default()
-        .to_string()
+    Uuid::from_slice(&entry.uuid).unwrap_or_default().to_string()
 }
 
 /// The schema bindings among known tables, by their ids.
@@ -63,11 +61,8 @@ type Shorten<'a> = &'a dyn Fn(&str) -> Option<String>;
 fn trim(known: &mut Vec<String>, bytes_max: usize, exists: impl Fn(&str) -> bool) {
     let size = |one: &String| one.len() + 5;
     let mut bytes: usize = known.iter().map(size).sum();
-    let steps: [Shorten<'_>; 3] = [
-        &|one| exists(&id_of(one)).then(|| one.to_owned()),
-        &|one| Some(id_of(one)),
-        &|_| None,
-    ];
+    let steps: [Shorten<'_>; 3] =
+        [&|one| exists(&id_of(one)).then(|| one.to_owned()), &|one| Some(id_of(one)), &|_| None];
     for shorten in steps {
         known.retain_mut(|one| {
             if bytes <= bytes_max {
@@ -86,10 +81,7 @@ fn entry_of(view: &ControlView, warehouse: &str, id: &str) -> Result<Option<Entr
     let Ok(uuid) = Uuid::parse_str(id) else {
         return Ok(None);
     };
-    let source = IcebergSource {
-        uuid: Some(uuid),
-        ..named(warehouse, &[], "")
-    };
+    let source = IcebergSource { uuid: Some(uuid), ..named(warehouse, &[], "") };
     Ok(view.shared_entry(&source)?.map(|(_, entry)| entry))
 }
 
@@ -129,18 +121,14 @@ pub(super) fn own_id(table: &SharedTable) -> Option<String> {
 pub(super) fn name_holder(table: &SharedTable) -> String {
     let is_iceberg = matches!(table.source, TableSource::Uniform(_));
     let id = own_id(table).filter(|_| table.history && (is_iceberg || table.options.by_name));
-    id.map_or_else(String::new, |id| {
-        serde_json::json!([fold_name(&table.name), id]).to_string()
-    })
+    id.map_or_else(String::new, |id| serde_json::json!([fold_name(&table.name), id]).to_string())
 }
 
 /// Whether another table of a source has been shared under a name.
 pub(super) fn had_other_holder(former: &[String], name: &str, id: &str) -> bool {
     let name = fold_name(name);
     let holders = former.iter().map(|one| serde_json::from_str(one));
-    holders
-        .flatten()
-        .any(|holder: (String, String)| holder.0 == name && holder.1 != id)
+    holders.flatten().any(|holder: (String, String)| holder.0 == name && holder.1 != id)
 }
 
 /// The lineage of a table with the names that it was shared under and has now, and with further relatives.
@@ -173,11 +161,7 @@ pub(super) fn extended(
 pub(super) fn inherited(view: &ControlView, table: &SharedTable) -> Result<Lineage, AdminError> {
     let own = [Some(table.options.schema_binding.clone()), own_id(table)];
     let lineage = extended(view, table, own.into_iter().flatten().collect())?;
-    Ok(Lineage {
-        names: lineage.names,
-        relatives: lineage.relatives,
-        ..Lineage::default()
-    })
+    Ok(Lineage { names: lineage.names, relatives: lineage.relatives, ..Lineage::default() })
 }
 
 /// Whether a table was added by name with a restriction that the tables of a source in its bucket don't get.
@@ -196,10 +180,7 @@ fn filters_more(own: &TableOptions, whole: &TableOptions) -> bool {
     let has_more_columns =
         whole.columns.is_empty() || whole.columns.iter().any(|c| !own.columns.contains(c));
     (!own.columns.is_empty() && has_more_columns)
-        || own
-            .masks
-            .iter()
-            .any(|(column, mask)| whole.masks.get(column) != Some(mask))
+        || own.masks.iter().any(|(column, mask)| whole.masks.get(column) != Some(mask))
         || has_other(&own.row_filter, &whole.row_filter)
         || has_other(&own.partition_filter, &whole.partition_filter)
         || ((own.rewrite || own.self_contained) && !lakeport_table_read::rewrites_files(whole))
@@ -235,19 +216,12 @@ pub(crate) fn withheld_names(
         let entry = entry.filter(|entry| entry.levels == source.namespace);
         names.extend(entry.map(|entry| entry.name));
     }
-    if let Some(warehouse) = view
-        .warehouse(&source.bucket)?
-        .filter(|_| !is_delta(source))
-    {
+    if let Some(warehouse) = view.warehouse(&source.bucket)?.filter(|_| !is_delta(source)) {
         let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
         let own = Withheld::of(view, std::slice::from_ref(table), source)?;
-        for entry in view.entries(
-            id,
-            &source.namespace,
-            EntryKind::EntryTable,
-            None,
-            CANDIDATES_MAX,
-        )? {
+        for entry in
+            view.entries(id, &source.namespace, EntryKind::EntryTable, None, CANDIDATES_MAX)?
+        {
             let mut had = entry.former_names.iter().chain([&entry.name]);
             if had.any(|name| own.reason(name, None).is_some()) {
                 names.insert(entry.name.clone());
@@ -351,12 +325,7 @@ mod tests {
         let mut known = vec![binding("a", 1), "b".to_owned()];
         let new = ["a", "c", &binding("c", 1), "", &binding("b", 2), "d"];
         remember(&mut known, new.map(str::to_owned).into());
-        let expected = [
-            binding("a", 1),
-            binding("c", 1),
-            binding("b", 2),
-            "d".into(),
-        ];
+        let expected = [binding("a", 1), binding("c", 1), binding("b", 2), "d".into()];
         assert_eq!(known, expected);
     }
 

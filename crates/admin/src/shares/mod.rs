@@ -74,37 +74,24 @@ async fn create(
         let name = schema.name.as_str();
         edit.put_schema(name, &schema.description)?;
         // A copy of another share has its discovered tables, which this one discovers itself.
-        for table in schema
-            .tables
-            .iter()
-            .filter(|table| !(table.discovered && schema.source.is_some()))
+        for table in
+            schema.tables.iter().filter(|table| !(table.discovered && schema.source.is_some()))
         {
-            edit.add_table(
-                (name, &table.name),
-                &table.source,
-                &table.options,
-                default_history,
-            )
-            .await?;
+            edit.add_table((name, &table.name), &table.source, &table.options, default_history)
+                .await?;
         }
         for volume in &schema.volumes {
-            edit.add_volume((name, &volume.name), &volume.bucket, &volume.location)
-                .await?;
+            edit.add_volume((name, &volume.name), &volume.bucket, &volume.location).await?;
         }
         if let Some(given) = &schema.source {
             if !with_source.insert(fold_name(name)) {
-                return Err(AdminError::invalid(format!(
-                    "schema '{name}' has two sources"
-                )));
+                return Err(AdminError::invalid(format!("schema '{name}' has two sources")));
             }
             edit.add_source(name, source::parse(given)?).await?;
         }
     }
     let report = edit.commit(None).await?;
-    Ok((
-        StatusCode::CREATED,
-        admin.changed_share(&view, &requested.name, report).await?,
-    ))
+    Ok((StatusCode::CREATED, admin.changed_share(&view, &requested.name, report).await?))
 }
 
 async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareList>, AdminError> {
@@ -112,14 +99,8 @@ async fn list(State(admin): State<Admin>, caller: Caller) -> Result<Json<ShareLi
     let view = admin.control(Freshness::Linearizable).await?;
     let mut shares = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        let warnings = owner::warning(&caller, &view, &share)
-            .await?
-            .into_iter()
-            .collect();
-        shares.push(ShareView {
-            warnings,
-            ..share_view(&view, &share)?
-        });
+        let warnings = owner::warning(&caller, &view, &share).await?.into_iter().collect();
+        shares.push(ShareView { warnings, ..share_view(&view, &share)? });
     }
     Ok(Json(ShareList { shares }))
 }
@@ -136,15 +117,9 @@ async fn get(
     rendered.warnings = exposure::warnings(&view, share.id)?;
     let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
     rendered.warnings.extend(of_history);
-    rendered
-        .warnings
-        .extend(owner::warning(&caller, &view, &share).await?);
-    rendered
-        .warnings
-        .extend(preview::missing_properties(&caller, &view, &share).await?);
-    admin
-        .describe_published(&view, &share, &mut rendered)
-        .await?;
+    rendered.warnings.extend(owner::warning(&caller, &view, &share).await?);
+    rendered.warnings.extend(preview::missing_properties(&caller, &view, &share).await?);
+    admin.describe_published(&view, &share, &mut rendered).await?;
     mark_closed(&admin.rewriter, &view, &share, &mut rendered).await?;
     Ok(Json(rendered))
 }
@@ -163,10 +138,8 @@ async fn update(
         let mut edit = Edit::update(&admin, &caller, &view, &share);
         change::apply(&mut edit, &change).await?;
         // Plain additions and removals need no basis, so any number of them can run at once.
-        let has_source = view
-            .schemas(share.id, None, usize::MAX)?
-            .iter()
-            .any(|schema| schema.source.is_some());
+        let has_source =
+            view.schemas(share.id, None, usize::MAX)?.iter().any(|schema| schema.source.is_some());
         let depends_on_share = has_source
             || change.publish.is_some()
             || share.publishing.text().is_some()
@@ -254,9 +227,7 @@ impl Admin {
         }
         for schema in view.schemas(share.id, None, usize::MAX)? {
             if schema.source.is_some() {
-                report
-                    .notes
-                    .extend(self.discover(share.id, &schema.name).await?);
+                report.notes.extend(self.discover(share.id, &schema.name).await?);
             }
         }
         Ok(report)
@@ -279,8 +250,7 @@ impl Admin {
             warnings: [report.warnings, exposure::warnings(&view, share.id)?].concat(),
             ..share_view(&view, &share)?
         };
-        self.describe_published(&view, &share, &mut rendered)
-            .await?;
+        self.describe_published(&view, &share, &mut rendered).await?;
         Ok(Json(rendered))
     }
 

@@ -8,11 +8,7 @@ use lakeport_types::{ErrorClass, HasClass};
 
 /// `None` for a user of an identity provider, whose permissions are known only from a token.
 pub(super) fn name_of(caller: &Caller) -> Option<String> {
-    caller
-        .principal
-        .web_identity()
-        .is_none()
-        .then(|| caller.principal.name())
+    caller.principal.web_identity().is_none().then(|| caller.principal.name())
 }
 
 /// Policy conditions are evaluated for the caller's own request.
@@ -28,16 +24,16 @@ pub(super) async fn warning(
     let what = match view.user(owner)? {
         None => "was removed",
         Some(user) if !user.enabled => "is disabled",
-        Some(user) => match may_read_share(
-            &caller.simulating(view, &Requester::User(user))?,
-            view,
-            share,
-        )
-        .await
-        {
-            Err(error) if error.class() == ErrorClass::Forbidden => "may no longer read all of it",
-            allowed => return allowed.map(|()| None),
-        },
+        Some(user) => {
+            match may_read_share(&caller.simulating(view, &Requester::User(user))?, view, share)
+                .await
+            {
+                Err(error) if error.class() == ErrorClass::Forbidden => {
+                    "may no longer read all of it"
+                }
+                allowed => return allowed.map(|()| None),
+            }
+        }
     };
     Ok(Some(format!(
         "the owner of share '{name}', {owner}, {what}, and recipients still read it. Remove it, or take it over with \

@@ -32,9 +32,7 @@ pub(super) async fn preview(
     let (request, full_name) = (body.parse_or_default()?, format!("{schema}.{name}"));
     let n_rows = request.rows.unwrap_or(DEFAULT_ROWS);
     if n_rows > PREVIEW_ROWS {
-        return Err(AdminError::invalid(format!(
-            "a preview has at most {PREVIEW_ROWS} rows"
-        )));
+        return Err(AdminError::invalid(format!("a preview has at most {PREVIEW_ROWS} rows")));
     }
     audit::detail(&format_args!(
         "preview={full_name} recipient={}",
@@ -53,10 +51,7 @@ pub(super) async fn preview(
     }
     let attributes = attributes_of(&caller, &view, &share, request).await?;
     let read = async {
-        let table = admin
-            .rewriter
-            .resolve(&view, (share.id, table), &attributes)
-            .await?;
+        let table = admin.rewriter.resolve(&view, (share.id, table), &attributes).await?;
         admin.rewriter.preview_as(&table, n_rows).await
     };
     let rows = read.await.map_err(|error| match error {
@@ -68,9 +63,7 @@ pub(super) async fn preview(
         }
         error => of_storage(error),
     });
-    Ok(Json(preview_view(rows.map_err(|error| {
-        error.about(&format!("table '{full_name}'"))
-    })?)))
+    Ok(Json(preview_view(rows.map_err(|error| error.about(&format!("table '{full_name}'")))?)))
 }
 
 async fn attributes_of(
@@ -79,14 +72,8 @@ async fn attributes_of(
     share: &Share,
     request: PreviewRequest,
 ) -> Result<Attributes, AdminError> {
-    let claims = request
-        .claims
-        .into_iter()
-        .map(|(name, values)| (name, values.into()));
-    let mut attributes = Attributes {
-        claims: claims.collect(),
-        ..Attributes::default()
-    };
+    let claims = request.claims.into_iter().map(|(name, values)| (name, values.into()));
+    let mut attributes = Attributes { claims: claims.collect(), ..Attributes::default() };
     if let Some(name) = request.recipient {
         caller
             .authorize_also(
@@ -119,9 +106,8 @@ pub(super) async fn missing_properties(
     let tables = view.tables(share.id, None, usize::MAX)?;
     let needed = tables.iter().flat_map(|table| parameters(&table.options));
     let needed = needed.filter(|parameter| parameter.written_as == LiteralType::Property);
-    let mut lacking: BTreeMap<String, Vec<String>> = needed
-        .map(|parameter| (parameter.text, Vec::new()))
-        .collect();
+    let mut lacking: BTreeMap<String, Vec<String>> =
+        needed.map(|parameter| (parameter.text, Vec::new())).collect();
     if lacking.is_empty() {
         return Ok(Vec::new());
     }
@@ -143,9 +129,8 @@ pub(super) async fn missing_properties(
             }
             Some(_) => "another recipient".to_owned(),
         };
-        for (_, names) in lacking
-            .iter_mut()
-            .filter(|(property, _)| !recipient.properties.contains_key(*property))
+        for (_, names) in
+            lacking.iter_mut().filter(|(property, _)| !recipient.properties.contains_key(*property))
         {
             names.push(name.clone());
         }

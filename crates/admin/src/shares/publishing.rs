@@ -44,10 +44,7 @@ pub(super) async fn publish(
 
 /// Refuses what a share's publishing can't be enforced for.
 pub(super) fn validate(view: &ControlView, share: Uuid) -> Result<(), AdminError> {
-    let publishing = view
-        .share_by_id(share)?
-        .map(|share| share.publishing)
-        .unwrap_or_default();
+    let publishing = view.share_by_id(share)?.map(|share| share.publishing).unwrap_or_default();
     if publishing == Publishing::Immediate {
         return Ok(());
     }
@@ -59,17 +56,14 @@ pub(super) fn validate(view: &ControlView, share: Uuid) -> Result<(), AdminError
             t.options,
         )
     });
-    let sources = view
-        .schemas(share, None, usize::MAX)?
-        .into_iter()
-        .filter_map(|schema| {
-            let whole = schema.source?;
-            Some((
-                format!("{}.*", schema.name),
-                source::is_delta(&whole),
-                whole.options.unwrap_or_default(),
-            ))
-        });
+    let sources = view.schemas(share, None, usize::MAX)?.into_iter().filter_map(|schema| {
+        let whole = schema.source?;
+        Some((
+            format!("{}.*", schema.name),
+            source::is_delta(&whole),
+            whole.options.unwrap_or_default(),
+        ))
+    });
     for (name, is_delta, options) in tables.chain(sources) {
         let (message, remedy) = if options.directory_access {
             (
@@ -103,9 +97,7 @@ impl Admin {
                 publish: Some(self.latest_versions(&view, share.id).await?),
                 ..UpdateShare::default()
             };
-            self.propose(command::Kind::UpdateShare(update), name)
-                .await
-                .map(drop)
+            self.propose(command::Kind::UpdateShare(update), name).await.map(drop)
         };
         retry_if_stale(ATTEMPTS_MAX, attempt).await
     }
@@ -130,25 +122,14 @@ impl Admin {
                 continue;
             }
             if table.is_restricted() {
-                self.rewriter
-                    .check(&table.source, &table.options)
-                    .await
-                    .map_err(refuse)?;
+                self.rewriter.check(&table.source, &table.options).await.map_err(refuse)?;
             }
             if let TableSource::Delta { .. } = table.source {
-                let (table_id, version) = self
-                    .rewriter
-                    .identify(&table.source, &table.options)
-                    .await
-                    .map_err(refuse)?;
-                let published = PublishedVersion {
-                    version,
-                    table_id,
-                    ..PublishedVersion::default()
-                };
-                publish
-                    .delta
-                    .insert(table.id.simple().to_string(), published);
+                let (table_id, version) =
+                    self.rewriter.identify(&table.source, &table.options).await.map_err(refuse)?;
+                let published =
+                    PublishedVersion { version, table_id, ..PublishedVersion::default() };
+                publish.delta.insert(table.id.simple().to_string(), published);
             }
         }
         Ok(publish)
@@ -164,17 +145,13 @@ impl Admin {
         if share.publishing == Publishing::Immediate {
             return Ok(());
         }
-        let (deadline, mut missing) = (
-            Instant::now() + READING_MAX,
-            BTreeMap::<String, Vec<String>>::new(),
-        );
+        let (deadline, mut missing) =
+            (Instant::now() + READING_MAX, BTreeMap::<String, Vec<String>>::new());
         for table in view.tables(share.id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);
             let why = match timeout_at(deadline, self.rewriter.head(view, &table)).await {
                 Ok(Ok(head)) => {
-                    rendered
-                        .published_versions
-                        .extend(head.map(|head| (name, head.version)));
+                    rendered.published_versions.extend(head.map(|head| (name, head.version)));
                     continue;
                 }
                 _ if table.awaits_publishing() => format!(
@@ -186,11 +163,9 @@ impl Admin {
             };
             missing.entry(why).or_default().push(name);
         }
-        rendered.warnings.extend(
-            missing
-                .iter()
-                .map(|(why, names)| format!("{}: {why}", some_of(names))),
-        );
+        rendered
+            .warnings
+            .extend(missing.iter().map(|(why, names)| format!("{}: {why}", some_of(names))));
         Ok(())
     }
 }

@@ -32,9 +32,7 @@ pub(crate) fn parse(given: &SourceView) -> Result<SchemaSource, AdminError> {
             ..SchemaSource::default()
         },
         _ => {
-            return Err(AdminError::invalid(
-                "a source needs exactly one of `delta` and `iceberg`",
-            ));
+            return Err(AdminError::invalid("a source needs exactly one of `delta` and `iceberg`"));
         }
     };
     refuse_empty(&given.options)?;
@@ -71,9 +69,9 @@ pub(crate) fn exclude(source: &mut SchemaSource, patterns: &[String]) -> Result<
         }
         let is_qualified = match is_delta(source) {
             true => pattern.contains('/'),
-            false => pattern
-                .strip_prefix(&namespace)
-                .is_some_and(|rest| rest.starts_with(['.', '/'])),
+            false => {
+                pattern.strip_prefix(&namespace).is_some_and(|rest| rest.starts_with(['.', '/']))
+            }
         };
         if is_qualified {
             let message = format!(
@@ -104,18 +102,12 @@ pub(crate) fn bind(view: &ControlView, source: &mut SchemaSource) -> Result<(), 
             warehouse.ok_or_else(|| AdminError::no_such("NoSuchWarehouse", "warehouse", name))?;
         let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
         if view.namespace(id, &source.namespace)?.is_none() {
-            return Err(AdminError::no_such(
-                "NoSuchNamespace",
-                "namespace",
-                &place(source),
-            ));
+            return Err(AdminError::no_such("NoSuchNamespace", "namespace", &place(source)));
         }
     }
     let bucket = view.bucket(name)?;
-    source.bucket_id = bucket
-        .ok_or_else(|| AdminError::no_such("NoSuchBucket", "bucket", name))?
-        .id
-        .0;
+    source.bucket_id =
+        bucket.ok_or_else(|| AdminError::no_such("NoSuchBucket", "bucket", name))?.id.0;
     Ok(())
 }
 
@@ -156,14 +148,11 @@ pub(crate) fn name_in(
     Ok(match table {
         TableSource::Delta { bucket, location } if is_delta(source) && *bucket == source.bucket => {
             let name = location.strip_prefix(&key_prefix(source));
-            name.filter(|name| !name.is_empty() && !name.contains('/'))
-                .map(str::to_owned)
+            name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned)
         }
         TableSource::Uniform(table) if table.warehouse == source.bucket => {
             let entry = view.shared_entry(table)?.map(|(_, entry)| entry);
-            entry
-                .filter(|entry| entry.levels == source.namespace)
-                .map(|entry| entry.name)
+            entry.filter(|entry| entry.levels == source.namespace).map(|entry| entry.name)
         }
         _ => None,
     })
@@ -172,10 +161,7 @@ pub(crate) fn name_in(
 pub(crate) fn is_excluded(source: &SchemaSource, name: &str) -> bool {
     let chars = |text: &str| fold_name(text).chars().collect::<Vec<_>>();
     let name = chars(name.trim());
-    source
-        .exclude
-        .iter()
-        .any(|pattern| is_match(&chars(pattern), &name))
+    source.exclude.iter().any(|pattern| is_match(&chars(pattern), &name))
 }
 
 /// Matches `*` and `?`, backtracking only to the last `*`.
@@ -215,10 +201,8 @@ mod tests {
             ("[a]", "[a]", true),
             ("grö?e", "GRÖßE", true),
         ] {
-            let source = SchemaSource {
-                exclude: vec![pattern.to_owned()],
-                ..SchemaSource::default()
-            };
+            let source =
+                SchemaSource { exclude: vec![pattern.to_owned()], ..SchemaSource::default() };
             assert_eq!(is_excluded(&source, name), expected, "{pattern} {name}");
         }
     }

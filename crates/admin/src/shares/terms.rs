@@ -47,10 +47,8 @@ impl Terms {
         default_history: bool,
         is_delta: bool,
     ) -> Result<Self, AdminError> {
-        let base = Self {
-            history: default_history || given.start_version.is_some(),
-            ..Self::default()
-        };
+        let base =
+            Self { history: default_history || given.start_version.is_some(), ..Self::default() };
         base.changed(given, is_delta)
     }
 
@@ -90,9 +88,7 @@ impl Terms {
         options.rewrite = change.rewrite.unwrap_or(options.rewrite);
         options.self_contained = change.self_contained.unwrap_or(options.self_contained);
         options.directory_access = change.directory_access.unwrap_or(options.directory_access);
-        options.delete_protection = change
-            .delete_protection
-            .unwrap_or(options.delete_protection);
+        options.delete_protection = change.delete_protection.unwrap_or(options.delete_protection);
         if let Some(columns) = &change.columns {
             options.columns = column_list(columns)?;
         }
@@ -196,9 +192,7 @@ impl Terms {
         let mut change = self.all().without(&old.all());
         if let Some(masks) = &mut change.masks {
             for column in old.options.masks.keys() {
-                masks
-                    .entry(column.clone())
-                    .or_insert_with(|| NO_MASK.to_owned());
+                masks.entry(column.clone()).or_insert_with(|| NO_MASK.to_owned());
             }
         }
         change
@@ -252,15 +246,9 @@ pub(crate) fn sets_filters(change: &TableOptionsView) -> bool {
 /// An empty restriction would share everything, and is more likely a mistake, such as an unset template variable.
 pub(crate) fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError> {
     for (name, is_empty) in [
-        (
-            "columns",
-            options.columns.as_ref().is_some_and(Vec::is_empty),
-        ),
+        ("columns", options.columns.as_ref().is_some_and(Vec::is_empty)),
         ("rowFilter", options.row_filter.as_deref() == Some("")),
-        (
-            "partitionFilter",
-            options.partition_filter.as_deref() == Some(""),
-        ),
+        ("partitionFilter", options.partition_filter.as_deref() == Some("")),
     ] {
         if is_empty {
             let error = AdminError::invalid(format!("`{name}` is empty"));
@@ -272,37 +260,14 @@ pub(crate) fn refuse_empty(options: &TableOptionsView) -> Result<(), AdminError>
 
 /// The flags of the column list and filters that `old` has and `change` leaves as they are.
 pub(crate) fn kept_filters(old: &TableOptions, change: &TableOptionsView) -> Vec<&'static str> {
-    let sets_mask = |column| {
-        change
-            .masks
-            .as_ref()
-            .is_some_and(|masks| masks.contains_key(column))
-    };
+    let sets_mask = |column| change.masks.as_ref().is_some_and(|masks| masks.contains_key(column));
     let flags = [
-        (
-            "--mask",
-            old.masks.is_empty(),
-            old.masks.keys().all(sets_mask),
-        ),
-        (
-            "--columns",
-            old.columns.is_empty(),
-            change.columns.is_some(),
-        ),
-        (
-            "--row-filter",
-            old.row_filter.is_empty(),
-            change.row_filter.is_some(),
-        ),
-        (
-            "--partition-filter",
-            old.partition_filter.is_empty(),
-            change.partition_filter.is_some(),
-        ),
+        ("--mask", old.masks.is_empty(), old.masks.keys().all(sets_mask)),
+        ("--columns", old.columns.is_empty(), change.columns.is_some()),
+        ("--row-filter", old.row_filter.is_empty(), change.row_filter.is_some()),
+        ("--partition-filter", old.partition_filter.is_empty(), change.partition_filter.is_some()),
     ];
-    let kept = flags
-        .into_iter()
-        .filter(|(_, is_unused, is_set)| !is_unused && !is_set);
+    let kept = flags.into_iter().filter(|(_, is_unused, is_set)| !is_unused && !is_set);
     kept.map(|(flag, ..)| flag).collect()
 }
 
@@ -314,9 +279,7 @@ fn column_list(columns: &[String]) -> Result<Vec<String>, AdminError> {
             return Err(AdminError::invalid("the column list has an empty name"));
         }
         if !seen.insert(column) {
-            return Err(AdminError::invalid(format!(
-                "column '{column}' is listed twice"
-            )));
+            return Err(AdminError::invalid(format!("column '{column}' is listed twice")));
         }
     }
     Ok(columns.to_vec())
@@ -336,13 +299,7 @@ fn change_masks(
         mask.parse::<Mask>().map_err(invalid)?;
         masks.insert(column.clone(), mask.clone());
     }
-    at_most(
-        "the list of masks",
-        masks
-            .iter()
-            .map(|(column, mask)| column.len() + mask.len())
-            .sum(),
-    )
+    at_most("the list of masks", masks.iter().map(|(column, mask)| column.len() + mask.len()).sum())
 }
 
 fn filter(what: &str, text: &str) -> Result<String, AdminError> {
@@ -376,9 +333,7 @@ fn allowed_locations(urls: &[String]) -> Result<Vec<String>, AdminError> {
 
 /// The bucket and the prefix, without slashes at its ends, of `s3://BUCKET/PREFIX`.
 pub(crate) fn parse_folder(url: &str) -> Result<(&str, &str), AdminError> {
-    let rest = url
-        .strip_prefix("s3://")
-        .or_else(|| url.strip_prefix("s3a://"));
+    let rest = url.strip_prefix("s3://").or_else(|| url.strip_prefix("s3a://"));
     let rest =
         rest.ok_or_else(|| AdminError::invalid(format!("'{url}': expected s3://BUCKET/PATH")))?;
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -390,9 +345,7 @@ pub(crate) fn check_folder<'a>(bucket: &str, prefix: &'a str) -> Result<&'a str,
     BucketName::new(bucket).map_err(|error| AdminError::invalid(error.to_string()))?;
     let (prefix, max) = (prefix.trim_matches('/'), limits::LOCATION_BYTES_MAX);
     if prefix.len() > max {
-        return Err(AdminError::invalid(format!(
-            "a path can have at most {max} bytes"
-        )));
+        return Err(AdminError::invalid(format!("a path can have at most {max} bytes")));
     }
     if prefix.contains('\0') || prefix.split('/').any(|part| matches!(part, "." | "..")) {
         let message = format!("path {prefix:?} must not contain a NUL, or a '.' or '..' segment");
@@ -433,14 +386,8 @@ mod tests {
         for (options, is_delta) in [
             (json!({ "directoryAccess": true }), true),
             (json!({ "directoryAccess": true, "startVersion": 1 }), true),
-            (
-                json!({ "directoryAccess": true, "history": true, "columns": ["a"] }),
-                true,
-            ),
-            (
-                json!({ "directoryAccess": true, "history": true, "selfContained": true }),
-                true,
-            ),
+            (json!({ "directoryAccess": true, "history": true, "columns": ["a"] }), true),
+            (json!({ "directoryAccess": true, "history": true, "selfContained": true }), true),
             (json!({ "deleteProtection": true }), false),
             (json!({ "columns": ["a", "a"] }), true),
             (json!({ "rowFilter": " " }), true),

@@ -51,15 +51,10 @@ fn schema_view(
         location: volume.location,
     });
     let skipped = schema.source.iter().flat_map(|source| &source.skipped);
-    let skipped = skipped.map(|table| SkippedTableView {
-        name: table.name.clone(),
-        reason: table.reason.clone(),
-    });
+    let skipped = skipped
+        .map(|table| SkippedTableView { name: table.name.clone(), reason: table.reason.clone() });
     Ok(SchemaView {
-        tables: tables
-            .iter()
-            .map(|table| table_view(view, table))
-            .collect::<Result<_, _>>()?,
+        tables: tables.iter().map(|table| table_view(view, table)).collect::<Result<_, _>>()?,
         volumes: volumes.collect(),
         source: schema.source.as_ref().map(source::view_of),
         skipped: skipped.collect(),
@@ -124,10 +119,8 @@ pub(super) async fn mark_closed(
 ) -> Result<(), AdminError> {
     let deadline = tokio::time::Instant::now() + VERIFYING_MAX;
     for schema in &mut rendered.schemas {
-        for rendered in schema
-            .tables
-            .iter_mut()
-            .filter(|table| !table.removed && table.closed.is_none())
+        for rendered in
+            schema.tables.iter_mut().filter(|table| !table.removed && table.closed.is_none())
         {
             let table = view.table(share.id, &schema.name, &rendered.name)?;
             let Some(table) = table.filter(SharedTable::is_restricted) else {

@@ -65,30 +65,16 @@ pub(super) async fn list(
     let (query, sealer) = (body.parse_or_default()?, admin.gateway.sealer());
     let purpose = format!("{PURPOSE} {:?} {}", query.bucket, caller.principal.name());
     let open = |token: String| {
-        serde_json::from_slice(
-            sealer
-                .open(&purpose, &hex::decode(token).ok()?)
-                .ok()?
-                .expose(),
-        )
-        .ok()
+        serde_json::from_slice(sealer.open(&purpose, &hex::decode(token).ok()?).ok()?.expose()).ok()
     };
     let first = query.page_token.map_or(Some(Step::Warehouse(None)), open);
     let mut next =
         Some(first.ok_or_else(|| {
             AdminError::invalid("pageToken is not the nextPageToken of this list")
         })?);
-    let (view, began) = (
-        admin.control(Freshness::Linearizable).await?,
-        Instant::now(),
-    );
-    let mut walk = Walk {
-        admin: admin.clone(),
-        caller,
-        view,
-        only: query.bucket,
-        page: Inventory::default(),
-    };
+    let (view, began) = (admin.control(Freshness::Linearizable).await?, Instant::now());
+    let mut walk =
+        Walk { admin: admin.clone(), caller, view, only: query.bucket, page: Inventory::default() };
     if let Some(folder) = query.location {
         walk.table_at(&folder).await?;
         return Ok(Json(walk.page));
@@ -113,18 +99,18 @@ impl Walk {
         match step {
             Step::Warehouse(after) => self.warehouse(after).await,
             Step::Namespace(parent, after) => self.namespace(parent, after).await,
-            Step::Tables(place, after) => Ok(Some(
-                match self.entries(&place, EntryKind::EntryTable, after).await? {
+            Step::Tables(place, after) => {
+                Ok(Some(match self.entries(&place, EntryKind::EntryTable, after).await? {
                     None => Step::Views(place, None),
                     last => Step::Tables(place, last),
-                },
-            )),
-            Step::Views(place, after) => Ok(Some(
-                match self.entries(&place, EntryKind::EntryView, after).await? {
+                }))
+            }
+            Step::Views(place, after) => {
+                Ok(Some(match self.entries(&place, EntryKind::EntryView, after).await? {
                     None => Step::Namespace(place, None),
                     last => Step::Views(place, last),
-                },
-            )),
+                }))
+            }
             Step::Bucket(after) => self.bucket(after).await,
             Step::Delta(search, n_before) => self.delta(search, n_before).await,
         }
@@ -144,62 +130,35 @@ impl Walk {
         resource: Resource,
         context: Context,
     ) -> Result<bool, AdminError> {
-        let is_allowed = self
-            .admin
-            .gateway
-            .allows(&self.caller.principal, action, &resource, &context)
-            .await?;
+        let is_allowed =
+            self.admin.gateway.allows(&self.caller.principal, action, &resource, &context).await?;
         self.page.denied |= !is_allowed;
         Ok(is_allowed)
     }
 
     async fn may_in(&mut self, action: Action, place: &Place) -> Result<bool, AdminError> {
-        let context = Context {
-            namespace: Some(place.levels.clone()),
-            ..self.caller.context()
-        };
-        self.may(
-            action,
-            Resource::Warehouse(place.warehouse.clone()),
-            context,
-        )
-        .await
+        let context = Context { namespace: Some(place.levels.clone()), ..self.caller.context() };
+        self.may(action, Resource::Warehouse(place.warehouse.clone()), context).await
     }
 
     async fn table_at(&mut self, folder: &str) -> Result<(), AdminError> {
-        let warehouse = self
-            .only
-            .clone()
-            .ok_or_else(|| AdminError::invalid("location needs a bucket"))?;
+        let warehouse =
+            self.only.clone().ok_or_else(|| AdminError::invalid("location needs a bucket"))?;
         let id = self
             .view
             .warehouse(&warehouse)?
             .and_then(|row| Uuid::from_slice(&row.warehouse_id).ok());
         let Some(id) = id else { return Ok(()) };
         let path = format!("{warehouse}/{}", folder.trim_end_matches('/'));
-        let found = self
-            .view
-            .entry_at(id, &format!("s3://{path}"))?
-            .filter(|row| {
-                let location = row
-                    .facts
-                    .as_ref()
-                    .and_then(|facts| facts.location.split_once("://"));
-                row.kind() == EntryKind::EntryTable
-                    && location.is_some_and(|(_, own)| own.trim_end_matches('/') == path)
-            });
+        let found = self.view.entry_at(id, &format!("s3://{path}"))?.filter(|row| {
+            let location = row.facts.as_ref().and_then(|facts| facts.location.split_once("://"));
+            row.kind() == EntryKind::EntryTable
+                && location.is_some_and(|(_, own)| own.trim_end_matches('/') == path)
+        });
         let Some(row) = found else { return Ok(()) };
-        let place = Place {
-            warehouse,
-            id,
-            levels: row.levels,
-        };
+        let place = Place { warehouse, id, levels: row.levels };
         if self.may_in(Action::ListTables, &place).await? {
-            self.add(
-                "iceberg",
-                &place.warehouse,
-                [place.levels, vec![row.name]].concat(),
-            );
+            self.add("iceberg", &place.warehouse, [place.levels, vec![row.name]].concat());
         }
         // It would tell that a table is there.
         self.page.denied = false;
@@ -209,11 +168,7 @@ impl Walk {
     async fn warehouse(&mut self, after: Option<String>) -> Next {
         let is_listed = self.only.is_none()
             && self
-                .may(
-                    Action::ListWarehouses,
-                    Resource::Warehouses,
-                    self.caller.context(),
-                )
+                .may(Action::ListWarehouses, Resource::Warehouses, self.caller.context())
                 .await?;
         let found = match &self.only {
             Some(name) if after.is_none() => self.view.warehouse(name)?,
@@ -228,31 +183,16 @@ impl Walk {
         }
         let id = Uuid::from_slice(&row.warehouse_id)
             .map_err(|error| AdminError::internal(error.to_string()))?;
-        Ok(Some(Step::Namespace(
-            Place {
-                warehouse: row.name,
-                id,
-                levels: Vec::new(),
-            },
-            None,
-        )))
+        Ok(Some(Step::Namespace(Place { warehouse: row.name, id, levels: Vec::new() }, None)))
     }
 
     async fn namespace(&mut self, mut place: Place, after: Option<String>) -> Next {
         if self.may_in(Action::ListNamespaces, &place).await?
-            && let Some(child) = self
-                .view
-                .namespaces(place.id, &place.levels, after.as_deref(), 1)?
-                .pop()
+            && let Some(child) =
+                self.view.namespaces(place.id, &place.levels, after.as_deref(), 1)?.pop()
         {
             self.add("namespace", &place.warehouse, child.levels.clone());
-            return Ok(Some(Step::Tables(
-                Place {
-                    levels: child.levels,
-                    ..place
-                },
-                None,
-            )));
+            return Ok(Some(Step::Tables(Place { levels: child.levels, ..place }, None)));
         }
         Ok(Some(match place.levels.pop() {
             None => Step::Warehouse(Some(place.warehouse)),
@@ -274,13 +214,8 @@ impl Walk {
         if !self.may_in(action, place).await? {
             return Ok(None);
         }
-        let rows = self.view.entries(
-            place.id,
-            &place.levels,
-            kind,
-            after.as_deref(),
-            ENTRIES_PER_STEP,
-        )?;
+        let rows =
+            self.view.entries(place.id, &place.levels, kind, after.as_deref(), ENTRIES_PER_STEP)?;
         let last = rows.get(ENTRIES_PER_STEP - 1).map(|row| row.name.clone());
         for mut row in rows {
             row.levels.push(row.name);
@@ -290,57 +225,26 @@ impl Walk {
     }
 
     async fn bucket(&mut self, after: Option<String>) -> Next {
-        let search = |bucket| {
-            Step::Delta(
-                TableSearch {
-                    bucket,
-                    page_token: None,
-                },
-                0,
-            )
-        };
+        let search = |bucket| Step::Delta(TableSearch { bucket, page_token: None }, 0);
         if let Some(name) = &self.only {
             return Ok(after.is_none().then(|| search(name.clone())));
         }
-        if !self
-            .may(
-                Action::ListAllMyBuckets,
-                Resource::Server,
-                self.caller.context(),
-            )
-            .await?
-        {
+        if !self.may(Action::ListAllMyBuckets, Resource::Server, self.caller.context()).await? {
             return Ok(None);
         }
-        Ok(self
-            .view
-            .buckets("", after.as_deref(), 1)?
-            .pop()
-            .map(
-                |bucket| match bucket.is_visible() && !BucketName::is_internal(&bucket.name) {
-                    true => search(bucket.name),
-                    false => Step::Bucket(Some(bucket.name)),
-                },
-            ))
+        Ok(self.view.buckets("", after.as_deref(), 1)?.pop().map(|bucket| {
+            match bucket.is_visible() && !BucketName::is_internal(&bucket.name) {
+                true => search(bucket.name),
+                false => Step::Bucket(Some(bucket.name)),
+            }
+        }))
     }
 
     async fn delta(&mut self, search: TableSearch, n_before: u32) -> Next {
-        let (bucket, done) = (
-            search.bucket.clone(),
-            Some(Step::Bucket(Some(search.bucket.clone()))),
-        );
-        let context = Context {
-            prefix: Some(String::new()),
-            ..self.caller.context()
-        };
-        if !self
-            .may(
-                Action::ListBucket,
-                Resource::Bucket(bucket.clone()),
-                context,
-            )
-            .await?
-        {
+        let (bucket, done) =
+            (search.bucket.clone(), Some(Step::Bucket(Some(search.bucket.clone()))));
+        let context = Context { prefix: Some(String::new()), ..self.caller.context() };
+        if !self.may(Action::ListBucket, Resource::Bucket(bucket.clone()), context).await? {
             return Ok(done);
         }
         let found = match search_bucket(&self.admin, &search).await {
@@ -351,16 +255,10 @@ impl Walk {
         };
         // The log of a table at the bucket's root can span searches.
         let is_repeat = search.page_token.as_deref().and_then(super::table_of) == Some("");
-        for location in found
-            .locations
-            .iter()
-            .filter(|location| !(is_repeat && location.is_empty()))
+        for location in
+            found.locations.iter().filter(|location| !(is_repeat && location.is_empty()))
         {
-            self.add(
-                "delta",
-                &bucket,
-                location.split_terminator('/').map(str::to_owned).collect(),
-            );
+            self.add("delta", &bucket, location.split_terminator('/').map(str::to_owned).collect());
         }
         Ok(match found.next_page_token {
             None => done,
@@ -368,10 +266,7 @@ impl Walk {
                 self.page.incomplete.push(bucket);
                 done
             }
-            page_token => Some(Step::Delta(
-                TableSearch { bucket, page_token },
-                n_before + 1,
-            )),
+            page_token => Some(Step::Delta(TableSearch { bucket, page_token }, n_before + 1)),
         })
     }
 }

@@ -25,17 +25,10 @@ pub(super) async fn list(
 ) -> Result<Json<StatisticsList>, AdminError> {
     let tables = body.parse()?.tables;
     if tables.len() > TABLES_MAX {
-        return Err(AdminError::invalid(format!(
-            "a request has at most {TABLES_MAX} tables"
-        )));
+        return Err(AdminError::invalid(format!("a request has at most {TABLES_MAX} tables")));
     }
-    let all: Vec<_> = tables
-        .iter()
-        .map(|table| of_table(&admin, &caller, table).boxed())
-        .collect();
-    Ok(Json(StatisticsList {
-        tables: stream::iter(all).buffered(TABLES_AT_ONCE).collect().await,
-    }))
+    let all: Vec<_> = tables.iter().map(|table| of_table(&admin, &caller, table).boxed()).collect();
+    Ok(Json(StatisticsList { tables: stream::iter(all).buffered(TABLES_AT_ONCE).collect().await }))
 }
 
 async fn of_table(admin: &Admin, caller: &Caller, table: &TableView) -> TableStatistics {
@@ -56,9 +49,8 @@ async fn fill(
 ) -> Result<(), AdminError> {
     let (source, _) = readable(admin, caller, table).await?;
     let snapshot = source.snapshot(&admin.tables).await?;
-    found.updated_at = snapshot
-        .timestamp
-        .and_then(|ms| Some(print_time(TimestampMs(ms.try_into().ok()?))));
+    found.updated_at =
+        snapshot.timestamp.and_then(|ms| Some(print_time(TimestampMs(ms.try_into().ok()?))));
     let unreadable = |error: Error| source.unreadable(&error);
     let mut files = admin.tables.files(&snapshot).await.map_err(unreadable)?;
     let (mut n_rows, mut n_files, mut bytes) = (Some(0_u64), 0, 0_u64);

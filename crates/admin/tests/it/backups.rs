@@ -51,11 +51,7 @@ impl SealingKeyRotation for Empty {
 pub(crate) fn requests() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
         ("GET", "/backup", Value::Null),
-        (
-            "PUT",
-            "/backup",
-            json!({"location": "/b", "recipient": "00"}),
-        ),
+        ("PUT", "/backup", json!({"location": "/b", "recipient": "00"})),
         ("DELETE", "/backup", Value::Null),
         ("GET", "/backups", Value::Null),
         ("POST", "/backups", Value::Null),
@@ -74,13 +70,7 @@ pub(crate) fn requests() -> Vec<(&'static str, &'static str, String, Value)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_administrative_permissions_do_not_reach_backups() {
     let world = World::new().await;
-    let actions = [
-        "admin:Config*",
-        "admin:ServerInfo",
-        "admin:Heal",
-        "admin:DriveUpdate",
-        "s3:*",
-    ];
+    let actions = ["admin:Config*", "admin:ServerInfo", "admin:Heal", "admin:DriveUpdate", "s3:*"];
     let statement = json!({"Effect": "Allow", "Action": actions, "Resource": ["*"]});
     let policy = json!({"Version": "2012-10-17", "Statement": [statement]});
     let key = json!({"accessKey": "operator", "secretKey": secret_of("operator")});

@@ -19,19 +19,13 @@ async fn what_moves_is_counted() {
     assert_eq!(page["layouts"], layout);
 
     let positions = world.done("root", "GET", "/nodes/1", &Value::Null).await["positions"].clone();
-    world
-        .done("root", "POST", "/nodes/1/drain", &Value::Null)
-        .await;
+    world.done("root", "POST", "/nodes/1/drain", &Value::Null).await;
     let page = world.done("root", "GET", "/cluster", &Value::Null).await;
     assert_eq!(page["positions"]["toLeave"], positions);
     assert_eq!(page["indexGroupsMoving"], json!([1]));
 
     // Its drives are waited for while it is down.
-    let down = SetNodeState {
-        node_id: 1,
-        state: NodeState::NodeDown.into(),
-        based_on: None,
-    };
+    let down = SetNodeState { node_id: 1, state: NodeState::NodeDown.into(), based_on: None };
     world.command(command::Kind::SetNodeState(down)).await;
     let page = world.done("root", "GET", "/cluster", &Value::Null).await;
     assert_eq!(page["positions"]["toLeave"], positions);
@@ -50,9 +44,7 @@ async fn votes(world: &World) -> (Vec<u64>, Vec<u64>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_say_who_leads_and_who_votes() {
     let world = World::of(5, 2).await;
-    let rendered = world
-        .done("root", "GET", "/cluster/groups", &Value::Null)
-        .await;
+    let rendered = world.done("root", "GET", "/cluster/groups", &Value::Null).await;
     let expected = json!([
         { "group": "control", "leader": 1, "voters": [1, 2, 3], "behind": [3], "formerVoters": [] },
         { "group": "index-1", "leader": 1, "voters": [1, 2, 3], "behind": [3], "formerVoters": [] },
@@ -66,10 +58,7 @@ async fn operators_say_who_leads_and_who_votes() {
     assert_eq!(led["lasts"], false);
     assert_eq!(votes(&world).await.0, [1, 2, 3]);
     let (status, error) = world.ask("root", "POST", moved, &vote).await;
-    assert_eq!(
-        (status, &error["error"]["code"]),
-        (412, &json!("Rebalanced"))
-    );
+    assert_eq!((status, &error["error"]["code"]), (412, &json!("Rebalanced")));
 
     let off = json!({ "value": "off" });
     world.done("root", "PUT", "/config/rebalance", &off).await;
@@ -84,24 +73,15 @@ async fn operators_say_who_leads_and_who_votes() {
     for (from, status, code) in [(1, 412, "NotMoved"), (2, 503, "OutcomeUnknown")] {
         let order = json!({ "from": from, "to": 4 });
         let (answered, error) = world.ask("root", "POST", of_control, &order).await;
-        assert_eq!(
-            (answered, &error["error"]["code"]),
-            (status, &json!(code)),
-            "{error}"
-        );
+        assert_eq!((answered, &error["error"]["code"]), (status, &json!(code)), "{error}");
     }
 
     for (node, code) in [(3, "NotTaken"), (5, "NoVote"), (9, "NoSuchNode")] {
-        let (_, error) = world
-            .ask("root", "POST", leader, &json!({ "node": node }))
-            .await;
+        let (_, error) = world.ask("root", "POST", leader, &json!({ "node": node })).await;
         assert_eq!(error["error"]["code"], code);
     }
     // The first voter comes to lead by itself, so this was no refusal.
-    let release = ReleaseFormerVoters {
-        index_group: 1,
-        based_on: None,
-    };
+    let release = ReleaseFormerVoters { index_group: 1, based_on: None };
     let release = command::Kind::ReleaseFormerVoters(release);
     world.command(release).await;
     let to_fourth = json!({ "node": 4 });
@@ -111,8 +91,6 @@ async fn operators_say_who_leads_and_who_votes() {
     let (_, error) = world.ask("root", "POST", leader, &to_fourth).await;
     assert_eq!(error["error"]["code"], "OutcomeUnknown");
     assert_eq!(votes(&world).await.0, [4, 2, 3]);
-    let (status, _) = world
-        .ask("root", "POST", "/cluster/groups/7/leader", &to_second)
-        .await;
+    let (status, _) = world.ask("root", "POST", "/cluster/groups/7/leader", &to_second).await;
     assert_eq!(status, 404);
 }

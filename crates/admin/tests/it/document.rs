@@ -35,12 +35,7 @@ fn conform(document: &Value, schema: &Value, value: &Value, at: &str) {
     for (name, field) in value.as_object().into_iter().flatten() {
         let at = format!("{at}.{name}");
         let own = schema["properties"].get(name);
-        conform(
-            document,
-            own.unwrap_or(&schema["additionalProperties"]),
-            field,
-            &at,
-        );
+        conform(document, own.unwrap_or(&schema["additionalProperties"]), field, &at);
     }
     for name in schema["required"].as_array().into_iter().flatten() {
         let name = name.as_str().unwrap();
@@ -55,11 +50,7 @@ fn orders(name: &str) -> Value {
 /// A store in which one node and one drive are down.
 async fn world_with_losses() -> World {
     let world = World::of(6, 2).await;
-    let node = SetNodeState {
-        node_id: 5,
-        state: NodeState::NodeDown.into(),
-        based_on: None,
-    };
+    let node = SetNodeState { node_id: 5, state: NodeState::NodeDown.into(), based_on: None };
     let drive = SetDriveState {
         drive_id: drive_id(1, 2).0.as_bytes().to_vec().into(),
         state: DriveState::DriveDown.into(),
@@ -78,98 +69,23 @@ fn membership() -> Vec<(&'static str, &'static str, String, Value)> {
     let new = json!({ "path": "/mnt/d5" });
     let leave = |list: &str, way: &str, id: String| format!("/{list}/{id}/{way}");
     vec![
-        (
-            "PUT",
-            "/nodes/{id}/zone",
-            "/nodes/5/zone".to_owned(),
-            json!({ "zone": "rack-a" }),
-        ),
+        ("PUT", "/nodes/{id}/zone", "/nodes/5/zone".to_owned(), json!({ "zone": "rack-a" })),
         ("GET", "/nodes/{id}", "/nodes/5".to_owned(), nothing.clone()),
-        (
-            "GET",
-            "/drives/{id}",
-            format!("/drives/{sick}"),
-            nothing.clone(),
-        ),
-        (
-            "GET",
-            "/nodes/{id}/lost",
-            leave("nodes", "lost", "5".into()),
-            nothing.clone(),
-        ),
-        (
-            "POST",
-            "/nodes/{id}/lost",
-            leave("nodes", "lost", "5".into()),
-            order.clone(),
-        ),
-        (
-            "GET",
-            "/drives/{id}/lost",
-            leave("drives", "lost", sick.to_string()),
-            nothing.clone(),
-        ),
-        (
-            "POST",
-            "/drives/{id}/lost",
-            leave("drives", "lost", sick.to_string()),
-            order.clone(),
-        ),
-        (
-            "GET",
-            "/cluster/expansion",
-            "/cluster/expansion".to_owned(),
-            nothing.clone(),
-        ),
-        (
-            "POST",
-            "/cluster/expansion",
-            "/cluster/expansion".to_owned(),
-            order.clone(),
-        ),
-        (
-            "GET",
-            "/nodes/{id}/drain",
-            leave("nodes", "drain", "6".into()),
-            nothing.clone(),
-        ),
-        (
-            "POST",
-            "/nodes/{id}/drain",
-            leave("nodes", "drain", "6".into()),
-            order.clone(),
-        ),
-        (
-            "GET",
-            "/drives/{id}/drain",
-            leave("drives", "drain", well.to_string()),
-            nothing.clone(),
-        ),
-        (
-            "POST",
-            "/drives/{id}/drain",
-            leave("drives", "drain", well.to_string()),
-            order,
-        ),
-        (
-            "POST",
-            "/nodes/{id}/drives",
-            "/nodes/1/drives".to_owned(),
-            new.clone(),
-        ),
-        (
-            "POST",
-            "/nodes/{id}/drives/attach",
-            "/nodes/1/drives/attach".to_owned(),
-            new,
-        ),
+        ("GET", "/drives/{id}", format!("/drives/{sick}"), nothing.clone()),
+        ("GET", "/nodes/{id}/lost", leave("nodes", "lost", "5".into()), nothing.clone()),
+        ("POST", "/nodes/{id}/lost", leave("nodes", "lost", "5".into()), order.clone()),
+        ("GET", "/drives/{id}/lost", leave("drives", "lost", sick.to_string()), nothing.clone()),
+        ("POST", "/drives/{id}/lost", leave("drives", "lost", sick.to_string()), order.clone()),
+        ("GET", "/cluster/expansion", "/cluster/expansion".to_owned(), nothing.clone()),
+        ("POST", "/cluster/expansion", "/cluster/expansion".to_owned(), order.clone()),
+        ("GET", "/nodes/{id}/drain", leave("nodes", "drain", "6".into()), nothing.clone()),
+        ("POST", "/nodes/{id}/drain", leave("nodes", "drain", "6".into()), order.clone()),
+        ("GET", "/drives/{id}/drain", leave("drives", "drain", well.to_string()), nothing.clone()),
+        ("POST", "/drives/{id}/drain", leave("drives", "drain", well.to_string()), order),
+        ("POST", "/nodes/{id}/drives", "/nodes/1/drives".to_owned(), new.clone()),
+        ("POST", "/nodes/{id}/drives/attach", "/nodes/1/drives/attach".to_owned(), new),
         ("GET", "/cluster", "/cluster".to_owned(), nothing.clone()),
-        (
-            "GET",
-            "/cluster/groups",
-            "/cluster/groups".to_owned(),
-            nothing.clone(),
-        ),
+        ("GET", "/cluster/groups", "/cluster/groups".to_owned(), nothing.clone()),
         (
             "POST",
             "/cluster/groups/{group}/leader",
@@ -182,12 +98,7 @@ fn membership() -> Vec<(&'static str, &'static str, String, Value)> {
             "/cluster/groups/control/votes".to_owned(),
             json!({ "from": 3, "to": 4 }),
         ),
-        (
-            "POST",
-            "/cluster/authority",
-            "/cluster/authority".to_owned(),
-            nothing,
-        ),
+        ("POST", "/cluster/authority", "/cluster/authority".to_owned(), nothing),
     ]
 }
 
@@ -223,54 +134,24 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
         ("GET", providers, providers, nothing.clone()),
         ("PUT", "/users/{name}", "/users/alice", user),
         ("POST", "/users/{name}/keys", "/users/alice/keys", key),
-        (
-            "PUT",
-            "/keys/{id}/policy",
-            "/keys/alicekey/policy",
-            policy.clone(),
-        ),
+        ("PUT", "/keys/{id}/policy", "/keys/alicekey/policy", policy.clone()),
         ("GET", "/keys/{id}", "/keys/alicekey", nothing.clone()),
-        (
-            "GET",
-            "/users/{name}/keys",
-            "/users/alice/keys",
-            nothing.clone(),
-        ),
+        ("GET", "/users/{name}/keys", "/users/alice/keys", nothing.clone()),
         ("GET", "/users/{name}", "/users/alice", nothing.clone()),
         ("GET", "/users", "/users", nothing.clone()),
-        (
-            "PUT",
-            "/keys/{id}/status",
-            "/keys/alicekey/status",
-            json!({"enabled": false}),
-        ),
+        ("PUT", "/keys/{id}/status", "/keys/alicekey/status", json!({"enabled": false})),
         ("PUT", "/policies/{name}", "/policies/all", policy),
         ("GET", "/policies/{name}", "/policies/all", nothing.clone()),
         ("GET", "/policies", "/policies", nothing.clone()),
         ("PUT", "/config/{key}", ttl, json!({"value": "2h"})),
         ("GET", "/config", "/config", nothing.clone()),
-        (
-            "POST",
-            "/signing-key",
-            "/signing-key",
-            json!({"endUrls": false}),
-        ),
+        ("POST", "/signing-key", "/signing-key", json!({"endUrls": false})),
         ("POST", "/shares", "/shares", share),
         ("PATCH", "/shares/{share}", "/shares/sales", change),
         ("GET", "/shares/{share}", "/shares/sales", nothing.clone()),
         ("GET", "/shares", "/shares", nothing.clone()),
-        (
-            "POST",
-            "/shares/{share}/tokens",
-            "/shares/sales/tokens",
-            token,
-        ),
-        (
-            "GET",
-            "/shares/{share}/tokens",
-            "/shares/sales/tokens",
-            nothing.clone(),
-        ),
+        ("POST", "/shares/{share}/tokens", "/shares/sales/tokens", token),
+        ("GET", "/shares/{share}/tokens", "/shares/sales/tokens", nothing.clone()),
         ("POST", "/heal", "/heal", nothing.clone()),
         ("POST", "/census", "/census", nothing.clone()),
         ("GET", "/jobs", "/jobs", nothing.clone()),
@@ -284,26 +165,14 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
 
 fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
-        (
-            "PUT",
-            "/user-groups/{name}",
-            json!({"policies": ["readonly"]}),
-        ),
+        ("PUT", "/user-groups/{name}", json!({"policies": ["readonly"]})),
         ("GET", "/user-groups/{name}", Value::Null),
         ("GET", "/user-groups", Value::Null),
         ("PUT", "/kms/keys/{name}", Value::Null),
-        (
-            "POST",
-            "/kms/keys/{name}/rotate",
-            json!({"rewrapOnly": false}),
-        ),
+        ("POST", "/kms/keys/{name}/rotate", json!({"rewrapOnly": false})),
         ("GET", "/kms/keys", Value::Null),
         ("GET", "/clock", Value::Null),
-        (
-            "POST",
-            "/clock/confirm",
-            json!({"time": "2027-01-31T12:00:00Z"}),
-        ),
+        ("POST", "/clock/confirm", json!({"time": "2027-01-31T12:00:00Z"})),
         ("POST", "/clock/repair", json!({"dryRun": true})),
         ("PUT", "/rebuild/holds/{scope}", json!({"duration": "1h"})),
         ("GET", "/rebuild", Value::Null),
@@ -313,11 +182,7 @@ fn governance() -> Vec<(&'static str, &'static str, String, Value)> {
         ("GET", "/buckets/{name}/usage", Value::Null),
         ("POST", "/bucket-usage", json!({"cursor": "a"})),
         ("GET", "/buckets/{name}/lifecycle", Value::Null),
-        (
-            "POST",
-            "/buckets/{name}/lifecycle/dry-run",
-            json!({"after": "30d"}),
-        ),
+        ("POST", "/buckets/{name}/lifecycle/dry-run", json!({"after": "30d"})),
         (
             "POST",
             "/explain",
@@ -336,22 +201,13 @@ async fn ranges(world: &World) -> Vec<(&'static str, &'static str, String, Value
     use lakeport_proto::control::{
         AddIndexGroups, IndexGroupRow, IndexGroupState, SetIndexGroupState,
     };
-    let groups = vec![IndexGroupRow {
-        voters: vec![1],
-        ..IndexGroupRow::default()
-    }];
-    world
-        .command(command::Kind::AddIndexGroups(AddIndexGroups { groups }))
-        .await;
+    let groups = vec![IndexGroupRow { voters: vec![1], ..IndexGroupRow::default() }];
+    world.command(command::Kind::AddIndexGroups(AddIndexGroups { groups })).await;
     let mut open = SetIndexGroupState::default();
     open.set_state(IndexGroupState::IndexGroupOpen);
     world.command(command::Kind::SetIndexGroupState(open)).await;
     let routes = [
-        (
-            "POST",
-            "/buckets/{name}/ranges/move",
-            json!({"prefix": "t/"}),
-        ),
+        ("POST", "/buckets/{name}/ranges/move", json!({"prefix": "t/"})),
         ("GET", "/buckets/{name}/ranges", Value::Null),
         ("DELETE", "/buckets/{name}/ranges/move", Value::Null),
     ];
@@ -374,11 +230,7 @@ async fn lost_key(world: &World) -> Vec<(&'static str, &'static str, String, Val
 
 fn events() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
-        (
-            "PUT",
-            "/webhooks/{name}",
-            json!({"url": "http://localhost/", "tables": true}),
-        ),
+        ("PUT", "/webhooks/{name}", json!({"url": "http://localhost/", "tables": true})),
         ("GET", "/webhooks", Value::Null),
         ("DELETE", "/webhooks/{name}", Value::Null),
         ("GET", "/replication", Value::Null),
@@ -391,23 +243,11 @@ fn events() -> Vec<(&'static str, &'static str, String, Value)> {
 
 fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
     let routes = [
-        (
-            "PUT",
-            "/audit/webhook",
-            json!({"url": "http://localhost/", "token": "t"}),
-        ),
+        ("PUT", "/audit/webhook", json!({"url": "http://localhost/", "token": "t"})),
         ("GET", "/audit", Value::Null),
         ("DELETE", "/audit/webhook", Value::Null),
-        (
-            "POST",
-            "/audit/search",
-            json!({"events": ["admin"], "since": "7d", "limit": 5}),
-        ),
-        (
-            "POST",
-            "/share-activity",
-            json!({"table": "orders", "interval": "1h"}),
-        ),
+        ("POST", "/audit/search", json!({"events": ["admin"], "since": "7d", "limit": 5})),
+        ("POST", "/share-activity", json!({"table": "orders", "interval": "1h"})),
     ];
     let request =
         |(method, path, body): (_, &'static str, _)| (method, path, path.to_owned(), body);
@@ -431,9 +271,7 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         ("/tables/statistics", json!({"tables": [orders("t")]})),
     ];
     let request = |(path, body): (&'static str, _)| ("POST", path, path.to_owned(), body);
-    world
-        .done("root", "POST", "/recipients", &json!({"name": "viewer"}))
-        .await;
+    world.done("root", "POST", "/recipients", &json!({"name": "viewer"})).await;
     let preview = (
         "POST",
         "/recipients/{recipient}/preview",
@@ -446,19 +284,13 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         "/buckets/lake/links".to_owned(),
         json!({"key": "a", "expires": "1h"}),
     );
-    routes
-        .into_iter()
-        .map(request)
-        .chain([preview, link])
-        .collect()
+    routes.into_iter().map(request).chain([preview, link]).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_are_as_the_document_says() {
     let world = world_with_losses().await;
-    let document = world
-        .done("root", "GET", "/openapi.json", &Value::Null)
-        .await;
+    let document = world.done("root", "GET", "/openapi.json", &Value::Null).await;
     let schema_of = |content: &Value| content["application/json"]["schema"].clone();
     let mut n_bodies = 0;
     let issuer = provider().await;
@@ -492,16 +324,11 @@ async fn bodies_are_as_the_document_says() {
     }
     // None is described and never sent, apart from those that need a second store: `test_replication.py` sends these.
     let mut local = document.clone();
-    local["paths"]
-        .as_object_mut()
-        .unwrap()
-        .retain(|path, _| !path.starts_with("/replication/"));
+    local["paths"].as_object_mut().unwrap().retain(|path, _| !path.starts_with("/replication/"));
     let described = local.to_string().matches("application/json").count();
     assert_eq!(n_bodies + 1, described, "one more: that of errors");
 
-    let (status, error) = world
-        .ask("root", "GET", "/users/nobody", &Value::Null)
-        .await;
+    let (status, error) = world.ask("root", "GET", "/users/nobody", &Value::Null).await;
     assert_eq!(status, 404);
     let content = &document["components"]["responses"]["Error"]["content"];
     conform(&document, &schema_of(content), &error, "error");

@@ -24,10 +24,7 @@ async fn grown() -> World {
             feature_level: FEATURE_LEVEL,
             ..NodeRow::default()
         };
-        let add = AddNode {
-            node: Some(node),
-            drives: drives.collect(),
-        };
+        let add = AddNode { node: Some(node), drives: drives.collect() };
         world.command(command::Kind::AddNode(add)).await;
         let start = StartIncarnation {
             node_id,
@@ -49,9 +46,7 @@ async fn layout(world: &World, generation: u32) -> Vec<PlacementGroup> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_has_grown_gets_wider_groups() {
     let world = grown().await;
-    let plan = world
-        .done("root", "GET", "/cluster/expansion", &Value::Null)
-        .await;
+    let plan = world.done("root", "GET", "/cluster/expansion", &Value::Null).await;
     let expected = json!({
         "nodes": 8, "drives": 16, "storageClass": "STANDARD",
         "geometryNow": "2+2", "groupsNow": 64, "geometry": "4+4",
@@ -62,16 +57,12 @@ async fn a_cluster_that_has_grown_gets_wider_groups() {
     assert_eq!(plan, expected);
     assert!(layout(&world, 2).await.is_empty(), "nothing was done");
 
-    world
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
+    world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
     let (old, new) = (layout(&world, 1).await, layout(&world, 2).await);
     assert!(old.iter().all(|group| !group.open));
     assert!(new.iter().all(|group| group.open));
     assert_eq!((new.len(), new[0].id.0), (64, 64), "ids go on");
-    let again = world
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
+    let again = world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
     assert_eq!(again["newGroups"], 0);
     assert_eq!(layout(&world, 3).await.len(), 0);
 }
@@ -98,18 +89,14 @@ fn row(group: &PlacementGroup) -> PlacementGroupRow {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expansion_that_was_cut_off_goes_on() {
     let whole = grown().await;
-    whole
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
+    whole.done("root", "POST", "/cluster/expansion", &Value::Null).await;
     let expected = layout(&whole, 2).await;
 
     let world = grown().await;
     let groups = expected[..20].iter().map(row).collect();
     let add = AddPlacementGroups { groups };
     world.command(command::Kind::AddPlacementGroups(add)).await;
-    world
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
+    world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
     let positions = |groups: Vec<PlacementGroup>| {
         let groups = groups.into_iter();
         let groups = groups.map(|group| (group.id, group.open, group.positions));
@@ -125,13 +112,9 @@ async fn an_expansion_that_fits_no_more_is_begun_again() {
     let world = grown().await;
     let mut group = row(&layout(&world, 1).await[0]);
     (group.placement_group, group.layout_generation) = (64, 2);
-    let add = AddPlacementGroups {
-        groups: vec![group],
-    };
+    let add = AddPlacementGroups { groups: vec![group] };
     world.command(command::Kind::AddPlacementGroups(add)).await;
-    world
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
+    world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
     assert!(!layout(&world, 2).await[0].open);
     let new = layout(&world, 3).await;
     assert_eq!((new.len(), new[0].id.0), (64, 65));
@@ -146,13 +129,8 @@ async fn nothing_is_laid_out_over_drives_that_are_down() {
         based_on: None,
     };
     world.command(command::Kind::SetNodeState(down)).await;
-    let (status, error) = world
-        .ask("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
-    assert_eq!(
-        (status, &error["error"]["code"]),
-        (412, &json!("DriveDown"))
-    );
+    let (status, error) = world.ask("root", "POST", "/cluster/expansion", &Value::Null).await;
+    assert_eq!((status, &error["error"]["code"]), (412, &json!("DriveDown")));
 }
 
 async fn set(world: &World, key: &str, value: &str) {
@@ -168,16 +146,10 @@ async fn an_operator_chooses_the_geometry() {
     let (path, nothing) = ("/cluster/expansion", Value::Null);
     set(&world, "storage.standard", "8+4").await;
     let plan = world.done("root", "POST", path, &nothing).await;
-    assert_eq!(
-        (&plan["geometry"], &plan["closesOlder"]),
-        (&json!("8+4"), &json!(true))
-    );
+    assert_eq!((&plan["geometry"], &plan["closesOlder"]), (&json!("8+4"), &json!(true)));
     assert!(layout(&world, 1).await.iter().all(|group| !group.open));
     let fits = world.done("root", "GET", path, &nothing).await;
-    assert_eq!(
-        (&fits["geometryNow"], &fits["newGroups"]),
-        (&json!("8+4"), &json!(0))
-    );
+    assert_eq!((&fits["geometryNow"], &fits["newGroups"]), (&json!("8+4"), &json!(0)));
 
     // What would not survive a node is made only for who insists.
     set(&world, "storage.reduced_redundancy", "14+2").await;
@@ -196,14 +168,8 @@ async fn an_operator_chooses_the_geometry() {
     let order = json!({ "force": true });
     world.done("root", "POST", path, &order).await;
     let new = layout(&world, 3).await;
-    assert!(
-        new.iter()
-            .all(|group| group.open && group.storage_class == "REDUCED_REDUNDANCY")
-    );
-    assert!(
-        layout(&world, 2).await.iter().all(|group| group.open),
-        "they are for others"
-    );
+    assert!(new.iter().all(|group| group.open && group.storage_class == "REDUCED_REDUNDANCY"));
+    assert!(layout(&world, 2).await.iter().all(|group| group.open), "they are for others");
     // Taken back, the setting had no end: such objects went on to be less safe than all others.
     let key = "/config/storage.reduced_redundancy";
     world.done("root", "PUT", key, &json!({})).await;
@@ -215,9 +181,7 @@ async fn an_operator_chooses_the_geometry() {
 
     for bad in ["8", "14+4", "1+4"] {
         let value = json!({ "value": bad });
-        let (status, _) = world
-            .ask("root", "PUT", "/config/storage.standard", &value)
-            .await;
+        let (status, _) = world.ask("root", "PUT", "/config/storage.standard", &value).await;
         assert_eq!(status, 400, "{bad}");
     }
 }

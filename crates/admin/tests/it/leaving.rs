@@ -8,11 +8,7 @@ use serde_json::{Value, json};
 
 async fn set_down(world: &World, node_id: u64) {
     let state = NodeState::NodeDown.into();
-    let down = SetNodeState {
-        node_id,
-        state,
-        based_on: None,
-    };
+    let down = SetNodeState { node_id, state, based_on: None };
     world.command(command::Kind::SetNodeState(down)).await;
 }
 
@@ -35,50 +31,30 @@ async fn obstacles(world: &World, path: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_follows_is_said_before() {
     let world = World::of(5, 2).await;
-    let plan = world
-        .done("root", "GET", "/nodes/5/drain", &Value::Null)
-        .await;
+    let plan = world.done("root", "GET", "/nodes/5/drain", &Value::Null).await;
     let positions = plan["positions"].as_u64().unwrap();
     let takers = plan["takers"].as_array().unwrap();
-    let taken = takers
-        .iter()
-        .map(|taker| taker["positions"].as_u64().unwrap());
+    let taken = takers.iter().map(|taker| taker["positions"].as_u64().unwrap());
     assert_eq!(taken.sum::<u64>(), positions);
     assert!(takers.iter().all(|taker| taker["node"] != 5), "{plan}");
     // Two drives with a GiB each.
     assert_eq!(plan["bytes"], 2_u64 << 30);
     assert_eq!(plan["obstacles"], json!([]));
-    assert_eq!(
-        (&plan["canLoseDrives"], &plan["canLoseNodes"]),
-        (&json!(2), &json!(1))
-    );
-    let plan = world
-        .done("root", "GET", "/nodes/1/drain", &Value::Null)
-        .await;
-    assert_eq!(
-        (&plan["indexGroups"], &plan["votesInControl"]),
-        (&json!([1]), &json!(true))
-    );
-    assert_eq!(
-        node(&world, 1).await.leaving_since,
-        None,
-        "nobody was told anything"
-    );
+    assert_eq!((&plan["canLoseDrives"], &plan["canLoseNodes"]), (&json!(2), &json!(1)));
+    let plan = world.done("root", "GET", "/nodes/1/drain", &Value::Null).await;
+    assert_eq!((&plan["indexGroups"], &plan["votesInControl"]), (&json!([1]), &json!(true)));
+    assert_eq!(node(&world, 1).await.leaving_since, None, "nobody was told anything");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_leaves_and_may_stay_after_all() {
     let world = World::of(5, 2).await;
-    let told = world
-        .done("root", "POST", "/nodes/5/drain", &Value::Null)
-        .await;
+    let told = world.done("root", "POST", "/nodes/5/drain", &Value::Null).await;
     assert_eq!(told["isTold"], false);
     let rendered = world.done("root", "GET", "/nodes/5", &Value::Null).await;
     assert!(rendered["leavingSince"].is_string(), "{rendered}");
     assert_eq!(drive(&world, 5, 1).await.state, DriveState::DriveDraining);
-    let again = world
-        .done("root", "POST", "/nodes/5/drain", &Value::Null)
-        .await;
+    let again = world.done("root", "POST", "/nodes/5/drain", &Value::Null).await;
     assert_eq!(again["isTold"], true);
 
     // Whoever looked before has not seen that it leaves.
@@ -86,9 +62,7 @@ async fn a_node_leaves_and_may_stay_after_all() {
     let keep = world.ask_on("root", "POST", "/nodes/5/keep", &Value::Null, &revision);
     let (status, error) = keep.await;
     assert_eq!((status, &error["error"]["code"]), (412, &json!("Changed")));
-    world
-        .done("root", "POST", "/nodes/5/keep", &Value::Null)
-        .await;
+    world.done("root", "POST", "/nodes/5/keep", &Value::Null).await;
     assert_eq!(node(&world, 5).await.leaving_since, None);
 }
 
@@ -97,17 +71,9 @@ async fn what_can_t_end_well_is_refused() {
     let world = World::of(4, 2).await;
     // Three nodes can't take groups of four with one position on each.
     assert_eq!(obstacles(&world, "/nodes/4/drain").await, ["NoPlace"]);
-    let (status, error) = world
-        .ask("root", "POST", "/nodes/4/drain", &Value::Null)
-        .await;
+    let (status, error) = world.ask("root", "POST", "/nodes/4/drain", &Value::Null).await;
     assert_eq!((status, &error["error"]["code"]), (412, &json!("NoPlace")));
-    assert!(
-        error["error"]["remedy"]
-            .as_str()
-            .unwrap()
-            .contains("--force"),
-        "{error}"
-    );
+    assert!(error["error"]["remedy"].as_str().unwrap().contains("--force"), "{error}");
     let force = json!({ "force": true });
     world.done("root", "POST", "/nodes/4/drain", &force).await;
     assert!(node(&world, 4).await.leaving_since.is_some());
@@ -127,17 +93,10 @@ async fn new_groups_for_those_that_stay_make_place() {
     let force = json!({ "force": true });
     world.done("root", "POST", "/nodes/4/drain", &force).await;
     assert_eq!(obstacles(&world, "/nodes/4/drain").await, ["NoPlace"]);
-    let made = world
-        .done("root", "POST", "/cluster/expansion", &Value::Null)
-        .await;
-    assert_eq!(
-        (&made["geometry"], &made["closesOlder"]),
-        (&json!("1+2"), &json!(true))
-    );
+    let made = world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
+    assert_eq!((&made["geometry"], &made["closesOlder"]), (&json!("1+2"), &json!(true)));
     assert_eq!(obstacles(&world, "/nodes/4/drain").await, [""; 0]);
-    let plan = world
-        .done("root", "GET", "/nodes/4/drain", &Value::Null)
-        .await;
+    let plan = world.done("root", "GET", "/nodes/4/drain", &Value::Null).await;
     let takers = plan["takers"].as_array().unwrap().iter();
     let taken = takers.map(|taker| taker["positions"].as_u64().unwrap());
     assert_eq!(taken.sum::<u64>(), plan["positions"]);
@@ -155,17 +114,13 @@ async fn only_what_is_down_is_lost_and_not_more_than_can_be_borne() {
     }
     assert_eq!(obstacles(&world, "/nodes/5/drain").await[0], "NotAnswering");
     assert_eq!(obstacles(&world, "/nodes/5/lost").await, [""; 0]);
-    world
-        .done("root", "POST", "/nodes/5/lost", &Value::Null)
-        .await;
+    world.done("root", "POST", "/nodes/5/lost", &Value::Null).await;
     assert!(node(&world, 5).await.lost);
     assert_eq!(drive(&world, 5, 1).await.state, DriveState::DriveFailed);
 
     // With a third one some groups would have a single shard left.
     set_down(&world, 3).await;
-    let (status, error) = world
-        .ask("root", "POST", "/nodes/4/lost", &Value::Null)
-        .await;
+    let (status, error) = world.ask("root", "POST", "/nodes/4/lost", &Value::Null).await;
     assert_eq!((status, &error["error"]["code"]), (412, &json!("DataLost")));
 }
 
@@ -174,32 +129,19 @@ async fn drives_leave_as_nodes_do() {
     let world = World::of(5, 2).await;
     let id = drive_id(2, 1);
     let path = |tail: &str| format!("/drives/{id}{tail}");
-    let plan = world
-        .done("root", "POST", &path("/drain"), &Value::Null)
-        .await;
+    let plan = world.done("root", "POST", &path("/drain"), &Value::Null).await;
     assert_eq!(plan["bytes"], 1_u64 << 30);
-    assert_eq!(
-        (&plan["votesInControl"], &plan["obstacles"]),
-        (&json!(false), &json!([]))
-    );
+    assert_eq!((&plan["votesInControl"], &plan["obstacles"]), (&json!(false), &json!([])));
     assert_eq!(drive(&world, 2, 1).await.state, DriveState::DriveDraining);
 
     let (status, error) = world.ask("root", "DELETE", &path(""), &Value::Null).await;
-    assert_eq!(
-        (status, &error["error"]["code"]),
-        (412, &json!("InUse")),
-        "{error}"
-    );
-    world
-        .done("root", "POST", &path("/keep"), &Value::Null)
-        .await;
+    assert_eq!((status, &error["error"]["code"]), (412, &json!("InUse")), "{error}");
+    world.done("root", "POST", &path("/keep"), &Value::Null).await;
     assert_eq!(drive(&world, 2, 1).await.state, DriveState::DriveOk);
     let (status, _) = world.ask("root", "DELETE", &path(""), &Value::Null).await;
     assert_eq!(status, 412, "it was not told to leave");
 
-    let (status, error) = world
-        .ask("root", "POST", &path("/lost"), &Value::Null)
-        .await;
+    let (status, error) = world.ask("root", "POST", &path("/lost"), &Value::Null).await;
     assert_eq!((status, &error["error"]["code"]), (412, &json!("NotLost")));
     let down = SetDriveState {
         drive_id: id.0.as_bytes().to_vec().into(),
@@ -208,33 +150,20 @@ async fn drives_leave_as_nodes_do() {
     };
     world.command(command::Kind::SetDriveState(down)).await;
     assert_eq!(obstacles(&world, "/nodes/2/drain").await, ["DriveDown"]);
-    world
-        .done("root", "POST", &path("/lost"), &Value::Null)
-        .await;
+    world.done("root", "POST", &path("/lost"), &Value::Null).await;
     assert_eq!(obstacles(&world, "/nodes/2/drain").await, [""; 0]);
     assert_eq!(drive(&world, 2, 1).await.state, DriveState::DriveFailed);
-    world
-        .done("root", "POST", &path("/keep"), &Value::Null)
-        .await;
-    assert_eq!(
-        drive(&world, 2, 1).await.state,
-        DriveState::DriveDown,
-        "until it answers"
-    );
+    world.done("root", "POST", &path("/keep"), &Value::Null).await;
+    assert_eq!(drive(&world, 2, 1).await.state, DriveState::DriveDown, "until it answers");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drive_of_a_leaving_node_leaves_with_it() {
     let world = World::of(5, 2).await;
-    world
-        .done("root", "POST", "/nodes/5/drain", &Value::Null)
-        .await;
+    world.done("root", "POST", "/nodes/5/drain", &Value::Null).await;
     let path = format!("/drives/{}/keep", drive_id(5, 1));
     let (status, error) = world.ask("root", "POST", &path, &Value::Null).await;
-    assert_eq!(
-        (status, &error["error"]["code"]),
-        (412, &json!("WrongState"))
-    );
+    assert_eq!((status, &error["error"]["code"]), (412, &json!("WrongState")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,10 +171,7 @@ async fn a_drive_joins_a_node() {
     let world = World::of(4, 1).await;
     let status = async |node: &str, path: Value| {
         let route = format!("/nodes/{node}/drives");
-        world
-            .ask("root", "POST", &route, &json!({ "path": path }))
-            .await
-            .0
+        world.ask("root", "POST", &route, &json!({ "path": path })).await.0
     };
     assert_eq!(status("2", json!("/mnt/d5")).await, 201);
     assert_eq!(status("9", json!("/mnt/d5")).await, 404);
@@ -273,16 +199,11 @@ async fn who_is_not_there_can_t_leave() {
     let world = World::of(4, 1).await;
     let body = json!({ "path": "/mnt/d5" });
     for (method, path) in CHANGES {
-        for (node, drive, expected) in [
-            ("7", drive_id(7, 1).to_string(), 404),
-            ("x", "x".to_owned(), 400),
-        ] {
+        for (node, drive, expected) in
+            [("7", drive_id(7, 1).to_string(), 404), ("x", "x".to_owned(), 400)]
+        {
             let path = path.replace("{node}", node).replace("{drive}", &drive);
-            let body = if path.ends_with("/drives") {
-                &body
-            } else {
-                &Value::Null
-            };
+            let body = if path.ends_with("/drives") { &body } else { &Value::Null };
             let (status, error) = world.ask("root", method, &path, body).await;
             assert_eq!(status, expected, "{method} {path}: {error}");
         }

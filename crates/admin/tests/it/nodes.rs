@@ -26,8 +26,5 @@ async fn a_node_that_is_silent_here_is_suspect() {
         let path = format!("/nodes/{id}");
         world.done("root", "GET", &path, &Value::Null).await["state"].clone()
     };
-    assert_eq!(
-        (state(8).await, state(9).await),
-        (json!("ok"), json!("suspect"))
-    );
+    assert_eq!((state(8).await, state(9).await), (json!("ok"), json!("suspect")));
 }

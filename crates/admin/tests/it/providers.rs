@@ -17,10 +17,7 @@ pub(crate) async fn provider() -> String {
     let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
     let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": x}]});
     let routes = Router::new()
-        .route(
-            "/.well-known/openid-configuration",
-            get(move || async move { Json(configuration) }),
-        )
+        .route("/.well-known/openid-configuration", get(move || async move { Json(configuration) }))
         .route("/keys", get(move || async move { Json(keys) }));
     tokio::spawn(async move { axum::serve(listener, routes).await });
     issuer
@@ -33,10 +30,7 @@ async fn they_are_asked_who_they_are() {
     let spec = json!({"configUrl": issuer, "clientIds": ["lakeport"], "allowedPolicies": ["*"]});
     let made = world.done("root", "PUT", ROUTE, &spec).await;
     assert_eq!(made["issuer"], issuer);
-    assert_eq!(
-        made["configUrl"],
-        format!("{issuer}/.well-known/openid-configuration")
-    );
+    assert_eq!(made["configUrl"], format!("{issuer}/.well-known/openid-configuration"));
     assert_eq!(made["policyClaim"], "policy");
     assert_eq!(made["roleArn"], "arn:lakeport:iam:::role/sso");
 
@@ -57,10 +51,7 @@ async fn they_are_asked_who_they_are() {
     assert_eq!(now["enabled"], false);
     world.done("root", "DELETE", ROUTE, &Value::Null).await;
     let (status, error) = world.ask("root", "DELETE", ROUTE, &Value::Null).await;
-    assert_eq!(
-        (status, &error["error"]["code"]),
-        (404, &json!("NoSuchIdentityProvider"))
-    );
+    assert_eq!((status, &error["error"]["code"]), (404, &json!("NoSuchIdentityProvider")));
 }
 
 /// Nothing is open because somebody forgot to say what is meant, and the error says what to write.

@@ -63,11 +63,8 @@ async fn a_policy_names_actions_that_there_are() {
     assert!(message.contains("\"s3tables:GetTable\""), "{message}");
 
     // One from before that is put again by a script, which may write it in another way.
-    let stored = PutPolicy {
-        name: "typo".to_owned(),
-        document: format!("{policy:#}"),
-        based_on: None,
-    };
+    let stored =
+        PutPolicy { name: "typo".to_owned(), document: format!("{policy:#}"), based_on: None };
     world.command(command::Kind::PutPolicy(stored)).await;
     world.done("root", "PUT", "/policies/typo", &policy).await;
     let mut other = policy;

@@ -25,11 +25,7 @@ async fn change(world: &World, name: &str, change: Change) {
         name: name.to_owned(),
         change: Some(change),
     };
-    let changes = ChangeEntries {
-        warehouse_id: id(LAKE),
-        changes: vec![change],
-        once: None,
-    };
+    let changes = ChangeEntries { warehouse_id: id(LAKE), changes: vec![change], once: None };
     world.command(Kind::ChangeEntries(changes)).await;
 }
 
@@ -51,15 +47,9 @@ fn new(number: u128) -> Change {
 async fn sales() -> World {
     let world = World::new().await;
     let lake = || "lake".to_owned();
-    let begin = BeginCreateBucket {
-        name: lake(),
-        owner: "root".to_owned(),
-        settings: Bytes::new(),
-    };
-    let finish = FinishCreateBucket {
-        name: lake(),
-        bucket_id: 1,
-    };
+    let begin =
+        BeginCreateBucket { name: lake(), owner: "root".to_owned(), settings: Bytes::new() };
+    let finish = FinishCreateBucket { name: lake(), bucket_id: 1 };
     let warehouse = CreateWarehouse {
         warehouse_id: id(LAKE),
         name: lake(),
@@ -112,10 +102,7 @@ async fn a_table_is_called_as_it_is_now() {
         let share = world.done("root", "GET", "/shares/sales", &Value::Null);
         let share = share.await;
         let table = &share["schemas"][0]["tables"][0];
-        assert_eq!(
-            (&table["table"], &table["removed"]),
-            (&json!(name), &removed)
-        );
+        assert_eq!((&table["table"], &table["removed"]), (&json!(name), &removed));
         let list = world.done("root", "GET", "/shares", &Value::Null).await;
         assert_eq!(list["shares"], json!([share]));
     };
@@ -143,10 +130,7 @@ async fn a_profile_leads_where_its_maker_has_come_to() {
     let issued = issue().await;
     assert_eq!(
         (&issued["profile"]["endpoint"], &issued["guessedEndpoint"]),
-        (
-            &json!("https://lake.test/_delta-sharing/v1"),
-            &json!("https://lake.test")
-        )
+        (&json!("https://lake.test/_delta-sharing/v1"), &json!("https://lake.test"))
     );
     let endpoint = SetSetting {
         key: "delta_sharing.endpoint".to_owned(),
@@ -159,10 +143,7 @@ async fn a_profile_leads_where_its_maker_has_come_to() {
     let issued = issue().await;
     assert_eq!(
         (&issued["profile"]["endpoint"], &issued["guessedEndpoint"]),
-        (
-            &json!("https://lake.example.net/_delta-sharing/v1"),
-            &Value::Null
-        )
+        (&json!("https://lake.example.net/_delta-sharing/v1"), &Value::Null)
     );
 }
 
@@ -182,11 +163,7 @@ pub(crate) fn requests() -> Vec<(&'static str, &'static str, String, serde_json:
         ("POST", "/shares/{share}/publish", json!(null)),
         ("POST", "/sharing/apply", apply),
         ("GET", "/sharing/config", json!(null)),
-        (
-            "DELETE",
-            "/shares/{share}/schemas/{schema}/tables/{table}/copies",
-            json!(null),
-        ),
+        ("DELETE", "/shares/{share}/schemas/{schema}/tables/{table}/copies", json!(null)),
     ];
     let with_path = |(method, route, body): (_, &'static str, _)| {
         let path = route.replace("{share}", "sales").replace("{schema}", "s");

@@ -40,10 +40,7 @@ async fn a_key_that_somebody_may_have_never_signs() {
     let number = view.unwrap().next_signing_key();
     let made = AddSigningKey {
         number,
-        secret: Some(Sealed {
-            key_id: "1".to_owned(),
-            ciphertext: Bytes::from_static(b"sealed"),
-        }),
+        secret: Some(Sealed { key_id: "1".to_owned(), ciphertext: Bytes::from_static(b"sealed") }),
     };
     world.command(command::Kind::AddSigningKey(made)).await;
     let order = json!({"endUrls": true});

@@ -34,11 +34,7 @@ async fn check(world: &World, node: u64, expected: &[&str]) {
 }
 
 async fn set_down(world: &World, node_id: u64) {
-    let down = SetNodeState {
-        node_id,
-        state: NodeState::NodeDown.into(),
-        based_on: None,
-    };
+    let down = SetNodeState { node_id, state: NodeState::NodeDown.into(), based_on: None };
     world.command(command::Kind::SetNodeState(down)).await;
 }
 
@@ -63,12 +59,7 @@ async fn a_node_alone_is_missed() {
 
 /// An object of which only the first two shards of four were flushed.
 async fn commit_degraded(world: &World, group: PlacementGroupId) {
-    let write = WriteId {
-        group: HOME,
-        epoch: 1,
-        incarnation: 1,
-        counter: 1,
-    };
+    let write = WriteId { group: HOME, epoch: 1, incarnation: 1, counter: 1 };
     let striped = Striped {
         write_id: write.to_bytes().to_vec().into(),
         placement_group: group.0,
@@ -83,16 +74,11 @@ async fn commit_degraded(world: &World, group: PlacementGroupId) {
     let object = ObjectVersion {
         size: 10,
         etag: "e".to_owned(),
-        body: Some(Body {
-            kind: Some(body::Kind::Striped(striped)),
-        }),
+        body: Some(Body { kind: Some(body::Kind::Striped(striped)) }),
         ..ObjectVersion::default()
     };
     let commands = [
-        Index::OpenIncarnation(OpenIncarnation {
-            node: 1,
-            incarnation: 1,
-        }),
+        Index::OpenIncarnation(OpenIncarnation { node: 1, incarnation: 1 }),
         Index::CreateBucket(CreateBucket {
             bucket_id: 1,
             name: "lake".to_owned(),
@@ -155,10 +141,7 @@ async fn backlog_lower_what_may_be_lost() {
     assert_eq!(left.map(|left| (left.drives, left.nodes)), Some((0, 0)));
 
     // A write that is lost for good is reported, but is no outage.
-    let listed = Query::ListDegraded(ListDegraded {
-        max: 1,
-        ..ListDegraded::default()
-    });
+    let listed = Query::ListDegraded(ListDegraded { max: 1, ..ListDegraded::default() });
     let Ok(answer::Kind::References(page)) = metadata.query_index(HOME, listed).await else {
         panic!("the backlog can't be listed");
     };
@@ -200,21 +183,14 @@ async fn unchecked_drives_and_shared_disks_lower_what_may_be_lost() {
         disks.tolerated(&strength, &HealBacklog::default(), 2)
     };
     assert_eq!(on(&|drive, _| drive.to_string()), Some(2));
-    assert_eq!(
-        on(&|_, node| node.to_string()),
-        Some(1),
-        "two of three voters"
-    );
+    assert_eq!(on(&|_, node| node.to_string()), Some(1), "two of three voters");
     assert_eq!(on(&|_, _| "one".to_owned()), Some(0));
 }
 
 /// How many drives or nodes may still be lost, by committed state.
 fn left(map: &ClusterMap, behind: Behind) -> Option<(u8, u8)> {
     let voters = [1, 2, 3].map(NodeId);
-    let strength = Strength {
-        behind,
-        ..Strength::by_map(map, &voters)
-    };
+    let strength = Strength { behind, ..Strength::by_map(map, &voters) };
     let left = strength.tolerance();
     left.map(|left| (left.drives, left.nodes))
 }
@@ -240,17 +216,11 @@ async fn groups_without_a_majority_are_no_health() {
     set_down(&world, 2).await;
     let map = world.map().await;
     assert_eq!(left(&map, Behind::default()), None);
-    let outlook = Outlook::of(
-        &Strength::by_map(&map, &voters),
-        Some(&HealBacklog::default()),
-    );
+    let outlook = Outlook::of(&Strength::by_map(&map, &voters), Some(&HealBacklog::default()));
     assert_eq!((outlook.left, outlook.is_whole), (None, false));
     let said = "most voters of index-1, control are down";
     let complaints = &outlook.complaints;
-    assert!(
-        complaints.iter().any(|c| c.starts_with(said)),
-        "{complaints:?}"
-    );
+    assert!(complaints.iter().any(|c| c.starts_with(said)), "{complaints:?}");
 }
 
 /// With some data out of reach every node said that it was not ready, and balancers had nobody left to send the rest to.

@@ -169,22 +169,12 @@ impl World {
         };
         let keys = tempfile::tempdir().unwrap();
         let key_file = lakeport_kms::KeyFile::open(Ok(keys.path().join("keys")), None).unwrap();
-        let kms = Some(Arc::new(lakeport_kms::Kms::new(
-            key_file,
-            None,
-            std::time::Duration::ZERO,
-        )));
+        let kms = Some(Arc::new(lakeport_kms::Kms::new(key_file, None, std::time::Duration::ZERO)));
         let engine = Engine::new(
-            lakeport_object::Settings {
-                kms,
-                ..lakeport_object::Settings::default()
-            },
+            lakeport_object::Settings { kms, ..lakeport_object::Settings::default() },
             deps,
         );
-        let threads = lakeport_table_read::Settings {
-            threads: 1,
-            ..Default::default()
-        };
+        let threads = lakeport_table_read::Settings { threads: 1, ..Default::default() };
         let healer = Healer::new(
             lakeport_heal::Settings::default(),
             engine.clone(),
@@ -238,14 +228,7 @@ impl World {
             backups: Arc::new(crate::backups::Empty),
             sealing_key: Arc::new(crate::backups::Empty),
         });
-        Self {
-            router,
-            clock,
-            metadata,
-            engine,
-            index_voters,
-            _keys: keys,
-        }
+        Self { router, clock, metadata, engine, index_voters, _keys: keys }
     }
 
     /// Runs a command of the control plane that can't be refused.
@@ -291,22 +274,9 @@ impl World {
             service: "s3".to_owned(),
         };
         let key = derive(&secret_of(who), &scope);
-        let signed = sign_headers(
-            &key,
-            who,
-            &scope,
-            now,
-            method,
-            HOST,
-            &path,
-            &[],
-            body.as_bytes(),
-        );
-        let info = RequestInfo {
-            id: RequestId(1),
-            remote: [127, 0, 0, 1].into(),
-            secure: true,
-        };
+        let signed =
+            sign_headers(&key, who, &scope, now, method, HOST, &path, &[], body.as_bytes());
+        let info = RequestInfo { id: RequestId(1), remote: [127, 0, 0, 1].into(), secure: true };
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -392,11 +362,7 @@ fn initialize(n_nodes: u64, n_drives: u64) -> Initialize {
         cluster_id: Bytes::from_static(&[1; 16]),
         feature_level: FEATURE_LEVEL,
         nodes: nodes.collect(),
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "all".to_owned(),
-            ..PoolRow::default()
-        }],
+        pools: vec![PoolRow { pool_id: 1, name: "all".to_owned(), ..PoolRow::default() }],
         drives: rows.collect(),
         placement_groups: placement_groups(n_nodes, &drives),
         index_groups: vec![IndexGroupRow {
@@ -421,10 +387,9 @@ fn placement_groups(n_nodes: u64, drives: &[(u64, DriveId)]) -> Vec<PlacementGro
     let n_groups = group_count(drives.len(), geometry.width());
     let groups = build_groups(&places, geometry, 1, n_groups).unwrap();
     let groups = (0..).zip(groups).map(|(placement_group, drives)| {
-        let positions = drives.into_iter().map(|drive| Position {
-            drive_id: bytes_of(drive),
-            ..Position::default()
-        });
+        let positions = drives
+            .into_iter()
+            .map(|drive| Position { drive_id: bytes_of(drive), ..Position::default() });
         PlacementGroupRow {
             placement_group,
             pool_id: 1,

@@ -127,13 +127,7 @@ impl Audit {
 
     /// The copies of this node's segments.
     pub(crate) async fn own_entries(&self) -> Result<Vec<Entry>, Error> {
-        let known = self
-            .0
-            .archive
-            .own
-            .lock()
-            .as_ref()
-            .map(|own| own.entries.clone());
+        let known = self.0.archive.own.lock().as_ref().map(|own| own.entries.clone());
         let entries = match known {
             Some(entries) => entries,
             None => self.list_own().await?.entries,
@@ -342,12 +336,7 @@ impl Audit {
         };
         let (me, is_first) = (self.0.node, first_up(map) == Some(self.0.node));
         let is_mine = |node: &&Node| node.id == me || (is_first && node.state != NodeState::NodeUp);
-        let nodes: Vec<NodeId> = map
-            .nodes
-            .values()
-            .filter(is_mine)
-            .map(|node| node.id)
-            .collect();
+        let nodes: Vec<NodeId> = map.nodes.values().filter(is_mine).map(|node| node.id).collect();
         for node in nodes {
             let (mut lost, mut gap) = (Vec::new(), None::<Gap>);
             for entry in store.entries(node.0).await? {
@@ -372,9 +361,7 @@ impl Audit {
             }
             for entry in lost {
                 store.delete(&entry).await?;
-                self.0
-                    .archive
-                    .update(|own| own.entries.retain(|other| *other != entry));
+                self.0.archive.update(|own| own.entries.retain(|other| *other != entry));
             }
         }
         Ok(())

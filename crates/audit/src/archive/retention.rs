@@ -57,26 +57,13 @@ mod tests {
     use std::time::Duration;
 
     fn entry(stream: Stream, id: u64, n_records: u64, max_ms: u64) -> Entry {
-        let extent = Extent {
-            n_records,
-            min_ms: id,
-            max_ms,
-        };
-        Entry {
-            node: 2,
-            stream,
-            id,
-            extent,
-            bytes: 100,
-        }
+        let extent = Extent { n_records, min_ms: id, max_ms };
+        Entry { node: 2, stream, id, extent, bytes: 100 }
     }
 
     fn ids(entries: &[Entry], kept: &[u64], expired_ms: u64, size: u64, now_ms: u64) -> Vec<u64> {
         let kept = kept.iter().map(|id| (Stream::Changes, *id)).collect();
-        let limits = Limits {
-            max_bytes: size * 10,
-            retention: Duration::from_secs(1),
-        };
+        let limits = Limits { max_bytes: size * 10, retention: Duration::from_secs(1) };
         let found = expired(entries, &kept, [expired_ms, 0, 0], limits, now_ms);
         found.iter().map(|entry| entry.id).collect()
     }

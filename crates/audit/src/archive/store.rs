@@ -26,13 +26,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn of(node: u64, segment: &Segment) -> Self {
-        Self {
-            node,
-            stream: segment.stream,
-            id: segment.id,
-            extent: segment.extent,
-            bytes: 0,
-        }
+        Self { node, stream: segment.stream, id: segment.id, extent: segment.extent, bytes: 0 }
     }
 
     /// The same for all copies of a segment, however many records they have.
@@ -48,13 +42,7 @@ impl Entry {
     pub(super) fn parse(key: &str, bytes: u64) -> Option<Self> {
         let (node, name) = key.split_once('/')?;
         let (stream, id, extent) = Segment::parse_name(name)?;
-        Some(Self {
-            node: node.parse().ok()?,
-            stream,
-            id,
-            extent: extent?,
-            bytes,
-        })
+        Some(Self { node: node.parse().ok()?, stream, id, extent: extent?, bytes })
     }
 }
 
@@ -79,9 +67,7 @@ pub(crate) struct Store {
 }
 
 fn internal(error: impl std::fmt::Display) -> Error {
-    Error::Internal {
-        what: error.to_string(),
-    }
+    Error::Internal { what: error.to_string() }
 }
 
 fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {

@@ -64,9 +64,7 @@ impl Drives {
         let mut running = self.0.lock();
         running.next += 1;
         let number = running.next;
-        running
-            .operations
-            .insert(number, (dir.to_owned(), Instant::now()));
+        running.operations.insert(number, (dir.to_owned(), Instant::now()));
         Ticket(self.clone(), number)
     }
 }
@@ -78,10 +76,7 @@ pub(crate) fn check_room(dir: &Path) -> io::Result<()> {
     let floor = (space.f_blocks.saturating_mul(space.f_frsize) / 16).min(FLOOR_BYTES_MAX);
     match space.f_bavail.saturating_mul(space.f_frsize) >= floor + floor / 3 {
         true => Ok(()),
-        false => Err(io::Error::new(
-            ErrorKind::StorageFull,
-            "the drive is nearly full",
-        )),
+        false => Err(io::Error::new(ErrorKind::StorageFull, "the drive is nearly full")),
     }
 }
 

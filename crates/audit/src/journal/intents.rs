@@ -24,10 +24,7 @@ impl Journal {
         let name = id.to_owned();
         let write = move |dir: &Path| {
             let path = path_of(dir, &name);
-            let mut file = std::fs::OpenOptions::new()
-                .append(true)
-                .create(true)
-                .open(&path)?;
+            let mut file = std::fs::OpenOptions::new().append(true).create(true).open(&path)?;
             let is_new = file.metadata()?.len() == 0;
             let written = file.write_all(&line).and_then(|()| file.sync_data());
             match (written, is_new) {

@@ -87,10 +87,7 @@ impl Journal {
 
     /// The folders on the node's open drives, slow ones last.
     fn dirs(&self) -> Vec<PathBuf> {
-        let mut dirs: Vec<PathBuf> = (self.homes)()
-            .iter()
-            .map(|home| home.join("audit"))
-            .collect();
+        let mut dirs: Vec<PathBuf> = (self.homes)().iter().map(|home| home.join("audit")).collect();
         dirs.sort_by_cached_key(|dir| (self.drives.is_slow(dir, SLOW), dir.clone()));
         dirs
     }
@@ -103,9 +100,8 @@ impl Journal {
         let mut failure = no_drive();
         for dir in self.dirs() {
             let (operation, at) = (operation.clone(), dir.clone());
-            let done = self.drives.run(&dir, move || {
-                drives::make_dir(&at).and_then(|()| operation(&at))
-            });
+            let done =
+                self.drives.run(&dir, move || drives::make_dir(&at).and_then(|()| operation(&at)));
             match done.await {
                 Ok(()) => return Ok(dir),
                 Err(error) => failure = in_dir(&dir, &error),
@@ -136,11 +132,7 @@ impl Journal {
             let mut segment =
                 candidate.unwrap_or_else(|dir| self.inner.lock().new_segment(stream, dir, now_ms));
             let (target, bytes) = (segment.clone(), lines.clone());
-            if let Err(error) = self
-                .drives
-                .run(&segment.dir, move || target.append(&bytes))
-                .await
-            {
+            if let Err(error) = self.drives.run(&segment.dir, move || target.append(&bytes)).await {
                 failure = in_dir(&segment.dir, &error);
                 self.inner.lock().active[stream as usize] = None;
                 continue;
@@ -174,22 +166,16 @@ impl Journal {
     /// Flushes what was appended to a stream. Returns whether that succeeded.
     pub(crate) async fn sync(&self, stream: Stream) -> bool {
         let due: Vec<(Segment, bool)> = {
-            let Inner {
-                unsynced, segments, ..
-            } = &mut *self.inner.lock();
+            let Inner { unsynced, segments, .. } = &mut *self.inner.lock();
             let due = unsynced.extract_if(.., |key, _| key.0 == stream);
-            due.filter_map(|(key, is_new)| Some((segments.get(&key)?.clone(), is_new)))
-                .collect()
+            due.filter_map(|(key, is_new)| Some((segments.get(&key)?.clone(), is_new))).collect()
         };
         let mut is_durable = true;
         for (segment, is_new) in due {
             let dir = segment.dir.clone();
             let synced = self.drives.run(&dir, move || segment.sync(is_new)).await;
             // A segment that is gone was sealed, which flushes it.
-            if let Some(error) = synced
-                .err()
-                .filter(|error| error.kind() != ErrorKind::NotFound)
-            {
+            if let Some(error) = synced.err().filter(|error| error.kind() != ErrorKind::NotFound) {
                 tracing::warn!(%error, dir = %dir.display(), "audit records could not be flushed");
                 is_durable = false;
             }
@@ -202,10 +188,7 @@ impl Journal {
     pub(crate) async fn trim(&self, limits: Limits, sinks: &[Sink], now_ms: u64) {
         let plain: Vec<Segment> = {
             let inner = self.inner.lock();
-            let complete = inner
-                .segments
-                .values()
-                .filter(|s| !s.is_sealed && !inner.is_active(s));
+            let complete = inner.segments.values().filter(|s| !s.is_sealed && !inner.is_active(s));
             complete.cloned().collect()
         };
         for segment in plain {
@@ -244,10 +227,7 @@ impl Journal {
             state.clone()
         };
         let bytes = Bytes::from(serde_json::to_vec(&state).unwrap_or_default());
-        match self
-            .on_any_drive(move |dir| drives::replace(dir, state::FILE, &bytes))
-            .await
-        {
+        match self.on_any_drive(move |dir| drives::replace(dir, state::FILE, &bytes)).await {
             Ok(_) => *saved = state,
             Err(error) => tracing::debug!(%error, "the state of the audit log could not be saved"),
         }
@@ -265,12 +245,7 @@ impl Journal {
     /// The segments for which `is_wanted` holds, oldest first within each stream.
     pub(crate) fn segments(&self, is_wanted: impl Fn(&Segment) -> bool) -> Vec<Segment> {
         let inner = self.inner.lock();
-        inner
-            .segments
-            .values()
-            .filter(|s| is_wanted(s))
-            .cloned()
-            .collect()
+        inner.segments.values().filter(|s| is_wanted(s)).cloned().collect()
     }
 
     /// The lines of a segment: at least those that it had when it was listed. `None` if it has expired since.
@@ -282,12 +257,7 @@ impl Journal {
                 Ok(content) => return Ok(Some(content)),
                 Err(error) => error,
             };
-            let now = self
-                .inner
-                .lock()
-                .segments
-                .get(&(segment.stream, segment.id))
-                .cloned();
+            let now = self.inner.lock().segments.get(&(segment.stream, segment.id)).cloned();
             match now {
                 None => return Ok(None),
                 Some(now) if now != segment && error.kind() == ErrorKind::NotFound => segment = now,
@@ -298,10 +268,7 @@ impl Journal {
 
     /// The records after a cursor, up to about `bytes_max`.
     pub(crate) async fn read_after(&self, cursor: Cursor, bytes_max: usize) -> io::Result<Batch> {
-        let mut batch = Batch {
-            next: cursor,
-            ..Batch::default()
-        };
+        let mut batch = Batch { next: cursor, ..Batch::default() };
         for segment in self.segments(|segment| cursor.remaining(segment) > 0) {
             let (n_records, n_remaining) = (segment.extent.n_records, cursor.remaining(&segment));
             let content = match self.read(&segment).await {
@@ -335,13 +302,7 @@ impl Journal {
     }
 
     pub(crate) fn cursor(&self, sink: Sink) -> Cursor {
-        self.inner
-            .lock()
-            .state
-            .cursors
-            .get(&sink)
-            .copied()
-            .unwrap_or_default()
+        self.inner.lock().state.cursors.get(&sink).copied().unwrap_or_default()
     }
 
     /// Notes how far a sink has come, and how many records it had to pass over.
@@ -356,12 +317,7 @@ impl Journal {
     /// Records that a sink has not received.
     pub(crate) fn pending(&self, sink: Sink) -> u64 {
         let cursor = self.cursor(sink);
-        self.inner
-            .lock()
-            .segments
-            .values()
-            .map(|s| cursor.remaining(s))
-            .sum()
+        self.inner.lock().segments.values().map(|s| cursor.remaining(s)).sum()
     }
 
     /// The records of all segments, and their size on disk.
@@ -407,9 +363,7 @@ impl Journal {
 
 impl Inner {
     fn active_segment(&self, stream: Stream) -> Option<Segment> {
-        self.segments
-            .get(&(stream, self.active[stream as usize]?))
-            .cloned()
+        self.segments.get(&(stream, self.active[stream as usize]?)).cloned()
     }
 
     fn is_active(&self, segment: &Segment) -> bool {
@@ -433,10 +387,7 @@ impl Inner {
         let oldest_ms = now_ms.saturating_sub(millis(limits.retention));
         let mut expired = Vec::new();
         for stream in Stream::ALL {
-            let segments = self
-                .segments
-                .range((stream, 0)..=(stream, u64::MAX))
-                .map(|(_, s)| s);
+            let segments = self.segments.range((stream, 0)..=(stream, u64::MAX)).map(|(_, s)| s);
             let mut bytes: u64 = segments.clone().map(|segment| segment.bytes).sum();
             // A segment is no older than those before it, whatever a clock that was behind has written into it.
             let mut newest_ms = 0;

@@ -31,10 +31,7 @@ struct Reader {
 
 /// Reads the changes from `since_ms` on in the `lakeport` folders of drives. It blocks.
 pub fn read_changes(homes: &[PathBuf], since_ms: u64) -> JournalChanges {
-    let mut reader = Reader {
-        since_ms,
-        ..Reader::default()
-    };
+    let mut reader = Reader { since_ms, ..Reader::default() };
     for dir in homes.iter().map(|home| home.join("audit")) {
         match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
             Ok(entries) => {
@@ -125,17 +122,12 @@ impl Reader {
         }
         let took_effect = |record: &AuditRecord| {
             record.event == AuditEvent::Admin
-                && (matches!(
-                    record.outcome,
-                    AuditOutcome::Success | AuditOutcome::Unknown
-                ) || !record.changes.is_empty())
+                && (matches!(record.outcome, AuditOutcome::Success | AuditOutcome::Unknown)
+                    || !record.changes.is_empty())
         };
         let mut records: Vec<_> = self.records.into_values().filter(took_effect).collect();
         records.sort_by(|a, b| (&a.time, a.revision).cmp(&(&b.time, b.revision)));
-        JournalChanges {
-            records,
-            problems: self.problems,
-        }
+        JournalChanges { records, problems: self.problems }
     }
 }
 

@@ -42,11 +42,9 @@ impl Journal {
         let newest_ms = self.totals().0.max_ms;
         let gap = match &stored {
             None if has_run_before => Some(Gap::new(Cause::NoJournal, 0, now_ms)),
-            Some(state) if state.started_ms > 0 => Some(Gap::new(
-                Cause::Crashed,
-                newest_ms.max(state.started_ms),
-                now_ms,
-            )),
+            Some(state) if state.started_ms > 0 => {
+                Some(Gap::new(Cause::Crashed, newest_ms.max(state.started_ms), now_ms))
+            }
             _ => None,
         };
         let mut state = stored.unwrap_or_default();
@@ -64,8 +62,7 @@ impl Journal {
             inner.state = state;
         }
         self.save().await;
-        self.unfinished(found.into_iter().flat_map(|found| found.intents).collect())
-            .await
+        self.unfinished(found.into_iter().flat_map(|found| found.intents).collect()).await
     }
 
     /// Adds the segments of drives that were missing at the start.
@@ -88,10 +85,7 @@ impl Journal {
             inner.scanned.insert(dir);
             for segment in found.segments.drain(..) {
                 inner.last_id = inner.last_id.max(segment.id);
-                inner
-                    .segments
-                    .entry((segment.stream, segment.id))
-                    .or_insert(segment);
+                inner.segments.entry((segment.stream, segment.id)).or_insert(segment);
             }
             all.push(found);
         }
@@ -107,23 +101,13 @@ impl Journal {
                 self.remove_intent(path).await;
                 continue;
             };
-            let new = Unfinished {
-                line,
-                time_ms,
-                intents: Vec::new(),
-            };
+            let new = Unfinished { line, time_ms, intents: Vec::new() };
             by_id.entry(id).or_insert(new).intents.push(path);
         }
         let mut unfinished = Vec::new();
         for (id, change) in by_id {
             if self.has_record(&id, change.time_ms).await {
-                join_all(
-                    change
-                        .intents
-                        .into_iter()
-                        .map(|path| self.remove_intent(path)),
-                )
-                .await;
+                join_all(change.intents.into_iter().map(|path| self.remove_intent(path))).await;
             } else {
                 unfinished.push(change);
             }
@@ -156,12 +140,8 @@ fn scan(dir: &Path) -> io::Result<Found> {
             found.state = serde_json::from_slice(&std::fs::read(&path)?).ok();
         } else if is_intent(&name) {
             let content = std::fs::read(&path)?;
-            let last = lines(&content)
-                .filter(|line| Head::of(line).is_some())
-                .last();
-            found
-                .intents
-                .push((path, last.unwrap_or_default().to_vec()));
+            let last = lines(&content).filter(|line| Head::of(line).is_some()).last();
+            found.intents.push((path, last.unwrap_or_default().to_vec()));
         } else if name.ends_with(".tmp") {
             remove(&path)?;
         } else if let Some(segment) = Segment::open(dir, &name)? {
@@ -169,9 +149,7 @@ fn scan(dir: &Path) -> io::Result<Found> {
         }
     }
     // A crash while sealing leaves both forms of a segment.
-    found
-        .segments
-        .sort_by_key(|s| (s.stream, s.id, !s.is_sealed));
+    found.segments.sort_by_key(|s| (s.stream, s.id, !s.is_sealed));
     let mut previous = None;
     found.segments.retain(|segment| {
         let key = Some((segment.stream, segment.id));

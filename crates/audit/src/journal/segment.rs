@@ -55,11 +55,7 @@ pub(crate) struct Extent {
 
 impl Extent {
     pub(crate) fn one(time_ms: u64) -> Self {
-        Self {
-            n_records: 1,
-            min_ms: time_ms,
-            max_ms: time_ms,
-        }
+        Self { n_records: 1, min_ms: time_ms, max_ms: time_ms }
     }
 
     pub(crate) fn add(&mut self, other: Self) {
@@ -124,9 +120,7 @@ pub(crate) fn compress(lines: &[u8]) -> io::Result<Vec<u8>> {
 
 pub(crate) fn decompress(packed: &[u8]) -> io::Result<Vec<u8>> {
     let damaged = |why: String| io::Error::new(ErrorKind::InvalidData, why);
-    let size = zstd::zstd_safe::get_frame_content_size(packed)
-        .ok()
-        .flatten();
+    let size = zstd::zstd_safe::get_frame_content_size(packed).ok().flatten();
     let size = size.and_then(|size| usize::try_from(size).ok());
     let size = size.filter(|size| *size <= CONTENT_BYTES_MAX);
     let size = size.ok_or_else(|| damaged("the file is damaged".to_owned()))?;
@@ -135,8 +129,7 @@ pub(crate) fn decompress(packed: &[u8]) -> io::Result<Vec<u8>> {
 
 impl Segment {
     pub(super) fn plain_path(&self) -> PathBuf {
-        self.dir
-            .join(format!("{}-{}{PLAIN}", self.stream.name(), self.id))
+        self.dir.join(format!("{}-{}{PLAIN}", self.stream.name(), self.id))
     }
 
     fn sealed_name(&self) -> String {
@@ -145,11 +138,7 @@ impl Segment {
 
     /// The name of a sealed segment.
     pub(crate) fn name_of(stream: Stream, id: u64, extent: Extent) -> String {
-        let Extent {
-            n_records,
-            min_ms,
-            max_ms,
-        } = extent;
+        let Extent { n_records, min_ms, max_ms } = extent;
         let stream = stream.name();
         format!("{stream}-{id}-{n_records}-{min_ms}-{max_ms}{SEALED}")
     }
@@ -157,21 +146,14 @@ impl Segment {
     /// The stream and ID in a segment's name, and the extent if it is sealed.
     pub(crate) fn parse_name(name: &str) -> Option<(Stream, u64, Option<Extent>)> {
         let sealed = name.strip_suffix(SEALED);
-        let mut parts = sealed
-            .or(name.strip_suffix(PLAIN))
-            .unwrap_or_default()
-            .split('-');
+        let mut parts = sealed.or(name.strip_suffix(PLAIN)).unwrap_or_default().split('-');
         let stream = parts.next();
         let stream = Stream::ALL.into_iter().find(|s| Some(s.name()) == stream);
         let numbers: Option<Vec<u64>> = parts.map(|part| part.parse().ok()).collect();
         match (stream, numbers.as_deref(), sealed) {
             (Some(stream), Some(&[id]), None) => Some((stream, id, None)),
             (Some(stream), Some(&[id, n_records, min_ms, max_ms]), Some(_)) => {
-                let extent = Extent {
-                    n_records,
-                    min_ms,
-                    max_ms,
-                };
+                let extent = Extent { n_records, min_ms, max_ms };
                 Some((stream, id, Some(extent)))
             }
             _ => None,
@@ -241,10 +223,7 @@ impl Segment {
                     return Ok(content);
                 }
                 Ok(_) => {
-                    return Err(io::Error::new(
-                        ErrorKind::InvalidData,
-                        "the file was cut short",
-                    ));
+                    return Err(io::Error::new(ErrorKind::InvalidData, "the file was cut short"));
                 }
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Err(_) => {}

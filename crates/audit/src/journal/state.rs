@@ -126,11 +126,8 @@ impl State {
             _ => self.gaps.push(gap),
         }
         if self.gaps.len() > GAPS_MAX {
-            let earlier = |at: usize| {
-                self.gaps[..at]
-                    .iter()
-                    .position(|g| g.cause == self.gaps[at].cause)
-            };
+            let earlier =
+                |at: usize| self.gaps[..at].iter().position(|g| g.cause == self.gaps[at].cause);
             let pair = (1..self.gaps.len()).find_map(|at| Some((earlier(at)?, at)));
             if let Some((first, second)) = pair {
                 let gap = self.gaps.remove(second);
@@ -144,19 +141,11 @@ impl State {
         let is_loss = |gap: &&mut Gap| {
             gap.cause == Cause::NoJournal && gap.from_ms == 0 && gap.to_ms > complete_ms
         };
-        let Some(loss) = self
-            .gaps
-            .iter_mut()
-            .find(is_loss)
-            .filter(|_| complete_ms > 0)
-        else {
+        let Some(loss) = self.gaps.iter_mut().find(is_loss).filter(|_| complete_ms > 0) else {
             return;
         };
         loss.from_ms = complete_ms;
-        let earlier = gaps.iter().map(|gap| Gap {
-            to_ms: gap.to_ms.min(complete_ms),
-            ..*gap
-        });
+        let earlier = gaps.iter().map(|gap| Gap { to_ms: gap.to_ms.min(complete_ms), ..*gap });
         self.gaps = earlier.chain(self.gaps.iter().copied()).collect();
     }
 
@@ -173,12 +162,7 @@ impl State {
 
 impl Gap {
     pub(crate) fn new(cause: Cause, from_ms: u64, to_ms: u64) -> Self {
-        Self {
-            cause,
-            from_ms,
-            to_ms,
-            n_records: 0,
-        }
+        Self { cause, from_ms, to_ms, n_records: 0 }
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
@@ -197,10 +181,7 @@ mod tests {
         let mut state = State::default();
         state.add_gap(Gap::new(Cause::NoJournal, 0, 900));
         let archived = [Gap::new(Cause::Disabled, 200, u64::MAX)];
-        let expected = [
-            Gap::new(Cause::Disabled, 200, 500),
-            Gap::new(Cause::NoJournal, 500, 900),
-        ];
+        let expected = [Gap::new(Cause::Disabled, 200, 500), Gap::new(Cause::NoJournal, 500, 900)];
         for _ in 0..2 {
             state.resume(500, &archived);
             assert_eq!(state.gaps, expected);

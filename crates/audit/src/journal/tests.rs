@@ -6,10 +6,7 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 const NOW: u64 = 1_795_132_800_000;
-const LIMITS: Limits = Limits {
-    max_bytes: 64 << 10,
-    retention: Duration::from_hours(8),
-};
+const LIMITS: Limits = Limits { max_bytes: 64 << 10, retention: Duration::from_hours(8) };
 
 struct Node {
     homes: Vec<TempDir>,
@@ -17,18 +14,12 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        Self {
-            homes: vec![tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()],
-        }
+        Self { homes: vec![tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()] }
     }
 
     /// Dropping the journal is a crash.
     async fn start(&self) -> (Journal, Vec<recovery::Unfinished>) {
-        let homes: Vec<PathBuf> = self
-            .homes
-            .iter()
-            .map(|home| home.path().to_owned())
-            .collect();
+        let homes: Vec<PathBuf> = self.homes.iter().map(|home| home.path().to_owned()).collect();
         let journal = Journal::new(Arc::new(move || homes.clone()));
         let unfinished = journal.open(1, false, NOW).await;
         (journal, unfinished)
@@ -37,14 +28,8 @@ impl Node {
 
 fn line(number: u64) -> String {
     // Compresses badly, so that few lines fill the journal.
-    let noise = (1..=8).map(|i| {
-        format!(
-            "{:x}",
-            (number + 1)
-                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-                .wrapping_pow(i)
-        )
-    });
+    let noise = (1..=8)
+        .map(|i| format!("{:x}", (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(i)));
     format!(
         "{{\"id\":\"{number}\",\"time\":\"{}\",\"x\":\"{}\"}}\n",
         times::print(NOW + number),
@@ -55,12 +40,8 @@ fn line(number: u64) -> String {
 /// Admin changes, because they are written however full the machine's drive is.
 async fn append(journal: &Journal, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        let appended = journal.append(
-            Stream::Changes,
-            line(number).into(),
-            Extent::one(NOW + number),
-            NOW,
-        );
+        let appended =
+            journal.append(Stream::Changes, line(number).into(), Extent::one(NOW + number), NOW);
         appended.await.unwrap();
         journal.rotate(LIMITS, NOW);
     }
@@ -70,10 +51,7 @@ async fn append(journal: &Journal, numbers: std::ops::Range<u64>) {
 async fn deliver(journal: &Journal) -> Vec<u64> {
     let mut ids = Vec::new();
     while journal.pending(Sink::Webhook) > 0 {
-        let batch = journal
-            .read_after(journal.cursor(Sink::Webhook), 700)
-            .await
-            .unwrap();
+        let batch = journal.read_after(journal.cursor(Sink::Webhook), 700).await.unwrap();
         ids.extend(
             lines(&batch.lines).map(|line| Head::of(line).unwrap().0.id.parse::<u64>().unwrap()),
         );
@@ -114,10 +92,7 @@ async fn every_record_is_delivered_or_counted() {
     let dropped = journal.state().dropped[&Sink::Webhook];
     assert!(dropped > 0);
     assert_eq!(deliver(&journal).await, Vec::from_iter(dropped..200));
-    assert_eq!(
-        journal.state().expired_ms(Stream::Changes),
-        NOW + dropped - 1
-    );
+    assert_eq!(journal.state().expired_ms(Stream::Changes), NOW + dropped - 1);
 
     let later = NOW + 9 * 3_600_000;
     journal.rotate(LIMITS, later);
@@ -148,11 +123,7 @@ async fn records_go_to_another_drive_when_one_is_lost() {
     let node = Node::new();
     let (journal, _) = node.start().await;
     append(&journal, 0..3).await;
-    let home = journal.segments(|_| true)[0]
-        .dir
-        .parent()
-        .unwrap()
-        .to_owned();
+    let home = journal.segments(|_| true)[0].dir.parent().unwrap().to_owned();
     std::fs::remove_dir_all(&home).unwrap();
     append(&journal, 3..5).await;
     assert!(!home.exists());
@@ -166,10 +137,7 @@ async fn only_an_intent_without_a_record_is_unfinished() {
     let (journal, _) = node.start().await;
     let recorded = journal.write_intent("0", line(0).into()).await.unwrap();
     append(&journal, 0..1).await;
-    journal
-        .write_intent("1", line(1).replace("\"x\"", "\"y\"").into())
-        .await
-        .unwrap();
+    journal.write_intent("1", line(1).replace("\"x\"", "\"y\"").into()).await.unwrap();
     journal.write_intent("1", line(1).into()).await.unwrap();
     let (_, unfinished) = node.start().await;
     let found: Vec<&[u8]> = unfinished.iter().map(|change| &change.line[..]).collect();
@@ -184,9 +152,7 @@ async fn a_hung_drive_is_passed_over() {
     let hung = journal.dirs().remove(0);
     let (release, released) = std::sync::mpsc::channel::<()>();
     tokio::time::pause();
-    let stuck = journal
-        .drives
-        .run(&hung, move || released.recv().map_err(io::Error::other));
+    let stuck = journal.drives.run(&hung, move || released.recv().map_err(io::Error::other));
     let (stuck, ()) = tokio::join!(stuck, tokio::time::advance(2 * drives::HANG));
     tokio::time::resume();
     assert_eq!(stuck.unwrap_err().kind(), ErrorKind::TimedOut);
@@ -208,13 +174,9 @@ async fn the_golden_journal_is_read() {
     let (journal, unfinished) = node.start().await;
     assert_eq!((journal.totals().0.n_records, unfinished.len()), (3, 1));
     assert_eq!(journal.state().dropped[&Sink::Local], 4);
-    let batch = journal
-        .read_after(journal.cursor(Sink::Webhook), 1 << 20)
-        .await
-        .unwrap();
+    let batch = journal.read_after(journal.cursor(Sink::Webhook), 1 << 20).await.unwrap();
     let parse = |line| serde_json::from_slice::<lakeport_admin_api::AuditRecord>(line).unwrap();
-    let events: Vec<String> = lines(&batch.lines)
-        .map(|line| parse(line).event.to_string())
-        .collect();
+    let events: Vec<String> =
+        lines(&batch.lines).map(|line| parse(line).event.to_string()).collect();
     assert_eq!(events, ["admin", "read"]);
 }

@@ -39,10 +39,7 @@ impl Audit {
                 let text = format!("could not be asked: {why}");
                 warning(node.id.0, Kind::Unreachable, &text)
             }));
-            return Response {
-                warnings,
-                ..Response::default()
-            };
+            return Response { warnings, ..Response::default() };
         };
         let deadline = Instant::now() + LIST_TIME_MAX;
         for (node, mut why) in rest.absent {
@@ -87,9 +84,8 @@ impl Audit {
 /// Each record of `copies` once, unless it is in one of `searched`.
 fn parts(copies: Vec<Entry>, searched: &[Entry], filter: &Filter) -> Vec<Part> {
     let searched = longest(searched.to_vec()).0.into_iter();
-    let searched: BTreeMap<_, _> = searched
-        .map(|entry| (entry.segment(), entry.extent.n_records))
-        .collect();
+    let searched: BTreeMap<_, _> =
+        searched.map(|entry| (entry.segment(), entry.extent.n_records)).collect();
     let part = |entry: Entry| {
         let n_skipped = searched.get(&entry.segment()).copied().unwrap_or(0);
         (n_skipped < entry.extent.n_records && filter.may_match(entry.stream, entry.extent))
@@ -137,18 +133,8 @@ mod tests {
     }
 
     fn entry(node: u64, id: u64, n_records: u64) -> Entry {
-        let extent = Extent {
-            n_records,
-            min_ms: id,
-            max_ms: id + 5,
-        };
-        Entry {
-            node,
-            stream: Stream::Requests,
-            id,
-            extent,
-            bytes: 1,
-        }
+        let extent = Extent { n_records, min_ms: id, max_ms: id + 5 };
+        Entry { node, stream: Stream::Requests, id, extent, bytes: 1 }
     }
 
     #[test]
@@ -165,10 +151,7 @@ mod tests {
 
     #[test]
     fn only_the_time_after_the_last_upload_is_in_doubt() {
-        let mut manifest = Manifest {
-            complete_ms: 500,
-            ..Manifest::default()
-        };
+        let mut manifest = Manifest { complete_ms: 500, ..Manifest::default() };
         let kinds = |manifest: &Manifest, since_ms, until_ms| -> Vec<Kind> {
             let found = lacks((1, 100), "why", manifest, &between(since_ms, until_ms));
             found.into_iter().map(|warning| warning.kind).collect()

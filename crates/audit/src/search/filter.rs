@@ -64,16 +64,10 @@ impl Page {
         if !(1..=AUDIT_PAGE_MAX).contains(&limit) {
             return Err(format!("limit must be between 1 and {AUDIT_PAGE_MAX}"));
         }
-        if token
-            .as_deref()
-            .is_some_and(|token| time_of_id(token).is_none())
-        {
+        if token.as_deref().is_some_and(|token| time_of_id(token).is_none()) {
             return Err("pageToken is not the nextPageToken of a response".to_owned());
         }
-        Ok(Self {
-            limit: limit as usize,
-            before: token,
-        })
+        Ok(Self { limit: limit as usize, before: token })
     }
 }
 
@@ -99,15 +93,9 @@ impl Filter {
         };
         if period.since_ms >= period.until_ms {
             let (since, until) = period.texts();
-            return Err(format!(
-                "since ({since}) must be earlier than until ({until})"
-            ));
+            return Err(format!("since ({since}) must be earlier than until ({until})"));
         }
-        if let Some(event) = query
-            .events
-            .iter()
-            .find(|e| matches!(e, AuditEvent::Other(_)))
-        {
+        if let Some(event) = query.events.iter().find(|e| matches!(e, AuditEvent::Other(_))) {
             return Err(format!(
                 "unknown event '{event}': use admin, login, query, metadata, read, access or lifecycle"
             ));
@@ -124,13 +112,7 @@ impl Filter {
             *address = parsed.to_canonical().to_string();
         }
         (query.limit, query.page_token) = (None, None);
-        Ok(Self {
-            period,
-            share_ids: None,
-            needs_share: false,
-            source: None,
-            query,
-        })
+        Ok(Self { period, share_ids: None, needs_share: false, source: None, query })
     }
 
     /// Whether admin changes can match, and whether other records can.
@@ -156,9 +138,7 @@ impl Filter {
         let (query, r) = (&self.query, record);
         let any = |wanted: &Option<String>, fields: &[&Option<String>]| {
             let Some(wanted) = wanted else { return true };
-            fields
-                .iter()
-                .any(|field| field.as_deref().is_some_and(|field| same(wanted, field)))
+            fields.iter().any(|field| field.as_deref().is_some_and(|field| same(wanted, field)))
         };
         let is_visible =
             |ids: &BTreeSet<String>| r.share_id.as_ref().is_some_and(|id| ids.contains(id));
@@ -170,27 +150,18 @@ impl Filter {
         };
         let grants = |share: &str| changes(&[AccessObject::Grant], &|name: &str| same(share, name));
         let changes_table = |wanted: &str| {
-            changes(
-                &[AccessObject::Table, AccessObject::Volume],
-                &|name: &str| {
-                    let parts = name.split_once('.');
-                    same(wanted, name) || parts.is_some_and(|parts| is_named(wanted, parts))
-                },
-            )
+            changes(&[AccessObject::Table, AccessObject::Volume], &|name: &str| {
+                let parts = name.split_once('.');
+                same(wanted, name) || parts.is_some_and(|parts| is_named(wanted, parts))
+            })
         };
         (query.events.is_empty() || query.events.contains(&r.event))
-            && query
-                .outcome
-                .as_ref()
-                .is_none_or(|outcome| *outcome == r.outcome)
+            && query.outcome.as_ref().is_none_or(|outcome| *outcome == r.outcome)
             && (!self.needs_share || r.share_id.is_some())
             && self.share_ids.as_ref().is_none_or(is_visible)
             && (any(&query.share, &[&r.share]) || query.share.as_deref().is_some_and(grants))
             && self.source.as_ref().is_none_or(|source| source.matches(r))
-            && any(
-                &query.recipient,
-                &[&r.recipient, &r.recipient_id, &r.token_id],
-            )
+            && any(&query.recipient, &[&r.recipient, &r.recipient_id, &r.token_id])
             && any(&query.principal, &[&r.principal, &r.access_key])
             && any(&query.action, &[&r.action])
             && any(&query.address, &[&r.address])

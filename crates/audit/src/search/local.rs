@@ -24,10 +24,7 @@ pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Request {
     Records(Filter, Page),
-    Summary {
-        filter: Filter,
-        interval_ms: Option<u64>,
-    },
+    Summary { filter: Filter, interval_ms: Option<u64> },
     Status,
 }
 
@@ -77,22 +74,13 @@ struct Found {
 impl Audit {
     pub(super) async fn respond(&self, request: Request) -> Response {
         if !self.0.is_open.load(Relaxed) {
-            let warning = self.warning(
-                Kind::Unreachable,
-                "is starting, so its records are missing: try again",
-            );
-            return Response {
-                warnings: vec![warning],
-                is_starting: true,
-                ..Response::default()
-            };
+            let warning = self
+                .warning(Kind::Unreachable, "is starting, so its records are missing: try again");
+            return Response { warnings: vec![warning], is_starting: true, ..Response::default() };
         }
         self.flush().await;
         let Some(filter) = request.filter().cloned() else {
-            let always = Period {
-                since_ms: 0,
-                until_ms: u64::MAX,
-            };
+            let always = Period { since_ms: 0, until_ms: u64::MAX };
             return Response {
                 status: Some(self.node_status()),
                 warnings: self.gaps(always, true),
@@ -112,9 +100,7 @@ impl Audit {
         let expired_ms = Stream::ALL.map(|stream| state.expired_ms(stream));
         warnings.extend(expiry_warnings(self.0.node.0, expired_ms, &filter));
         let is_kept = |entry: &Entry| entry.extent.max_ms > expired_ms[entry.stream as usize];
-        response
-            .unsearched
-            .extend(unsearched.into_iter().filter(is_kept));
+        response.unsearched.extend(unsearched.into_iter().filter(is_kept));
         response.warnings = warnings;
         response
     }
@@ -157,9 +143,7 @@ impl Audit {
                 break;
             }
             let read = match Instant::now() < deadline {
-                true => timeout_at(deadline, self.read_part(&part, &mut response))
-                    .await
-                    .ok(),
+                true => timeout_at(deadline, self.read_part(&part, &mut response)).await.ok(),
                 false => None,
             };
             let content = match read {
@@ -186,18 +170,14 @@ impl Audit {
                 Ok(found) => found,
                 Err(error) => {
                     let text = format!("failed to search: {error}");
-                    response
-                        .warnings
-                        .push(self.warning(Kind::Unreadable, &text));
+                    response.warnings.push(self.warning(Kind::Unreadable, &text));
                     return response;
                 }
             };
         }
         if found.n_damaged > 0 {
             let text = format!("can't read {} records: {failure}", found.n_damaged);
-            response
-                .warnings
-                .push(self.warning(Kind::Unreadable, &text));
+            response.warnings.push(self.warning(Kind::Unreadable, &text));
         }
         Response {
             records: found.records.into_values().collect(),
@@ -251,13 +231,7 @@ impl Audit {
         let mut warnings = gap_warnings(self.0.node.0, &gaps, period, wants_requests);
         let n_unwritten = self.0.recorder.n_unwritten.load(Relaxed);
         if n_unwritten > 0 {
-            let why = self
-                .0
-                .errors
-                .lock()
-                .get(&Sink::Local)
-                .cloned()
-                .unwrap_or_default();
+            let why = self.0.errors.lock().get(&Sink::Local).cloned().unwrap_or_default();
             let text = format!(
                 "has {n_unwritten} records in memory that are not searched, because no drive takes them: {why}"
             );
@@ -295,11 +269,7 @@ impl Audit {
 }
 
 pub(super) fn warning(node: u64, kind: Kind, text: &str) -> AuditWarning {
-    AuditWarning {
-        node: Some(node),
-        kind,
-        message: format!("node {node} {text}"),
-    }
+    AuditWarning { node: Some(node), kind, message: format!("node {node} {text}") }
 }
 
 /// `wants_requests` is false if only admin changes matter, which are recorded despite crashes and settings.

@@ -60,11 +60,8 @@ impl Audit {
                 has_more |= found.records.len() > limit;
                 found.records.truncate(limit);
             }
-            found.next_page_token = found
-                .records
-                .last()
-                .filter(|_| has_more)
-                .map(|last| last.id.clone());
+            found.next_page_token =
+                found.records.last().filter(|_| has_more).map(|last| last.id.clone());
             Ok(found)
         })
     }
@@ -77,13 +74,7 @@ impl Audit {
         interval: Option<Duration>,
     ) -> BoxFuture<'a, Result<Summarized, ReadError>> {
         let interval_ms = interval.map(times::millis);
-        let responses = self.ask_all(
-            view,
-            Request::Summary {
-                filter,
-                interval_ms,
-            },
-        );
+        let responses = self.ask_all(view, Request::Summary { filter, interval_ms });
         Box::pin(async move {
             let (mut responses, mut summary, mut warnings) =
                 (responses?, Summary::default(), Vec::new());
@@ -163,9 +154,7 @@ impl Audit {
                     rest.searched.append(&mut response.searched);
                     return response;
                 }
-                Ok(_) => rest
-                    .absent
-                    .push((node, "it is starting: try again".to_owned())),
+                Ok(_) => rest.absent.push((node, "it is starting: try again".to_owned())),
                 Err(why) => rest.absent.push((node, why)),
             }
             Response::default()
@@ -186,25 +175,14 @@ impl Audit {
             return Err("it has left the cluster".to_owned());
         }
         let (node, state) = (node.id, node.state);
-        let peers = self
-            .0
-            .peers
-            .as_ref()
-            .ok_or("this node is not in a cluster")?;
+        let peers = self.0.peers.as_ref().ok_or("this node is not in a cluster")?;
         let limit = match state == NodeState::NodeDown || matches!(request, Request::Status) {
             true => SHORT_CALL_TIME_MAX,
             false => CALL_TIME_MAX,
         };
         let frame = Frame::of(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
-        let response = peers
-            .call(
-                node,
-                Lane::Calls,
-                (AuditService::NAME, METHOD),
-                frame,
-                limit,
-            )
-            .await;
+        let response =
+            peers.call(node, Lane::Calls, (AuditService::NAME, METHOD), frame, limit).await;
         let response = response.map_err(|error| match error {
             Error::Refused { .. } => format!("it may run an earlier release ({error})"),
             _ => error.to_string(),
@@ -214,9 +192,8 @@ impl Audit {
             let plain = std::io::BufReader::new(std::io::Read::take(plain, RESPONSE_BYTES_MAX));
             Ok::<Response, std::io::Error>(serde_json::from_reader(plain)?)
         };
-        let decoded = tokio::task::spawn_blocking(decode)
-            .await
-            .map_err(|error| error.to_string())?;
+        let decoded =
+            tokio::task::spawn_blocking(decode).await.map_err(|error| error.to_string())?;
         decoded.map_err(|error| error.to_string())
     }
 }
@@ -250,11 +227,8 @@ impl Service for AuditService {
         let response = self.0.respond(request).await;
         // Compressed, so that the largest summary fits a frame; and not on the threads that Raft needs.
         let encode = move || zstd::bulk::compress(&serde_json::to_vec(&response)?, 1);
-        let encoded = tokio::task::spawn_blocking(encode)
-            .await
-            .map_err(|error| failed(error.to_string()))?;
-        Ok(Frame::of(
-            encoded.map_err(|error| failed(error.to_string()))?,
-        ))
+        let encoded =
+            tokio::task::spawn_blocking(encode).await.map_err(|error| failed(error.to_string()))?;
+        Ok(Frame::of(encoded.map_err(|error| failed(error.to_string()))?))
     }
 }

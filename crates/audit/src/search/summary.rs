@@ -84,10 +84,7 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn add(&mut self, record: AuditRecord, time_ms: u64, interval_ms: Option<u64>) {
         let is_success = record.outcome == AuditOutcome::Success;
-        let Some(share) = record
-            .share
-            .filter(|_| record.table.is_some() || !is_success)
-        else {
+        let Some(share) = record.share.filter(|_| record.table.is_some() || !is_success) else {
             return;
         };
         // Strangers could fill the summary with invented names.
@@ -115,13 +112,9 @@ impl Summary {
             }
             _ => sums.metadata_requests += 1,
         }
-        let version = record
-            .version
-            .filter(|_| is_answered && record.event != AuditEvent::Metadata);
-        widen(
-            &mut sums.versions,
-            version.map(|version| (version, version)),
-        );
+        let version =
+            record.version.filter(|_| is_answered && record.event != AuditEvent::Metadata);
+        widen(&mut sums.versions, version.map(|version| (version, version)));
         widen(&mut sums.times_ms, Some((time_ms, time_ms)));
         sums.add_addresses(record.address);
         let source = record.source.filter(|_| is_known);
@@ -207,10 +200,7 @@ fn widen(range: &mut Option<(u64, u64)>, other: Option<(u64, u64)>) {
 
 impl Histogram {
     fn add(&mut self, ms: f64) {
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "saturates, at far more than a year"
-        )]
+        #[expect(clippy::cast_possible_truncation, reason = "saturates, at far more than a year")]
         let bucket = ((ms * 1_000.0).max(1.0).log2() * BUCKETS_PER_DOUBLING).ceil() as u8;
         *self.counts.entry(bucket).or_default() += 1;
         self.sum_ms += ms;
@@ -232,10 +222,7 @@ impl Histogram {
     fn buckets(&self) -> BTreeMap<String, u64> {
         let upper_us =
             |bucket: u8| format!("{:.1}", (f64::from(bucket) / BUCKETS_PER_DOUBLING).exp2());
-        self.counts
-            .iter()
-            .map(|(bucket, n)| (upper_us(*bucket), *n))
-            .collect()
+        self.counts.iter().map(|(bucket, n)| (upper_us(*bucket), *n)).collect()
     }
 
     fn latency(&self) -> Latency {
@@ -246,9 +233,8 @@ impl Histogram {
                 seen += **n;
                 seen * 100 >= count * percent
             });
-            let upper_us = reached.map_or(0.0, |(bucket, _)| {
-                (f64::from(*bucket) / BUCKETS_PER_DOUBLING).exp2()
-            });
+            let upper_us = reached
+                .map_or(0.0, |(bucket, _)| (f64::from(*bucket) / BUCKETS_PER_DOUBLING).exp2());
             (upper_us.round() / 1_000.0).min(self.max_ms)
         };
         Latency {
@@ -285,10 +271,7 @@ mod tests {
         }
         odd.merge(even);
         let latency = odd.latency();
-        assert_eq!(
-            (odd.count(), latency.mean_ms, latency.max_ms),
-            (1_000, 500.5, 1_000.0)
-        );
+        assert_eq!((odd.count(), latency.mean_ms, latency.max_ms), (1_000, 500.5, 1_000.0));
         assert!((500.0..=595.0).contains(&latency.p50_ms), "{latency:?}");
         assert!((990.0..=1_000.0).contains(&latency.p99_ms), "{latency:?}");
         assert_eq!(Histogram::default().latency(), Latency::default());

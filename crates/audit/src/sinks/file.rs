@@ -25,9 +25,7 @@ impl Deliver for FileSink {
         let (Some(target), journal) = (&config.file, &audit.0.journal) else {
             return Ok(Next::OnRecords);
         };
-        let batch = journal
-            .read_after(journal.cursor(Sink::File), BATCH_BYTES)
-            .await;
+        let batch = journal.read_after(journal.cursor(Sink::File), BATCH_BYTES).await;
         let batch = batch.map_err(|error| error.to_string())?;
         if !batch.lines.is_empty() {
             let path = PathBuf::from(target.replace("{node}", &audit.0.node.to_string()));
@@ -36,11 +34,7 @@ impl Deliver for FileSink {
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }
         journal.advance(Sink::File, batch.next, batch.n_lost);
-        Ok(if batch.is_full {
-            Next::Now
-        } else {
-            Next::OnRecords
-        })
+        Ok(if batch.is_full { Next::Now } else { Next::OnRecords })
     }
 }
 
@@ -53,12 +47,7 @@ fn write(path: &Path, lines: &[u8]) -> io::Result<()> {
     // It may be on one of the store's drives.
     check_room(dir)?;
     let mut options = std::fs::OpenOptions::new();
-    let mut file = options
-        .read(true)
-        .append(true)
-        .create(true)
-        .mode(0o640)
-        .open(path)?;
+    let mut file = options.read(true).append(true).create(true).mode(0o640).open(path)?;
     let mut last = [b'\n'];
     if let Some(at) = file.metadata()?.len().checked_sub(1) {
         file.read_exact_at(&mut last, at)?;

@@ -36,17 +36,12 @@ impl Deliver for WebhookSink {
             (self.url, self.n_halvings) = (webhook.url.clone(), 0);
         }
         let bytes_max = BATCH_BYTES >> self.n_halvings;
-        let batch = journal
-            .read_after(journal.cursor(Sink::Webhook), bytes_max)
-            .await;
+        let batch = journal.read_after(journal.cursor(Sink::Webhook), bytes_max).await;
         let batch = batch.map_err(|error| error.to_string())?;
         if !batch.lines.is_empty() {
             let client = match &self.client {
                 Some(client) => client.clone(),
-                None => self
-                    .client
-                    .insert(client(audit.0.ca_file.as_deref())?)
-                    .clone(),
+                None => self.client.insert(client(audit.0.ca_file.as_deref())?).clone(),
             };
             let mut request = client
                 .post(&webhook.url)
@@ -56,9 +51,7 @@ impl Deliver for WebhookSink {
                 request = request.header(AUTHORIZATION, value);
             }
             let response = request.body(batch.lines).send().await;
-            let status = response
-                .map_err(|error| causes(&error.without_url()))?
-                .status();
+            let status = response.map_err(|error| causes(&error.without_url()))?.status();
             if status == StatusCode::PAYLOAD_TOO_LARGE && bytes_max > 1 {
                 self.n_halvings += 1;
                 return Ok(Next::Now);
@@ -68,10 +61,6 @@ impl Deliver for WebhookSink {
             }
         }
         journal.advance(Sink::Webhook, batch.next, batch.n_lost);
-        Ok(if batch.is_full {
-            Next::Now
-        } else {
-            Next::OnRecords
-        })
+        Ok(if batch.is_full { Next::Now } else { Next::OnRecords })
     }
 }

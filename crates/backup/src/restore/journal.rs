@@ -11,10 +11,8 @@ use time::format_description::well_known::Rfc3339;
 const DISCOVERY: &str = "lakeport:discovery";
 
 /// Actions that may take access away, and whose records have never said how.
-const OPAQUE_ACTIONS: [&str; 2] = [
-    "s3:PutBucketPublicAccessBlock",
-    "s3:PutBucketObjectLockConfiguration",
-];
+const OPAQUE_ACTIONS: [&str; 2] =
+    ["s3:PutBucketPublicAccessBlock", "s3:PutBucketObjectLockConfiguration"];
 /// Parts of the actions that may take access away, and whose records say how from feature level 11 on.
 const ACCESS_ACTIONS: [&str; 7] = [
     "DeltaSharingUpdate",
@@ -115,15 +113,12 @@ impl Entry {
         self.is_legacy = !OPAQUE_ACTIONS.contains(&action) && segments != ["signing-key"];
         match (record.method.as_str(), &segments[..], shares) {
             ("DELETE", [kind, name], _) if object_at(kind).is_some() => {
-                self.changes
-                    .extend(object_at(kind).map(|object| change(object, name, None)));
+                self.changes.extend(object_at(kind).map(|object| change(object, name, None)));
             }
             ("POST", ["recipients", name, verb @ ("grant" | "revoke")], Some(shares)) => {
                 let after = (*verb == "grant").then(Access::default);
                 self.recipient = Some((*name).to_owned());
-                let grants = shares
-                    .iter()
-                    .map(|share| change(Object::Grant, share, after.clone()));
+                let grants = shares.iter().map(|share| change(Object::Grant, share, after.clone()));
                 self.changes.extend(grants);
             }
             _ if !self.is_legacy
@@ -153,15 +148,9 @@ fn object_at(segment: &str) -> Option<Object> {
 }
 
 fn decode(segment: &str) -> String {
-    let escaped = segment
-        .replace('+', "%2B")
-        .replace('&', "%26")
-        .replace('=', "%3D");
+    let escaped = segment.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
     let mut pairs = url::form_urlencoded::parse(escaped.as_bytes());
-    pairs
-        .next()
-        .map(|(name, _)| name.into_owned())
-        .unwrap_or_default()
+    pairs.next().map(|(name, _)| name.into_owned()).unwrap_or_default()
 }
 
 /// Milliseconds since the epoch of an RFC 3339 time.

@@ -39,9 +39,8 @@ pub fn drives_of_node(
         (None, [only]) => *only,
         (Some(node), _) if nodes.contains(&node) => node,
         _ => {
-            let list: Vec<String> = members()
-                .map(|row| format!("{} ({})", row.node_id, row.api_address))
-                .collect();
+            let list: Vec<String> =
+                members().map(|row| format!("{} ({})", row.node_id, row.api_address)).collect();
             return Err(Error::refused(
                 format!("the backup has the nodes {}", list.join(", ")),
                 "say with --node which of them this machine replaces",
@@ -49,9 +48,7 @@ pub fn drives_of_node(
         }
     };
     let own = rows.drives.iter();
-    let mut own: Vec<_> = own
-        .filter(|(_, row)| row.node_id == node && !is_given_up(row))
-        .collect();
+    let mut own: Vec<_> = own.filter(|(_, row)| row.node_id == node && !is_given_up(row)).collect();
     if paths.len() != own.len() || paths.iter().collect::<BTreeSet<_>>().len() != own.len() {
         return Err(Error::refused(
             format!("node {node} had {} drives", own.len()),
@@ -69,10 +66,5 @@ pub fn drives_of_node(
     }
     drives.extend(paths.into_iter().zip(moved));
     drives.sort();
-    Ok(NewDrives {
-        backup,
-        node,
-        nodes,
-        drives,
-    })
+    Ok(NewDrives { backup, node, nodes, drives })
 }

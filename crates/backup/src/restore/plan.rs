@@ -145,10 +145,7 @@ impl Plan {
     /// A survey is of the node that had most of its drives. One that has none of the backup's is a new node.
     fn place_nodes(&mut self, surveys: Vec<Survey>, level: u32, now_ms: u64) -> Result<(), Error> {
         for survey in surveys {
-            let known = survey
-                .drives
-                .iter()
-                .filter_map(|d| self.rows.drives.get(&d.id.0));
+            let known = survey.drives.iter().filter_map(|d| self.rows.drives.get(&d.id.0));
             let known: Vec<&DriveRow> = known.collect();
             let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
             for drive in known.iter().filter(|drive| !is_given_up(drive)) {
@@ -175,11 +172,7 @@ impl Plan {
             if !is_here {
                 self.findings.missing_nodes.push(row.node_id);
             }
-            row.set_state(if is_here {
-                NodeState::NodeUp
-            } else {
-                NodeState::NodeDown
-            });
+            row.set_state(if is_here { NodeState::NodeUp } else { NodeState::NodeDown });
             row.revision = self.rows.counters.revision;
         }
         Ok(())
@@ -188,12 +181,7 @@ impl Plan {
     /// It reports its addresses when it starts.
     fn add_node(&mut self, feature_level: u32, joined_ms: u64) -> u64 {
         let node_id = self.rows.nodes.keys().last().map_or(1, |last| last + 1);
-        let row = NodeRow {
-            node_id,
-            joined_ms,
-            feature_level,
-            ..NodeRow::default()
-        };
+        let row = NodeRow { node_id, joined_ms, feature_level, ..NodeRow::default() };
         self.rows.nodes.insert(node_id, row);
         self.findings.added_nodes.push(node_id);
         node_id
@@ -232,9 +220,7 @@ impl Plan {
                 row.replaced_by = Bytes::copy_from_slice(successor.as_bytes());
                 (row.state_since_ms, row.revision) = (now_ms, revision);
             } else if !is_given_up(row) && self.nodes.contains_key(&row.node_id) {
-                self.findings
-                    .missing_drives
-                    .push(name(row.node_id, &row.label));
+                self.findings.missing_drives.push(name(row.node_id, &row.label));
             }
         }
         added.into_values().collect()
@@ -247,9 +233,7 @@ impl Plan {
             self.findings.moved_positions += drives.locate(group);
             group.revision = self.rows.counters.revision;
         }
-        let unknown = drives
-            .groups()
-            .filter(|id| !self.rows.placement_groups.contains_key(id));
+        let unknown = drives.groups().filter(|id| !self.rows.placement_groups.contains_key(id));
         self.findings.unknown_placement_groups = unknown.collect();
     }
 
@@ -265,8 +249,7 @@ impl Plan {
             others.retain(|(_, node)| !row.voters.contains(node));
             others.sort_unstable();
             let missing = wanted.saturating_sub(row.voters.len());
-            row.voters
-                .extend(others.iter().take(missing).map(|(_, node)| node));
+            row.voters.extend(others.iter().take(missing).map(|(_, node)| node));
             for node in &row.voters {
                 *votes.entry(*node).or_default() += 1;
             }
@@ -276,11 +259,8 @@ impl Plan {
     }
 
     fn mark_pending(&mut self, backup: &Summary, now_ms: u64) -> Result<(), Error> {
-        let pending = PendingRestore {
-            backup: backup.id.clone(),
-            plan: self.id(),
-            restored_ms: now_ms,
-        };
+        let pending =
+            PendingRestore { backup: backup.id.clone(), plan: self.id(), restored_ms: now_ms };
         let row = SettingRow {
             key: RESTORE_SETTING.to_owned(),
             current: Some(SettingValue {
@@ -307,10 +287,7 @@ fn check(backup: &Summary, surveys: &[Survey]) -> Result<u64, Error> {
         let level = backup.feature_level;
         let message =
             format!("backup {id} has feature level {level}, and this version only {FEATURE_LEVEL}");
-        return Err(Error::refused(
-            message,
-            "restore it with the version that made it",
-        ));
+        return Err(Error::refused(message, "restore it with the version that made it"));
     }
     let mut drives = BTreeSet::new();
     for survey in surveys {
@@ -318,30 +295,19 @@ fn check(backup: &Summary, surveys: &[Survey]) -> Result<u64, Error> {
             let (theirs, ours) = (backup.cluster, survey.cluster);
             let message =
                 format!("backup {id} is of store {theirs}, but the drives belong to store {ours}");
-            return Err(Error::refused(
-                message,
-                "choose a backup of the drives' store",
-            ));
+            return Err(Error::refused(message, "choose a backup of the drives' store"));
         }
         if survey.drives.is_empty() || !survey.drives.iter().all(|drive| drives.insert(drive.id)) {
             let message = "a survey has no drive, or two surveys have the same one";
-            return Err(Error::refused(
-                message,
-                "pass exactly one survey for each node",
-            ));
+            return Err(Error::refused(message, "pass exactly one survey for each node"));
         }
     }
     let now_ms = surveys.iter().map(|survey| survey.taken_ms).max();
-    now_ms
-        .filter(|now_ms| *now_ms >= backup.created_ms)
-        .ok_or_else(|| {
-            let made = print_time(TimestampMs(backup.created_ms));
-            let message = format!("the drives were surveyed before the backup was made at {made}");
-            Error::refused(
-                message,
-                "check this machine's clock, and survey the drives again",
-            )
-        })
+    now_ms.filter(|now_ms| *now_ms >= backup.created_ms).ok_or_else(|| {
+        let made = print_time(TimestampMs(backup.created_ms));
+        let message = format!("the drives were surveyed before the backup was made at {made}");
+        Error::refused(message, "check this machine's clock, and survey the drives again")
+    })
 }
 
 fn surveyed(nodes: &BTreeMap<u64, Survey>) -> impl Iterator<Item = (u64, &SurveyedDrive)> {
@@ -358,10 +324,7 @@ pub(super) fn is_member(node: &NodeRow) -> bool {
 }
 
 fn is_gone(drive: &DriveRow) -> bool {
-    matches!(
-        drive.state(),
-        DriveState::DriveReplaced | DriveState::DriveRemoved
-    )
+    matches!(drive.state(), DriveState::DriveReplaced | DriveState::DriveRemoved)
 }
 
 pub(super) fn is_given_up(drive: &DriveRow) -> bool {

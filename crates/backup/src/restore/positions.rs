@@ -45,18 +45,10 @@ impl<'a> Drives<'a> {
                 usable.insert(drive.id.0);
             }
             for (group, found) in &drive.groups {
-                by_group
-                    .entry(*group)
-                    .or_default()
-                    .push((drive.id.0, found));
+                by_group.entry(*group).or_default().push((drive.id.0, found));
             }
         }
-        Self {
-            rows,
-            added,
-            usable,
-            by_group,
-        }
+        Self { rows, added, usable, by_group }
     }
 
     /// Every placement group that some drive knows.
@@ -99,14 +91,10 @@ impl<'a> Drives<'a> {
         holders.retain(|(id, found)| self.usable.contains(id) && found.shards.contains_key(&shard));
         holders.sort_by_key(|(id, found)| (Reverse((found.shards[&shard], found.epoch)), *id));
         // A known drive without a later epoch has only leftovers of a move from before the backup.
-        let mut newer = holders
-            .iter()
-            .filter(|(id, found)| self.added.contains(id) || found.epoch > epoch);
+        let mut newer =
+            holders.iter().filter(|(id, found)| self.added.contains(id) || found.epoch > epoch);
         let newer = newer.find(|(id, _)| *id != drive && Some(*id) != previous);
-        let successor = self
-            .rows
-            .get(&drive)
-            .and_then(|row| id_of(&row.replaced_by));
+        let successor = self.rows.get(&drive).and_then(|row| id_of(&row.replaced_by));
         let Some(new) = newer.map(|(id, _)| *id).or(successor) else {
             return Place {
                 drive,
@@ -117,10 +105,7 @@ impl<'a> Drives<'a> {
             };
         };
         let other = holders.iter().map(|(id, _)| *id).find(|id| *id != new);
-        let missing = previous
-            .into_iter()
-            .chain([drive])
-            .find(|id| !self.usable.contains(id));
+        let missing = previous.into_iter().chain([drive]).find(|id| !self.usable.contains(id));
         Place {
             drive: new,
             previous: other.or(missing),
@@ -135,11 +120,8 @@ impl<'a> Drives<'a> {
         let node_of = |drive: Uuid| self.rows.get(&drive).map_or(0, |row| row.node_id);
         let on_node =
             |drives: &BTreeSet<Uuid>, node| drives.iter().filter(|d| node_of(**d) == node).count();
-        let before: BTreeSet<Uuid> = group
-            .positions
-            .iter()
-            .filter_map(|p| id_of(&p.drive_id))
-            .collect();
+        let before: BTreeSet<Uuid> =
+            group.positions.iter().filter_map(|p| id_of(&p.drive_id)).collect();
         // Groups on a single node, and closed ones, may exceed their limit.
         let most = before.iter().map(|drive| on_node(&before, node_of(*drive)));
         let most = most.fold(group.most_per_node as usize, usize::max);
@@ -153,18 +135,11 @@ impl<'a> Drives<'a> {
         order.retain(|place| !(fits(&used, place.drive) && used.insert(place.drive)));
         for place in order {
             // Moving it once more would lose sight of one of two drives with its shards.
-            if place.has_shards
-                && place
-                    .previous
-                    .is_some_and(|drive| self.usable.contains(&drive))
+            if place.has_shards && place.previous.is_some_and(|drive| self.usable.contains(&drive))
             {
                 continue;
             }
-            let mut free = self
-                .usable
-                .iter()
-                .copied()
-                .filter(|drive| fits(&used, *drive));
+            let mut free = self.usable.iter().copied().filter(|drive| fits(&used, *drive));
             let takes_shards = |drive: &Uuid| {
                 let row = self.rows.get(drive);
                 row.is_some_and(|row| {

@@ -36,10 +36,7 @@ fn backup() -> Summary {
 fn rows() -> ClusterRows {
     let mut rows = ClusterRows::default();
     for (drive, node_id, label) in [(1, 1, "/a"), (2, 2, "/a"), (3, 3, "/a"), (4, 1, "/b")] {
-        let node = NodeRow {
-            node_id,
-            ..NodeRow::default()
-        };
+        let node = NodeRow { node_id, ..NodeRow::default() };
         rows.nodes.insert(node_id, node);
         let row = DriveRow {
             drive_id: bytes(drive),
@@ -50,10 +47,7 @@ fn rows() -> ClusterRows {
         };
         rows.drives.insert(Uuid::from_u128(drive), row);
     }
-    let position = |drive| Position {
-        drive_id: bytes(drive),
-        previous_drive_id: Bytes::new(),
-    };
+    let position = |drive| Position { drive_id: bytes(drive), previous_drive_id: Bytes::new() };
     let group = PlacementGroupRow {
         placement_group: 1,
         epoch: EPOCH,
@@ -62,11 +56,7 @@ fn rows() -> ClusterRows {
         ..PlacementGroupRow::default()
     };
     rows.placement_groups.insert(1, group);
-    let index = IndexGroupRow {
-        index_group: 1,
-        voters: vec![2, 3, 1],
-        ..IndexGroupRow::default()
-    };
+    let index = IndexGroupRow { index_group: 1, voters: vec![2, 3, 1], ..IndexGroupRow::default() };
     rows.index_groups.insert(1, index);
     rows
 }
@@ -78,14 +68,7 @@ fn survey(drives: &[Found]) -> Survey {
             id: DriveId(Uuid::from_u128(*id)),
             path: (*path).to_owned(),
             capacity_bytes: 1,
-            groups: [(
-                1,
-                GroupOnDrive {
-                    epoch: *epoch,
-                    shards,
-                },
-            )]
-            .into(),
+            groups: [(1, GroupOnDrive { epoch: *epoch, shards })].into(),
         }
     };
     Survey {
@@ -124,11 +107,7 @@ fn unchanged_drives_keep_their_positions_and_counters_skip_ahead() {
     let plan = check(&[one, TWO, THREE], [(1, 0), (2, 0), (3, 0)]);
     assert_eq!(plan.findings, Findings::default());
     let counters = plan.rows.counters;
-    let next = [
-        counters.revision,
-        counters.last_incarnation,
-        counters.last_bucket_id,
-    ];
+    let next = [counters.revision, counters.last_incarnation, counters.last_bucket_id];
     assert_eq!(next, [2_000_000; 3]);
     assert_eq!(plan.rows.index_groups[&1].voters, [2, 3, 1]);
 }
@@ -140,10 +119,7 @@ fn positions_follow_their_shards() {
     let moving = &[(1, "/a", 6, &[0][..]), (4, "/b", 6, &[0])];
     check(&[moving, TWO, THREE], [(4, 1), (2, 0), (3, 0)]);
     // Drive 1 may be unmounted, and still have shards that drive 4 lacks.
-    let plan = check(
-        &[&[(4, "/b", 6, &[0])], TWO, THREE],
-        [(4, 1), (2, 0), (3, 0)],
-    );
+    let plan = check(&[&[(4, "/b", 6, &[0])], TWO, THREE], [(4, 1), (2, 0), (3, 0)]);
     assert_eq!(plan.findings.missing_drives, ["/a of node 1"]);
 }
 
@@ -174,21 +150,9 @@ fn a_new_node_takes_the_votes_of_a_missing_one() {
 
 #[test]
 fn surveys_that_do_not_fit_are_refused() {
-    let foreign = Survey {
-        cluster: ClusterId(Uuid::from_u128(2)),
-        ..survey(ONE)
-    };
-    let early = Survey {
-        taken_ms: 999,
-        ..survey(ONE)
-    };
-    for surveys in [
-        vec![],
-        vec![foreign],
-        vec![early],
-        vec![survey(ONE); 2],
-        vec![survey(&[])],
-    ] {
+    let foreign = Survey { cluster: ClusterId(Uuid::from_u128(2)), ..survey(ONE) };
+    let early = Survey { taken_ms: 999, ..survey(ONE) };
+    for surveys in [vec![], vec![foreign], vec![early], vec![survey(ONE); 2], vec![survey(&[])]] {
         let plan = Plan::new(&backup(), rows(), surveys);
         assert!(matches!(plan, Err(Error::Refused { .. })), "{plan:?}");
     }

@@ -93,10 +93,7 @@ pub(crate) fn answered(
 
 fn answer_of(row: OnceRow) -> Result<Outcome, Error> {
     let answer = row.answer.and_then(|answer| answer.kind);
-    let corrupt = || ReadError::Corrupt {
-        what: "answer",
-        key: Vec::new(),
-    };
+    let corrupt = || ReadError::Corrupt { what: "answer", key: Vec::new() };
     answer.ok_or_else(|| corrupt().into())
 }
 
@@ -108,14 +105,8 @@ pub(super) fn entries_of(answer: Outcome) -> Result<Vec<EntryRow>, Error> {
     match answer {
         Outcome::Entries(done) => Ok(done.entries),
         other => {
-            tracing::error!(
-                ?other,
-                "the stored response is for a different kind of request"
-            );
-            Err(Error::new(
-                Kind::Internal,
-                "the stored response to this request can't be read",
-            ))
+            tracing::error!(?other, "the stored response is for a different kind of request");
+            Err(Error::new(Kind::Internal, "the stored response to this request can't be read"))
         }
     }
 }
@@ -138,11 +129,7 @@ struct Refusal {
 
 impl KeyedAnswers {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self {
-            commit_locks: Locks::new(),
-            refusals: Cache::new(REFUSALS),
-            clock,
-        }
+        Self { commit_locks: Locks::new(), refusals: Cache::new(REFUSALS), clock }
     }
 
     /// Does the work, after any other try of the same request, and unless that was refused.
@@ -166,11 +153,7 @@ impl KeyedAnswers {
         if let Err(error) = &done
             && error.is_final()
         {
-            let refusal = Refusal {
-                digest: once.digest,
-                error: error.clone(),
-                at: now,
-            };
+            let refusal = Refusal { digest: once.digest, error: error.clone(), at: now };
             self.refusals.insert(scope, Arc::new(refusal));
         }
         done

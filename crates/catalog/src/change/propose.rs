@@ -84,10 +84,9 @@ impl CatalogApi {
         let rows = command.changes.iter();
         let rows = rows.map(|change| result_in(&view, warehouse.id, change));
         match rows.collect::<Result<Option<Vec<EntryRow>>, ReadError>>() {
-            Ok(Some(entries)) => Proposed::Done(EntriesChanged {
-                entries,
-                repeated_request: false,
-            }),
+            Ok(Some(entries)) => {
+                Proposed::Done(EntriesChanged { entries, repeated_request: false })
+            }
             Ok(None) | Err(_) => unknown(),
         }
     }

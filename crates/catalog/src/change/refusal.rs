@@ -33,22 +33,11 @@ pub(super) fn refused(why: &Refused, command: &ChangeEntries) -> Error {
 
 /// The refusal of a command that is about one table or view.
 fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
-    let name = Name {
-        kind: change.kind(),
-        levels: &change.levels,
-        name: &change.name,
-    };
+    let name = Name { kind: change.kind(), levels: &change.levels, name: &change.name };
     let (target, facts) = match change.change.as_ref()? {
         Change::Rename(to) => {
             let (levels, name) = (&to.to_levels, &to.to_name);
-            (
-                Name {
-                    kind: change.kind(),
-                    levels,
-                    name,
-                },
-                None,
-            )
+            (Name { kind: change.kind(), levels, name }, None)
         }
         Change::Create(create) | Change::Restore(create) | Change::Undrop(create) => {
             (name, create.facts.as_ref())
@@ -76,10 +65,9 @@ const UUID_TAKEN: &str = "a table or view with the uuid ";
 fn of_command(why: &Refused, command: &Command) -> Error {
     let levels = match command {
         // What is missing is its parent.
-        Command::CreateNamespace(create) if why.reason() == Reason::NoSuchNamespace => create
-            .levels
-            .split_last()
-            .map_or(&[][..], |(_, parent)| parent),
+        Command::CreateNamespace(create) if why.reason() == Reason::NoSuchNamespace => {
+            create.levels.split_last().map_or(&[][..], |(_, parent)| parent)
+        }
         Command::CreateNamespace(create) => &create.levels[..],
         Command::UpdateNamespace(update) => &update.levels[..],
         Command::RemoveNamespace(remove) => &remove.levels[..],
@@ -88,10 +76,9 @@ fn of_command(why: &Refused, command: &Command) -> Error {
     let name = rendered(levels);
     match why.reason() {
         Reason::NoSuchNamespace => no_such_namespace(levels),
-        Reason::NamespaceExists => Error::new(
-            Kind::AlreadyExists,
-            format!("Namespace already exists: {name}"),
-        ),
+        Reason::NamespaceExists => {
+            Error::new(Kind::AlreadyExists, format!("Namespace already exists: {name}"))
+        }
         Reason::NotEmpty => {
             let message = format!(
                 "Namespace {name} is not empty: drop its tables, views and namespaces first"
@@ -132,12 +119,7 @@ fn refusal(why: &Refused) -> Error {
 /// It was refused, or not even proposed; or nobody knows. These changes are small and rare: a client
 /// that is told so looks for itself.
 pub async fn decide(api: &CatalogApi, command: Command) -> Result<Outcome, Error> {
-    match api
-        .gateway
-        .metadata()
-        .propose_control(command.clone())
-        .await?
-    {
+    match api.gateway.metadata().propose_control(command.clone()).await? {
         Outcome::Refused(why) => Err(of_command(&why, &command)),
         done => Ok(done),
     }
@@ -153,10 +135,8 @@ pub(crate) fn preview(
     command: &Command,
 ) -> Result<ControlView, Error> {
     let after = view.try_preview(command, api.now());
-    after
-        .map_err(|error| Error::unexpected(&error))?
-        .map_err(|why| match command {
-            Command::ChangeEntries(command) => refused(&why, command),
-            _ => of_command(&why, command),
-        })
+    after.map_err(|error| Error::unexpected(&error))?.map_err(|why| match command {
+        Command::ChangeEntries(command) => refused(&why, command),
+        _ => of_command(&why, command),
+    })
 }

@@ -50,23 +50,12 @@ pub(super) enum Lent {
     /// This node keeps them.
     Here { _tables: Vec<OwnedMutexGuard<()>> },
     /// Another one does, and is told when it ends.
-    By {
-        peers: Arc<Peers>,
-        keeper: NodeId,
-        number: u64,
-        renewal: JoinHandle<()>,
-    },
+    By { peers: Arc<Peers>, keeper: NodeId, number: u64, renewal: JoinHandle<()> },
 }
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        let Self::By {
-            peers,
-            keeper,
-            number,
-            renewal,
-        } = self
-        else {
+        let Self::By { peers, keeper, number, renewal } = self else {
             return;
         };
         renewal.abort();
@@ -76,9 +65,7 @@ impl Drop for Lent {
             runtime.spawn(async move {
                 let method = (SERVICE, END);
                 // The keeper ends it by itself if it does not hear this.
-                let _ = peers
-                    .call(keeper, Lane::Calls, method, request, END_TIMEOUT)
-                    .await;
+                let _ = peers.call(keeper, Lane::Calls, method, request, END_TIMEOUT).await;
             });
         }
     }
@@ -86,10 +73,7 @@ impl Drop for Lent {
 
 /// Waits for a lock at the node that keeps them. `None` if it has none to give in time, or does not answer.
 pub(super) async fn ask(peers: &Arc<Peers>, keeper: NodeId, tables: &[u64]) -> Option<Lent> {
-    let request: Vec<u8> = tables
-        .iter()
-        .flat_map(|table| table.to_be_bytes())
-        .collect();
+    let request: Vec<u8> = tables.iter().flat_map(|table| table.to_be_bytes()).collect();
     let method = (SERVICE, TAKE);
     let answer = peers.call(keeper, Lane::Calls, method, Frame::of(request), WAIT_MAX);
     let answer = answer.await;
@@ -117,9 +101,7 @@ async fn keep_renewing(peers: Arc<Peers>, keeper: NodeId, number: [u8; NUMBER_BY
     loop {
         sleep(RENEW_EVERY).await;
         let (method, request) = ((SERVICE, RENEW), Frame::of(number.to_vec()));
-        let _ = peers
-            .call(keeper, Lane::Calls, method, request, END_TIMEOUT)
-            .await;
+        let _ = peers.call(keeper, Lane::Calls, method, request, END_TIMEOUT).await;
     }
 }
 
@@ -192,9 +174,7 @@ impl Service for CommitLockService {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         let Caller::Node(node) = caller else {
-            return Err(Refusal::NotAllowed(
-                "only cluster members may take table locks",
-            ));
+            return Err(Refusal::NotAllowed("only cluster members may take table locks"));
         };
         let numbers = numbers(&request)?;
         match (method, &numbers[..]) {
@@ -217,10 +197,7 @@ impl Service for CommitLockService {
                 self.0.end(*number);
                 Ok(Frame::default())
             }
-            _ => Err(Refusal::NotUnderstood(format!(
-                "{method} with {} arguments",
-                numbers.len()
-            ))),
+            _ => Err(Refusal::NotUnderstood(format!("{method} with {} arguments", numbers.len()))),
         }
     }
 }
@@ -285,18 +262,10 @@ mod tests {
         let number = ask(node, TAKE, vec![0; 16]).await.unwrap();
         assert!(ask(node, END, number.head.to_vec()).await.is_ok());
         assert!(ask(Caller::Joining, TAKE, vec![0; 8]).await.is_err());
-        for (method, n_bytes) in [
-            (TAKE, 0),
-            (TAKE, 7),
-            (TAKE, 8_008),
-            (END, 0),
-            (END, 16),
-            ("x", 8),
-        ] {
-            assert!(
-                ask(node, method, vec![0; n_bytes]).await.is_err(),
-                "{method} {n_bytes}"
-            );
+        for (method, n_bytes) in
+            [(TAKE, 0), (TAKE, 7), (TAKE, 8_008), (END, 0), (END, 16), ("x", 8)]
+        {
+            assert!(ask(node, method, vec![0; n_bytes]).await.is_err(), "{method} {n_bytes}");
         }
     }
 }

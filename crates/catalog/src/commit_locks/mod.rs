@@ -66,11 +66,7 @@ impl CommitLocks {
     pub(crate) async fn take(&self, warehouse: Uuid, names: &[(&[String], &str)]) -> CommitLock {
         let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
         let here = self.here.lock(&tables).await;
-        CommitLock {
-            among_nodes: Mutex::new(self.among_nodes(&tables).await),
-            tables,
-            _here: here,
-        }
+        CommitLock { among_nodes: Mutex::new(self.among_nodes(&tables).await), tables, _here: here }
     }
 
     /// Queues for the cluster's lock again. A commit that lost a race did not get it in time, or got it from a former
@@ -105,9 +101,6 @@ fn digest(warehouse: Uuid, (levels, name): (&[String], &str)) -> u64 {
         hasher.update(part.as_bytes());
     }
     let hash = hasher.finalize();
-    let (first, _) = hash
-        .as_bytes()
-        .split_first_chunk()
-        .unwrap_or((&[0; 8], &[]));
+    let (first, _) = hash.as_bytes().split_first_chunk().unwrap_or((&[0; 8], &[]));
     u64::from_be_bytes(*first)
 }

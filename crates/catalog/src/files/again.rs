@@ -31,13 +31,7 @@ mod tests {
         let read = |gone: usize| {
             n_reads.set(n_reads.get() + 1);
             let is_gone = n_reads.get() <= gone;
-            async move {
-                if is_gone {
-                    Err(Error::new(Kind::Gone, "gone"))
-                } else {
-                    Ok(())
-                }
-            }
+            async move { if is_gone { Err(Error::new(Kind::Gone, "gone")) } else { Ok(()) } }
         };
         assert_eq!(again_if_gone(|| read(2)).await, Ok(()));
         assert_eq!(n_reads.replace(0), 3);

@@ -67,8 +67,7 @@ impl Eraser<'_> {
         goes: Filter<'_>,
     ) -> Result<Erased, Error> {
         let goes = |version: &ObjectInfo| goes(version) && !self.engine.is_locked(version);
-        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &goes))
-            .await
+        self.erase(format!("{folder}/"), None, PAGE, Choice::new(own, &goes)).await
     }
 
     /// Permanently deletes the versions of one file whose commit order is in `own`. Returns how many.
@@ -124,9 +123,7 @@ impl Eraser<'_> {
 
     async fn delete(self, items: &[DeleteItem], erased: &mut Erased) -> Result<(), Error> {
         for items in items.chunks(PAGE as usize) {
-            let outcomes = self
-                .engine
-                .delete_many(self.bucket, items.to_vec(), self.owner);
+            let outcomes = self.engine.delete_many(self.bucket, items.to_vec(), self.owner);
             for outcome in outcomes.await? {
                 match outcome {
                     Ok(deleted) => erased.n_deleted += u64::from(!deleted.delete_marker),
@@ -144,10 +141,7 @@ impl Eraser<'_> {
 /// Deletes this version of an object, for good, and no other: one without an id may be written again any moment.
 pub fn this_very(object: &ObjectInfo) -> Option<DeleteItem> {
     let precondition = match object.delete_marker {
-        true => Precondition {
-            if_none_match_any: true,
-            ..Precondition::default()
-        },
+        true => Precondition { if_none_match_any: true, ..Precondition::default() },
         false => Precondition {
             if_match: vec![object.etag.clone()],
             has_if_match_modified: true,
@@ -175,13 +169,7 @@ struct Choice<'a> {
 
 impl<'a> Choice<'a> {
     fn new(own: RangeInclusive<u64>, goes: Filter<'a>) -> Self {
-        Self {
-            own,
-            goes,
-            chosen: Vec::new(),
-            key: String::new(),
-            markers: Vec::new(),
-        }
+        Self { own, goes, chosen: Vec::new(), key: String::new(), markers: Vec::new() }
     }
 
     fn see(&mut self, version: &ObjectInfo) {
@@ -239,10 +227,7 @@ mod tests {
     }
 
     fn marker(key: &str, commit_order: u64) -> ObjectInfo {
-        ObjectInfo {
-            delete_marker: true,
-            ..version(key, commit_order)
-        }
+        ObjectInfo { delete_marker: true, ..version(key, commit_order) }
     }
 
     fn check(versions: &[ObjectInfo], expected: &[&str]) {
@@ -260,10 +245,7 @@ mod tests {
     fn what_goes() {
         check(&[], &[]);
         check(&[version("a", 9), version("a", 5)], &["5"]);
-        check(
-            &[version("a", 7), version("b", 3), version("c", 2)],
-            &["7", "3"],
-        );
+        check(&[version("a", 7), version("b", 3), version("c", 2)], &["7", "3"]);
         check(&[marker("a", 6), version("a", 5)], &["5", "6"]);
         check(&[marker("spared", 6), version("spared", 5)], &[]);
     }

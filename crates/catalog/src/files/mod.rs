@@ -111,10 +111,7 @@ pub(crate) struct Written {
 
 impl Written {
     pub(crate) fn new(place: Place, version_id: String) -> Self {
-        Self {
-            place,
-            version_id: Some(version_id).filter(|id| !id.is_empty()),
-        }
+        Self { place, version_id: Some(version_id).filter(|id| !id.is_empty()) }
     }
 }
 
@@ -237,10 +234,7 @@ impl MetadataFiles {
         if body.remaining() > METADATA_BYTES_MAX as u64 {
             return Err(Error::invalid(format!("metadata file {file} is too large")));
         }
-        let bytes = body
-            .collect(METADATA_BYTES_MAX as u64)
-            .await
-            .map_err(failed)?;
+        let bytes = body.collect(METADATA_BYTES_MAX as u64).await.map_err(failed)?;
         count_read("store");
         // Nobody knows how long a packed file is before it is unpacked. Metadata shrinks to a tenth.
         let is_packed = packing::is_packed(&bytes);
@@ -288,16 +282,13 @@ impl MetadataFiles {
         request.meta.headers = vec![("content-type".into(), "application/json".into())];
         request.precondition.if_none_match_any = true;
         request.meta.encryption = encryption::of_new_file(&self.engine, bucket, file).await?;
-        let put = self
-            .engine
-            .put_exempt(request, body_of(body), file.exemption);
+        let put = self.engine.put_exempt(request, body_of(body), file.exemption);
         let committed = match put.await {
             Ok(committed) => committed,
             Err(error) => {
                 if error.class() == ErrorClass::OutcomeUnknown {
                     // It may be there, and nothing will ever lead to it.
-                    self.delete_places(bucket, from_ref(&file.place), owner)
-                        .await;
+                    self.delete_places(bucket, from_ref(&file.place), owner).await;
                 }
                 return Err(Error::of_file(&error, &url));
             }
@@ -309,10 +300,7 @@ impl MetadataFiles {
     /// only takes space.
     pub(crate) async fn discard(&self, bucket: &BucketHandle, files: Vec<Written>, owner: &str) {
         let items = files.into_iter().filter_map(|file| {
-            Some(DeleteItem::new(
-                ObjectKey::new(file.place.key()).ok()?,
-                file.version_id,
-            ))
+            Some(DeleteItem::new(ObjectKey::new(file.place.key()).ok()?, file.version_id))
         });
         self.delete(bucket, items.collect(), owner).await;
     }
@@ -326,11 +314,7 @@ impl MetadataFiles {
     }
 
     async fn delete(&self, bucket: &BucketHandle, items: Vec<DeleteItem>, owner: &str) {
-        let eraser = Eraser {
-            engine: &self.engine,
-            bucket,
-            owner,
-        };
+        let eraser = Eraser { engine: &self.engine, bucket, owner };
         let failed = |error: lakeport_object::Error| {
             tracing::warn!(%error, bucket = %bucket.name, "a metadata file can't be deleted");
         };
@@ -344,10 +328,7 @@ impl MetadataFiles {
         for items in items.chunks(DELETED_AT_ONCE) {
             let outcomes = self.engine.delete_many(bucket, items.to_vec(), owner).await;
             let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error)]);
-            outcomes
-                .into_iter()
-                .filter_map(Result::err)
-                .for_each(failed);
+            outcomes.into_iter().filter_map(Result::err).for_each(failed);
         }
     }
 }

@@ -5,9 +5,7 @@ use uuid::Uuid;
 /// The next file after `current`: `00002-UUID.metadata.json`, as clients and people expect it. Names
 /// that say `gz` are unpacked by every client.
 pub(crate) fn next_name(current: Option<&str>, uuid: Uuid, is_packed: bool) -> String {
-    let number = current
-        .and_then(number_of)
-        .map_or(0, |n| n.saturating_add(1));
+    let number = current.and_then(number_of).map_or(0, |n| n.saturating_add(1));
     let packed = if is_packed { ".gz" } else { "" };
     format!("{number:05}-{uuid}{packed}.metadata.json")
 }
@@ -39,10 +37,7 @@ mod tests {
         check(Some("s3://w/t/metadata/99999-x.gz.metadata.json"), "100000");
         check(Some("s3://w/t/metadata/v7.metadata.json"), "00008");
         check(Some("s3://w/t/metadata/table.json"), "00000");
-        check(
-            Some("s3://w/t/12345678-1234-1234-1234-123456789abc.json"),
-            "00000",
-        );
+        check(Some("s3://w/t/12345678-1234-1234-1234-123456789abc.json"), "00000");
         check(Some("s3://w/t/metadata/99999999999999.json"), "00000");
         let packed = next_name(None, uuid, true);
         assert_eq!(packed, format!("00000-{uuid}.gz.metadata.json"));

@@ -24,10 +24,7 @@ impl Workers {
     pub(crate) fn new(text_bytes: u64) -> Self {
         let n_pages = u32::try_from(text_bytes / PAGE as u64).unwrap_or(u32::MAX);
         let n_pages = n_pages.max(1) as usize;
-        Self {
-            pages: Arc::new(Semaphore::new(n_pages)),
-            n_pages,
-        }
+        Self { pages: Arc::new(Semaphore::new(n_pages)), n_pages }
     }
 
     /// Runs `work` over metadata of about so many bytes of text.
@@ -73,10 +70,7 @@ mod tests {
         assert_eq!(workers.run(0, || 1).await, Ok(1));
         assert_eq!(workers.run(usize::MAX, || 2).await, Ok(2));
         let all = TEXT_BYTES_MAX / PAGE;
-        let taken = workers
-            .pages
-            .acquire_many(u32::try_from(all).unwrap())
-            .await;
+        let taken = workers.pages.acquire_many(u32::try_from(all).unwrap()).await;
         let refused = workers.run(IN_PLACE_BYTES, || 3).await;
         assert_eq!(refused.unwrap_err().kind, Kind::NotNow);
         drop(taken);

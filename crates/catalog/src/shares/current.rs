@@ -76,12 +76,7 @@ pub(crate) fn new_cache() -> ServedCache {
 }
 
 fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, place: &'a Place) -> Site<'a> {
-    Site {
-        engine: &api.engine,
-        bucket,
-        place,
-        owner: &bucket.owner,
-    }
+    Site { engine: &api.engine, bucket, place, owner: &bucket.owner }
 }
 
 /// A list without counts does not say whether a manifest has deleted entries.
@@ -119,8 +114,7 @@ async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Serv
             let bucket = bucket.to_owned();
             let live = move |entry: &Entry<'_>| {
                 let key = key_in(&bucket, entry.file.path);
-                key.filter(|_| entry.status != EntryStatus::Deleted)
-                    .map(name_of)
+                key.filter(|_| entry.status != EntryStatus::Deleted).map(name_of)
             };
             files.extend(site.pick_entries(listed.manifest, live).await?);
             if files.len() > FILES_MAX {
@@ -137,18 +131,10 @@ async fn served(api: &CatalogApi, site: Site<'_>, list: &str) -> Result<Arc<Serv
             true => files.extend(key_in(bucket, list).map(name_of)),
             false => copies.push(LIST.to_owned()),
         }
-        files.extend(
-            copies
-                .iter()
-                .map(|name| name_of(&format!("{}/{name}", folder.key()))),
-        );
+        files.extend(copies.iter().map(|name| name_of(&format!("{}/{name}", folder.key()))));
         files.sort_unstable();
         files.shrink_to_fit();
-        Ok(Arc::new(Served {
-            folder,
-            copies,
-            files,
-        }))
+        Ok(Arc::new(Served { folder, copies, files }))
     };
     api.served.get_or_insert_async(&key, Box::pin(read)).await
 }
@@ -175,10 +161,7 @@ pub(super) async fn metadata(
                        Use Delta Sharing, with the endpoint in the same profile";
         return Err(Error::new(Kind::Forbidden, message));
     };
-    let (bucket, place) = (
-        api.bucket(warehouse).await?,
-        Place::parse(table.location())?,
-    );
+    let (bucket, place) = (api.bucket(warehouse).await?, Place::parse(table.location())?);
     let site = site(api, &bucket, &place);
     let served = match served(api, site, list).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
@@ -186,12 +169,7 @@ pub(super) async fn metadata(
         read => if_readable(read)?,
     };
     if let Some(served) = served.filter(|served| !served.copies.is_empty()) {
-        let copies = Copies {
-            site,
-            table,
-            snapshot,
-            list,
-        };
+        let copies = Copies { site, table, snapshot, list };
         let folder = match Box::pin(copies.store(api, &served)).await? {
             true => served.folder.clone(),
             false => copies.generated_folder()?,
@@ -237,10 +215,7 @@ impl Copies<'_> {
 
     /// Where they are if they are no objects. It names what their bytes depend on besides the snapshot.
     fn generated_folder(&self) -> Result<Place, Error> {
-        let (format, schema) = (
-            self.table.format_version(),
-            self.table.current_schema().id(),
-        );
+        let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
         let folder = folder_of(self.site.place, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
@@ -253,10 +228,7 @@ impl Copies<'_> {
         if name == LIST {
             return self.manifest_list(&folder, false).await;
         }
-        let mut all = manifests(self.site, self.list)
-            .await?
-            .into_iter()
-            .enumerate();
+        let mut all = manifests(self.site, self.list).await?.into_iter().enumerate();
         let found = all.find(|(index, listed)| copy_name(*index) == name && needs_copy(listed));
         let (_, listed) = found.ok_or_else(no_such_file)?;
         Ok(self.manifest(&listed, &folder.join(name)?).await?.0)
@@ -319,10 +291,7 @@ impl Head {
     fn of(table: &TableMetadata, snapshot: &Snapshot) -> Self {
         let specs = table.partition_specs().iter().map(|spec| {
             let fields = spec.json().get("fields");
-            (
-                spec.id(),
-                fields.map_or_else(|| "[]".to_owned(), Json::to_string),
-            )
+            (spec.id(), fields.map_or_else(|| "[]".to_owned(), Json::to_string))
         });
         Self {
             format_version: table.format_version(),
@@ -380,9 +349,7 @@ async fn put(site: Site<'_>, place: &Place, bytes: Vec<u8>, original: &str) -> R
     let source = SourceEncryption::of(original.map_err(failed)?.info.encryption.as_ref());
     let size = Some(bytes.len() as u64);
     let mut request = PutRequest::new(bucket, key(place.key())?, site.owner, size);
-    request.meta.encryption = engine
-        .server_encryption(bucket, place.key(), &source)
-        .await?;
+    request.meta.encryption = engine.server_encryption(bucket, place.key(), &source).await?;
     let written = engine.put_exempt(request, body_of(bytes), Exemption::Bookkeeping);
     written.await.map(drop).map_err(failed)
 }
@@ -415,11 +382,7 @@ async fn delete_old_copies(site: Site<'_>, now_ms: u64) -> Result<(), Error> {
     }
     let is_old = |ms: &u64| Duration::from_millis(now_ms.saturating_sub(*ms)) > KEPT;
     let replaced_before = written.values().copied().filter(is_old).max().unwrap_or(0);
-    let eraser = Eraser {
-        engine: site.engine,
-        bucket: site.bucket,
-        owner: site.owner,
-    };
+    let eraser = Eraser { engine: site.engine, bucket: site.bucket, owner: site.owner };
     for (folder, _) in written.iter().filter(|(_, ms)| **ms < replaced_before) {
         let erased = eraser.folder(folder, 0..=u64::MAX).await;
         erased.map_err(|error| Error::of_file(&error, &root.url()))?;
@@ -433,14 +396,9 @@ fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
     let since = log.iter().rposition(|entry| entry.snapshot_id == pin);
     let since = since.map_or(&[][..], |at| &log[at..]);
     let recent = since.iter().rev().take(RECENT_SNAPSHOTS);
-    let ids = since
-        .first()
-        .into_iter()
-        .chain(recent)
-        .map(|entry| entry.snapshot_id);
+    let ids = since.first().into_iter().chain(recent).map(|entry| entry.snapshot_id);
     let ids = ids.chain(table.current_snapshot_id());
-    ids.filter_map(|id| table.snapshot(id)?.manifest_list())
-        .collect()
+    ids.filter_map(|id| table.snapshot(id)?.manifest_list()).collect()
 }
 
 async fn has_file(api: &CatalogApi, site: Site<'_>, list: &str, key: &str) -> Result<bool, Error> {
@@ -463,10 +421,8 @@ impl CatalogApi {
                 };
                 let warehouse = Warehouse::of(warehouse)?;
                 let loaded = self.table(&warehouse, &row).await?;
-                let (bucket, place) = (
-                    self.bucket(&warehouse).await?,
-                    Place::parse(loaded.metadata.location())?,
-                );
+                let (bucket, place) =
+                    (self.bucket(&warehouse).await?, Place::parse(loaded.metadata.location())?);
                 // A generated copy is allowed like the stored one.
                 let stored = split_generated(key).and_then(|(folder, rest)| {
                     Some(format!("{folder}/{}", rest.split_once('/')?.1))
@@ -476,8 +432,7 @@ impl CatalogApi {
                 let lists = match super::published::state(self, view, table, At::Latest).await? {
                     Some(state) => {
                         let ids = [pin].into_iter().chain(state.snapshot_id);
-                        ids.filter_map(|id| metadata.snapshot(id)?.manifest_list())
-                            .collect()
+                        ids.filter_map(|id| metadata.snapshot(id)?.manifest_list()).collect()
                     }
                     None => lists_since(metadata, pin),
                 };
@@ -488,10 +443,7 @@ impl CatalogApi {
                 }
             }
             TableSource::Delta { bucket, location } => {
-                let delta = DeltaTable {
-                    bucket: bucket.clone(),
-                    location: location.clone(),
-                };
+                let delta = DeltaTable { bucket: bucket.clone(), location: location.clone() };
                 let state = State::of(self, &delta, table).await?;
                 return Box::pin(self.is_current_of_delta(&delta, &state, pin, key)).await;
             }
@@ -508,11 +460,7 @@ impl CatalogApi {
     ) -> Result<bool, Error> {
         let later = (pin.saturating_add(1)..=state.version()).rev();
         // The versions between two published ones were never the latest.
-        let n_later = if state.is_held_back {
-            1
-        } else {
-            RECENT_SNAPSHOTS
-        };
+        let n_later = if state.is_held_back { 1 } else { RECENT_SNAPSHOTS };
         let mut versions = std::iter::once(pin).chain(later.take(n_later));
         if let Some(generated) = generated_version(key) {
             return Ok(versions.any(|version| version == generated));
@@ -550,10 +498,7 @@ impl CatalogApi {
         let source = match &table.source {
             TableSource::Uniform(source) => source,
             TableSource::Delta { bucket, location } => {
-                let delta = DeltaTable {
-                    bucket: bucket.clone(),
-                    location: location.clone(),
-                };
+                let delta = DeltaTable { bucket: bucket.clone(), location: location.clone() };
                 let version = generated_version(key).ok_or_else(no_such_file)?;
                 let state = State::of(self, &delta, table).await?;
                 let conversion = state.conversion(self, version).await?;
@@ -571,12 +516,7 @@ impl CatalogApi {
             (folder_of(&place, list).ok()?.key() == folder).then_some((snapshot, list))
         });
         let (snapshot, list) = found.ok_or_else(no_such_file)?;
-        let copies = Copies {
-            site: site(self, &bucket, &place),
-            table,
-            snapshot,
-            list,
-        };
+        let copies = Copies { site: site(self, &bucket, &place), table, snapshot, list };
         let permit = self.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         Ok(copies.generate(key).await?.into())
@@ -604,11 +544,8 @@ impl CurrentFiles for CatalogApi {
         user_agent: &str,
     ) -> Result<GeneratedFile, ErrorClass> {
         if table.is_filtered() {
-            let found = self
-                .rewriter
-                .iceberg_file(view, (grant, table), key)
-                .await
-                .map_err(|error| {
+            let found =
+                self.rewriter.iceberg_file(view, (grant, table), key).await.map_err(|error| {
                     tracing::warn!(%error, "a file of a restricted table can't be served");
                     match error.class() {
                         ErrorClass::InvalidInput => ErrorClass::NotFound,
@@ -628,12 +565,10 @@ impl CurrentFiles for CatalogApi {
             return Err(ErrorClass::InvalidInput);
         }
         let bytes = bytes.and_then(|bytes| self.generated.response(bytes));
-        bytes
-            .map(GeneratedFile::Metadata)
-            .map_err(|error| match error.kind {
-                Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
-                _ => ErrorClass::NotFound,
-            })
+        bytes.map(GeneratedFile::Metadata).map_err(|error| match error.kind {
+            Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
+            _ => ErrorClass::NotFound,
+        })
     }
 }
 

@@ -73,9 +73,7 @@ pub(super) async fn list_namespaces(req: CatalogRequest) -> Result<Response, Err
 pub(super) async fn load_namespace(req: CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let (_, schema) = req.schema(&view).await?;
-    Ok(json(
-        &object!({"namespace": [schema.name], "properties": {}}),
-    ))
+    Ok(json(&object!({"namespace": [schema.name], "properties": {}})))
 }
 
 /// `HEAD /namespaces/{namespace}`

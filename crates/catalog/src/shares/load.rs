@@ -39,13 +39,9 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
         Source::Delta(table) => return load_delta(req, &view, &found, table).await,
     };
     let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
-    let version = state
-        .as_ref()
-        .map_or(row.delta_version, |state| state.version);
+    let version = state.as_ref().map_or(row.delta_version, |state| state.version);
     audit::version(version);
-    let file = &state
-        .as_ref()
-        .map_or_else(|| file_of(row).to_owned(), published::identity);
+    let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // Another generation may show more or less of the same file.
     let (id, generation) = (found.table.id, found.table.generation);
     let mark = format!("{id} {generation} {}", mark_with_credentials(req));
@@ -53,13 +49,8 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
-    let access = access(
-        req,
-        &view,
-        &found,
-        (pin_of(row, state.as_ref()), found.locations()?),
-    )
-    .await?;
+    let access =
+        access(req, &view, &found, (pin_of(row, state.as_ref()), found.locations()?)).await?;
     let loaded = req.api.table(warehouse, row).await;
     let mut loaded = loaded.map_err(unnamed)?;
     if let Some(state) = &state {
@@ -67,11 +58,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     }
     let (history, only_refs) = (has_history(&found.table), snapshots == "refs");
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
-    let generated = MetadataFile {
-        api: &req.api,
-        shared: &found.table,
-        version,
-    };
+    let generated = MetadataFile { api: &req.api, shared: &found.table, version };
     Ok(answer::table(&TableResponse {
         file: Some(&generated.url(loaded.metadata.location(), file)),
         json: json.as_bytes(),
@@ -87,22 +74,12 @@ async fn load_copies(
 ) -> Result<Response, Error> {
     let copies = restricted::open(req, view, found).await?;
     audit::version(copies.version());
-    let access = access(
-        req,
-        view,
-        found,
-        (copies.pin(), TableLocations::single(copies.location())),
-    )
-    .await?;
+    let access =
+        access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
     let tag = tag(&file, "all", &mark_with_credentials(req));
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
-        answer::table(&TableResponse {
-            file: Some(&file),
-            json: &json,
-            access,
-            tag: Some(tag),
-        })
+        answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
     }))
 }
 
@@ -124,11 +101,7 @@ async fn load_delta(
         return Ok(answer);
     }
     let access = access(req, view, found, (state.version(), found.locations()?)).await?;
-    let generated = MetadataFile {
-        api: &req.api,
-        shared: &found.table,
-        version: state.version(),
-    };
+    let generated = MetadataFile { api: &req.api, shared: &found.table, version: state.version() };
     let record = state.record(&req.api).await?;
     let file = generated.url(&table.place()?.url(), &record.identity());
     let json = record.metadata_for(is_duckdb)?.to_string();
@@ -159,12 +132,9 @@ pub(super) async fn load_credentials(req: CatalogRequest) -> Result<Response, Er
             copies.pin()
         }
         _ if has_history(&found.table) => 0,
-        Source::Iceberg { row, .. } => pin_of(
-            row,
-            published::state(&req.api, &view, &found.table, At::Latest)
-                .await?
-                .as_ref(),
-        ),
+        Source::Iceberg { row, .. } => {
+            pin_of(row, published::state(&req.api, &view, &found.table, At::Latest).await?.as_ref())
+        }
         Source::Delta(table) => State::of(&req.api, table, &found.table).await?.version(),
     };
     let locations = locations.map_or_else(|| found.locations(), Ok)?;
@@ -200,14 +170,8 @@ async fn access(
 }
 
 fn pin_of(row: &EntryRow, published: Option<&IcebergState>) -> u64 {
-    let current = row
-        .facts
-        .as_ref()
-        .and_then(|facts| facts.current_snapshot_id);
-    published
-        .map_or(current, |state| state.snapshot_id)
-        .unwrap_or_default()
-        .cast_unsigned()
+    let current = row.facts.as_ref().and_then(|facts| facts.current_snapshot_id);
+    published.map_or(current, |state| state.snapshot_id).unwrap_or_default().cast_unsigned()
 }
 
 /// Why a table can't be read, without what it is called and where it lies. The log has it.

@@ -81,9 +81,8 @@ impl CatalogRequest {
     pub(super) async fn shared_table(&self, view: &ControlView) -> Result<FoundTable, Error> {
         let share = self.share(view, self.param("prefix")).await?.id;
         let (schema, name) = (self.param("namespace"), self.param("table"));
-        let Some(table) = view
-            .table(share, schema, name)?
-            .filter(|table| !table.awaits_publishing())
+        let Some(table) =
+            view.table(share, schema, name)?.filter(|table| !table.awaits_publishing())
         else {
             let message = format!("Table does not exist: {schema}.{name}");
             return Err(Error::new(Kind::NoSuchTable, message));
@@ -114,11 +113,7 @@ impl CatalogRequest {
                     bucket: bucket.clone(),
                     location: location.clone(),
                 });
-                return Ok(FoundTable {
-                    share,
-                    table,
-                    source,
-                });
+                return Ok(FoundTable { share, table, source });
             }
         };
         let Some((warehouse, row)) = view.shared_entry(source)? else {
@@ -129,10 +124,7 @@ impl CatalogRequest {
         };
         Ok(FoundTable {
             share,
-            source: Source::Iceberg {
-                warehouse: Warehouse::of(warehouse)?,
-                row: Box::new(row),
-            },
+            source: Source::Iceberg { warehouse: Warehouse::of(warehouse)?, row: Box::new(row) },
             table,
         })
     }

@@ -56,10 +56,7 @@ impl MetadataFile<'_> {
         let source = match &shared.source {
             TableSource::Uniform(source) => source,
             TableSource::Delta { bucket, location } => {
-                let table = DeltaTable {
-                    bucket: bucket.clone(),
-                    location: location.clone(),
-                };
+                let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
                 return self.of_delta(&table, name).await;
             }
         };
@@ -108,11 +105,7 @@ pub(super) async fn generate(
 ) -> Result<Bytes, Error> {
     let (_, name) = split_generated(key).ok_or_else(no_such_file)?;
     let (version, id) = parse(name).ok_or_else(no_such_file)?;
-    let file = MetadataFile {
-        api,
-        shared,
-        version,
-    };
+    let file = MetadataFile { api, shared, version };
     if id.as_u64_pair().0 != file.hash("") {
         return Err(no_such_file());
     }
@@ -145,9 +138,7 @@ pub(super) async fn for_recipients(
     let table = &loaded.metadata;
     // Recipients of Delta Sharing are refused such a table too.
     if !table.encryption_keys().is_empty() || table.properties().contains_key("encryption.key-id") {
-        return Err(Error::invalid(
-            "the table is encrypted, and can't be shared",
-        ));
+        return Err(Error::invalid("the table is encrypted, and can't be shared"));
     }
     let whole = Arc::clone(loaded);
     let render = move || {

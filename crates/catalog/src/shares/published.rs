@@ -23,14 +23,8 @@ pub(super) async fn state(
         return Ok(None);
     };
     let head = api.rewriter.head(view, table).await.map_err(explain)?;
-    let found = CatalogTable::find(view, source)
-        .map_err(explain)?
-        .ok_or_else(missing)?;
-    found
-        .with_head(head.as_ref())
-        .state(at)
-        .map(Some)
-        .map_err(|_| missing())
+    let found = CatalogTable::find(view, source).map_err(explain)?.ok_or_else(missing)?;
+    found.with_head(head.as_ref()).state(at).map(Some).map_err(|_| missing())
 }
 
 /// A commit came between two lookups, or the table was registered again without that version.
@@ -51,14 +45,8 @@ pub(super) fn metadata(
     latest: &Loaded<TableMetadata>,
     state: &IcebergState,
 ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
-    let metadata = latest
-        .metadata
-        .as_of(state.snapshot_id, state.schema_id)
-        .ok_or_else(missing)?;
-    Ok(Arc::new(Loaded {
-        json: latest.json.clone(),
-        metadata,
-    }))
+    let metadata = latest.metadata.as_of(state.snapshot_id, state.schema_id).ok_or_else(missing)?;
+    Ok(Arc::new(Loaded { json: latest.json.clone(), metadata }))
 }
 
 /// What shares need of a table, each with the name of one of them.
@@ -108,9 +96,7 @@ impl Published {
         view.for_each_held_back_table(|share, table| {
             if let TableSource::Uniform(source) = &table.source
                 && source.warehouse == warehouse
-                && source
-                    .uuid
-                    .is_some_and(|uuid| entry.uuid == uuid.as_bytes()[..])
+                && source.uuid.is_some_and(|uuid| entry.uuid == uuid.as_bytes()[..])
             {
                 shared.push((share.name.clone(), source.clone(), table));
             }
@@ -120,8 +106,7 @@ impl Published {
                 continue;
             };
             for version in needed(view, &table, &found, reading).map_err(explain)? {
-                all.snapshots
-                    .extend(version.snapshot_id.map(|id| (id, share.clone())));
+                all.snapshots.extend(version.snapshot_id.map(|id| (id, share.clone())));
                 all.schemas.insert(version.schema_id, share.clone());
             }
             if let Publishing::Reference(name) = table.publishing {
@@ -132,17 +117,10 @@ impl Published {
     }
 
     fn share_of(&self, table: &TableMetadata, snapshot: i64) -> Option<&String> {
-        let is_at = |name: &String| {
-            table
-                .refs()
-                .get(name)
-                .is_some_and(|r| r.snapshot_id == snapshot)
-        };
-        let following = || {
-            self.references
-                .iter()
-                .find_map(|(name, share)| is_at(name).then_some(share))
-        };
+        let is_at =
+            |name: &String| table.refs().get(name).is_some_and(|r| r.snapshot_id == snapshot);
+        let following =
+            || self.references.iter().find_map(|(name, share)| is_at(name).then_some(share));
         self.snapshots.get(&snapshot).or_else(following)
     }
 
@@ -165,12 +143,10 @@ impl Published {
         table: &TableMetadata,
         updates: &[TableUpdate],
     ) -> Result<(), Error> {
-        if !updates.iter().any(|u| {
-            matches!(
-                u,
-                TableUpdate::RemoveSnapshots(_) | TableUpdate::RemoveSchemas(_)
-            )
-        }) {
+        if !updates
+            .iter()
+            .any(|u| matches!(u, TableUpdate::RemoveSnapshots(_) | TableUpdate::RemoveSchemas(_)))
+        {
             return Ok(());
         }
         let all = Self::of(view, entry, Duration::ZERO)?;
@@ -178,9 +154,9 @@ impl Published {
             TableUpdate::RemoveSnapshots(ids) => ids
                 .iter()
                 .find_map(|id| Some((format!("snapshot {id}"), all.share_of(table, *id)?))),
-            TableUpdate::RemoveSchemas(ids) => ids
-                .iter()
-                .find_map(|id| Some((format!("schema {id}"), all.schemas.get(id)?))),
+            TableUpdate::RemoveSchemas(ids) => {
+                ids.iter().find_map(|id| Some((format!("schema {id}"), all.schemas.get(id)?)))
+            }
             _ => None,
         });
         needed.map_or(Ok(()), |(what, share)| {

@@ -15,11 +15,7 @@ pub(super) async fn open(
     found: &FoundTable,
 ) -> Result<IcebergCopies, Error> {
     let (rewriter, recipient) = (&req.api.rewriter, req.recipient()?);
-    let table = rewriter.resolve(
-        view,
-        (found.share, found.table.clone()),
-        &recipient.attributes,
-    );
+    let table = rewriter.resolve(view, (found.share, found.table.clone()), &recipient.attributes);
     let copies = rewriter.open_for_iceberg(
         table.await.map_err(explain)?,
         recipient.recipient_id,
@@ -36,14 +32,12 @@ pub(super) fn explain(error: TableError) -> Error {
         (TableError::NotPublished { .. }, _) => {
             return Error::new(Kind::NoSuchTable, error.to_string());
         }
-        (TableError::Deadline, _) => (
-            Kind::NotNow,
-            "this large table is still being prepared: try again in a minute",
-        ),
-        (TableError::InvalidView { .. }, _) => (
-            Kind::Invalid,
-            "the table is closed, because its schema has changed: ask its provider",
-        ),
+        (TableError::Deadline, _) => {
+            (Kind::NotNow, "this large table is still being prepared: try again in a minute")
+        }
+        (TableError::InvalidView { .. }, _) => {
+            (Kind::Invalid, "the table is closed, because its schema has changed: ask its provider")
+        }
         (_, ErrorClass::InvalidInput) => (
             Kind::Invalid,
             "the table can't be read: ask its provider, whose server log has the cause",

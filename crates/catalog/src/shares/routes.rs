@@ -71,15 +71,13 @@ fn refused(mut mounts: Mounts) -> Mounts {
     ] {
         mounts = mounts.on(method, path, A::SharingGetShare, "other", refuse_change);
     }
-    mounts
-        .on(
-            M::GET,
-            VIEWS,
-            A::SharingListTables,
-            "other",
-            not_implemented,
-        )
-        .on(M::GET, VIEW, A::SharingListTables, "other", not_implemented)
+    mounts.on(M::GET, VIEWS, A::SharingListTables, "other", not_implemented).on(
+        M::GET,
+        VIEW,
+        A::SharingListTables,
+        "other",
+        not_implemented,
+    )
 }
 
 async fn refuse_change(_: CatalogRequest) -> Result<Response, Error> {

@@ -57,10 +57,7 @@ pub(crate) struct SelfContained {
 
 impl Default for SelfContained {
     fn default() -> Self {
-        Self {
-            files: Cache::new(REMEMBERED_MAX),
-            hasher: RandomState::new(),
-        }
+        Self { files: Cache::new(REMEMBERED_MAX), hasher: RandomState::new() }
     }
 }
 
@@ -109,10 +106,7 @@ impl Borrowed {
             let further = row.locations.into_iter();
             let added = further.filter(|l| l.kind() != TableLocationKind::LocationPrevious);
             let added = added.filter(|l| folders_overlap(&l.location, &url));
-            locations.extend(added.map(|l| AddedLocation {
-                table,
-                location: l.location,
-            }));
+            locations.extend(added.map(|l| AddedLocation { table, location: l.location }));
         }
         drop(view);
         locations.retain(|added| added.table != table);
@@ -136,9 +130,7 @@ impl Borrowed {
     /// The name of a table that may use this object, and whose metadata can't be read.
     pub fn unreadable_user(&self, object: &ObjectInfo) -> Option<&str> {
         let [near, far] = &self.unreadable;
-        let far = far
-            .as_ref()
-            .filter(|_| is_named_like_table_file(&object.key));
+        let far = far.as_ref().filter(|_| is_named_like_table_file(&object.key));
         let mut tables = near.as_ref().into_iter().chain(far);
         let table = tables
             .find(|table| object.modified.0 <= table.updated_ms.saturating_add(STAMPS_APART_MS));
@@ -164,10 +156,7 @@ impl Borrowed {
             let mut rows = Vec::new();
             for table in tables_of(&view, warehouse.id)? {
                 if Some(table) != except {
-                    rows.extend(
-                        view.entry_by_uuid(warehouse.id, table)?
-                            .map(|row| (table, row)),
-                    );
+                    rows.extend(view.entry_by_uuid(warehouse.id, table)?.map(|row| (table, row)));
                 }
             }
             let dropped = dropped_tables(&view, warehouse.id)?.into_iter();
@@ -210,10 +199,7 @@ impl Borrowed {
             }
         }
         let latest = &mut self.unreadable[usize::from(warehouse.name() != bucket)];
-        if latest
-            .as_ref()
-            .is_none_or(|latest| latest.updated_ms < row.updated_ms)
-        {
+        if latest.as_ref().is_none_or(|latest| latest.updated_ms < row.updated_ms) {
             *latest = Some(Unreadable {
                 name: format!("{}/{}/{}", warehouse.name(), row.levels.join("."), row.name),
                 updated_ms: row.updated_ms,
@@ -227,8 +213,7 @@ impl Borrowed {
 fn dropped_tables(view: &ControlView, warehouse: Uuid) -> Result<Vec<(Uuid, EntryRow)>, Error> {
     let rows = retained_tables(view, warehouse)?.into_iter();
     let rows = rows.filter_map(|dropped| dropped.entry);
-    rows.map(|row| Ok((id_of("entry", &row.uuid)?, row)))
-        .collect()
+    rows.map(|row| Ok((id_of("entry", &row.uuid)?, row))).collect()
 }
 
 fn is_declared_self_contained(table: &TableMetadata) -> bool {

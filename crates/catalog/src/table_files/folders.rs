@@ -49,10 +49,7 @@ impl Folders {
         let Some(table) = table else {
             return folders;
         };
-        for path in PATHS
-            .iter()
-            .filter_map(|name| table.properties().get(*name))
-        {
+        for path in PATHS.iter().filter_map(|name| table.properties().get(*name)) {
             let folder = places.iter().find_map(|place| place.inside(path).ok());
             let folder = folder.map(|folder| format!("{}/", folder.key()));
             folders.written.extend(folder.clone());
@@ -63,11 +60,7 @@ impl Folders {
         let earlier = earlier.filter_map(|entry| key_in(bucket, &entry.file));
         let earlier = earlier.map(|key| folder_of(key).to_owned());
         folders.metadata.extend(earlier);
-        for field in table
-            .partition_specs()
-            .iter()
-            .flat_map(|spec| spec.fields())
-        {
+        for field in table.partition_specs().iter().flat_map(|spec| spec.fields()) {
             let escaped: String = byte_serialize(field.name.as_bytes()).collect();
             let names = [format!("{}=", field.name), format!("{escaped}=")];
             folders.partitions.extend(names);

@@ -32,9 +32,7 @@ use lakeport_proto::control::EntryRow;
 pub fn owned_places(row: &EntryRow) -> Result<Vec<Place>, Error> {
     let locations = TableLocations::of(row);
     let owned = locations.iter().filter(|(_, kind)| kind.is_owned());
-    owned
-        .map(|(key, _)| Place::new(locations.bucket(), key))
-        .collect()
+    owned.map(|(key, _)| Place::new(locations.bucket(), key)).collect()
 }
 
 /// Whether the table's files may be needed elsewhere. Iceberg's Java library takes every value but `true` for false.

@@ -140,9 +140,7 @@ impl<'a> Needed<'a> {
     fn check_number(&self) -> Result<(), Error> {
         match self.files.len() {
             0..=FILES_MAX => Ok(()),
-            _ => Err(Error::invalid(format!(
-                "the table has more than {FILES_MAX} files"
-            ))),
+            _ => Err(Error::invalid(format!("the table has more than {FILES_MAX} files"))),
         }
     }
 }
@@ -167,10 +165,7 @@ mod tests {
 
     #[test]
     fn one_file_however_it_is_written() {
-        let names = Names {
-            bucket: "lake".to_owned(),
-            folder: "a/t".to_owned(),
-        };
+        let names = Names { bucket: "lake".to_owned(), folder: "a/t".to_owned() };
         let file = name_of("a/t/d=x y/1.parquet");
         for path in [
             "s3://lake/a/t/d=x y/1.parquet",

@@ -95,9 +95,7 @@ impl OtherTables {
             return Ok(());
         }
         let url = format!("s3://{}/{}", site.place.bucket(), object.key);
-        let read = api
-            .files
-            .read(site.bucket, &url, TableMetadata::parse_foreign);
+        let read = api.files.read(site.bucket, &url, TableMetadata::parse_foreign);
         let loaded = match read.await {
             // Deleted since it was listed.
             Err(error) if error.kind == Kind::NoSuchFile => return Ok(()),

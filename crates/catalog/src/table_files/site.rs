@@ -162,14 +162,10 @@ impl Site<'_> {
         let mut request = PutRequest::new(self.bucket, key, self.owner, Some(text.len() as u64));
         request.precondition = precondition;
         let source = SourceEncryption::default();
-        let sse = self
-            .engine
-            .bookkeeping_encryption(self.bucket, request.key.as_str(), &source)
-            .await;
+        let sse =
+            self.engine.bookkeeping_encryption(self.bucket, request.key.as_str(), &source).await;
         request.meta.encryption = sse.map_err(|error| Error::of_file(&error, &url))?;
-        let put = self
-            .engine
-            .put_exempt(request, body_of(text), Exemption::Bookkeeping);
+        let put = self.engine.put_exempt(request, body_of(text), Exemption::Bookkeeping);
         let written = match put.await {
             Ok(written) => written,
             Err(
@@ -178,11 +174,7 @@ impl Site<'_> {
             ) => return Ok(None),
             Err(error) => return Err(Error::of_file(&error, &url)),
         };
-        let eraser = Eraser {
-            engine: self.engine,
-            bucket: self.bucket,
-            owner: self.owner,
-        };
+        let eraser = Eraser { engine: self.engine, bucket: self.bucket, owner: self.owner };
         if eraser.keeps_versions() {
             let key = format!("{}/{name}", self.place.key());
             let former = 0..=written.commit_order.saturating_sub(1);

@@ -60,11 +60,7 @@ pub(crate) fn table(rendered: &TableResponse<'_>) -> Response {
     if let Some(Ok(tag)) = tag {
         response.headers_mut().insert(header::ETAG, tag);
     }
-    let refusal = rendered
-        .access
-        .refusal
-        .as_deref()
-        .map(HeaderValue::from_str);
+    let refusal = rendered.access.refusal.as_deref().map(HeaderValue::from_str);
     if let Some(Ok(refusal)) = refusal {
         response.headers_mut().insert(NO_CREDENTIALS, refusal);
     }

@@ -32,23 +32,15 @@ use uuid::Uuid;
 pub(crate) async fn commit_table(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let commit = req.parsed(TableCommit::parse).await?;
-    let commits = vec![Named {
-        levels,
-        name: req.param("table").to_owned(),
-        commit: Arc::new(commit),
-    }];
+    let commits =
+        vec![Named { levels, name: req.param("table").to_owned(), commit: Arc::new(commit) }];
     check_rights(&req, &view, &warehouse, &commits).await?;
     let tables = match carry_out(&req, &warehouse, commits).await? {
         Changed::Now(tables, _) | Changed::Unchanged(tables) => tables,
         Changed::Before(rows) => return answer::again(&req, &warehouse, rows).await,
     };
-    let table = tables
-        .first()
-        .ok_or_else(|| Error::malformed("the commit names no table"))?;
-    Ok(answer::table(&TableResponse::committed(
-        &table.file,
-        &table.loaded,
-    )))
+    let table = tables.first().ok_or_else(|| Error::malformed("the commit names no table"))?;
+    Ok(answer::table(&TableResponse::committed(&table.file, &table.loaded)))
 }
 
 /// `POST /transactions/commit`
@@ -60,11 +52,7 @@ pub(crate) async fn commit_transaction(req: CatalogRequest) -> Result<Response, 
         let identifier = commit.identifier.clone();
         let identifier =
             identifier.ok_or_else(|| Error::malformed("every table change needs an identifier"))?;
-        Ok(Named {
-            levels: identifier.namespace,
-            name: identifier.name,
-            commit: Arc::new(commit),
-        })
+        Ok(Named { levels: identifier.namespace, name: identifier.name, commit: Arc::new(commit) })
     });
     let commits = commits.collect::<Result<Vec<_>, Error>>()?;
     if !commits.is_empty() {
@@ -131,12 +119,7 @@ async fn carry_out(
     let names = commits.iter().map(|c| (&c.levels[..], &c.name[..]));
     let names: Vec<_> = names.collect();
     let commit_lock = api.commit_locks.take(warehouse.id, &names).await;
-    let request = Commits {
-        req,
-        warehouse,
-        commits: &commits,
-        commit_lock: &commit_lock,
-    };
+    let request = Commits { req, warehouse, commits: &commits, commit_lock: &commit_lock };
     let once = req.once.as_ref();
     let principal = req.principal();
     let changed = api.change(warehouse, &principal, once, &request).await?;
@@ -160,9 +143,7 @@ async fn delete_expired(req: &CatalogRequest, warehouse: &Warehouse, expired: Ve
     }
     if let Ok(bucket) = req.api.bucket(warehouse).await {
         let files = &req.api.files;
-        files
-            .delete_places(&bucket, &expired, &req.principal())
-            .await;
+        files.delete_places(&bucket, &expired, &req.principal()).await;
     }
 }
 
@@ -186,9 +167,7 @@ impl Request for Commits<'_> {
         for named in self.commits {
             steps.push(self.judge_one(view, named).await?);
         }
-        let is_unchanged = steps
-            .iter()
-            .all(|step| matches!(step, Step::Unchanged { .. }));
+        let is_unchanged = steps.iter().all(|step| matches!(step, Step::Unchanged { .. }));
         let mut plan = Plan {
             files: Vec::new(),
             changes: Vec::new(),
@@ -201,11 +180,7 @@ impl Request for Commits<'_> {
                     plan.judged.push(judged);
                 }
                 Step::Unchanged { row, judged } => self.confirm(&mut plan, &row, judged)?,
-                Step::Changed {
-                    files,
-                    change,
-                    judged,
-                } => {
+                Step::Changed { files, change, judged } => {
                     plan.files.extend(files);
                     plan.changes.push(change);
                     plan.judged.push(judged);
@@ -218,15 +193,8 @@ impl Request for Commits<'_> {
 
 /// What one table of a transaction comes to.
 pub(crate) enum Step {
-    Unchanged {
-        row: EntryRow,
-        judged: Judged,
-    },
-    Changed {
-        files: Vec<NewFile>,
-        change: EntryChange,
-        judged: Judged,
-    },
+    Unchanged { row: EntryRow, judged: Judged },
+    Changed { files: Vec<NewFile>, change: EntryChange, judged: Judged },
 }
 
 impl Commits<'_> {
@@ -241,9 +209,7 @@ impl Commits<'_> {
         };
         if named.commit.updates.iter().any(is_about_jobs) {
             let on = On::Entry(self.warehouse.name(), &row);
-            self.req
-                .may(A::PutTableMaintenanceConfiguration, on)
-                .await?;
+            self.req.may(A::PutTableMaintenanceConfiguration, on).await?;
         }
         let api = &self.req.api;
         let base = api.table(self.warehouse, &row).await?;
@@ -269,10 +235,8 @@ impl Commits<'_> {
             }
             _ => None,
         };
-        let snapshots: Vec<_> = updates
-            .iter()
-            .filter_map(|u| Some((place_of_list(u)?, u)))
-            .collect();
+        let snapshots: Vec<_> =
+            updates.iter().filter_map(|u| Some((place_of_list(u)?, u))).collect();
         for in_one_place in snapshots.chunk_by(|a, b| a.0 == b.0) {
             let target = Target {
                 api,
@@ -300,30 +264,20 @@ impl Commits<'_> {
         let file = file_of(&row).to_owned();
         let committed = Self::commit(api, req, Some(&base), Some(&file), location).await?;
         let Committed::Changed(changed) = committed else {
-            let judged = Judged {
-                loaded: base,
-                file,
-                expired: Vec::new(),
-            };
+            let judged = Judged { loaded: base, file, expired: Vec::new() };
             return Ok(Step::Unchanged { row, judged });
         };
         let new_version = changed.is_data_changed || changed.is_schema_changed;
         // What lies elsewhere is none of ours to delete, whatever an old table says of its past.
         let expired = changed.expired_metadata_files.iter();
-        let expired = expired
-            .filter_map(|file| places.inside(file).ok())
-            .collect();
+        let expired = expired.filter_map(|file| places.inside(file).ok()).collect();
         let folder = places.for_metadata(changed.metadata.properties());
         let (mut file, judged) = Self::written(api, folder, *changed, Some(&file), expired)?;
         if only_removes(&req.updates, &base.metadata, &judged.loaded.metadata) {
             file.exemption = Exemption::Quota;
         }
         let facts = facts(&judged.loaded.metadata, location, &judged.file);
-        Ok(Step::Changed {
-            change: swap(&row, facts, new_version),
-            files: vec![file],
-            judged,
-        })
+        Ok(Step::Changed { change: swap(&row, facts, new_version), files: vec![file], judged })
     }
 
     async fn judge_new(&self, view: &ControlView, named: &Named) -> Result<Step, Error> {
@@ -403,20 +357,13 @@ impl Commits<'_> {
         current: Option<&str>,
         expired: Vec<Place>,
     ) -> Result<(NewFile, Judged), Error> {
-        let loaded = Arc::new(Loaded {
-            json: change.json.into(),
-            metadata: change.metadata,
-        });
+        let loaded = Arc::new(Loaded { json: change.json.into(), metadata: change.metadata });
         let uuid = api.new_uuid();
         let properties = loaded.metadata.properties();
         let text = loaded.json.clone();
         let mut file = next_file(location, properties, current, uuid, text)?;
         file.inherit_from_snapshots(&loaded.metadata);
-        let judged = Judged {
-            file: file.place.url(),
-            loaded,
-            expired,
-        };
+        let judged = Judged { file: file.place.url(), loaded, expired };
         Ok((file, judged))
     }
 
@@ -439,13 +386,9 @@ impl Commits<'_> {
             text,
         )?;
         let url = file.place.url();
-        plan.changes
-            .push(swap(row, facts(table, &places.current, &url), false));
+        plan.changes.push(swap(row, facts(table, &places.current, &url), false));
         plan.files.push(file);
-        plan.judged.push(Judged {
-            file: url,
-            ..judged
-        });
+        plan.judged.push(Judged { file: url, ..judged });
         Ok(())
     }
 }

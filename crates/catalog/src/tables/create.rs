@@ -26,8 +26,7 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     let (view, warehouse, levels) = req.namespace().await?;
     let wanted = req.parsed(CreateTable::parse).await?;
     let name = Name::table(&levels, &wanted.name);
-    req.may(A::CreateTable, On::New(warehouse.name(), &name))
-        .await?;
+    req.may(A::CreateTable, On::New(warehouse.name(), &name)).await?;
 
     let mut uuid = req.api.new_uuid();
     let mut is_used = false;
@@ -51,27 +50,14 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     }
     let properties = wanted.properties.clone().into_iter().collect();
     location.check_updates(&[TableUpdate::SetProperties(properties)])?;
-    let new = NewTable {
-        uuid,
-        location: &location.url(),
-        now: req.api.now(),
-    };
+    let new = NewTable { uuid, location: &location.url(), now: req.api.now() };
     let table = Arc::new(Loaded::of_table(wanted.metadata(&new)?));
     if !is_used && check_free(&view, &warehouse, &name).is_ok() {
         let engine = &req.api.engine;
-        engine
-            .place_new_folder(warehouse.name(), location.key())
-            .await;
+        engine.place_new_folder(warehouse.name(), location.key()).await;
     }
-    let creation = Creation {
-        req: &req,
-        warehouse: &warehouse,
-        name,
-        uuid,
-        location,
-        is_used,
-        table,
-    };
+    let creation =
+        Creation { req: &req, warehouse: &warehouse, name, uuid, location, is_used, table };
     match wanted.is_staged {
         true => creation.stage(&view).await,
         false => creation.make().await,
@@ -99,10 +85,7 @@ impl Creation<'_> {
         if view.is_taken(self.warehouse.id, &location)? {
             return Err(location_taken(&location));
         }
-        if view
-            .cluster()?
-            .is_some_and(|cluster| cluster.feature_level >= PROTECTION)
-        {
+        if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION) {
             // So that lifecycle rules spare its files.
             let stage = StageTable {
                 warehouse_id: self.warehouse.row.warehouse_id.clone(),
@@ -142,19 +125,14 @@ impl Creation<'_> {
         };
         // The table is there: from here on nothing may end in an error.
         if let Some(row) = rows.first() {
-            api.files
-                .keep_table(file_of(row), row.revision, Arc::clone(&judged.loaded));
+            api.files.keep_table(file_of(row), row.revision, Arc::clone(&judged.loaded));
         }
         Ok(answer::table(&TableResponse {
             tag: Some(tag(&judged.file, "all", &mark(self.req))),
             file: Some(&judged.file),
             json: &judged.loaded.json,
-            access: Access::to(
-                self.req,
-                &self.name,
-                &TableLocations::single(&self.location.url()),
-            )
-            .await,
+            access: Access::to(self.req, &self.name, &TableLocations::single(&self.location.url()))
+                .await,
         }))
     }
 }
@@ -175,11 +153,7 @@ impl Request for Creation<'_> {
         Ok(Plan {
             changes: vec![create(&self.name, self.uuid, facts, Vec::new())],
             files: arrival.into_iter().chain([file]).collect(),
-            judged: Judged {
-                loaded: Arc::clone(&self.table),
-                file: url,
-                expired: Vec::new(),
-            },
+            judged: Judged { loaded: Arc::clone(&self.table), file: url, expired: Vec::new() },
         })
     }
 }

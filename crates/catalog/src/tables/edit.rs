@@ -46,12 +46,8 @@ impl CatalogApi {
     ) -> Result<(), Error> {
         let name = (&table.levels[..], &table.name[..]);
         let commit_lock = self.commit_locks.take(warehouse.id, &[name]).await;
-        let edit = Edit {
-            api: self,
-            warehouse,
-            table: crate::api::id_of("entry", &table.uuid)?,
-            updates,
-        };
+        let edit =
+            Edit { api: self, warehouse, table: crate::api::id_of("entry", &table.uuid)?, updates };
         let changed = self.change(warehouse, principal, once, &edit).await?;
         drop(commit_lock);
         let Changed::Now(Some(judged), rows) = changed else {
@@ -65,9 +61,7 @@ impl CatalogApi {
             && let Ok(bucket) = self.bucket(warehouse).await
         {
             let files = &self.files;
-            files
-                .delete_places(&bucket, &judged.expired, principal)
-                .await;
+            files.delete_places(&bucket, &judged.expired, principal).await;
         }
         Ok(())
     }
@@ -94,28 +88,13 @@ impl<U: Updates> Request for Edit<'_, U> {
             requirements: vec![TableRequirement::Uuid(self.table)],
             updates: self.updates.of(&base.metadata).await?,
         });
-        Published::check(
-            view,
-            (self.warehouse.name(), &row),
-            &base.metadata,
-            &commit.updates,
-        )?;
+        Published::check(view, (self.warehouse.name(), &row), &base.metadata, &commit.updates)?;
         let step = Commits::judge_existing(self.api, &commit, row, base).await?;
         Ok(match step {
-            Step::Unchanged { .. } => Plan {
-                files: Vec::new(),
-                changes: Vec::new(),
-                judged: None,
-            },
-            Step::Changed {
-                files,
-                change,
-                judged,
-            } => Plan {
-                files,
-                changes: vec![change],
-                judged: Some(judged),
-            },
+            Step::Unchanged { .. } => Plan { files: Vec::new(), changes: Vec::new(), judged: None },
+            Step::Changed { files, change, judged } => {
+                Plan { files, changes: vec![change], judged: Some(judged) }
+            }
         })
     }
 }

@@ -75,11 +75,8 @@ pub(crate) fn create(
     facts: EntryFacts,
     history: Vec<DeltaVersionRow>,
 ) -> EntryChange {
-    let create = CreateEntry {
-        uuid: Bytes::copy_from_slice(uuid.as_bytes()),
-        facts: Some(facts),
-        history,
-    };
+    let create =
+        CreateEntry { uuid: Bytes::copy_from_slice(uuid.as_bytes()), facts: Some(facts), history };
     change(name, Change::Create(create))
 }
 
@@ -125,8 +122,6 @@ impl crate::api::CatalogApi {
     ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
         let bucket = self.bucket(warehouse).await?;
         let uuid = id_of("entry", &row.uuid)?;
-        self.files
-            .table(&bucket, file_of(row), row.revision, uuid)
-            .await
+        self.files.table(&bucket, file_of(row), row.revision, uuid).await
     }
 }

@@ -80,13 +80,7 @@ pub(crate) async fn leave(
     name: Name<'_>,
     action: A,
 ) -> Result<(), Error> {
-    let departure = Departure {
-        req,
-        warehouse,
-        name,
-        action,
-        purge: None,
-    };
+    let departure = Departure { req, warehouse, name, action, purge: None };
     departure.make().await.map(drop)
 }
 
@@ -135,9 +129,7 @@ impl Request for Departure<'_> {
     type Judged = Files;
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
-        let row = self
-            .req
-            .entry(view, self.warehouse, &self.name, self.action);
+        let row = self.req.entry(view, self.warehouse, &self.name, self.action);
         let row = row.await?;
         let period_ms = undrop::period_ms(view)?.filter(|_| row.kind() == EntryKind::EntryTable);
         let (judged, record) = match &self.purge {
@@ -151,10 +143,8 @@ impl Request for Departure<'_> {
         };
         let purge = self.purge.filter(|_| record.is_some());
         let purge_key = purge.map(|once| Bytes::copy_from_slice(once.key().as_bytes()));
-        let terms = period_ms.map(|period_ms| UndropTerms {
-            period_ms,
-            purge_key: purge_key.unwrap_or_default(),
-        });
+        let terms = period_ms
+            .map(|period_ms| UndropTerms { period_ms, purge_key: purge_key.unwrap_or_default() });
         Ok(Plan {
             changes: removal(row, terms).changes,
             judged,
@@ -187,11 +177,7 @@ pub(crate) async fn unregister_table(req: CatalogRequest) -> Result<Response, Er
     };
     let once = req.once.as_ref();
     let principal = req.principal();
-    let (row, loaded) = match req
-        .api
-        .change(&warehouse, &principal, once, &request)
-        .await?
-    {
+    let (row, loaded) = match req.api.change(&warehouse, &principal, once, &request).await? {
         Changed::Now(last, _) | Changed::Unchanged(last) => last,
         Changed::Before(rows) => {
             let unknown = || Error::new(Kind::Unknown, UNKNOWN);
@@ -215,15 +201,9 @@ impl Request for Unregistration<'_> {
 
     /// The metadata are read first: a table whose file is lost stays where somebody can find it.
     async fn judge(&self, view: &ControlView) -> Result<Plan<Self::Judged>, Error> {
-        let row = self
-            .req
-            .entry(view, self.warehouse, &self.name, A::DeleteTable);
+        let row = self.req.entry(view, self.warehouse, &self.name, A::DeleteTable);
         let plan = removal(row.await?, None);
         let loaded = self.req.api.table(self.warehouse, &plan.judged).await?;
-        Ok(Plan {
-            files: plan.files,
-            changes: plan.changes,
-            judged: (plan.judged, loaded),
-        })
+        Ok(Plan { files: plan.files, changes: plan.changes, judged: (plan.judged, loaded) })
     }
 }

@@ -114,8 +114,7 @@ pub(crate) async fn list(
     action: A,
 ) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
-    req.may(action, On::Namespace(warehouse.name(), &levels))
-        .await?;
+    req.may(action, On::Namespace(warehouse.name(), &levels)).await?;
     if view.namespace(warehouse.id, &levels)?.is_none() {
         return Err(crate::names::no_such_namespace(&levels));
     }

@@ -40,12 +40,7 @@ pub(crate) async fn add_location(req: CatalogRequest) -> Result<Response, Error>
 /// `DELETE …/tables/{table}/locations?location=…`
 pub(crate) async fn remove_location(req: CatalogRequest) -> Result<Response, Error> {
     let missing = || Error::malformed("the query parameter location is required");
-    edit(
-        &req,
-        Edit::Remove,
-        req.query("location").ok_or_else(missing)?,
-    )
-    .await
+    edit(&req, Edit::Remove, req.query("location").ok_or_else(missing)?).await
 }
 
 #[derive(Clone, Copy)]
@@ -65,16 +60,11 @@ async fn edit(req: &CatalogRequest, edit: Edit, location: &str) -> Result<Respon
         may_be_file: !location.ends_with('/'),
     };
     let (principal, once) = (req.principal(), req.once.as_ref());
-    match req
-        .api
-        .change(&warehouse, &principal, once, &request)
-        .await?
-    {
+    match req.api.change(&warehouse, &principal, once, &request).await? {
         Changed::Unchanged(row) => listed(&row),
-        Changed::Now(_, rows) | Changed::Before(rows) => listed(
-            rows.first()
-                .ok_or_else(|| Error::new(Kind::Unknown, UNKNOWN))?,
-        ),
+        Changed::Now(_, rows) | Changed::Before(rows) => {
+            listed(rows.first().ok_or_else(|| Error::new(Kind::Unknown, UNKNOWN))?)
+        }
     }
 }
 
@@ -108,26 +98,17 @@ impl Request for LocationEdit<'_> {
     type Judged = EntryRow;
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<EntryRow>, Error> {
-        let row = self
-            .req
-            .entry(view, self.warehouse, &self.name, A::UpdateTable);
+        let row = self.req.entry(view, self.warehouse, &self.name, A::UpdateTable);
         let row = row.await?;
         check_feature_level(view, "change the locations of a table")?;
-        let mut edit = ChangeLocations {
-            uuid: row.uuid.clone(),
-            ..ChangeLocations::default()
-        };
+        let mut edit = ChangeLocations { uuid: row.uuid.clone(), ..ChangeLocations::default() };
         match self.edit {
             Edit::Add => edit.add.extend(self.addition(&row).await?),
             Edit::Remove => edit.remove.push(self.removal(&row).await?),
         }
         let is_change = !edit.add.is_empty() || !edit.remove.is_empty();
         let changes = is_change.then(|| change(&self.name, Change::Locations(edit)));
-        Ok(Plan {
-            files: Vec::new(),
-            changes: changes.into_iter().collect(),
-            judged: row,
-        })
+        Ok(Plan { files: Vec::new(), changes: changes.into_iter().collect(), judged: row })
     }
 }
 

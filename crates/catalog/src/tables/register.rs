@@ -56,11 +56,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
 
     file.check_warehouse(warehouse.name())?;
     let bucket = req.api.bucket(&warehouse).await?;
-    let loaded = req
-        .api
-        .files
-        .read(&bucket, &url, TableMetadata::parse_foreign)
-        .await?;
+    let loaded = req.api.files.read(&bucket, &url, TableMetadata::parse_foreign).await?;
     let (location, earlier) = check_places(&loaded.metadata, &file)?;
     location.check_warehouse(warehouse.name())?;
     let there = view.entry(warehouse.id, &levels, name.name)?;
@@ -127,18 +123,14 @@ fn check_places(table: &TableMetadata, file: &Place) -> Result<(Place, Vec<Place
     location.inside(&file.url())?;
     let snapshots = table.snapshots().iter();
     let of_snapshots = snapshots.flat_map(|s| s.manifest_list().into_iter().chain(s.manifests()));
-    let statistics = table
-        .statistics()
-        .iter()
-        .chain(table.partition_statistics());
+    let statistics = table.statistics().iter().chain(table.partition_statistics());
     let mut earlier = Vec::new();
     for path in of_snapshots.chain(statistics.map(|s| s.path())) {
         let Err(outside) = location.inside(path) else {
             continue;
         };
-        let folder = path
-            .rsplit_once("/metadata/")
-            .and_then(|(folder, _)| Place::parse(folder).ok());
+        let folder =
+            path.rsplit_once("/metadata/").and_then(|(folder, _)| Place::parse(folder).ok());
         let folder = folder.filter(|f| f.bucket() == location.bucket() && f.inside(path).is_ok());
         match folder {
             Some(folder) if earlier.contains(&folder) => {}
@@ -203,11 +195,7 @@ impl Request for Registration<'_> {
                 let on = On::Entry(self.warehouse.name(), &row);
                 self.req.may(A::UpdateTable, on).await?;
                 if file_of(&row) == self.url {
-                    return Ok(Plan {
-                        files: Vec::new(),
-                        changes: Vec::new(),
-                        judged: Some(row),
-                    });
+                    return Ok(Plan { files: Vec::new(), changes: Vec::new(), judged: Some(row) });
                 }
                 if self.expected.is_some_and(|file| file != file_of(&row)) {
                     let message = "Cannot overwrite: the table has changed meanwhile";
@@ -226,11 +214,7 @@ impl Request for Registration<'_> {
             };
             changes.push(judged::change(&self.name, Change::Locations(locations)));
         }
-        Ok(Plan {
-            files,
-            changes,
-            judged: None,
-        })
+        Ok(Plan { files, changes, judged: None })
     }
 }
 
@@ -257,14 +241,10 @@ impl Registration<'_> {
         let mut may_share = caller.allows_also(action, &Resource::Server).await?;
         if may_share && !matches!(caller.principal, Principal::Root) {
             for share in view.shares(None, usize::MAX)? {
-                may_share &= caller
-                    .allows_also(action, &Resource::NamedShare(share.name))
-                    .await?;
+                may_share &= caller.allows_also(action, &Resource::NamedShare(share.name)).await?;
             }
         }
-        let is_known = view
-            .cluster()?
-            .is_some_and(|c| c.feature_level >= SHARES_END_WITH_TABLE);
+        let is_known = view.cluster()?.is_some_and(|c| c.feature_level >= SHARES_END_WITH_TABLE);
         let change = match may_share && is_known {
             true => Change::Restore(table),
             false => Change::Create(table),
@@ -374,16 +354,10 @@ mod tests {
     fn what_a_table_was() {
         let of = |extra: Value| -> Vec<_> {
             let versions = history(&table(&extra), "s3://w/t/metadata/3.json").into_iter();
-            versions
-                .map(|v| (v.snapshot_id, v.schema_id, v.timestamp_ms))
-                .collect()
+            versions.map(|v| (v.snapshot_id, v.schema_id, v.timestamp_ms)).collect()
         };
         // Since the last snapshot it got another schema.
-        let expected = [
-            (Some(2), 0, 2_000),
-            (Some(3), 0, 3_000),
-            (Some(3), 1, 9_000),
-        ];
+        let expected = [(Some(2), 0, 2_000), (Some(3), 0, 3_000), (Some(3), 1, 9_000)];
         assert_eq!(of(json!({})), expected);
         assert_eq!(of(json!({"current-schema-id": 0})), expected[..2]);
         let empty = json!({"snapshots": [], "snapshot-log": [], "current-snapshot-id": null});
@@ -403,11 +377,7 @@ mod tests {
         check(json!({"location": "s3://w"}), file, false);
         for property in ["write.data.path", "write.metadata.path"] {
             check(json!({"properties": {property: "s3://w/t/x"}}), file, true);
-            check(
-                json!({"properties": {property: "s3://w/secret"}}),
-                file,
-                false,
-            );
+            check(json!({"properties": {property: "s3://w/secret"}}), file, false);
         }
         let statistics = json!([{"snapshot-id": 3, "statistics-path": "s3://w/secret/x",
             "file-size-in-bytes": 1, "file-footer-size-in-bytes": 1, "blob-metadata": []}]);

@@ -55,8 +55,7 @@ impl Relocation<'_> {
         }
         // Choosing a free location takes the same permission as for a new table.
         let name = Name::of(self.row);
-        req.may(A::CreateTable, On::New(self.warehouse.name(), &name))
-            .await?;
+        req.may(A::CreateTable, On::New(self.warehouse.name(), &name)).await?;
         let uuid = id_of("entry", &self.row.uuid)?;
         self.check_no_other_table()?;
         check_not_added(self.view, self.warehouse, to, uuid)?;
@@ -113,25 +112,18 @@ impl Relocation<'_> {
         table: &TableMetadata,
     ) -> Result<(), Error> {
         let to = self.to;
-        let snapshots = updates
-            .iter()
-            .filter(|u| matches!(u, TableUpdate::AddSnapshot(_)));
+        let snapshots = updates.iter().filter(|u| matches!(u, TableUpdate::AddSnapshot(_)));
         let mut lists = snapshots.flat_map(TableUpdate::locations);
         let mut expected = Vec::new();
         if lists.any(|list| to.inside(list).is_ok()) {
             let properties = table.properties().clone().into_iter().collect();
             let properties = TableUpdate::SetProperties(properties);
-            let folders = properties
-                .locations()
-                .into_iter()
-                .chain(["data", "metadata"]);
+            let folders = properties.locations().into_iter().chain(["data", "metadata"]);
             expected.extend(folders.filter_map(|folder| to.inside(folder).ok()));
         }
         let owned = OwnedPlaces::of(self.row)?;
         let is_own = |key: &&String| {
-            let folder = key
-                .ends_with('/')
-                .then(|| Place::new(to.bucket(), key).ok());
+            let folder = key.ends_with('/').then(|| Place::new(to.bucket(), key).ok());
             folder.flatten().is_some_and(|folder| {
                 // The store's own bookkeeping, from an earlier try or an earlier table.
                 folder.key()[to.key().len()..].starts_with("/.lakeport")
@@ -160,9 +152,7 @@ async fn stage(
 ) -> Result<(), Error> {
     let cluster = view.cluster()?;
     if cluster.is_none_or(|cluster| cluster.feature_level < PROTECTION) {
-        return Err(Error::invalid(format!(
-            "it needs feature level {PROTECTION}"
-        )));
+        return Err(Error::invalid(format!("it needs feature level {PROTECTION}")));
     }
     let (warehouse, place) = (Warehouse::find(view, bucket)?, Place::new(bucket, folder)?);
     let location = place.url();
@@ -171,9 +161,7 @@ async fn stage(
     }
     check_not_added(view, &warehouse, &place, table)?;
     if api.has_versions(&warehouse, &place).await? {
-        return Err(Error::invalid(
-            "it has objects, or versions of deleted ones",
-        ));
+        return Err(Error::invalid("it has objects, or versions of deleted ones"));
     }
     let stage = StageTable {
         warehouse_id: warehouse.row.warehouse_id.clone(),
@@ -236,10 +224,7 @@ pub(crate) fn location_taken(url: &str) -> Error {
 /// # Errors
 /// The cluster is being upgraded.
 pub(super) fn check_feature_level(view: &ControlView, to_do: &str) -> Result<(), Error> {
-    if view
-        .cluster()?
-        .is_some_and(|cluster| cluster.feature_level >= TABLE_LOCATIONS)
-    {
+    if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= TABLE_LOCATIONS) {
         return Ok(());
     }
     let message = format!(

@@ -42,9 +42,7 @@ async fn rename(req: &CatalogRequest, kind: EntryKind, action: A) -> Result<Resp
     };
     let once = req.once.as_ref();
     let principal = req.principal();
-    req.api
-        .change(&warehouse, &principal, once, &renaming)
-        .await?;
+    req.api.change(&warehouse, &principal, once, &renaming).await?;
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 

@@ -68,19 +68,12 @@ pub(super) async fn until_ms(
 
 /// No period ends while cluster time is paused, or a restore waits for its confirmation.
 fn is_over(view: &ControlView, dropped: &RetainedTableRow) -> bool {
-    view.cluster_time()
-        .is_ok_and(|now| now.0 >= dropped.until_ms)
+    view.cluster_time().is_ok_and(|now| now.0 >= dropped.until_ms)
         && !view.is_maintenance_suspended()
 }
 
 fn uuid_of(dropped: &RetainedTableRow) -> Result<Uuid, Error> {
-    id_of(
-        "dropped table",
-        dropped
-            .entry
-            .as_ref()
-            .map_or(&[][..], |entry| &entry.uuid[..]),
-    )
+    id_of("dropped table", dropped.entry.as_ref().map_or(&[][..], |entry| &entry.uuid[..]))
 }
 
 /// The dropped tables of a warehouse that have not been released.
@@ -93,10 +86,7 @@ pub(crate) fn retained_tables(
 
 fn release_of(dropped: &RetainedTableRow) -> EntryChange {
     let entry = dropped.entry.clone().unwrap_or_default();
-    let release = ReleaseTable {
-        uuid: entry.uuid.clone(),
-        dropped_revision: dropped.revision,
-    };
+    let release = ReleaseTable { uuid: entry.uuid.clone(), dropped_revision: dropped.revision };
     change(&Name::of(&entry), Change::Release(release))
 }
 
@@ -157,9 +147,7 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
     let view = req.api.view().await?;
     let warehouse = req.warehouse(&view).await?;
     let separator = req.api.separator(&view)?;
-    let wanted = req
-        .query("namespace")
-        .map(|text| crate::names::levels(text, separator));
+    let wanted = req.query("namespace").map(|text| crate::names::levels(text, separator));
     let wanted = wanted.transpose()?;
     let on = match &wanted {
         Some(levels) => On::Namespace(warehouse.name(), levels),
@@ -178,19 +166,14 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
         let Some(entry) = &dropped.entry else {
             continue;
         };
-        if is_over(&view, dropped)
-            || wanted
-                .as_ref()
-                .is_some_and(|levels| *levels != entry.levels)
+        if is_over(&view, dropped) || wanted.as_ref().is_some_and(|levels| *levels != entry.levels)
         {
             continue;
         }
         let mut context = req.caller.context();
         context.namespace = Some(entry.levels.clone());
         let allowed =
-            req.api
-                .gateway
-                .allows(&req.caller.principal, req.action, &resource, &context);
+            req.api.gateway.allows(&req.caller.principal, req.action, &resource, &context);
         if allowed.await? {
             tables.push(object!({
                 "uuid": uuid_of(dropped)?.to_string(),
@@ -217,8 +200,7 @@ async fn find(
     let dropped = view.retained_table(warehouse.id, uuid)?;
     let Some(dropped) = dropped.filter(|dropped| !is_over(view, dropped)) else {
         let nameless = Name::table(&[], "");
-        req.may(A::DeleteTable, On::Missing(warehouse.name(), &nameless))
-            .await?;
+        req.may(A::DeleteTable, On::Missing(warehouse.name(), &nameless)).await?;
         let message = format!(
             "Dropped table does not exist: {uuid}. It is not dropped, or its undrop period is over. If its files remain, \
              register it from its last metadata file"
@@ -226,22 +208,16 @@ async fn find(
         return Err(Error::new(Kind::NoSuchTable, message));
     };
     let entry = dropped.entry.clone().unwrap_or_default();
-    req.may(A::DeleteTable, On::Entry(warehouse.name(), &entry))
-        .await?;
+    req.may(A::DeleteTable, On::Entry(warehouse.name(), &entry)).await?;
     Ok((dropped, entry))
 }
 
 /// `DELETE /{prefix}/dropped-tables/{uuid}`: ends the period now.
 pub(crate) async fn release_dropped(req: CatalogRequest) -> Result<Response, Error> {
     let warehouse = req.warehouse(&req.api.view().await?).await?;
-    let request = Release {
-        req: &req,
-        warehouse: &warehouse,
-    };
+    let request = Release { req: &req, warehouse: &warehouse };
     let (principal, once) = (req.principal(), req.once.as_ref());
-    req.api
-        .change(&warehouse, &principal, once, &request)
-        .await?;
+    req.api.change(&warehouse, &principal, once, &request).await?;
     let api = Arc::clone(&req.api);
     tokio::spawn(async move {
         if let Err(error) = finish_purges(&api, &warehouse).await {
@@ -262,11 +238,7 @@ impl Request for Release<'_> {
 
     async fn judge(&self, view: &ControlView) -> Result<Plan<()>, Error> {
         let (dropped, _) = find(self.req, view, self.warehouse).await?;
-        Ok(Plan {
-            files: Vec::new(),
-            changes: vec![release_of(&dropped)],
-            judged: (),
-        })
+        Ok(Plan { files: Vec::new(), changes: vec![release_of(&dropped)], judged: () })
     }
 }
 
@@ -279,15 +251,9 @@ pub(crate) async fn undrop_table(req: CatalogRequest) -> Result<Response, Error>
             true => None,
             false => Some(Body::parse(&req.body)?.identifier("destination")?),
         };
-    let request = Undrop {
-        req: &req,
-        warehouse: &warehouse,
-        destination,
-    };
+    let request = Undrop { req: &req, warehouse: &warehouse, destination };
     let (principal, once) = (req.principal(), req.once.as_ref());
-    req.api
-        .change(&warehouse, &principal, once, &request)
-        .await?;
+    req.api.change(&warehouse, &principal, once, &request).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -314,11 +280,7 @@ impl Request for Undrop<'_> {
             facts: row.facts.clone(),
             history: self.history(view, &row).await?,
         };
-        Ok(Plan {
-            files,
-            changes: vec![change(&to, Change::Undrop(create))],
-            judged: (),
-        })
+        Ok(Plan { files, changes: vec![change(&to, Change::Undrop(create))], judged: () })
     }
 }
 
@@ -334,8 +296,7 @@ impl Undrop<'_> {
         if to.levels != row.levels.as_slice() || to.name != row.name {
             // Policies may go by names.
             req.may(A::RenameTable, On::Entry(warehouse, row)).await?;
-            req.may(A::RenameTable, On::Renamed(warehouse, row, to))
-                .await?;
+            req.may(A::RenameTable, On::Renamed(warehouse, row, to)).await?;
             check_new([to.name])?;
         }
         let (error, remedy) = match view.entry(self.warehouse.id, to.levels, to.name)? {

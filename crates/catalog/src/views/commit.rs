@@ -50,11 +50,7 @@ impl Request for Replacement<'_> {
         let row = self.req.entry(view, warehouse, &self.name, A::UpdateView);
         let row = row.await?;
         let base = api.view_of(warehouse, &row).await?;
-        let ViewCommit {
-            requirements,
-            updates,
-            ..
-        } = &self.commit;
+        let ViewCommit { requirements, updates, .. } = &self.commit;
         let committed = commit_view(Some(&base.metadata), requirements, updates, api.now());
         let committed = committed.map_err(|error| match error {
             lakeport_iceberg_format::Error::NotFound => self.name.is_missing(),

@@ -22,8 +22,7 @@ pub(crate) async fn create_view(req: CatalogRequest) -> Result<Response, Error> 
     let (_, warehouse, levels) = req.namespace().await?;
     let wanted = req.parsed(CreateView::parse).await?;
     let name = Name::view(&levels, &wanted.name);
-    req.may(A::CreateView, On::New(warehouse.name(), &name))
-        .await?;
+    req.may(A::CreateView, On::New(warehouse.name(), &name)).await?;
     let uuid = req.api.new_uuid();
     let location = match &wanted.location {
         Some(location) => Place::parse(location)?,

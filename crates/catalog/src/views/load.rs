@@ -73,8 +73,7 @@ pub(super) async fn carry_out<R: Request<Judged = Judged>>(
     match changed.await? {
         Changed::Now((file, loaded), rows) => {
             if let Some(row) = rows.first() {
-                api.files
-                    .keep_view(&file, row.revision, Arc::clone(&loaded));
+                api.files.keep_view(&file, row.revision, Arc::clone(&loaded));
             }
             Ok(rendered(&file, &loaded))
         }

@@ -39,24 +39,14 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     file.check_warehouse(warehouse.name())?;
     req.refuse_if_denied(A::GetObject, On::File(&file)).await?;
     let bucket = req.api.bucket(&warehouse).await?;
-    let loaded = req
-        .api
-        .files
-        .read(&bucket, &url, ViewMetadata::parse_foreign)
-        .await?;
+    let loaded = req.api.files.read(&bucket, &url, ViewMetadata::parse_foreign).await?;
     let location = Place::parse(loaded.metadata.location())?;
     location.check_warehouse(warehouse.name())?;
     location.inside(&url)?;
     if let Some(path) = loaded.metadata.properties().get("write.metadata.path") {
         location.inside(path)?;
     }
-    let registration = Registration {
-        warehouse: &warehouse,
-        name,
-        url,
-        location,
-        loaded,
-    };
+    let registration = Registration { warehouse: &warehouse, name, url, location, loaded };
     if is_dry_run {
         crate::dry_run::registered(&req, &registration).await?;
         let uuid = registration.loaded.metadata.uuid().to_string();

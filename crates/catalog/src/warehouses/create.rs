@@ -94,8 +94,7 @@ async fn make_bucket(
         Err(lakeport_object::Error::BucketExists { .. }) if upgrades => {
             // Whoever makes tables in it gets at the objects that lie there: so this is for those who
             // could have given themselves every right to them anyway.
-            req.may(A::PutBucketPolicy, On::Bucket(name.as_str()))
-                .await?;
+            req.may(A::PutBucketPolicy, On::Bucket(name.as_str())).await?;
             Ok(false)
         }
         Err(lakeport_object::Error::BucketExists { .. }) => {
@@ -112,9 +111,7 @@ fn checked_name(name: &str) -> Result<BucketName, Error> {
     let bucket = BucketName::new(name);
     let bucket = bucket.map_err(|error| Error::malformed(format!("name {name:?}: {error}")))?;
     if RESERVED.contains(&name) {
-        return Err(Error::malformed(format!(
-            "{name} is reserved and can't be a warehouse name"
-        )));
+        return Err(Error::malformed(format!("{name} is reserved and can't be a warehouse name")));
     }
     // Some engines take a dot for the end of the name.
     match name.contains('.') {
@@ -132,16 +129,7 @@ mod tests {
         for good in ["lake", "my-lake-2", "abc"] {
             assert!(checked_name(good).is_ok(), "{good}");
         }
-        for bad in [
-            "",
-            "ab",
-            "my.lake",
-            "Lake",
-            "a/b",
-            "config",
-            "oauth",
-            "warehouses",
-        ] {
+        for bad in ["", "ab", "my.lake", "Lake", "a/b", "config", "oauth", "warehouses"] {
             let refused = checked_name(bad).unwrap_err();
             assert_eq!(refused.kind, Kind::Malformed, "{bad}");
         }

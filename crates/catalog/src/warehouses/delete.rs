@@ -77,10 +77,7 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     let row = Warehouse::find(&view, name)?.row;
     let command = RemoveWarehouse {
         warehouse_id: row.warehouse_id,
-        based_on: Some(Basis {
-            absent: false,
-            revision: row.revision,
-        }),
+        based_on: Some(Basis { absent: false, revision: row.revision }),
         once: once(&req, &view)?,
     };
     decide(&req.api, Command::RemoveWarehouse(command)).await?;
@@ -217,10 +214,7 @@ async fn check_empty(engine: &Engine, bucket: &BucketHandle) -> Result<(), Error
     if found.versions.is_empty() {
         return Ok(());
     }
-    let message = format!(
-        "Bucket {} is not empty: use force to delete its objects",
-        bucket.name
-    );
+    let message = format!("Bucket {} is not empty: use force to delete its objects", bucket.name);
     Err(Error::new(Kind::NotEmpty, message))
 }
 
@@ -228,20 +222,9 @@ async fn check_empty(engine: &Engine, bucket: &BucketHandle) -> Result<(), Error
 async fn check_unlocked(engine: &Engine, bucket: &BucketHandle) -> Result<(), Error> {
     let mut next = bucket.settings.object_lock.map(|_| Default::default());
     while let Some((key_marker, version_marker)) = next {
-        let request = ListVersions {
-            key_marker,
-            version_marker,
-            ..versions(bucket, PAGE)
-        };
-        let page = engine
-            .list_versions(&request)
-            .await
-            .map_err(|error| of_bucket(&error))?;
-        if let Some(locked) = page
-            .versions
-            .iter()
-            .find(|version| engine.is_locked(version))
-        {
+        let request = ListVersions { key_marker, version_marker, ..versions(bucket, PAGE) };
+        let page = engine.list_versions(&request).await.map_err(|error| of_bucket(&error))?;
+        if let Some(locked) = page.versions.iter().find(|version| engine.is_locked(version)) {
             let message = format!(
                 "Bucket {} can't be deleted: Object Lock protects '{}'. Keep the bucket, or wait until all retention \
                  periods and legal holds have ended",
@@ -264,10 +247,7 @@ async fn empty_bucket(engine: &Engine, bucket: &BucketHandle, owner: &str) -> Re
             return Ok(());
         }
         let items = page.versions.into_iter().filter_map(|version| {
-            Some(DeleteItem::new(
-                ObjectKey::new(version.key).ok()?,
-                Some(version.version_id),
-            ))
+            Some(DeleteItem::new(ObjectKey::new(version.key).ok()?, Some(version.version_id)))
         });
         let outcomes = engine.delete_many(bucket, items.collect(), owner).await;
         for outcome in outcomes.map_err(|error| of_bucket(&error))? {

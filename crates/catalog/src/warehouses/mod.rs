@@ -45,9 +45,7 @@ pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Err
         "warehouses",
         Box::new(move |after, n_max| {
             let rows = view.warehouses(after, n_max)?;
-            let named = rows
-                .into_iter()
-                .map(|row| (row.name.clone(), rendered(&row)));
+            let named = rows.into_iter().map(|row| (row.name.clone(), rendered(&row)));
             Ok(named.collect())
         }),
     )

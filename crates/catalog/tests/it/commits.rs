@@ -11,10 +11,7 @@ async fn a_chain_of_commits() {
     let mut before = text(&table, "metadata-location").to_owned();
     for number in 1..=3 {
         let parent = (number > 1).then_some(number - 1);
-        let committed = world
-            .commit("t", main_at(parent), append(&table, number))
-            .await
-            .ok();
+        let committed = world.commit("t", main_at(parent), append(&table, number)).await.ok();
         assert_eq!(committed["metadata"]["table-uuid"], *uuid);
         assert_eq!(committed["metadata"]["current-snapshot-id"], number);
         let log = committed["metadata"]["metadata-log"].as_array().unwrap();
@@ -23,24 +20,14 @@ async fn a_chain_of_commits() {
         assert!(before.contains(&format!("/0000{number}-")), "{before}");
         let loaded = world.get("/lake/namespaces/n/tables/t").await.ok();
         assert_eq!(loaded["metadata"], committed["metadata"]);
-        assert_eq!(
-            world
-                .other_node()
-                .get("/lake/namespaces/n/tables/t")
-                .await
-                .ok(),
-            loaded
-        );
+        assert_eq!(world.other_node().get("/lake/namespaces/n/tables/t").await.ok(), loaded);
     }
     let view = world.view().await;
     let lake = view.warehouse("lake").unwrap().unwrap();
     let lake = uuid::Uuid::from_slice(&lake.warehouse_id).unwrap();
     let row = view.entry(lake, &["n".to_owned()], "t").unwrap().unwrap();
     let facts = row.facts.unwrap();
-    assert_eq!(
-        (facts.current_snapshot_id, facts.last_sequence_number),
-        (Some(3), 3)
-    );
+    assert_eq!((facts.current_snapshot_id, facts.last_sequence_number), (Some(3), 3));
     // One version when it was made, and one for each append.
     assert_eq!(row.delta_version, 3);
 }
@@ -49,25 +36,16 @@ async fn a_chain_of_commits() {
 async fn what_does_not_hold_any_more_is_a_conflict() {
     let world = World::new().await;
     let table = world.table("t").await;
-    world
-        .commit("t", main_at(None), append(&table, 1))
-        .await
-        .ok();
+    world.commit("t", main_at(None), append(&table, 1)).await.ok();
     let files = world.files().await;
     let late = world.commit("t", main_at(None), append(&table, 2)).await;
     late.is(409, "CommitFailedException");
     // The requirements hold, but the snapshot was made for an older state.
     let mut old = append(&table, 2);
     old[0]["snapshot"]["sequence-number"] = json!(1);
-    world
-        .commit("t", main_at(Some(1)), old)
-        .await
-        .is(409, "CommitFailedException");
+    world.commit("t", main_at(Some(1)), old).await.is(409, "CommitFailedException");
     let create = json!([{"type": "assert-create"}]);
-    world
-        .commit("t", create, json!([]))
-        .await
-        .is(409, "AlreadyExistsException");
+    world.commit("t", create, json!([])).await.is(409, "AlreadyExistsException");
     assert_eq!(world.files().await, files);
     let missing = world.commit("u", json!([]), json!([])).await;
     missing.is(404, "NoSuchTableException");
@@ -98,21 +76,9 @@ async fn what_is_wrong_stays_wrong() {
     world.table("t").await;
     let files = world.files().await;
     for (requirements, updates, kind) in [
-        (
-            json!([]),
-            json!([{"action": "levitate"}]),
-            "BadRequestException",
-        ),
-        (
-            json!([{"type": "assert-mood"}]),
-            json!([]),
-            "BadRequestException",
-        ),
-        (
-            json!([]),
-            json!([{"action": "add-schema"}]),
-            "BadRequestException",
-        ),
+        (json!([]), json!([{"action": "levitate"}]), "BadRequestException"),
+        (json!([{"type": "assert-mood"}]), json!([]), "BadRequestException"),
+        (json!([]), json!([{"action": "add-schema"}]), "BadRequestException"),
         (
             json!([]),
             json!([{"action": "set-current-schema", "schema-id": 9}]),
@@ -133,16 +99,10 @@ async fn what_is_wrong_stays_wrong() {
     }
     let path = "/lake/namespaces/n/tables/t";
     for body in ["", "{", "[]", r#"{"updates": [], "updates": []}"#, "\u{1}"] {
-        world
-            .ask("POST", path, &[], body)
-            .await
-            .is(400, "BadRequestException");
+        world.ask("POST", path, &[], body).await.is(400, "BadRequestException");
     }
     let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
-    world
-        .ask("POST", path, &[], deep)
-        .await
-        .is(400, "BadRequestException");
+    world.ask("POST", path, &[], deep).await.is(400, "BadRequestException");
     assert_eq!(world.files().await, files);
 }
 
@@ -177,13 +137,7 @@ async fn writers_that_agree_all_succeed() {
     }
     let table = world.get("/lake/namespaces/n/tables/t").await.ok();
     let properties = table["metadata"]["properties"].as_object().unwrap();
-    assert_eq!(
-        properties
-            .keys()
-            .filter(|name| name.starts_with('p'))
-            .count(),
-        24
-    );
+    assert_eq!(properties.keys().filter(|name| name.starts_with('p')).count(), 24);
     // Files of lost races are gone: one is there for each commit, and the first.
     assert_eq!(world.files().await.len(), 25);
 }
@@ -203,8 +157,7 @@ async fn of_writers_that_disagree_one_succeeds() {
     let answers = futures::future::join_all(commits).await;
     let (good, bad): (Vec<_>, Vec<_>) = answers.iter().partition(|a| a.status == 200);
     assert_eq!(good.len(), 1);
-    bad.iter()
-        .for_each(|answer| answer.is(409, "CommitFailedException"));
+    bad.iter().for_each(|answer| answer.is(409, "CommitFailedException"));
     let now = world.get("/lake/namespaces/n/tables/t").await.ok();
     assert_eq!(now["metadata"], good[0].json()["metadata"]);
     assert_eq!(world.files().await.len(), 2);
@@ -221,16 +174,9 @@ async fn files_are_packed_and_deleted_if_the_table_wants_it() {
     }}]);
     let packed = world.commit("t", json!([]), settings).await.ok();
     let file = text(&packed, "metadata-location");
-    assert!(
-        file.contains("/meta/00001-") && file.ends_with(".gz.metadata.json"),
-        "{file}"
-    );
+    assert!(file.contains("/meta/00001-") && file.ends_with(".gz.metadata.json"), "{file}");
     assert!(world.read(file).await.unwrap().starts_with(&[0x1f, 0x8b]));
-    let loaded = world
-        .other_node()
-        .get("/lake/namespaces/n/tables/t")
-        .await
-        .ok();
+    let loaded = world.other_node().get("/lake/namespaces/n/tables/t").await.ok();
     assert_eq!(loaded["metadata"], packed["metadata"]);
 
     let set =

@@ -69,25 +69,16 @@ async fn declared_is_served_and_served_is_declared() {
         answer.is(501, "UnsupportedOperationException");
         let declared = format!("{method} /v1{path}");
         let declared = declared.replace("/lake/namespaces/n/", "/{prefix}/namespaces/{namespace}/");
-        assert!(
-            !endpoints
-                .iter()
-                .any(|e| *e == declared.replace("/t/", "/{table}/").as_str())
-        );
+        assert!(!endpoints.iter().any(|e| *e == declared.replace("/t/", "/{table}/").as_str()));
     }
 }
 
 #[tokio::test]
 async fn what_is_not_there_says_so_in_the_protocols_form() {
     let world = World::new().await;
-    for path in [
-        "",
-        "/",
-        "/namespaces",
-        "/lake",
-        "/lake/nothing/x",
-        "/lake/namespaces/n/tables/t/x",
-    ] {
+    for path in
+        ["", "/", "/namespaces", "/lake", "/lake/nothing/x", "/lake/namespaces/n/tables/t/x"]
+    {
         world.get(path).await.is(404, "NoSuchEndpointException");
     }
     let put = world.ask("PUT", "/lake/namespaces", &[], "{}").await;
@@ -113,10 +104,7 @@ async fn nobody_gets_in_without_a_proof() {
     let form = "grant_type=client_credentials&client_id=root&client_secret=wrong";
     let request = Request::post("/_iceberg/v1/oauth/tokens").body(Body::from(form));
     let answer = world.call(request.unwrap()).await;
-    assert_eq!(
-        (answer.status.as_u16(), &answer.json()["error"]),
-        (401, &json!("invalid_client"))
-    );
+    assert_eq!((answer.status.as_u16(), &answer.json()["error"]), (401, &json!("invalid_client")));
 }
 
 #[tokio::test]
@@ -124,10 +112,7 @@ async fn bodies_that_are_too_long() {
     let world = World::new().await;
     let mebibyte = Bytes::from(vec![b' '; 1 << 20]);
     let unannounced = stream::iter(vec![Ok::<_, Infallible>(mebibyte); 33]);
-    for body in [
-        Body::from(vec![b' '; (32 << 20) + 1]),
-        Body::from_stream(unannounced),
-    ] {
+    for body in [Body::from(vec![b' '; (32 << 20) + 1]), Body::from_stream(unannounced)] {
         let refused = world.ask("POST", "/lake/namespaces", &[], body).await;
         refused.is(413, "PayloadTooLargeException");
         let message = refused.json()["error"]["message"].to_string();

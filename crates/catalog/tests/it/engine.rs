@@ -86,11 +86,7 @@ impl Table {
             Some(list) => read_listed_manifests(&*self.read(list).await, 1_000).unwrap(),
             None => Vec::new(),
         };
-        State {
-            metadata,
-            snapshot,
-            manifests,
-        }
+        State { metadata, snapshot, manifests }
     }
 
     async fn read(&self, location: &str) -> Bytes {
@@ -318,9 +314,7 @@ fn batch<const N: usize>(columns: [(&str, i32, ArrayRef); N]) -> RecordBatch {
         let id = ("PARQUET:field_id".to_owned(), id.to_string());
         Field::new(name, kind.clone(), true).with_metadata(std::collections::HashMap::from([id]))
     };
-    let fields = columns
-        .iter()
-        .map(|(n, id, c)| field(n, *id, c.data_type()));
+    let fields = columns.iter().map(|(n, id, c)| field(n, *id, c.data_type()));
     let schema = Schema::new(fields.collect::<Vec<_>>());
     let columns = columns.into_iter().map(|(_, _, column)| column).collect();
     RecordBatch::try_new(Arc::new(schema), columns).unwrap()

@@ -39,17 +39,11 @@ async fn a_lost_outcome_is_found_out() {
     for (number, faults) in (1..).zip(lost) {
         world.metadata.inject(&faults);
         let parent = (number > 1).then_some(number - 1);
-        let committed = world
-            .commit("t", main_at(parent), append(&table, number))
-            .await
-            .ok();
+        let committed = world.commit("t", main_at(parent), append(&table, number)).await.ok();
         assert!(world.metadata.is_over());
         let now = world.get("/lake/namespaces/n/tables/t").await.ok();
         assert_eq!(now["metadata"], committed["metadata"], "{faults:?}");
-        assert_eq!(
-            now["metadata"]["snapshots"].as_array().unwrap().len() as i64,
-            number
-        );
+        assert_eq!(now["metadata"]["snapshots"].as_array().unwrap().len() as i64, number);
         assert!(world.read(text(&now, "metadata-location")).await.is_some());
     }
     // A creation and a removal, too.
@@ -77,11 +71,7 @@ async fn what_nobody_knows_is_called_unknown_and_keeps_its_files() {
     unknown.is(500, "CommitStateUnknownException");
     assert!(!unknown.headers.contains_key("retry-after"));
     // It was made, and all of it is there.
-    let now = world
-        .other_node()
-        .get("/lake/namespaces/n/tables/t")
-        .await
-        .ok();
+    let now = world.other_node().get("/lake/namespaces/n/tables/t").await.ok();
     assert_eq!(now["metadata"]["current-snapshot-id"], 1);
 }
 

@@ -34,10 +34,7 @@ async fn unregistered_and_registered_again() {
     world.put(list, "manifests").await;
     let committed = world.commit("t", json!([]), updates.clone()).await.ok();
     let path = "/lake/namespaces/n/tables/t";
-    let last = world
-        .post(&format!("{path}/unregister"), json!({}))
-        .await
-        .ok();
+    let last = world.post(&format!("{path}/unregister"), json!({})).await.ok();
     assert_eq!(last["metadata-location"], committed["metadata-location"]);
     assert_eq!(last["metadata"], committed["metadata"]);
     let late = world.commit("t", main_at(Some(1)), append(&table, 2)).await;
@@ -49,14 +46,8 @@ async fn unregistered_and_registered_again() {
     let path = "/lake/namespaces/n/register";
     let back = world.post(path, register.clone()).await.ok();
     assert_eq!(back["metadata"], last["metadata"]);
-    world
-        .post(path, register)
-        .await
-        .is(409, "AlreadyExistsException");
-    world
-        .commit("t2", main_at(Some(1)), append(&table, 2))
-        .await
-        .ok();
+    world.post(path, register).await.is(409, "AlreadyExistsException");
+    world.commit("t2", main_at(Some(1)), append(&table, 2)).await.ok();
 }
 
 #[tokio::test]
@@ -66,10 +57,7 @@ async fn a_table_goes_back_to_a_file_it_had() {
     world.commit("t", json!([]), append(&table, 1)).await.ok();
     let path = "/lake/namespaces/n/register";
     let mut back = json!({"name": "t", "metadata-location": table["metadata-location"]});
-    world
-        .post(path, back.clone())
-        .await
-        .is(409, "AlreadyExistsException");
+    world.post(path, back.clone()).await.is(409, "AlreadyExistsException");
     back["overwrite"] = json!(true);
     for _ in 0..2 {
         let restored = world.post(path, back.clone()).await.ok();
@@ -81,10 +69,7 @@ async fn a_table_goes_back_to_a_file_it_had() {
     let other = world.table("u").await;
     world.delete("/lake/namespaces/n/tables/u").await.done();
     back["metadata-location"] = other["metadata-location"].clone();
-    world
-        .post(path, back)
-        .await
-        .is(409, "AlreadyExistsException");
+    world.post(path, back).await.is(409, "AlreadyExistsException");
 }
 
 /// Snapshots expire, and their files go: then the metadata that are left lead nowhere.
@@ -120,16 +105,8 @@ async fn a_dropped_table_keeps_its_files() {
     let world = World::new().await;
     let table = world.table("t").await;
     world.delete("/lake/namespaces/n/tables/t").await.done();
-    assert!(
-        world
-            .read(text(&table, "metadata-location"))
-            .await
-            .is_some()
-    );
-    world
-        .delete("/lake/namespaces/n/tables/t")
-        .await
-        .is(404, "NoSuchTableException");
+    assert!(world.read(text(&table, "metadata-location")).await.is_some());
+    world.delete("/lake/namespaces/n/tables/t").await.is(404, "NoSuchTableException");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,16 +114,10 @@ async fn a_purged_table_does_not() {
     let world = World::new().await;
     let mut wanted = new_table("t");
     wanted["location"] = json!("s3://lake/place");
-    world
-        .post("/lake/namespaces/n/tables", wanted.clone())
-        .await
-        .ok();
+    world.post("/lake/namespaces/n/tables", wanted.clone()).await.ok();
     world.put("s3://lake/place/data/1.parquet", "x").await;
     world.put("s3://lake/place2/neighbour", "x").await;
-    world
-        .delete("/lake/namespaces/n/tables/t?purgeRequested=True")
-        .await
-        .done();
+    world.delete("/lake/namespaces/n/tables/t?purgeRequested=True").await.done();
     // A table that comes to the same place at once keeps what it has.
     let next = world.post("/lake/namespaces/n/tables", wanted).await.ok();
     world.put("s3://lake/place/data/2.parquet", "y").await;
@@ -162,15 +133,10 @@ async fn a_purged_table_does_not() {
 
     let keep = json!([{"action": "set-properties", "updates": {"gc.enabled": "false"}}]);
     world.commit("t", json!([]), keep).await.ok();
-    world
-        .delete("/lake/namespaces/n/tables/t?purgeRequested=true")
-        .await
-        .done();
+    world.delete("/lake/namespaces/n/tables/t?purgeRequested=true").await.done();
     // One more metadata file, and no mark of a purge.
     assert_eq!(files(&world).await.len(), expected.len() + 1);
-    let odd = world
-        .delete("/lake/namespaces/n/tables/t?purgeRequested=maybe")
-        .await;
+    let odd = world.delete("/lake/namespaces/n/tables/t?purgeRequested=maybe").await;
     odd.is(400, "BadRequestException");
 }
 

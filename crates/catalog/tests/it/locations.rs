@@ -43,10 +43,7 @@ async fn new_tables() {
         for outside in &OUTSIDE[1..3] {
             let mut table = placed();
             (table["location"], table["stage-create"]) = (json!(outside), json!(staged));
-            refused(
-                &world.post("/lake/namespaces/n/tables", table).await,
-                outside,
-            );
+            refused(&world.post("/lake/namespaces/n/tables", table).await, outside);
         }
         for (outside, property) in OUTSIDE.iter().flat_map(|o| PROPERTIES.map(|p| (o, p))) {
             let mut table = placed();
@@ -83,10 +80,9 @@ async fn commits() {
         refused(&world.commit("t", json!([]), updates).await, outside);
         let statistics =
             json!({"snapshot-id": 1, "statistics-path": outside, "file-size-in-bytes": 1});
-        for (action, field) in [
-            ("set-statistics", "statistics"),
-            ("set-partition-statistics", "partition-statistics"),
-        ] {
+        for (action, field) in
+            [("set-statistics", "statistics"), ("set-partition-statistics", "partition-statistics")]
+        {
             let update = json!([{"action": action, field: statistics}]);
             refused(&world.commit("t", json!([]), update).await, outside);
         }
@@ -129,10 +125,7 @@ async fn no_table_lies_in_another() {
     let view = json!({"name": "v", "schema": schema(), "properties": {}, "location": "s3://lake/place",
         "view-version": {"version-id": 1, "schema-id": 0, "timestamp-ms": 1, "summary": {},
             "default-namespace": ["n"], "representations": [{"type": "sql", "dialect": "spark", "sql": "SELECT 1"}]}});
-    refused(
-        &world.post("/lake/namespaces/n/views", view).await,
-        "a view",
-    );
+    refused(&world.post("/lake/namespaces/n/views", view).await, "a view");
 }
 
 #[tokio::test]
@@ -160,17 +153,9 @@ async fn registered_tables() {
         }
     }
     let elsewhere = "s3://lake/other/x.metadata.json";
-    refused(
-        &check(elsewhere, "properties", json!({})).await,
-        "a file elsewhere",
-    );
-    refused(
-        &register("s3://pond/place/x.metadata.json").await,
-        "another bucket",
-    );
-    register("s3://lake/place/none.json")
-        .await
-        .is(404, "NotFoundException");
+    refused(&check(elsewhere, "properties", json!({})).await, "a file elsewhere");
+    refused(&register("s3://pond/place/x.metadata.json").await, "another bucket");
+    register("s3://lake/place/none.json").await.is(404, "NotFoundException");
     world.put(file, "{}").await;
     refused(&register(file).await, "no metadata");
     let used = check(file, "last-column-id", json!(0)).await;

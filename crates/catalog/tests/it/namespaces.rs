@@ -27,37 +27,23 @@ async fn lifecycle_of_a_namespace() {
     let expected = json!({"updated": ["owner", "z"], "removed": ["x"], "missing": ["y"]});
     assert_eq!(updated, expected);
     let now = world.get("/lake/namespaces/a").await.ok();
-    assert_eq!(
-        now["properties"],
-        json!({"owner": "Eve", "z": "2", "location": location})
-    );
+    assert_eq!(now["properties"], json!({"owner": "Eve", "z": "2", "location": location}));
     let both = json!({"removals": ["z"], "updates": {"z": "3"}});
-    world
-        .post(path, both)
-        .await
-        .is(422, "UnprocessableEntityException");
+    world.post(path, both).await.is(422, "UnprocessableEntityException");
 
     let inner = json!({"namespace": ["a", "b"]});
     world.post("/lake/namespaces", inner).await.ok();
     let full = world.delete("/lake/namespaces/a").await;
     full.is(409, "NamespaceNotEmptyException");
     world.delete("/lake/namespaces/a%1Fb").await.done();
-    let table = world
-        .post("/lake/namespaces/a/tables", new_table("t"))
-        .await;
+    let table = world.post("/lake/namespaces/a/tables", new_table("t")).await;
     table.ok();
     let full = world.delete("/lake/namespaces/a").await;
     full.is(409, "NamespaceNotEmptyException");
     world.delete("/lake/namespaces/a/tables/t").await.done();
     world.delete("/lake/namespaces/a").await.done();
-    world
-        .delete("/lake/namespaces/a")
-        .await
-        .is(404, "NoSuchNamespaceException");
-    world
-        .get("/lake/namespaces/a")
-        .await
-        .is(404, "NoSuchNamespaceException");
+    world.delete("/lake/namespaces/a").await.is(404, "NoSuchNamespaceException");
+    world.get("/lake/namespaces/a").await.is(404, "NoSuchNamespaceException");
 }
 
 /// Trino makes a table in the folder of its namespace, under a name of its own.
@@ -74,10 +60,7 @@ async fn each_has_a_folder_for_new_tables() {
         let folder = text(&namespace["properties"], "location").to_owned();
         let mut table = new_table("t");
         table["location"] = json!(format!("{folder}/t-1"));
-        let made = world
-            .post(&format!("/lake/namespaces/{path}/tables"), table.clone())
-            .await
-            .ok();
+        let made = world.post(&format!("/lake/namespaces/{path}/tables"), table.clone()).await.ok();
         assert_eq!(made["metadata"]["location"], table["location"]);
         folders.insert(folder);
     }
@@ -94,22 +77,11 @@ async fn each_has_a_folder_for_new_tables() {
 #[tokio::test]
 async fn one_level_is_listed_at_a_time() {
     let world = World::new().await;
-    for levels in [
-        json!(["a"]),
-        json!(["a", "b"]),
-        json!(["a", "b", "c"]),
-        json!(["a", "é d"]),
-    ] {
-        world
-            .post("/lake/namespaces", json!({"namespace": levels}))
-            .await
-            .ok();
+    for levels in [json!(["a"]), json!(["a", "b"]), json!(["a", "b", "c"]), json!(["a", "é d"])] {
+        world.post("/lake/namespaces", json!({"namespace": levels})).await.ok();
     }
     let orphan = json!({"namespace": ["x", "y"]});
-    world
-        .post("/lake/namespaces", orphan)
-        .await
-        .is(404, "NoSuchNamespaceException");
+    world.post("/lake/namespaces", orphan).await.is(404, "NoSuchNamespaceException");
     let list = |query: &str| {
         let path = format!("/lake/namespaces{query}");
         let world = &world;
@@ -118,23 +90,11 @@ async fn one_level_is_listed_at_a_time() {
     let all = json!({"namespaces": [["a"], ["n"]], "next-page-token": null});
     assert_eq!(list("").await, all);
     assert_eq!(list("?parent=").await, all);
-    assert_eq!(
-        list("?parent=a").await["namespaces"],
-        json!([["a", "b"], ["a", "é d"]])
-    );
-    assert_eq!(
-        list("?parent=a%1Fb").await["namespaces"],
-        json!([["a", "b", "c"]])
-    );
+    assert_eq!(list("?parent=a").await["namespaces"], json!([["a", "b"], ["a", "é d"]]));
+    assert_eq!(list("?parent=a%1Fb").await["namespaces"], json!([["a", "b", "c"]]));
     // Escaped once, as Java does it, and twice, as PyIceberg does.
-    assert_eq!(
-        list("?parent=a%1F%C3%A9%20d").await["namespaces"],
-        json!([])
-    );
-    assert_eq!(
-        list("?parent=a%1F%25C3%25A9%2520d").await["namespaces"],
-        json!([])
-    );
+    assert_eq!(list("?parent=a%1F%C3%A9%20d").await["namespaces"], json!([]));
+    assert_eq!(list("?parent=a%1F%25C3%25A9%2520d").await["namespaces"], json!([]));
     let missing = world.get("/lake/namespaces?parent=b").await;
     missing.is(404, "NoSuchNamespaceException");
 }
@@ -144,27 +104,17 @@ async fn pages() {
     let world = World::new().await;
     for n in 0..5 {
         let name = format!("a{n}");
-        world
-            .post("/lake/namespaces", json!({"namespace": [name]}))
-            .await
-            .ok();
-        world
-            .post("/lake/namespaces/n/tables", new_table(&format!("t{n}")))
-            .await
-            .ok();
+        world.post("/lake/namespaces", json!({"namespace": [name]})).await.ok();
+        world.post("/lake/namespaces/n/tables", new_table(&format!("t{n}"))).await.ok();
     }
-    for (list, field, total) in [
-        ("/lake/namespaces", "namespaces", 6),
-        ("/lake/namespaces/n/tables", "identifiers", 5),
-    ] {
+    for (list, field, total) in
+        [("/lake/namespaces", "namespaces", 6), ("/lake/namespaces/n/tables", "identifiers", 5)]
+    {
         let whole = world.get(&format!("{list}?pageSize=2")).await.ok();
         assert_eq!(whole["next-page-token"], Value::Null);
         let (mut found, mut token) = (Vec::new(), String::new());
         loop {
-            let page = world
-                .get(&format!("{list}?pageSize=2&pageToken={token}"))
-                .await
-                .ok();
+            let page = world.get(&format!("{list}?pageSize=2&pageToken={token}")).await.ok();
             let items = page[field].as_array().unwrap();
             assert!(items.len() <= 2);
             found.extend(items.clone());
@@ -175,10 +125,7 @@ async fn pages() {
         }
         assert_eq!(json!(found), whole[field]);
         assert_eq!(found.len(), total);
-        world
-            .get(&format!("{list}?pageToken=x"))
-            .await
-            .is(400, "BadRequestException");
+        world.get(&format!("{list}?pageToken=x")).await.is(400, "BadRequestException");
     }
 }
 
@@ -186,18 +133,9 @@ async fn pages() {
 #[tokio::test]
 async fn another_separator_may_be_told_and_the_old_one_stays_good() {
     let world = World::new().await;
-    world
-        .post("/lake/namespaces", json!({"namespace": ["a"]}))
-        .await
-        .ok();
-    world
-        .post("/lake/namespaces", json!({"namespace": ["a", "b"]}))
-        .await
-        .ok();
-    world
-        .get("/lake/namespaces/a.b")
-        .await
-        .is(404, "NoSuchNamespaceException");
+    world.post("/lake/namespaces", json!({"namespace": ["a"]})).await.ok();
+    world.post("/lake/namespaces", json!({"namespace": ["a", "b"]})).await.ok();
+    world.get("/lake/namespaces/a.b").await.is(404, "NoSuchNamespaceException");
     let set = SetSetting {
         key: lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR.name().into(),
         value: "%2E".into(),
@@ -205,11 +143,7 @@ async fn another_separator_may_be_told_and_the_old_one_stays_good() {
         changed_by: "root".into(),
         ..SetSetting::default()
     };
-    world
-        .metadata
-        .propose_control(command::Kind::SetSetting(set))
-        .await
-        .unwrap();
+    world.metadata.propose_control(command::Kind::SetSetting(set)).await.unwrap();
     let config = world.get("/config?warehouse=lake").await.ok();
     assert_eq!(config["overrides"]["namespace-separator"], "%2E");
     for path in ["/lake/namespaces/a.b", "/lake/namespaces/a%1Fb"] {
@@ -220,9 +154,7 @@ async fn another_separator_may_be_told_and_the_old_one_stays_good() {
 #[tokio::test]
 async fn names_are_what_people_want_them_to_be() {
     let world = World::new().await;
-    for name in [
-        "a.b", "a/b", "a b", "größe", "A", "...", "100%", "a+b", "a&b=c?#",
-    ] {
+    for name in ["a.b", "a/b", "a b", "größe", "A", "...", "100%", "a+b", "a&b=c?#"] {
         let body = json!({"namespace": [name]});
         world.post("/lake/namespaces", body).await.ok();
         let escape = percent_encoding::NON_ALPHANUMERIC;
@@ -232,25 +164,11 @@ async fn names_are_what_people_want_them_to_be() {
         let loaded = world.get(&format!("{tables}/{escaped}")).await.ok();
         assert_eq!(loaded["metadata"], table["metadata"], "{name}");
         let listed = world.get(&tables).await.ok();
-        assert_eq!(
-            listed["identifiers"],
-            json!([{"namespace": [name], "name": name}])
-        );
+        assert_eq!(listed["identifiers"], json!([{"namespace": [name], "name": name}]));
     }
-    world
-        .get("/lake/namespaces/a")
-        .await
-        .is(404, "NoSuchNamespaceException");
-    for bad in [
-        json!([]),
-        json!([""]),
-        json!(["a\nb"]),
-        json!(["x".repeat(300)]),
-        json!("a"),
-    ] {
-        let answer = world
-            .post("/lake/namespaces", json!({"namespace": bad}))
-            .await;
+    world.get("/lake/namespaces/a").await.is(404, "NoSuchNamespaceException");
+    for bad in [json!([]), json!([""]), json!(["a\nb"]), json!(["x".repeat(300)]), json!("a")] {
+        let answer = world.post("/lake/namespaces", json!({"namespace": bad})).await;
         answer.is(400, "BadRequestException");
     }
 }
@@ -282,10 +200,7 @@ async fn names_that_no_path_can_have() {
                 "/lake/tables/rename",
                 json!({"source": identifier("t"), "destination": identifier(name)}),
             ),
-            (
-                "/lake/transactions/commit",
-                json!({"table-changes": [create]}),
-            ),
+            ("/lake/transactions/commit", json!({"table-changes": [create]})),
         ] {
             let refused = world.post(path, body).await;
             refused.is(400, "BadRequestException");

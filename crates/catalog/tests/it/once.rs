@@ -19,10 +19,7 @@ async fn a_commit_that_is_sent_again_is_made_once() {
     let body = json!({"requirements": main_at(None), "updates": append(&table, 1)});
     let first = ask(&world, "POST", path, KEY, &body).await.ok();
     // Others go on from there.
-    world
-        .commit("t", main_at(Some(1)), append(&table, 2))
-        .await
-        .ok();
+    world.commit("t", main_at(Some(1)), append(&table, 2)).await.ok();
     for node in [&world, &world.other_node()] {
         let again = ask(node, "POST", path, KEY, &body).await.ok();
         assert_eq!(again["metadata"], first["metadata"]);
@@ -32,9 +29,7 @@ async fn a_commit_that_is_sent_again_is_made_once() {
     }
     let now = world.get(path).await.ok();
     assert_eq!(now["metadata"]["snapshots"].as_array().unwrap().len(), 2);
-    ask(&world, "POST", path, "x", &body)
-        .await
-        .is(400, "BadRequestException");
+    ask(&world, "POST", path, "x", &body).await.is(400, "BadRequestException");
 }
 
 /// The client must not take its commit for failed because the table is called something else now, or
@@ -51,12 +46,7 @@ async fn the_answer_follows_the_table() {
     world.post("/lake/tables/rename", rename).await.done();
     assert_eq!(ask(&world, "POST", path, KEY, &body).await.ok(), first);
     world.delete("/lake/namespaces/n/tables/u").await.done();
-    assert_eq!(
-        ask(&world.other_node(), "POST", path, KEY, &body)
-            .await
-            .ok(),
-        first
-    );
+    assert_eq!(ask(&world.other_node(), "POST", path, KEY, &body).await.ok(), first);
 }
 
 #[tokio::test]
@@ -70,12 +60,7 @@ async fn every_change_takes_a_key() {
         "destination": {"namespace": ["n"], "name": "u"}});
     let steps = [
         ("POST", "/lake/namespaces", json!({"namespace": ["m"]}), 200),
-        (
-            "POST",
-            "/lake/namespaces/m/properties",
-            json!({"updates": {"a": "1"}}),
-            200,
-        ),
+        ("POST", "/lake/namespaces/m/properties", json!({"updates": {"a": "1"}}), 200),
         ("DELETE", "/lake/namespaces/m", json!({}), 204),
         ("POST", tables, new_table("t"), 200),
         ("POST", "/lake/tables/rename", rename, 204),
@@ -83,12 +68,7 @@ async fn every_change_takes_a_key() {
         ("POST", "/lake/namespaces/n/views", view, 200),
         ("DELETE", "/lake/namespaces/n/views/v", json!({}), 204),
         ("POST", "/warehouses", json!({"name": "pond"}), 200),
-        (
-            "DELETE",
-            "/warehouses/pond?preserve-bucket=false",
-            json!({}),
-            204,
-        ),
+        ("DELETE", "/warehouses/pond?preserve-bucket=false", json!({}), 204),
     ];
     for (n, (method, path, body, status)) in steps.iter().enumerate() {
         let key = uuid::Uuid::from_u128(n as u128 + 1).to_string();
@@ -115,26 +95,12 @@ async fn the_same_request_at_the_same_time() {
     let table = world.table("t").await;
     let path = "/lake/namespaces/n/tables/t";
     let body = json!({"requirements": main_at(None), "updates": append(&table, 1)});
-    let tries = (0..12).map(|n| {
-        ask(
-            if n % 2 == 0 { &world } else { &other },
-            "POST",
-            path,
-            KEY,
-            &body,
-        )
-    });
+    let tries =
+        (0..12).map(|n| ask(if n % 2 == 0 { &world } else { &other }, "POST", path, KEY, &body));
     let answers = futures::future::join_all(tries).await;
     let first = answers[0].ok();
-    answers
-        .iter()
-        .for_each(|answer| assert_eq!(answer.ok()["metadata"], first["metadata"]));
-    assert!(
-        world
-            .read(text(&first, "metadata-location"))
-            .await
-            .is_some()
-    );
+    answers.iter().for_each(|answer| assert_eq!(answer.ok()["metadata"], first["metadata"]));
+    assert!(world.read(text(&first, "metadata-location")).await.is_some());
     assert_eq!(world.files().await.len(), 2);
 }
 
@@ -147,10 +113,7 @@ async fn a_keyed_commit_whose_outcome_was_lost_keeps_its_file() {
     let body = json!({"requirements": main_at(None), "updates": append(&table, 1)});
     world.metadata.inject(&[Fault::AnswerLost]);
     let committed = ask(&world, "POST", path, KEY, &body).await.ok();
-    assert_eq!(
-        world.other_node().get(path).await.ok()["metadata"],
-        committed["metadata"]
-    );
+    assert_eq!(world.other_node().get(path).await.ok()["metadata"], committed["metadata"]);
 }
 
 #[tokio::test]
@@ -159,14 +122,10 @@ async fn a_refusal_is_given_again() {
     let table = world.table("t").await;
     let path = "/lake/namespaces/n/tables/t";
     let body = json!({"requirements": main_at(Some(1)), "updates": append(&table, 2)});
-    ask(&world, "POST", path, KEY, &body)
-        .await
-        .is(409, "CommitFailedException");
+    ask(&world, "POST", path, KEY, &body).await.is(409, "CommitFailedException");
     world.commit("t", json!([]), append(&table, 1)).await.ok();
     // It would hold now; but the client was told, and has deleted its files.
-    ask(&world, "POST", path, KEY, &body)
-        .await
-        .is(409, "CommitFailedException");
+    ask(&world, "POST", path, KEY, &body).await.is(409, "CommitFailedException");
 }
 
 /// The file of then may be gone. How the table is now is not for somebody who has lost their rights since.
@@ -182,10 +141,7 @@ async fn the_answer_of_now_takes_the_right_to_load_the_table() {
     let may = |action: &str| json!([{"Effect": "Allow", "Action": [action], "Resource": ["*"]}]);
     let token = world.user("ada", may("s3tables:*")).await;
     let authorization = format!("Bearer {token}");
-    let headers = [
-        ("idempotency-key", KEY),
-        ("authorization", authorization.as_str()),
-    ];
+    let headers = [("idempotency-key", KEY), ("authorization", authorization.as_str())];
     let body = json!({"requirements": main_at(None), "updates": append(&table, 1)}).to_string();
     let path = "/lake/namespaces/n/tables/t";
     let commit = async || {

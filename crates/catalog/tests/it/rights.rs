@@ -95,10 +95,7 @@ async fn one_table_of_many() {
 #[tokio::test]
 async fn rights_to_a_namespace_end_at_its_border() {
     let world = World::new().await;
-    world
-        .post("/lake/namespaces", json!({"namespace": ["m"]}))
-        .await
-        .ok();
+    world.post("/lake/namespaces", json!({"namespace": ["m"]})).await.ok();
     let statements = json!([{"Effect": "Allow", "Action": ["s3tables:*"],
         "Resource": ["arn:aws:s3tables:::*"],
         "Condition": {"StringEquals": {"s3tables:namespace": "n"}}}]);
@@ -115,16 +112,12 @@ async fn rights_to_a_namespace_end_at_its_border() {
         json!({"source": {"namespace": ["n"], "name": "t"},
             "destination": {"namespace": [namespace], "name": "u"}})
     };
-    post("/lake/tables/rename", rename("m"))
-        .await
-        .is(403, "ForbiddenException");
+    post("/lake/tables/rename", rename("m")).await.is(403, "ForbiddenException");
     post("/lake/tables/rename", rename("n")).await.done();
     let create = json!({"table-changes": [{"identifier": {"namespace": ["m"], "name": "x"},
         "requirements": [{"type": "assert-create"}],
         "updates": [{"action": "add-schema", "schema": crate::support::schema()}]}]});
-    post("/lake/transactions/commit", create)
-        .await
-        .is(403, "ForbiddenException");
+    post("/lake/transactions/commit", create).await.is(403, "ForbiddenException");
 }
 
 /// A reader gets credentials that read, and is not told to write by anything else.
@@ -144,14 +137,7 @@ async fn credentials_are_no_more_than_their_holder() {
     let path = "/lake/namespaces/n/tables/t";
     let loaded = world.ask("GET", path, &headers, Body::empty()).await.ok();
     assert_eq!(loaded["storage-credentials"], Value::Null);
-    let refused = world
-        .ask(
-            "GET",
-            &format!("{path}/credentials"),
-            &headers,
-            Body::empty(),
-        )
-        .await;
+    let refused = world.ask("GET", &format!("{path}/credentials"), &headers, Body::empty()).await;
     refused.is(403, "ForbiddenException");
 }
 
@@ -172,15 +158,7 @@ async fn a_bucket_of_others_does_not_become_a_warehouse() {
     let body = json!({"name": "payroll", "upgrade-existing": true});
     let refused = ask(&world, &token, "POST", "/warehouses", &body).await;
     refused.is(403, "ForbiddenException");
-    ask(
-        &world,
-        &token,
-        "POST",
-        "/warehouses",
-        &json!({"name": "pond"}),
-    )
-    .await
-    .ok();
+    ask(&world, &token, "POST", "/warehouses", &json!({"name": "pond"})).await.ok();
     world.post("/warehouses", body).await.ok();
 }
 
@@ -212,9 +190,7 @@ async fn a_new_table_opens_no_files_of_others() {
     refused.is(403, "ForbiddenException");
 
     // What its client wrote into the place of a staged table is its own.
-    let staged = post("tables", table("t", "s3://lake/mine", true))
-        .await
-        .ok();
+    let staged = post("tables", table("t", "s3://lake/mine", true)).await.ok();
     world.put("s3://lake/mine/data/1.parquet", "rows").await;
     let mut foreign = creation(&staged);
     foreign[0]["uuid"] = json!("6a1c9a4e-53f5-4b53-a1b4-7c5a2f2b6a11");
@@ -232,10 +208,7 @@ async fn a_new_table_opens_no_files_of_others() {
     refused.is(403, "ForbiddenException");
     metadata["table-uuid"] = json!("6a1c9a4e-53f5-4b53-a1b4-7c5a2f2b6a11");
     world.put(file, metadata.to_string()).await;
-    world
-        .post("/lake/namespaces/n/register", register)
-        .await
-        .ok();
+    world.post("/lake/namespaces/n/register", register).await.ok();
 }
 
 /// Commits to a table take turns, and anybody could keep the others waiting.
@@ -255,10 +228,7 @@ async fn who_may_not_commit_takes_no_turn() {
         gate.reached.notified().await;
         for (path, body) in [
             ("/lake/namespaces/n/tables/t", change),
-            (
-                "/lake/transactions/commit",
-                json!({"table-changes": [named]}),
-            ),
+            ("/lake/transactions/commit", json!({"table-changes": [named]})),
         ] {
             let answer = ask(&world, &token, "POST", path, &body);
             let answer = tokio::time::timeout(Duration::from_secs(10), answer).await;

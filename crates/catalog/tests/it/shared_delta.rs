@@ -78,11 +78,7 @@ async fn rendered(world: &World) -> Vec<String> {
 async fn rows(world: &World, answer: &Value) -> Vec<u64> {
     let metadata = answer["metadata"].to_string();
     let metadata = TableMetadata::parse(metadata.as_bytes()).unwrap();
-    let list = metadata
-        .current_snapshot()
-        .unwrap()
-        .manifest_list()
-        .unwrap();
+    let list = metadata.current_snapshot().unwrap().manifest_list().unwrap();
     let list = world.read(list).await.unwrap();
     let mut rows = Vec::new();
     for manifest in read_manifest_list(&list[..], 100).unwrap() {
@@ -144,26 +140,16 @@ async fn what_was_written_down_is_tidied_up() {
     get(&world, TABLE).await.ok();
     cleanup.round(&world.catalog).await;
     assert_eq!(rendered(&world).await.len(), 6);
-    assert_eq!(
-        rows(&world, &first).await,
-        [3],
-        "somebody may read it still"
-    );
+    assert_eq!(rows(&world, &first).await, [3], "somebody may read it still");
     clock.advance(Duration::from_secs(4 * 3_600));
     cleanup.round(&world.catalog).await;
     assert_eq!(rendered(&world).await.len(), 3);
     let second = get(&world, TABLE).await.ok();
     assert_eq!(rows(&world, &second).await, [1, 3]);
 
-    let name = TableName {
-        schema: "eu".into(),
-        table: "a".into(),
-    };
-    let update = UpdateShare {
-        share_id: id(10),
-        remove_tables: vec![name],
-        ..UpdateShare::default()
-    };
+    let name = TableName { schema: "eu".into(), table: "a".into() };
+    let update =
+        UpdateShare { share_id: id(10), remove_tables: vec![name], ..UpdateShare::default() };
     world.propose(command::Kind::UpdateShare(update)).await;
     clock.advance(Duration::from_secs(2 * 3_600));
     cleanup.round(&world.catalog).await;
@@ -198,23 +184,13 @@ async fn refusals_say_why() {
         start_version: 5,
         ..AlterTable::default()
     };
-    let update = UpdateShare {
-        share_id: id(10),
-        alter_tables: vec![alter],
-        ..UpdateShare::default()
-    };
+    let update =
+        UpdateShare { share_id: id(10), alter_tables: vec![alter], ..UpdateShare::default() };
     world.propose(command::Kind::UpdateShare(update)).await;
     refused(&world, "from version 5,").await;
 
     // There is no such table in the bucket.
-    share(
-        &world,
-        30,
-        "other",
-        &TOKEN.replace('1', "2"),
-        vec![delta(33, "b")],
-    )
-    .await;
+    share(&world, 30, "other", &TOKEN.replace('1', "2"), vec![delta(33, "b")]).await;
     let token = format!("Bearer {}", TOKEN.replace('1', "2"));
     let path = "/shares/other/namespaces/eu/tables/b";
     let absent = ask(&world, "GET", path, &[("authorization", &token)]).await;

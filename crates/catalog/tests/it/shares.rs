@@ -42,14 +42,8 @@ fn iceberg(number: u128, name: &str) -> NewTable {
 
 /// A Delta table of this name in the warehouse.
 pub(crate) fn delta(number: u128, name: &str) -> NewTable {
-    let source = DeltaSource {
-        bucket: "lake".into(),
-        location: name.into(),
-    };
-    NewTable {
-        source: Some(new_table::Source::Delta(source)),
-        ..iceberg(number, name)
-    }
+    let source = DeltaSource { bucket: "lake".into(), location: name.into() };
+    NewTable { source: Some(new_table::Source::Delta(source)), ..iceberg(number, name) }
 }
 
 /// Shares tables, and lets who has this token read them.
@@ -94,12 +88,7 @@ async fn sales() -> World {
         {"action": "set-snapshot-ref", "ref-name": "q1", "type": "tag", "snapshot-id": 1},
     ]);
     world.commit("t", json!([]), notes).await.ok();
-    let tables = vec![
-        delta(20, "a"),
-        delta(21, "b"),
-        iceberg(22, "orders"),
-        delta(23, "z"),
-    ];
+    let tables = vec![delta(20, "a"), delta(21, "b"), iceberg(22, "orders"), delta(23, "z")];
     share(&world, 10, "Sales", TOKEN, tables).await;
     share(&world, 13, "other", OTHERS, vec![iceberg(24, "orders")]).await;
     world
@@ -111,9 +100,7 @@ pub(crate) async fn ask(
     path: &str,
     headers: &[(&str, &str)],
 ) -> Answer {
-    let mut request = Request::builder()
-        .method(method)
-        .uri(format!("/_iceberg-sharing/v1{path}"));
+    let mut request = Request::builder().method(method).uri(format!("/_iceberg-sharing/v1{path}"));
     if !headers.iter().any(|(name, _)| *name == "authorization") {
         request = request.header("authorization", format!("Bearer {TOKEN}"));
     }
@@ -145,9 +132,7 @@ async fn a_client_is_told_how_to_go_on() {
         let (method, template) = endpoint.as_str().unwrap().split_once(' ').unwrap();
         let path = template.strip_prefix("/v1").unwrap();
         let path = path.replace("{prefix}", "shares/Sales");
-        let path = path
-            .replace("{namespace}", "eu")
-            .replace("{table}", "orders");
+        let path = path.replace("{namespace}", "eu").replace("{table}", "orders");
         let answer = ask(&world, method, &path, &[]).await;
         let expected = match method {
             "GET" => 200,
@@ -188,9 +173,7 @@ async fn lists_have_everything() {
     assert_eq!(schema, json!({"namespace": ["eu"], "properties": {}}));
     let named = |names: &[&str]| -> Value {
         let names = names.iter();
-        names
-            .map(|name| json!({"namespace": ["eu"], "name": name}))
-            .collect()
+        names.map(|name| json!({"namespace": ["eu"], "name": name})).collect()
     };
     let tables = "/shares/Sales/namespaces/eu/tables";
     let all = get(&world, tables).await.ok();
@@ -203,18 +186,9 @@ async fn lists_have_everything() {
 
     for (path, kind) in [
         ("/shares/Sales/namespaces/us", "NoSuchNamespaceException"),
-        (
-            "/shares/Sales/namespaces?parent=us",
-            "NoSuchNamespaceException",
-        ),
-        (
-            "/shares/Sales/namespaces/us/tables",
-            "NoSuchNamespaceException",
-        ),
-        (
-            "/shares/Sales/namespaces/eu/tables/t",
-            "NoSuchTableException",
-        ),
+        ("/shares/Sales/namespaces?parent=us", "NoSuchNamespaceException"),
+        ("/shares/Sales/namespaces/us/tables", "NoSuchNamespaceException"),
+        ("/shares/Sales/namespaces/eu/tables/t", "NoSuchTableException"),
     ] {
         get(&world, path).await.is(404, kind);
     }
@@ -230,29 +204,17 @@ async fn a_table_comes_with_what_its_reader_needs() {
     assert!(text(&table, "metadata-location").starts_with(location));
     assert_eq!(snapshots(&table), [1, 2]);
     let metadata = &table["metadata"];
-    assert_eq!(
-        metadata["properties"],
-        json!({"read.split.target-size": "1"})
-    );
-    assert_eq!(
-        metadata["refs"],
-        json!({"main": {"snapshot-id": 2, "type": "branch"}})
-    );
+    assert_eq!(metadata["properties"], json!({"read.split.target-size": "1"}));
+    assert_eq!(metadata["refs"], json!({"main": {"snapshot-id": 2, "type": "branch"}}));
     assert_eq!(metadata["metadata-log"], json!([]));
     // Recipients have no keys of their own: whether or not they ask, they get some.
     let config = &table["config"];
     assert!(text(config, "s3.access-key-id").starts_with("LPTEMP"));
     let credentials = json!([{"prefix": format!("{location}/"), "config": config}]);
     assert_eq!(table["storage-credentials"], credentials);
-    assert_eq!(
-        config["client.refresh-credentials-endpoint"],
-        format!("v1{ORDERS}/credentials")
-    );
+    assert_eq!(config["client.refresh-credentials-endpoint"], format!("v1{ORDERS}/credentials"));
     let fresh = get(&world, &format!("{ORDERS}/credentials")).await.ok();
-    assert_eq!(
-        fresh["storage-credentials"][0]["prefix"],
-        credentials[0]["prefix"]
-    );
+    assert_eq!(fresh["storage-credentials"][0]["prefix"], credentials[0]["prefix"]);
 
     let same = ask(&world, "GET", ORDERS, &[("if-none-match", &tag)]).await;
     assert_eq!((same.status.as_u16(), same.body.len()), (304, 0));
@@ -261,16 +223,9 @@ async fn a_table_comes_with_what_its_reader_needs() {
     let log = refs["metadata"]["snapshot-log"].as_array().unwrap();
     assert_eq!(log.len(), 2);
 
-    let alter = AlterTable {
-        schema: "eu".into(),
-        table: "orders".into(),
-        ..AlterTable::default()
-    };
-    let update = UpdateShare {
-        share_id: id(10),
-        alter_tables: vec![alter],
-        ..UpdateShare::default()
-    };
+    let alter = AlterTable { schema: "eu".into(), table: "orders".into(), ..AlterTable::default() };
+    let update =
+        UpdateShare { share_id: id(10), alter_tables: vec![alter], ..UpdateShare::default() };
     world.propose(command::Kind::UpdateShare(update)).await;
     let present = ask(&world, "GET", ORDERS, &[("if-none-match", &tag)]).await;
     assert_eq!(snapshots(&present.ok()), [2]);
@@ -354,9 +309,7 @@ async fn nothing_can_be_changed() {
     }
     let views = get(&world, "/shares/Sales/namespaces/eu/views").await;
     views.is(501, "UnsupportedOperationException");
-    get(&world, "/lake/namespaces")
-        .await
-        .is(404, "NoSuchEndpointException");
+    get(&world, "/lake/namespaces").await.is(404, "NoSuchEndpointException");
     assert_eq!(world.head("/lake/namespaces/n/tables/t").await, 204);
 }
 
@@ -376,10 +329,7 @@ async fn a_share_is_there_for_its_recipients_only() {
         let missing = get(&world, &path.replace("Sales", "Nothing")).await;
         missing.is(404, "NoSuchWarehouseException");
         let message = |answer: &Answer| answer.json()["error"]["message"].to_string();
-        assert_eq!(
-            message(&answer).replace("Sales", "Nothing"),
-            message(&missing)
-        );
+        assert_eq!(message(&answer).replace("Sales", "Nothing"), message(&missing));
         for nobody in ["Bearer x", "Basic cm9vdDpyb290"] {
             let answer = ask(&world, "GET", path, &[("authorization", nobody)]).await;
             answer.is(401, "NotAuthorizedException");
@@ -387,9 +337,7 @@ async fn a_share_is_there_for_its_recipients_only() {
     }
     // Neither API takes the other's tokens.
     let token = [("authorization", format!("Bearer {TOKEN}"))];
-    let token = token
-        .each_ref()
-        .map(|(name, value)| (*name, value.as_str()));
+    let token = token.each_ref().map(|(name, value)| (*name, value.as_str()));
     let elsewhere = world.ask("GET", "/lake/namespaces", &token, Body::empty());
     elsewhere.await.is(401, "NotAuthorizedException");
     let removed = command::Kind::RemoveToken(RemoveToken { token_id: id(11) });

@@ -12,10 +12,7 @@ async fn a_client_that_accepts_only_signing_gets_no_secret() {
     world.table("t").await;
     let loaded = world.ask("GET", TABLE, &SIGNING, "").await;
     let table = loaded.ok();
-    assert_eq!(
-        table["config"]["signer.endpoint"],
-        format!("v1{TABLE}/sign")
-    );
+    assert_eq!(table["config"]["signer.endpoint"], format!("v1{TABLE}/sign"));
     assert!(table.get("storage-credentials").is_none());
     assert!(!table.to_string().contains("secret"));
     assert_ne!(loaded.header("etag"), world.get(TABLE).await.header("etag"));
@@ -26,26 +23,14 @@ async fn a_staged_table_has_a_signer() {
     let world = World::new().await;
     let mut staged = new_table("t");
     staged["stage-create"] = json!(true);
-    let table = world
-        .ask(
-            "POST",
-            "/lake/namespaces/n/tables",
-            &SIGNING,
-            staged.to_string(),
-        )
-        .await
-        .ok();
+    let table =
+        world.ask("POST", "/lake/namespaces/n/tables", &SIGNING, staged.to_string()).await.ok();
     let request = json!({"method": "PUT", "uri": "https://lake.example/lake/k", "region": "us-east-1", "headers": {}});
-    let endpoint = text(&table["config"], "s3.signer.endpoint")
-        .strip_prefix("v1")
-        .unwrap();
+    let endpoint = text(&table["config"], "s3.signer.endpoint").strip_prefix("v1").unwrap();
     let signed = world.post(endpoint, request.clone()).await;
     assert_eq!(signed.ok()["headers"]["host"], json!(["lake.example"]));
     assert_eq!(signed.header("cache-control"), "no-cache");
-    world
-        .post(&format!("{TABLE}/sign"), request)
-        .await
-        .is(404, "NoSuchTableException");
+    world.post(&format!("{TABLE}/sign"), request).await.is(404, "NoSuchTableException");
 }
 
 #[tokio::test]
@@ -64,18 +49,12 @@ async fn refusals() {
     ] {
         let mut request = good.clone();
         request[field] = value;
-        world
-            .post(&path, request)
-            .await
-            .is(400, "BadRequestException");
+        world.post(&path, request).await.is(400, "BadRequestException");
     }
     let policy = json!([{"Effect": "Allow", "Action": "s3tables:GetTable", "Resource": "*"}]);
     let bearer = format!("Bearer {}", world.user("anna", policy).await);
     let headers = [("authorization", bearer.as_str())];
-    world
-        .ask("POST", &path, &headers, good.to_string())
-        .await
-        .is(403, "ForbiddenException");
+    world.ask("POST", &path, &headers, good.to_string()).await.is(403, "ForbiddenException");
     world.is_secure = false;
     world.post(&path, good).await.is(403, "ForbiddenException");
 }

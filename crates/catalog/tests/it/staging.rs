@@ -28,39 +28,21 @@ async fn a_staged_table_is_made_by_its_first_commit() {
     let world = World::new().await;
     let mut wanted = new_table("t");
     wanted["stage-create"] = json!(true);
-    let staged = world
-        .post("/lake/namespaces/n/tables", wanted.clone())
-        .await
-        .ok();
+    let staged = world.post("/lake/namespaces/n/tables", wanted.clone()).await.ok();
     assert_eq!(staged["metadata-location"], Value::Null);
-    world
-        .get("/lake/namespaces/n/tables/t")
-        .await
-        .is(404, "NoSuchTableException");
+    world.get("/lake/namespaces/n/tables/t").await.is(404, "NoSuchTableException");
     assert!(world.files().await.is_empty());
 
     let create = json!([{"type": "assert-create"}]);
-    let made = world
-        .commit("t", create.clone(), creation(&staged))
-        .await
-        .ok();
+    let made = world.commit("t", create.clone(), creation(&staged)).await.ok();
     for field in ["table-uuid", "location", "schemas", "properties"] {
-        assert_eq!(
-            made["metadata"][field], staged["metadata"][field],
-            "{field}"
-        );
+        assert_eq!(made["metadata"][field], staged["metadata"][field], "{field}");
     }
     assert_eq!(made["metadata"]["current-snapshot-id"], 1);
-    assert_eq!(
-        world.get("/lake/namespaces/n/tables/t").await.ok()["metadata"],
-        made["metadata"]
-    );
+    assert_eq!(world.get("/lake/namespaces/n/tables/t").await.ok()["metadata"], made["metadata"]);
     let again = world.commit("t", create, creation(&staged)).await;
     again.is(409, "AlreadyExistsException");
-    world
-        .post("/lake/namespaces/n/tables", wanted)
-        .await
-        .is(409, "AlreadyExistsException");
+    world.post("/lake/namespaces/n/tables", wanted).await.is(409, "AlreadyExistsException");
 }
 
 #[tokio::test]
@@ -68,15 +50,9 @@ async fn without_its_table_a_commit_makes_none() {
     let world = World::new().await;
     let create = json!([{"type": "assert-create"}]);
     let schema = json!([{"action": "add-schema", "schema": crate::support::schema()}]);
-    world
-        .commit("t", json!([]), schema.clone())
-        .await
-        .is(404, "NoSuchTableException");
+    world.commit("t", json!([]), schema.clone()).await.is(404, "NoSuchTableException");
     let mixed = json!([{"type": "assert-create"}, {"type": "assert-default-spec-id", "default-spec-id": 0}]);
-    world
-        .commit("t", mixed, schema.clone())
-        .await
-        .is(400, "BadRequestException");
+    world.commit("t", mixed, schema.clone()).await.is(400, "BadRequestException");
     let body = json!({"requirements": create, "updates": schema});
     let nowhere = world.post("/lake/namespaces/x/tables/t", body).await;
     nowhere.is(404, "NoSuchNamespaceException");
@@ -93,10 +69,7 @@ async fn a_staged_table_comes_with_credentials() {
     wanted["stage-create"] = json!(true);
     let headers = [("x-iceberg-access-delegation", "vended-credentials")];
     let body = Body::from(wanted.to_string());
-    let staged = world
-        .ask("POST", "/lake/namespaces/n/tables", &headers, body)
-        .await
-        .ok();
+    let staged = world.ask("POST", "/lake/namespaces/n/tables", &headers, body).await.ok();
     let location = text(&staged["metadata"], "location");
     let credential = &staged["storage-credentials"][0];
     assert_eq!(text(credential, "prefix"), format!("{location}/"));

@@ -81,11 +81,7 @@ impl Answer {
     #[track_caller]
     pub(crate) fn is(&self, status: u16, kind: &str) {
         let error = &self.json()["error"];
-        assert_eq!(
-            (self.status.as_u16(), &error["type"]),
-            (status, &json!(kind)),
-            "{error}"
-        );
+        assert_eq!((self.status.as_u16(), &error["type"]), (status, &json!(kind)), "{error}");
         assert_eq!(error["code"], status);
         assert!(!error["message"].as_str().unwrap().is_empty());
         assert_eq!(self.header("content-type"), "application/json");
@@ -102,14 +98,8 @@ impl World {
     /// [`Self::log_in`].
     pub(crate) async fn on(clock: Arc<dyn Clock>) -> Self {
         let world = Self::empty_on(clock).await;
-        world
-            .post("/warehouses", json!({"name": "lake"}))
-            .await
-            .ok();
-        world
-            .post("/lake/namespaces", json!({"namespace": ["n"]}))
-            .await
-            .ok();
+        world.post("/warehouses", json!({"name": "lake"})).await.ok();
+        world.post("/lake/namespaces", json!({"namespace": ["n"]})).await.ok();
         world
     }
 
@@ -158,9 +148,7 @@ impl World {
             root: String::new(),
             is_secure: true,
         };
-        world
-            .propose(command::Kind::Initialize(bootstrap(drive)))
-            .await;
+        world.propose(command::Kind::Initialize(bootstrap(drive))).await;
         world.log_in().await;
         world
     }
@@ -202,10 +190,7 @@ impl World {
     }
 
     pub(crate) async fn view(&self) -> ControlView {
-        self.metadata
-            .control(Freshness::Linearizable)
-            .await
-            .unwrap()
+        self.metadata.control(Freshness::Linearizable).await.unwrap()
     }
 
     /// Makes a user who may do what the statements of this policy say, and returns their token.
@@ -227,17 +212,12 @@ impl World {
             based_on: None,
         }))
         .await;
-        let secret = self
-            .sealer
-            .seal(&access_key_purpose(name), SECRET.as_bytes());
+        let secret = self.sealer.seal(&access_key_purpose(name), SECRET.as_bytes());
         self.propose(command::Kind::PutAccessKey(PutAccessKey {
             key: Some(AccessKeyRow {
                 access_key_id: name.into(),
                 user: name.into(),
-                secret: Some(Sealed {
-                    key_id: "1".into(),
-                    ciphertext: secret.into(),
-                }),
+                secret: Some(Sealed { key_id: "1".into(), ciphertext: secret.into() }),
                 enabled: true,
                 ..AccessKeyRow::default()
             }),
@@ -281,9 +261,7 @@ impl World {
         headers: &[(&str, &str)],
         body: impl Into<Body>,
     ) -> Answer {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("/_iceberg/v1{path}"));
+        let mut request = Request::builder().method(method).uri(format!("/_iceberg/v1{path}"));
         if !headers.iter().any(|(name, _)| *name == "authorization") {
             request = request.header("authorization", format!("Bearer {}", self.root));
         }
@@ -313,17 +291,14 @@ impl World {
 
     /// Makes a table in `n` and returns its answer.
     pub(crate) async fn table(&self, name: &str) -> Value {
-        let answer = self
-            .post("/lake/namespaces/n/tables", new_table(name))
-            .await;
+        let answer = self.post("/lake/namespaces/n/tables", new_table(name)).await;
         answer.ok()
     }
 
     /// Commits to a table in `n`.
     pub(crate) async fn commit(&self, table: &str, requirements: Value, updates: Value) -> Answer {
         let body = json!({"requirements": requirements, "updates": updates});
-        self.post(&format!("/lake/namespaces/n/tables/{table}"), body)
-            .await
+        self.post(&format!("/lake/namespaces/n/tables/{table}"), body).await
     }
 
     pub(crate) async fn put(&self, location: &str, body: impl Into<Bytes>) {
@@ -397,13 +372,8 @@ impl World {
     pub(crate) async fn set_legal_hold(&self, location: &str, hold: LegalHold) {
         let (bucket, key) = parts(location);
         let bucket = self.engine.bucket(&bucket).await.unwrap();
-        let lock = ObjectLock {
-            legal_hold: hold.into(),
-            ..ObjectLock::default()
-        };
-        let set = self
-            .engine
-            .set_object_lock(&bucket, &key, None, lock, false);
+        let lock = ObjectLock { legal_hold: hold.into(), ..ObjectLock::default() };
+        let set = self.engine.set_object_lock(&bucket, &key, None, lock, false);
         set.await.unwrap();
     }
 
@@ -445,31 +415,20 @@ impl World {
 /// Tables are read beside the runtime of a test, which has no threads for that.
 fn table_reader(engine: &Engine) -> Arc<TableReader> {
     static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
-    let settings = lakeport_table_read::Settings {
-        threads: 1,
-        ..lakeport_table_read::Settings::default()
-    };
+    let settings =
+        lakeport_table_read::Settings { threads: 1, ..lakeport_table_read::Settings::default() };
     let store = Arc::new(EngineTableStore::new(engine.clone()));
     TableReader::new(store, settings, RUNTIME.handle().clone()).unwrap()
 }
 
 fn parts(location: &str) -> (BucketName, ObjectKey) {
-    let (bucket, key) = location
-        .strip_prefix("s3://")
-        .unwrap()
-        .split_once('/')
-        .unwrap();
-    (
-        BucketName::new(bucket).unwrap(),
-        ObjectKey::new(key).unwrap(),
-    )
+    let (bucket, key) = location.strip_prefix("s3://").unwrap().split_once('/').unwrap();
+    (BucketName::new(bucket).unwrap(), ObjectKey::new(key).unwrap())
 }
 
 /// Text of a field.
 pub(crate) fn text<'a>(json: &'a Value, field: &str) -> &'a str {
-    json[field]
-        .as_str()
-        .unwrap_or_else(|| panic!("{field}: {json}"))
+    json[field].as_str().unwrap_or_else(|| panic!("{field}: {json}"))
 }
 
 pub(crate) fn schema() -> Value {
@@ -514,16 +473,8 @@ fn bootstrap(drive: DriveId) -> Initialize {
     Initialize {
         cluster_id: Bytes::copy_from_slice(Uuid::from_u128(1).as_bytes()),
         feature_level: FEATURE_LEVEL,
-        nodes: vec![NodeRow {
-            node_id: 1,
-            feature_level: FEATURE_LEVEL,
-            ..NodeRow::default()
-        }],
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "all".into(),
-            ..PoolRow::default()
-        }],
+        nodes: vec![NodeRow { node_id: 1, feature_level: FEATURE_LEVEL, ..NodeRow::default() }],
+        pools: vec![PoolRow { pool_id: 1, name: "all".into(), ..PoolRow::default() }],
         drives: vec![DriveRow {
             drive_id: drive.clone(),
             node_id: 1,
@@ -538,10 +489,7 @@ fn bootstrap(drive: DriveId) -> Initialize {
             layout_generation: 1,
             data: 1,
             most_per_node: 1,
-            positions: vec![Position {
-                drive_id: drive,
-                ..Position::default()
-            }],
+            positions: vec![Position { drive_id: drive, ..Position::default() }],
             ..PlacementGroupRow::default()
         }],
         index_groups: vec![IndexGroupRow {

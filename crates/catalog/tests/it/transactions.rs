@@ -13,9 +13,7 @@ const PATH: &str = "/lake/transactions/commit";
 async fn snapshots(world: &World, tables: &[&str]) -> Vec<Value> {
     let mut found = Vec::new();
     for table in tables {
-        let table = world
-            .get(&format!("/lake/namespaces/n/tables/{table}"))
-            .await;
+        let table = world.get(&format!("/lake/namespaces/n/tables/{table}")).await;
         found.push(table.json()["metadata"]["current-snapshot-id"].clone());
     }
     found
@@ -44,10 +42,7 @@ async fn all_or_nothing() {
     assert_eq!(snapshots(&world, &["a", "b"]).await, [json!(1), json!(1)]);
     let missing = json!({"table-changes": [change("a", json!([]), append(&a, 2)),
         change("c", json!([]), json!([]))]});
-    world
-        .post(PATH, missing)
-        .await
-        .is(404, "NoSuchTableException");
+    world.post(PATH, missing).await.is(404, "NoSuchTableException");
     assert_eq!(snapshots(&world, &["a"]).await, [json!(1)]);
 }
 
@@ -62,10 +57,7 @@ async fn tables_are_made_in_transactions_too() {
     ]});
     world.post(PATH, body.clone()).await.done();
     assert_eq!(world.head("/lake/namespaces/n/tables/b").await, 204);
-    world
-        .post(PATH, body)
-        .await
-        .is(409, "CommitFailedException");
+    world.post(PATH, body).await.is(409, "CommitFailedException");
 }
 
 #[tokio::test]
@@ -73,17 +65,11 @@ async fn a_transaction_names_its_tables_once() {
     let world = World::new().await;
     world.table("a").await;
     let nameless = json!({"table-changes": [{"requirements": [], "updates": []}]});
-    world
-        .post(PATH, nameless)
-        .await
-        .is(400, "BadRequestException");
+    world.post(PATH, nameless).await.is(400, "BadRequestException");
     let one = change("a", json!([]), json!([]));
     let twice = json!({"table-changes": [one.clone(), one]});
     world.post(PATH, twice).await.is(400, "BadRequestException");
-    world
-        .post(PATH, json!({}))
-        .await
-        .is(400, "BadRequestException");
+    world.post(PATH, json!({})).await.is(400, "BadRequestException");
     world.post(PATH, json!({"table-changes": []})).await.done();
 }
 

@@ -33,10 +33,7 @@ async fn world() -> (World, Arc<ManualClock>, Value) {
 }
 
 fn path(table: &Value) -> String {
-    format!(
-        "/lake/dropped-tables/{}",
-        text(&table["metadata"], "table-uuid")
-    )
+    format!("/lake/dropped-tables/{}", text(&table["metadata"], "table-uuid"))
 }
 
 fn undrop(table: &Value) -> String {
@@ -55,15 +52,9 @@ async fn has_files(world: &World, table: &Value) -> bool {
 async fn nothing_is_retained_by_default() {
     let world = World::new().await;
     let table = world.table("t").await;
-    assert_eq!(
-        world.delete(TABLE).await.header("lakeport-undrop-until"),
-        ""
-    );
+    assert_eq!(world.delete(TABLE).await.header("lakeport-undrop-until"), "");
     assert_eq!(listed(&world).await, json!([]));
-    world
-        .post(&undrop(&table), json!({}))
-        .await
-        .is(404, "NoSuchTableException");
+    world.post(&undrop(&table), json!({})).await.is(404, "NoSuchTableException");
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,23 +62,14 @@ async fn a_purge_waits_for_the_period() {
     let (world, clock, table) = world().await;
     let dropped = world.delete(PURGE).await;
     let list = listed(&world).await;
-    assert_eq!(
-        (&list[0]["name"], &list[0]["purge"]),
-        (&json!("t"), &json!(true))
-    );
-    assert_eq!(
-        dropped.header("lakeport-undrop-until"),
-        list[0]["undrop-until-ms"].to_string()
-    );
+    assert_eq!((&list[0]["name"], &list[0]["purge"]), (&json!("t"), &json!(true)));
+    assert_eq!(dropped.header("lakeport-undrop-until"), list[0]["undrop-until-ms"].to_string());
     clock.advance(Duration::from_mins(19));
     world.finish_purges().await;
     assert!(has_files(&world, &table).await);
     clock.advance(Duration::from_mins(2));
     assert_eq!(listed(&world).await, json!([]));
-    world
-        .post(&undrop(&table), json!({}))
-        .await
-        .is(404, "NoSuchTableException");
+    world.post(&undrop(&table), json!({})).await.is(404, "NoSuchTableException");
     world.finish_purges().await;
     assert_eq!(world.files().await, [""; 0]);
     assert_eq!(world.view().await.counters().n_retained_tables, 0);
@@ -106,13 +88,7 @@ async fn an_undrop_cancels_the_purge_even_if_the_table_is_dropped_again() {
         clock.advance(Duration::from_mins(21));
         world.finish_purges().await;
         assert!(has_files(&world, &table).await);
-        assert!(
-            !world
-                .files()
-                .await
-                .iter()
-                .any(|file| file.contains("/.lakeport-purges/"))
-        );
+        assert!(!world.files().await.iter().any(|file| file.contains("/.lakeport-purges/")));
     }
 }
 
@@ -125,27 +101,14 @@ async fn conflicts_name_their_cause() {
     world.post("/lake/namespaces/n/tables", other).await.ok();
     let to = |namespace: &str| json!({"destination": {"namespace": [namespace], "name": "u"}});
     for (body, status, kind, cause) in [
-        (
-            json!({}),
-            409,
-            "AlreadyExistsException",
-            "Table already exists: n.t",
-        ),
+        (json!({}), 409, "AlreadyExistsException", "Table already exists: n.t"),
         (to("m"), 404, "NoSuchNamespaceException", "Create it"),
         (to("n"), 409, "AlreadyExistsException", "location"),
-        (
-            json!({"destination": 1}),
-            400,
-            "BadRequestException",
-            "destination",
-        ),
+        (json!({"destination": 1}), 400, "BadRequestException", "destination"),
     ] {
         let refused = world.post(&undrop(&table), body).await;
         refused.is(status, kind);
-        assert!(
-            text(&refused.json()["error"], "message").contains(cause),
-            "{cause}"
-        );
+        assert!(text(&refused.json()["error"], "message").contains(cause), "{cause}");
     }
     world.delete(TABLE).await.done();
     world.post(&undrop(&table), to("n")).await.done();
@@ -158,10 +121,7 @@ async fn a_table_without_its_files_does_not_come_back() {
     let (world, _, table) = world().await;
     world.delete(TABLE).await.done();
     world.lose(text(&table, "metadata-location")).await;
-    world
-        .post(&undrop(&table), json!({}))
-        .await
-        .is(404, "NotFoundException");
+    world.post(&undrop(&table), json!({})).await.is(404, "NotFoundException");
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,27 +132,15 @@ async fn it_takes_the_permissions_to_drop_and_to_create() {
     for (user, actions, body, status) in [
         ("anna", json!(["s3tables:CreateTable"]), json!({}), 403),
         ("bert", json!(["s3tables:DeleteTable"]), json!({}), 403),
-        (
-            "carl",
-            json!(["s3tables:CreateTable", "s3tables:DeleteTable"]),
-            renamed,
-            403,
-        ),
-        (
-            "dora",
-            json!(["s3tables:CreateTable", "s3tables:DeleteTable"]),
-            json!({}),
-            204,
-        ),
+        ("carl", json!(["s3tables:CreateTable", "s3tables:DeleteTable"]), renamed, 403),
+        ("dora", json!(["s3tables:CreateTable", "s3tables:DeleteTable"]), json!({}), 204),
     ] {
         let policy = json!([{"Effect": "Allow", "Action": actions, "Resource": "*"}]);
         let bearer = format!("Bearer {}", world.user(user, policy).await);
         let headers = [("authorization", bearer.as_str())];
         let list = world.ask("GET", "/lake/dropped-tables", &headers, "").await;
         list.is(403, "ForbiddenException");
-        let answer = world
-            .ask("POST", &undrop(&table), &headers, body.to_string())
-            .await;
+        let answer = world.ask("POST", &undrop(&table), &headers, body.to_string()).await;
         assert_eq!(answer.status, status, "{user}");
     }
 }
@@ -202,28 +150,13 @@ async fn added_locations_are_spared_until_the_release() {
     let (world, _, table) = world().await;
     world.put("s3://lake/landing/1.parquet", "rows").await;
     let location = json!({"location": "s3://lake/landing"});
-    world
-        .post(&format!("{TABLE}/locations"), location)
-        .await
-        .ok();
+    world.post(&format!("{TABLE}/locations"), location).await.ok();
     world.delete(TABLE).await.done();
     let warehouse = Warehouse::of(world.view().await.warehouse("lake").unwrap().unwrap()).unwrap();
     let bucket = world.catalog.bucket(&warehouse).await.unwrap();
     let place = Place::parse("s3://lake/landing").unwrap();
-    let site = Site {
-        engine: &world.engine,
-        bucket: &bucket,
-        place: &place,
-        owner: "root",
-    };
-    let find = || {
-        Box::pin(Borrowed::find(
-            &world.catalog,
-            &warehouse,
-            site,
-            Uuid::nil(),
-        ))
-    };
+    let site = Site { engine: &world.engine, bucket: &bucket, place: &place, owner: "root" };
+    let find = || Box::pin(Borrowed::find(&world.catalog, &warehouse, site, Uuid::nil()));
     assert!(find().await.unwrap().has("landing/1.parquet"));
     world.delete(&path(&table)).await.done();
     assert!(!find().await.unwrap().has("landing/1.parquet"));
@@ -235,10 +168,7 @@ async fn only_force_removes_a_warehouse_with_dropped_tables() {
     let (world, _, table) = world().await;
     world.delete(PURGE).await.done();
     world.delete("/lake/namespaces/n").await.done();
-    world
-        .delete("/warehouses/lake")
-        .await
-        .is(409, "NamespaceNotEmptyException");
+    world.delete("/warehouses/lake").await.is(409, "NamespaceNotEmptyException");
     assert!(has_files(&world, &table).await);
     world.delete("/warehouses/lake?force=true").await.done();
     assert!(!has_files(&world, &table).await);

@@ -19,74 +19,41 @@ async fn has_bucket(world: &World, name: &str) -> bool {
 #[tokio::test]
 async fn lifecycle_of_a_warehouse() {
     let world = World::empty().await;
-    let made = world
-        .post(
-            "/warehouses",
-            json!({"name": "lake", "properties": {"a": "1"}}),
-        )
-        .await
-        .ok();
-    assert_eq!(
-        (&made["name"], &made["location"]),
-        (&json!("lake"), &json!("s3://lake"))
-    );
+    let made =
+        world.post("/warehouses", json!({"name": "lake", "properties": {"a": "1"}})).await.ok();
+    assert_eq!((&made["name"], &made["location"]), (&json!("lake"), &json!("s3://lake")));
     assert_eq!(made["properties"], json!({"a": "1"}));
     assert!(has_bucket(&world, "lake").await);
     assert_eq!(world.get("/warehouses/lake").await.ok(), made);
-    world
-        .post("/warehouses", json!({"name": "pond"}))
-        .await
-        .ok();
+    world.post("/warehouses", json!({"name": "pond"})).await.ok();
     let listed = world.get("/warehouses").await.ok();
-    let names: Vec<_> = listed["warehouses"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|w| &w["name"])
-        .collect();
+    let names: Vec<_> =
+        listed["warehouses"].as_array().unwrap().iter().map(|w| &w["name"]).collect();
     assert_eq!(names, ["lake", "pond"]);
     let again = world.post("/warehouses", json!({"name": "lake"})).await;
     again.is(409, "AlreadyExistsException");
     for bad in ["warehouses", "My", "a.b", "x"] {
-        world
-            .post("/warehouses", json!({"name": bad}))
-            .await
-            .is(400, "BadRequestException");
+        world.post("/warehouses", json!({"name": bad})).await.is(400, "BadRequestException");
     }
     world.delete("/warehouses/lake").await.done();
     assert!(has_bucket(&world, "lake").await, "the bucket stays");
-    world
-        .get("/warehouses/lake")
-        .await
-        .is(404, "NoSuchWarehouseException");
-    world
-        .delete("/warehouses/lake")
-        .await
-        .is(404, "NoSuchWarehouseException");
+    world.get("/warehouses/lake").await.is(404, "NoSuchWarehouseException");
+    world.delete("/warehouses/lake").await.is(404, "NoSuchWarehouseException");
 
     let new = world.post("/warehouses", json!({"name": "lake"})).await;
     new.is(409, "AlreadyExistsException");
     let upgraded = json!({"name": "lake", "upgrade-existing": true});
     world.post("/warehouses", upgraded).await.ok();
-    world
-        .delete("/warehouses/lake?preserve-bucket=false")
-        .await
-        .done();
+    world.delete("/warehouses/lake?preserve-bucket=false").await.done();
     assert!(!has_bucket(&world, "lake").await);
 }
 
 #[tokio::test]
 async fn what_is_in_a_warehouse_goes_only_by_force() {
     let world = World::new().await;
-    world
-        .post("/lake/namespaces", json!({"namespace": ["n", "m"]}))
-        .await
-        .ok();
+    world.post("/lake/namespaces", json!({"namespace": ["n", "m"]})).await.ok();
     world.table("t").await;
-    world
-        .post("/lake/namespaces/n%1Fm/tables", new_table("t"))
-        .await
-        .ok();
+    world.post("/lake/namespaces/n%1Fm/tables", new_table("t")).await.ok();
     world.put("s3://lake/of/mine", "x").await;
     let kept = world.delete("/warehouses/lake").await;
     kept.is(409, "NamespaceNotEmptyException");
@@ -95,17 +62,11 @@ async fn what_is_in_a_warehouse_goes_only_by_force() {
 
     let upgraded = json!({"name": "lake", "upgrade-existing": true});
     world.post("/warehouses", upgraded).await.ok();
-    assert_eq!(
-        world.get("/lake/namespaces").await.ok()["namespaces"],
-        json!([])
-    );
+    assert_eq!(world.get("/lake/namespaces").await.ok()["namespaces"], json!([]));
     let kept = world.delete("/warehouses/lake?preserve-bucket=false").await;
     kept.is(409, "NamespaceNotEmptyException");
     assert_eq!(world.files().await.len(), 3);
-    world
-        .delete("/warehouses/lake?preserve-bucket=false&force=true")
-        .await
-        .done();
+    world.delete("/warehouses/lake?preserve-bucket=false&force=true").await.done();
     assert!(!has_bucket(&world, "lake").await);
 }
 
@@ -161,12 +122,8 @@ async fn a_refused_warehouse_leaves_no_bucket() {
     for n in 0..1_000 {
         properties.insert(format!("p{n}"), json!("x"));
     }
-    let refused = world
-        .post(
-            "/warehouses",
-            json!({"name": "lake", "properties": properties}),
-        )
-        .await;
+    let refused =
+        world.post("/warehouses", json!({"name": "lake", "properties": properties})).await;
     refused.is(400, "ValidationException");
     assert!(!has_bucket(&world, "lake").await);
     let bucket = CreateBucket {
@@ -177,21 +134,9 @@ async fn a_refused_warehouse_leaves_no_bucket() {
         object_lock: false,
     };
     world.engine.create_bucket(bucket).await.unwrap();
-    world
-        .post(
-            "/warehouses",
-            json!({"name": "lake", "upgrade-existing": true}),
-        )
-        .await
-        .ok();
-    world
-        .post("/lake/namespaces", json!({"namespace": ["n"]}))
-        .await
-        .ok();
+    world.post("/warehouses", json!({"name": "lake", "upgrade-existing": true})).await.ok();
+    world.post("/lake/namespaces", json!({"namespace": ["n"]})).await.ok();
     world.table("t").await;
-    world
-        .delete("/warehouses/lake?preserve-bucket=false&force=true")
-        .await
-        .done();
+    world.delete("/warehouses/lake?preserve-bucket=false&force=true").await.done();
     assert!(!has_bucket(&world, "lake").await, "with all versions");
 }

@@ -32,14 +32,7 @@ pub(crate) fn build(
     let removal = Arc::new(NoRemoval);
     let rewriter =
         lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway), 2);
-    let api = CatalogApi::new(
-        gateway,
-        engine,
-        rewriter,
-        Settings::default(),
-        None,
-        removal,
-    );
+    let api = CatalogApi::new(gateway, engine, rewriter, Settings::default(), None, removal);
     let router = routes(&api, |mounts| mounts);
     (api, router)
 }
@@ -49,8 +42,6 @@ impl World {
     pub(crate) async fn finish_purges(&self) {
         let row = self.view().await.warehouse("lake").unwrap().unwrap();
         let warehouse = Warehouse::of(row).unwrap();
-        Box::pin(finish_purges(&self.catalog, &warehouse))
-            .await
-            .unwrap();
+        Box::pin(finish_purges(&self.catalog, &warehouse)).await.unwrap();
     }
 }

@@ -28,13 +28,8 @@ pub enum ChecksumType {
 
 impl Algorithm {
     /// All algorithms, in the order of preference when a client names none.
-    pub const ALL: [Self; 5] = [
-        Self::Crc64Nvme,
-        Self::Crc32c,
-        Self::Crc32,
-        Self::Sha256,
-        Self::Sha1,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Crc64Nvme, Self::Crc32c, Self::Crc32, Self::Sha256, Self::Sha1];
 
     /// The name in `x-amz-checksum-algorithm` and in XML.
     pub fn name(self) -> &'static str {
@@ -107,9 +102,7 @@ impl Algorithm {
     ///
     /// [`Error::InvalidText`] unless it is padded base64 of exactly this algorithm's digest.
     pub fn parse_base64(self, text: &str) -> Result<Vec<u8>, Error> {
-        decode_exact(text, self.digest_len()).ok_or(Error::InvalidText {
-            algorithm: self.name(),
-        })
+        decode_exact(text, self.digest_len()).ok_or(Error::InvalidText { algorithm: self.name() })
     }
 }
 
@@ -125,8 +118,7 @@ impl ChecksumType {
     /// The kind of that name, in any case; `None` for others.
     pub fn from_name(name: &str) -> Option<Self> {
         let all = [Self::FullObject, Self::Composite];
-        all.into_iter()
-            .find(|kind| kind.name().eq_ignore_ascii_case(name))
+        all.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -154,14 +146,8 @@ mod tests {
             assert!(algorithm.allows(algorithm.default_type()));
         }
         assert_eq!(Algorithm::from_name("MD5"), None);
-        assert_eq!(
-            ChecksumType::from_name("composite"),
-            Some(ChecksumType::Composite)
-        );
-        assert_eq!(
-            ChecksumType::from_name("FULL_OBJECT"),
-            Some(ChecksumType::FullObject)
-        );
+        assert_eq!(ChecksumType::from_name("composite"), Some(ChecksumType::Composite));
+        assert_eq!(ChecksumType::from_name("FULL_OBJECT"), Some(ChecksumType::FullObject));
         assert_eq!(ChecksumType::from_name(""), None);
     }
 
@@ -171,31 +157,19 @@ mod tests {
         for algorithm in Algorithm::ALL {
             let sha = matches!(algorithm, Algorithm::Sha1 | Algorithm::Sha256);
             assert_eq!(algorithm.allows(FullObject), !sha);
-            assert_eq!(
-                algorithm.allows(Composite),
-                algorithm != Algorithm::Crc64Nvme
-            );
+            assert_eq!(algorithm.allows(Composite), algorithm != Algorithm::Crc64Nvme);
         }
     }
 
     #[test]
     fn bad_texts_are_refused() {
-        for bad in [
-            "", "AAAA", "AAAAAA", "AAAAAA=", "AAAAA===", "AAAAAB==", "AAAA AA=", "-_AAAA==",
-        ] {
+        for bad in ["", "AAAA", "AAAAAA", "AAAAAA=", "AAAAA===", "AAAAAB==", "AAAA AA=", "-_AAAA=="]
+        {
             let refused = Algorithm::Crc32.parse_base64(bad);
-            assert_eq!(
-                refused,
-                Err(Error::InvalidText { algorithm: "CRC32" }),
-                "{bad}"
-            );
+            assert_eq!(refused, Err(Error::InvalidText { algorithm: "CRC32" }), "{bad}");
         }
         assert!(Algorithm::Crc32.parse_base64("AAAAAA==").is_ok());
-        assert!(
-            Algorithm::Sha256
-                .parse_base64(&"A".repeat(1 << 20))
-                .is_err()
-        );
+        assert!(Algorithm::Sha256.parse_base64(&"A".repeat(1 << 20)).is_err());
     }
 
     proptest! {

@@ -22,11 +22,7 @@ static CRC64NVME: Modulus = Modulus::new(0x9A6C_9329_AC4B_C9B5, 64);
 
 impl Modulus {
     const fn new(polynomial: u64, width: u32) -> Self {
-        let mut modulus = Self {
-            polynomial,
-            width,
-            powers: [0; 64],
-        };
+        let mut modulus = Self { polynomial, width, powers: [0; 64] };
         modulus.powers[0] = modulus.one() >> 8;
         let mut i = 1;
         while i < 64 {
@@ -80,9 +76,7 @@ fn modulus(algorithm: Algorithm) -> Option<&'static Modulus> {
 }
 
 fn value(digest: &[u8]) -> u64 {
-    digest
-        .iter()
-        .fold(0, |value, byte| (value << 8) | u64::from(*byte))
+    digest.iter().fold(0, |value, byte| (value << 8) | u64::from(*byte))
 }
 
 /// The CRC of A and B one behind the other, from the digest of each and the length of B in bytes.
@@ -108,9 +102,7 @@ pub fn combine_parts<'a>(
     // Combining with nothing checks the digest's length and that this is a CRC.
     let nothing = vec![0; algorithm.digest_len()];
     let first = combine_crc(algorithm, first, &nothing, 0)?;
-    parts.try_fold(first, |whole, (digest, len)| {
-        combine_crc(algorithm, &whole, digest, len)
-    })
+    parts.try_fold(first, |whole, (digest, len)| combine_crc(algorithm, &whole, digest, len))
 }
 
 #[cfg(test)]

@@ -26,9 +26,7 @@ pub fn composite_text(digest: &[u8], n_parts: usize) -> String {
 ///
 /// [`Error::InvalidText`] unless it is what [`composite_text`] prints, for 1 to 10,000 parts.
 pub fn parse_composite_text(algorithm: Algorithm, text: &str) -> Result<(Vec<u8>, u32), Error> {
-    let invalid = Error::InvalidText {
-        algorithm: algorithm.name(),
-    };
+    let invalid = Error::InvalidText { algorithm: algorithm.name() };
     let Some((digest, n_parts)) = text.rsplit_once('-') else {
         return Err(invalid);
     };
@@ -54,10 +52,7 @@ mod tests {
         let expected = Hasher::digest(Algorithm::Sha256, &parts.concat());
         assert_eq!(composite(Algorithm::Sha256, &parts), expected);
         let text = composite_text(&expected, parts.len());
-        assert_eq!(
-            parse_composite_text(Algorithm::Sha256, &text),
-            Ok((expected, 2))
-        );
+        assert_eq!(parse_composite_text(Algorithm::Sha256, &text), Ok((expected, 2)));
     }
 
     #[test]
@@ -74,11 +69,7 @@ mod tests {
             "AAAA-1",
         ] {
             let refused = parse_composite_text(Algorithm::Crc32, bad);
-            assert_eq!(
-                refused,
-                Err(Error::InvalidText { algorithm: "CRC32" }),
-                "{bad}"
-            );
+            assert_eq!(refused, Err(Error::InvalidText { algorithm: "CRC32" }), "{bad}");
         }
         assert_eq!(
             parse_composite_text(Algorithm::Crc32, "AAAAAA==-10000"),

@@ -78,9 +78,7 @@ mod tests {
         blake3::Hasher::new().finalize_xof().fill(&mut bytes);
         for len in (BYTES_MIN - 1..BYTES_MIN + 2 * BLOCK).chain([65_536, bytes.len()]) {
             let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
-            bytes
-                .chunks(len)
-                .for_each(|piece| update(&mut digest, piece));
+            bytes.chunks(len).for_each(|piece| update(&mut digest, piece));
             assert_eq!(digest.finalize(), crc_fast::crc64_nvme(&bytes), "{len}");
         }
     }

@@ -93,11 +93,7 @@ mod tests {
         check(Algorithm::Crc32, nine, "cbf43926");
         check(Algorithm::Crc32c, nine, "e3069283");
         check(Algorithm::Crc64Nvme, nine, "ae8b14860a799888");
-        check(
-            Algorithm::Sha1,
-            b"abc",
-            "a9993e364706816aba3e25717850c26c9cd0d89d",
-        );
+        check(Algorithm::Sha1, b"abc", "a9993e364706816aba3e25717850c26c9cd0d89d");
         check(
             Algorithm::Sha256,
             b"abc",
@@ -106,11 +102,7 @@ mod tests {
         check(Algorithm::Crc32, b"", "00000000");
         check(Algorithm::Crc32c, b"", "00000000");
         check(Algorithm::Crc64Nvme, b"", "0000000000000000");
-        check(
-            Algorithm::Sha1,
-            b"",
-            "da39a3ee5e6b4b0d3255bfef95601890afd80709",
-        );
+        check(Algorithm::Sha1, b"", "da39a3ee5e6b4b0d3255bfef95601890afd80709");
         check(
             Algorithm::Sha256,
             b"",

@@ -54,11 +54,7 @@ pub(super) async fn run(args: ClockArgs, context: &Context) -> Result<(), Client
             context.out.result("Clock", &clock, || status_text(&clock))
         }
         Verb::Confirm { alias, yes } => confirm_time(&alias, yes, context).await,
-        Verb::Repair {
-            alias,
-            dry_run,
-            yes,
-        } => repair(&alias, dry_run, yes, context).await,
+        Verb::Repair { alias, dry_run, yes } => repair(&alias, dry_run, yes, context).await,
     }
 }
 

@@ -120,22 +120,13 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
             let done = format!("Key '{key}' now signs the URLs of shared files. {rest}");
             context.out.done("SigningKeyRotated", &rotated, &done)
         }
-        Verb::Expand {
-            alias,
-            apply,
-            force,
-        } => {
+        Verb::Expand { alias, apply, force } => {
             let api = context.api(&parse_alias(&alias)?)?;
             let plan = match apply {
-                true => {
-                    api.call(&api::EXPAND_CLUSTER, [], &api::LeaveOrder { force })
-                        .await?
-                }
+                true => api.call(&api::EXPAND_CLUSTER, [], &api::LeaveOrder { force }).await?,
                 false => api.get(&api::PLAN_EXPANSION, []).await?,
             };
-            context
-                .out
-                .result("Expansion", &plan, || expansion_text(&plan, apply))
+            context.out.result("Expansion", &plan, || expansion_text(&plan, apply))
         }
     }
 }
@@ -193,26 +184,17 @@ async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
 
 fn info_text(Status { cluster, jobs }: &Status) -> String {
     let (health, positions) = (&cluster.health, &cluster.positions);
-    let nodes = cluster
-        .nodes
-        .iter()
-        .filter(|node| node.state != NodeState::Removed);
+    let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
     let nodes: Vec<&api::Node> = nodes.collect();
     let mut lines = vec![
-        format!(
-            "Cluster: {} (feature level {})",
-            cluster.cluster, cluster.feature_level
-        ),
+        format!("Cluster: {} (feature level {})", cluster.cluster, cluster.feature_level),
         format!("Nodes: {}", nodes_text(&nodes)),
         format!("Can lose: {}", can_lose(health, nodes.len())),
     ];
     lines.extend(zone_lines(health));
     if let Some(hold) = cluster.feature_level_hold {
         let release = "lakeport admin config reset ALIAS feature_level.hold";
-        lines.insert(
-            1,
-            format!("Feature level: held at {hold} (release: {release})"),
-        );
+        lines.insert(1, format!("Feature level: held at {hold} (release: {release})"));
     }
     let problems = health.reasons.iter().chain(&positions.stuck);
     lines.extend(problems.map(|line| format!("! {line}")));
@@ -276,10 +258,7 @@ fn positions_text(positions: &api::Positions) -> String {
 }
 
 fn expansion_text(plan: &api::Expansion, is_applied: bool) -> String {
-    let mut lines = vec![format!(
-        "Now: {} nodes with {} drives",
-        plan.nodes, plan.drives
-    )];
+    let mut lines = vec![format!("Now: {} nodes with {} drives", plan.nodes, plan.drives)];
     if plan.storage_class != "STANDARD" {
         lines.push(format!("Storage class: {}", plan.storage_class));
     }
@@ -417,10 +396,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().skip(1).take(2).collect();
         assert_eq!(
             lines,
-            [
-                "Storage class: REDUCED_REDUNDANCY",
-                "Written to: the placement groups of STANDARD"
-            ]
+            ["Storage class: REDUCED_REDUNDANCY", "Written to: the placement groups of STANDARD"]
         );
         plan.storage_class = "STANDARD".into();
         plan.new_groups = 0;

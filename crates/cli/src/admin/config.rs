@@ -64,29 +64,22 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
                 warn_if_overridden(setting, context);
             }
             let headings = ["SETTING", "VALUE", "CHANGED BY", "CHANGED", "DESCRIPTION"];
-            context
-                .out
-                .list("Setting", &settings, &headings, |setting| {
-                    vec![
-                        setting.key.clone(),
-                        value_text(setting),
-                        setting.changed_by.clone().unwrap_or_default(),
-                        setting.changed_at.clone().unwrap_or_default(),
-                        setting.meaning.clone(),
-                    ]
-                })
+            context.out.list("Setting", &settings, &headings, |setting| {
+                vec![
+                    setting.key.clone(),
+                    value_text(setting),
+                    setting.changed_by.clone().unwrap_or_default(),
+                    setting.changed_at.clone().unwrap_or_default(),
+                    setting.meaning.clone(),
+                ]
+            })
         }
         Verb::Get(SettingArg { alias, key }) => {
             let settings = list(&context.api(&alias)?).await?;
             let setting = settings.into_iter().find(|setting| setting.key == key);
-            let setting = setting.ok_or(ClientError::NotFound {
-                what: "setting",
-                name: key,
-            })?;
+            let setting = setting.ok_or(ClientError::NotFound { what: "setting", name: key })?;
             warn_if_overridden(&setting, context);
-            context
-                .out
-                .result("Setting", &setting, || value_text(&setting))
+            context.out.result("Setting", &setting, || value_text(&setting))
         }
         Verb::Update { setting, value } => put(setting, Some(value), context).await,
         Verb::Delete(setting) => put(setting, None, context).await,
@@ -112,23 +105,17 @@ async fn put(
             format!("{key} is reset"),
         ),
     };
-    api.call(&api::PUT_SETTING, [&key], &SettingValue { value })
-        .await?;
+    api.call(&api::PUT_SETTING, [&key], &SettingValue { value }).await?;
     // Whoever may change a setting may not be allowed to list them.
     let mut settings = list(&api).await.unwrap_or_default().into_iter();
-    let Some(variable) = settings
-        .find(|setting| setting.key == key)
-        .and_then(|setting| setting.overridden_by)
+    let Some(variable) =
+        settings.find(|setting| setting.key == key).and_then(|setting| setting.overridden_by)
     else {
         return context.out.done("Setting", &object, &done);
     };
     context.out.warning(&format!("the server's environment overrides it with {variable}: unset that on every node, and restart them"));
     object["overriddenBy"] = variable.into();
-    context.out.done(
-        "Setting",
-        &object,
-        &format!("{stored}, but is not in effect."),
-    )
+    context.out.done("Setting", &object, &format!("{stored}, but is not in effect."))
 }
 
 async fn list(api: &Api) -> Result<Vec<Setting>, ClientError> {

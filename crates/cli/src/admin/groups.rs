@@ -70,12 +70,7 @@ pub(super) enum GroupVerb {
 pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), ClientError> {
     let open = |alias: &str| context.api(alias);
     match verb {
-        GroupVerb::Health {
-            alias,
-            maintenance,
-            zone,
-            jobs,
-        } => {
+        GroupVerb::Health { alias, maintenance, zone, jobs } => {
             let health = match &zone {
                 Some(zone) => open(&alias)?.zone_stop_check(zone).await?,
                 None => open(&alias)?.health(maintenance).await?,
@@ -89,37 +84,23 @@ pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), Client
             result
         }
         GroupVerb::Groups(AliasArg { alias }) => {
-            let groups = open(&alias)?
-                .get(&api::LIST_METADATA_GROUPS, [])
-                .await?
-                .groups;
-            context
-                .out
-                .list("MetadataGroup", &groups, &HEADINGS, group_row)
+            let groups = open(&alias)?.get(&api::LIST_METADATA_GROUPS, []).await?.groups;
+            context.out.list("MetadataGroup", &groups, &HEADINGS, group_row)
         }
         GroupVerb::Lead { alias, group, node } => {
             check_word("group", &group)?;
             let request = api::LeaderOrder { node };
-            let led = open(&alias)?
-                .call(&api::TRANSFER_LEADERSHIP, [&group], &request)
-                .await?;
+            let led = open(&alias)?.call(&api::TRANSFER_LEADERSHIP, [&group], &request).await?;
             let mut done = format!("Node {node} is now the leader of {}.", led.group);
             if !led.lasts {
                 done.push_str(&format!(" Rebalancing will undo this unless you run `lakeport admin config set {alias} rebalance off`."));
             }
             context.out.done("LeaderChosen", &led, &done)
         }
-        GroupVerb::MoveVote {
-            alias,
-            group,
-            from,
-            to,
-        } => {
+        GroupVerb::MoveVote { alias, group, from, to } => {
             check_word("group", &group)?;
             let request = api::VoteOrder { from, to };
-            open(&alias)?
-                .call(&api::MOVE_VOTER, [&group], &request)
-                .await?;
+            open(&alias)?.call(&api::MOVE_VOTER, [&group], &request).await?;
             let done = format!(
                 "Moving the voter from node {from} to node {to}; check with `lakeport admin cluster groups {alias}`."
             );
@@ -132,9 +113,7 @@ pub(super) async fn run(verb: GroupVerb, context: &Context) -> Result<(), Client
 const HEADINGS: [&str; 5] = ["GROUP", "LEADER", "VOTERS", "BEHIND", "FORMER VOTERS"];
 
 fn group_row(group: &api::MetadataGroup) -> Vec<String> {
-    let leader = group
-        .leader
-        .map_or_else(|| "none".to_owned(), |node| node.to_string());
+    let leader = group.leader.map_or_else(|| "none".to_owned(), |node| node.to_string());
     vec![
         group.group.clone(),
         leader,
@@ -155,10 +134,9 @@ fn health_text(health: &HealthResponse, lists_all_jobs: bool) -> String {
     let (summary, reasons) = match health {
         HealthResponse::Cluster(health) => (summary(health), &health.reasons),
         HealthResponse::Starting { reasons, .. } => (summary(&api::Health::default()), reasons),
-        HealthResponse::Stop(check) => (
-            format!("Safe to stop: {}", yes_no(check.can_stop)),
-            &check.reasons,
-        ),
+        HealthResponse::Stop(check) => {
+            (format!("Safe to stop: {}", yes_no(check.can_stop)), &check.reasons)
+        }
     };
     let mut lines = vec![summary];
     if let HealthResponse::Cluster(health) = health {
@@ -185,9 +163,7 @@ fn jobs_text(nodes: &[api::NodeJobs], lists_all: bool) -> Vec<String> {
         };
         let n_ok = jobs.iter().filter(|job| job.state == "ok").count();
         lines.push(format!("Jobs of node {node}: {n_ok} of {} ok", jobs.len()));
-        let listed = jobs
-            .iter()
-            .filter(|job| lists_all || job.state != "ok" || job.restarts > 0);
+        let listed = jobs.iter().filter(|job| lists_all || job.state != "ok" || job.restarts > 0);
         rows.extend(listed.map(|job| {
             let age = job.last_success_age_ms;
             vec![
@@ -201,14 +177,7 @@ fn jobs_text(nodes: &[api::NodeJobs], lists_all: bool) -> Vec<String> {
         }));
     }
     if !rows.is_empty() {
-        let headings = [
-            "NODE",
-            "JOB",
-            "STATE",
-            "LAST SUCCESS",
-            "FAILURES",
-            "RESTARTS",
-        ];
+        let headings = ["NODE", "JOB", "STATE", "LAST SUCCESS", "FAILURES", "RESTARTS"];
         lines.push(table(&headings, rows.into_iter()));
     }
     lines

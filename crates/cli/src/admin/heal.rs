@@ -79,14 +79,7 @@ pub(super) async fn heal(args: HealArgs, context: &Context) -> Result<(), Client
 }
 
 pub(super) async fn census(args: CensusArgs, context: &Context) -> Result<(), ClientError> {
-    job::start(
-        &api::START_VERIFY,
-        "Verification",
-        &args.alias,
-        args.wait,
-        context,
-    )
-    .await
+    job::start(&api::START_VERIFY, "Verification", &args.alias, args.wait, context).await
 }
 
 pub(super) async fn drive(args: DriveArgs, context: &Context) -> Result<(), ClientError> {
@@ -98,25 +91,13 @@ pub(super) async fn drive(args: DriveArgs, context: &Context) -> Result<(), Clie
             let api = context.api_for(&alias, "drive", &id)?;
             let by = api.call(&api::REPLACE_DRIVE, [&id], &()).await?.replaced_by;
             let done = format!("Drive '{id}' was replaced by '{by}'; its data is being rebuilt.");
-            context.out.done(
-                "DriveReplaced",
-                &json!({ "id": id, "replacedBy": by }),
-                &done,
-            )
+            context.out.done("DriveReplaced", &json!({ "id": id, "replacedBy": by }), &done)
         }
     }
 }
 
 async fn list(alias: &str, id: Option<&str>, context: &Context) -> Result<(), ClientError> {
     let info = context.api(alias)?.get(&api::GET_INFO, []).await?;
-    let headings = [
-        "DRIVE", "NODE", "PATH", "STATE", "CAPACITY", "SINCE", "REASON",
-    ];
-    context.out.list_or_item(
-        id,
-        "Drive",
-        &info.drives.unwrap_or_default(),
-        &headings,
-        drive_row,
-    )
+    let headings = ["DRIVE", "NODE", "PATH", "STATE", "CAPACITY", "SINCE", "REASON"];
+    context.out.list_or_item(id, "Drive", &info.drives.unwrap_or_default(), &headings, drive_row)
 }

@@ -101,9 +101,7 @@ pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientEr
         Verb::Get(args) => {
             let api = open(&args.alias, &args.name, context)?;
             let provider = get(&api, &args.name).await?;
-            context
-                .out
-                .result("IdentityProvider", &provider, || provider_text(&provider))
+            context.out.result("IdentityProvider", &provider, || provider_text(&provider))
         }
         Verb::Add(args) => {
             let api = open(&args.alias, &args.name, context)?;
@@ -131,8 +129,7 @@ pub(super) async fn run(args: IdpArgs, context: &Context) -> Result<(), ClientEr
         Verb::Disable(args) => switch(&args, false, context).await,
         Verb::Delete(args) => {
             let api = open(&args.alias, &args.name, context)?;
-            api.call(&api::DELETE_IDENTITY_PROVIDER, [&args.name], &())
-                .await?;
+            api.call(&api::DELETE_IDENTITY_PROVIDER, [&args.name], &()).await?;
             let noun = "Identity provider";
             deleted("IdentityProviderDeleted", noun, &args.name, context)
         }
@@ -147,17 +144,15 @@ async fn list(api: &Api, context: &Context) -> Result<(), ClientError> {
     let list = api.get(&api::LIST_IDENTITY_PROVIDERS, []).await?;
     let providers = list.identity_providers;
     let headings = ["PROVIDER", "ENABLED", "ISSUER", "CLIENT IDS", "POLICIES"];
-    context
-        .out
-        .list("IdentityProvider", &providers, &headings, |provider| {
-            vec![
-                provider.name.clone(),
-                yes_no(provider.enabled),
-                provider.issuer.clone(),
-                list_text(&provider.client_ids),
-                policies_text(provider),
-            ]
-        })
+    context.out.list("IdentityProvider", &providers, &headings, |provider| {
+        vec![
+            provider.name.clone(),
+            yes_no(provider.enabled),
+            provider.issuer.clone(),
+            list_text(&provider.client_ids),
+            policies_text(provider),
+        ]
+    })
 }
 
 async fn get(api: &Api, name: &str) -> Result<IdentityProvider, ClientError> {
@@ -172,13 +167,8 @@ async fn put(
     done: &str,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let provider = api
-        .call_if(&api::PUT_IDENTITY_PROVIDER, [name], wanted, basis)
-        .await?;
-    let done = format!(
-        "Identity provider '{name}' {done}. Role ARN: {}",
-        provider.role_arn
-    );
+    let provider = api.call_if(&api::PUT_IDENTITY_PROVIDER, [name], wanted, basis).await?;
+    let done = format!("Identity provider '{name}' {done}. Role ARN: {}", provider.role_arn);
     context.out.done("IdentityProvider", &provider, &done)
 }
 

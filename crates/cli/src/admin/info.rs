@@ -13,32 +13,17 @@ fn info_text(info: &api::Info) -> String {
     let (true, Some(health), Some(counts)) = (info.bootstrapped, &info.health, &info.counts) else {
         return "The cluster has not been bootstrapped yet.".to_owned();
     };
-    let drives = info
-        .drives
-        .iter()
-        .flatten()
-        .filter(|drive| drive.state != DriveState::Replaced);
+    let drives = info.drives.iter().flatten().filter(|drive| drive.state != DriveState::Replaced);
     let ok_drives = drives.clone().filter(|drive| drive.state == DriveState::Ok);
-    let nodes = info
-        .nodes
-        .iter()
-        .flatten()
-        .filter(|node| node.state != NodeState::Removed);
+    let nodes = info.nodes.iter().flatten().filter(|node| node.state != NodeState::Removed);
     let ok_nodes = nodes.clone().filter(|node| node.state == NodeState::Ok);
     let n_nodes = nodes.count();
     let geometry = info.geometry.clone().flatten().unwrap_or_default();
-    let redundancy = if geometry.ends_with("+0") {
-        " (no redundancy)"
-    } else {
-        ""
-    };
+    let redundancy = if geometry.ends_with("+0") { " (no redundancy)" } else { "" };
     let mut lines = vec![
         format!("Cluster: {}", info.cluster.as_deref().unwrap_or_default()),
         format!("Version: {}", info.version.as_deref().unwrap_or_default()),
-        format!(
-            "Created: {}",
-            info.bootstrapped_at.as_deref().unwrap_or_default()
-        ),
+        format!("Created: {}", info.bootstrapped_at.as_deref().unwrap_or_default()),
         format!("Erasure coding: {geometry}{redundancy}"),
         format!(
             "Groups: {} placement, {} index",
@@ -79,10 +64,7 @@ pub(super) fn can_lose(health: &api::Health, n_nodes: usize) -> String {
         Some(0) => {
             format!("{text}, but no disk: drives share a disk, so no disk failure is survived")
         }
-        disks => format!(
-            "{text}, but only {}: drives share disks",
-            spare(disks, "disk")
-        ),
+        disks => format!("{text}, but only {}: drives share disks", spare(disks, "disk")),
     }
 }
 
@@ -96,10 +78,8 @@ pub(super) fn zone_lines(health: &api::Health) -> Vec<String> {
         (true, false) => "for reads, but NOT for writes",
         (false, _) => "NO, neither for reads nor for writes",
     };
-    let mut lines = vec![
-        format!("Zones: {}", zones.names.join(", ")),
-        format!("Can lose a zone: {verdict}"),
-    ];
+    let mut lines =
+        vec![format!("Zones: {}", zones.names.join(", ")), format!("Can lose a zone: {verdict}")];
     lines.extend(zones.reasons.iter().map(|reason| format!("! {reason}")));
     lines
 }
@@ -123,11 +103,7 @@ mod tests {
 
     #[test]
     fn a_store_with_a_lost_drive() {
-        let drive = |state| api::Drive {
-            state,
-            capacity_bytes: 1 << 40,
-            ..api::Drive::default()
-        };
+        let drive = |state| api::Drive { state, capacity_bytes: 1 << 40, ..api::Drive::default() };
         let mut info = api::Info {
             bootstrapped: true,
             cluster: Some("c1".into()),
@@ -136,14 +112,9 @@ mod tests {
             geometry: Some(Some("2+2".into())),
             placement_groups: Some(8),
             index_groups: Some(1),
-            nodes: Some(vec![api::Node {
-                state: NodeState::Ok,
-                ..api::Node::default()
-            }]),
+            nodes: Some(vec![api::Node { state: NodeState::Ok, ..api::Node::default() }]),
             drives: Some(
-                [DriveState::Ok, DriveState::Down, DriveState::Replaced]
-                    .map(drive)
-                    .into(),
+                [DriveState::Ok, DriveState::Down, DriveState::Replaced].map(drive).into(),
             ),
             health: Some(api::Health {
                 ready: true,
@@ -177,20 +148,13 @@ mod tests {
         info.geometry = Some(Some("1+0".into()));
         assert!(info_text(&info).contains("Erasure coding: 1+0 (no redundancy)"));
         assert_eq!(drive_row(&drive(DriveState::Ok))[4], "1.0 TiB");
-        assert_eq!(
-            info_text(&api::Info::default()),
-            "The cluster has not been bootstrapped yet."
-        );
+        assert_eq!(info_text(&api::Info::default()), "The cluster has not been bootstrapped yet.");
     }
 
     #[test]
     fn what_may_be_lost() {
         let check = |can_lose_drives, can_lose_nodes, n_nodes: usize, expected: &str| {
-            let health = api::Health {
-                can_lose_drives,
-                can_lose_nodes,
-                ..api::Health::default()
-            };
+            let health = api::Health { can_lose_drives, can_lose_nodes, ..api::Health::default() };
             assert_eq!(can_lose(&health, n_nodes), expected);
         };
         check(Some(2), Some(1), 4, "2 more drives or 1 more node");

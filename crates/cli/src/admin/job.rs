@@ -113,10 +113,9 @@ pub(super) async fn run(args: JobArgs, context: &Context) -> Result<(), ClientEr
         Verb::Get { job, wait: false } => {
             show(find(&context.api(&job.alias)?, &job.id).await?, context)
         }
-        Verb::Get { job, wait: true } | Verb::Watch(job) => show(
-            wait(&context.api(&job.alias)?, &job.id, context).await?,
-            context,
-        ),
+        Verb::Get { job, wait: true } | Verb::Watch(job) => {
+            show(wait(&context.api(&job.alias)?, &job.id, context).await?, context)
+        }
         Verb::Stop(JobArg { alias, id }) => {
             let api = context.api_for(&alias, "job", &id)?;
             api.call(&api::STOP_JOB, [&id], &()).await?;
@@ -151,9 +150,7 @@ async fn all(api: &Api, context: &Context) -> Result<Vec<JobLine>, ClientError> 
     let list = api.get(&api::LIST_JOBS, []).await?;
     if !list.silent_nodes.is_empty() {
         let nodes = list_text(&list.silent_nodes);
-        context.out.warning(&format!(
-            "nodes {nodes} did not respond: their jobs are not listed"
-        ));
+        context.out.warning(&format!("nodes {nodes} did not respond: their jobs are not listed"));
     }
     Ok(list.jobs.into_iter().map(JobLine).collect())
 }
@@ -201,14 +198,9 @@ async fn wait(api: &Api, id: &str, context: &Context) -> Result<Job, ClientError
 
 /// `12/48 groups, 7 shards healed, about 5 min left`.
 pub(super) fn progress(job: &Job) -> String {
-    let eta = job.eta_s.map_or_else(String::new, |s| {
-        format!(", about {} left", duration_text(s))
-    });
+    let eta = job.eta_s.map_or_else(String::new, |s| format!(", about {} left", duration_text(s)));
     let done = match job.kind {
-        JobKind::Verify => format!(
-            "{} shards read",
-            job.census.as_ref().map_or(0, |c| c.shards)
-        ),
+        JobKind::Verify => format!("{} shards read", job.census.as_ref().map_or(0, |c| c.shards)),
         JobKind::Move => format!("{} moved", human_bytes(job.bytes)),
         JobKind::Restripe => format!("{} re-encoded", human_bytes(job.bytes)),
         _ => format!("{} shards healed", job.shards_healed),
@@ -251,9 +243,8 @@ fn show(job: Job, context: &Context) -> Result<(), ClientError> {
     let line = JobLine(job);
     let job = &line.0;
     context.out.result("Job", &line, || job_text(job))?;
-    shortfall(job).map_or(Ok(()), |message| {
-        Err(ClientError::job_failed(format!("job {}", job.id), message))
-    })
+    shortfall(job)
+        .map_or(Ok(()), |message| Err(ClientError::job_failed(format!("job {}", job.id), message)))
 }
 
 /// Why a finished job did not succeed.
@@ -288,12 +279,7 @@ fn shortfall(job: &Job) -> Option<String> {
 fn job_text(job: &Job) -> String {
     let bytes = human_bytes(job.bytes);
     let mut lines = vec![
-        format!(
-            "Job: {} ({}, on node {})",
-            job.id,
-            job.kind.display_name(),
-            job.node
-        ),
+        format!("Job: {} ({}, on node {})", job.id, job.kind.display_name(), job.node),
         format!("State: {}", job.state),
         format!("Placement groups: {}", groups(job)),
         format!("Objects or parts checked: {}", job.writes),
@@ -306,10 +292,7 @@ fn job_text(job: &Job) -> String {
             format!("Objects or parts lost: {}", job.writes_lost),
         ]),
     }
-    lines.extend(
-        job.eta_s
-            .map(|s| format!("Time left: {}", duration_text(s))),
-    );
+    lines.extend(job.eta_s.map(|s| format!("Time left: {}", duration_text(s))));
     if !job.message.is_empty() {
         lines.push(format!("Message: {}", job.message));
     }
@@ -319,10 +302,7 @@ fn job_text(job: &Job) -> String {
 fn census_lines(census: &Census, bytes: &str) -> Vec<String> {
     let mut lines = vec![
         format!("Shards read: {} ({bytes})", census.shards),
-        format!(
-            "Missing: {} ({} in the heal backlog)",
-            census.missing, census.backlogged
-        ),
+        format!("Missing: {} ({} in the heal backlog)", census.missing, census.backlogged),
         format!("Corrupt: {}", census.damaged),
         format!("Unreachable: {}", census.unknown),
         format!("Waiting to move: {}", census.on_previous),
@@ -402,10 +382,7 @@ mod tests {
             eta_s: Some(7_300),
             ..Job::default()
         };
-        assert_eq!(
-            progress(&job),
-            "2/8 groups, 7 shards healed, about 2 h left"
-        );
+        assert_eq!(progress(&job), "2/8 groups, 7 shards healed, about 2 h left");
         (job.state, job.eta_s) = (JobState::Done, None);
         insta::assert_snapshot!(job_text(&job), @r"
         Job: 7-3 (heal, on node 1)
@@ -428,10 +405,7 @@ mod tests {
 
     #[test]
     fn json_keeps_the_released_name_of_the_heal_backlog() {
-        let line = JobLine(Job {
-            kind: JobKind::HealBacklog,
-            ..Job::default()
-        });
+        let line = JobLine(Job { kind: JobKind::HealBacklog, ..Job::default() });
         assert_eq!(row(&line)[2], "heal-backlog");
         assert_eq!(json!(line)["work"], "debts");
         assert!(json!(line).get("kind").is_none());

@@ -128,11 +128,7 @@ pub(super) async fn run(args: KeyArgs, context: &Context) -> Result<(), ClientEr
             let api = context.api_for(&alias, "access key", &key)?;
             api.call(&api::DELETE_ACCESS_KEY, [&key], &()).await?;
             let object = json!({ "accessKey": key });
-            context.out.done(
-                "AccessKeyDeleted",
-                &object,
-                &format!("Access key '{key}' deleted."),
-            )
+            context.out.done("AccessKeyDeleted", &object, &format!("Access key '{key}' deleted."))
         }
     }
 }
@@ -146,26 +142,18 @@ async fn update(
     let api = context.api_for(alias, "access key", key)?;
     let (field, value, done) = if let Some(file) = &change.policy_file {
         let document = read_input(file)?.into_bytes();
-        api.call_raw(&api::PUT_ACCESS_KEY_POLICY, [key], document, Basis::Any)
-            .await?;
+        api.call_raw(&api::PUT_ACCESS_KEY_POLICY, [key], document, Basis::Any).await?;
         ("hasPolicy", true, "is limited by the new policy")
     } else if change.clear_policy {
         api.call(&api::DELETE_ACCESS_KEY_POLICY, [key], &()).await?;
         ("hasPolicy", false, "has all permissions of its owner")
     } else {
         let enabled = change.enable;
-        api.call(
-            &api::SET_ACCESS_KEY_STATUS,
-            [key],
-            &api::AccessKeyStatus { enabled },
-        )
-        .await?;
+        api.call(&api::SET_ACCESS_KEY_STATUS, [key], &api::AccessKeyStatus { enabled }).await?;
         ("enabled", enabled, status(enabled))
     };
     let object = json!({ "accessKey": key, field: value });
-    context
-        .out
-        .done("AccessKey", &object, &format!("Access key '{key}' {done}."))
+    context.out.done("AccessKey", &object, &format!("Access key '{key}' {done}."))
 }
 
 fn status(enabled: bool) -> &'static str {
@@ -227,29 +215,20 @@ async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), 
             // An older server has neither the route nor such keys.
             Err(error) if matches!(error.exit_code(), 5 | 7) => {}
             Err(error) if user.is_none() && error.exit_code() == 4 => {
-                context
-                    .out
-                    .note(&format!("Keys of the root are not listed: {error}"));
+                context.out.note(&format!("Keys of the root are not listed: {error}"));
             }
             listed => of_root = listed?.keys,
         }
     }
-    let of_root = of_root.iter().map(|key| KeyLine {
-        access_key: &key.access_key,
-        user: &key.user,
-    });
+    let of_root =
+        of_root.iter().map(|key| KeyLine { access_key: &key.access_key, user: &key.user });
     let mut keys: Vec<_> = of_root.collect();
     for user in &users {
-        keys.extend(user.access_keys.iter().map(|id| KeyLine {
-            access_key: id,
-            user: &user.name,
-        }));
+        keys.extend(user.access_keys.iter().map(|id| KeyLine { access_key: id, user: &user.name }));
     }
-    context
-        .out
-        .list("AccessKey", &keys, &["ACCESS KEY", "USER"], |key| {
-            vec![key.access_key.to_owned(), key.user.to_owned()]
-        })
+    context.out.list("AccessKey", &keys, &["ACCESS KEY", "USER"], |key| {
+        vec![key.access_key.to_owned(), key.user.to_owned()]
+    })
 }
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
@@ -265,9 +244,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     };
     let api = context.api(&args.alias)?;
     let request = json_body(&NewKey { spec, policy })?;
-    let key = api
-        .call_raw(&api::CREATE_ACCESS_KEY, [&args.user], request, Basis::Any)
-        .await?;
+    let key = api.call_raw(&api::CREATE_ACCESS_KEY, [&args.user], request, Basis::Any).await?;
     context.out.result("AccessKey", &key, || created_text(&key))
 }
 

@@ -107,15 +107,9 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
             api.call(&api::CREATE_MASTER_KEY, [&name], &()).await?;
             let text =
                 format!("Master key '{name}' created. If it is in a key file, back that up again.");
-            context
-                .out
-                .done("MasterKey", &json!({ "name": name }), &text)
+            context.out.done("MasterKey", &json!({ "name": name }), &text)
         }
-        Verb::Rotate {
-            alias,
-            name,
-            rewrap_only,
-        } => {
+        Verb::Rotate { alias, name, rewrap_only } => {
             let api = context.api_for(&alias, "master key", &name)?;
             let spec = api::MasterKeyRotation { rewrap_only };
             let done = api.call(&api::ROTATE_MASTER_KEY, [&name], &spec).await?;
@@ -134,33 +128,19 @@ fn print_keys(
     context: &Context,
 ) -> Result<(), ClientError> {
     let headings = ["KEY", "VERSION", "STATE", "BUCKETS"];
-    context
-        .out
-        .list_or_item(name, "MasterKey", &list.keys, &headings, |key| {
-            let buckets: u64 = key.needed.iter().map(|needed| needed.buckets).sum();
-            let state = key.state.clone().unwrap_or_default();
-            vec![
-                key.name.clone(),
-                key.version.to_string(),
-                state,
-                buckets.to_string(),
-            ]
-        })?;
+    context.out.list_or_item(name, "MasterKey", &list.keys, &headings, |key| {
+        let buckets: u64 = key.needed.iter().map(|needed| needed.buckets).sum();
+        let state = key.state.clone().unwrap_or_default();
+        vec![key.name.clone(), key.version.to_string(), state, buckets.to_string()]
+    })?;
     for needed in list.keys.iter().flat_map(|key| &key.needed) {
         if let Some(error) = &needed.error {
-            let print = needed
-                .fingerprint
-                .as_ref()
-                .map(|print| format!(" (fingerprint {print})"));
-            context
-                .out
-                .warning(&format!("{error}{}", print.unwrap_or_default()));
+            let print = needed.fingerprint.as_ref().map(|print| format!(" (fingerprint {print})"));
+            context.out.warning(&format!("{error}{}", print.unwrap_or_default()));
         }
     }
     if let Some(why) = &list.warning {
-        context
-            .out
-            .warning(&format!("not all buckets were checked: {why}"));
+        context.out.warning(&format!("not all buckets were checked: {why}"));
     }
     Ok(())
 }

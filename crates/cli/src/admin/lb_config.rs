@@ -93,12 +93,7 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         ));
     }
     let certificate = args.certificate.as_deref().map(file_name).transpose()?;
-    let authorities = context
-        .trust
-        .ca_file
-        .as_deref()
-        .map(file_name)
-        .transpose()?;
+    let authorities = context.trust.ca_file.as_deref().map(file_name).transpose()?;
     let front = Front {
         address: &args.address,
         certificate: certificate.as_deref(),
@@ -154,10 +149,7 @@ fn file_name(path: &Path) -> Result<String, ClientError> {
     let plain = whole.filter(|path| path.chars().all(is_plain));
     plain.ok_or_else(|| {
         ClientError::usage(
-            format!(
-                "the path '{}' can't be used in the configuration",
-                path.display()
-            ),
+            format!("the path '{}' can't be used in the configuration", path.display()),
             "use a path with only letters, digits and . _ + @ -",
         )
     })
@@ -303,11 +295,7 @@ mod tests {
     use super::*;
 
     fn read(id: u64, url: &str, tls_name: Option<&str>) -> Result<Node, ClientError> {
-        let node = api::Node {
-            id,
-            api_address: url.to_owned(),
-            ..api::Node::default()
-        };
+        let node = api::Node { id, api_address: url.to_owned(), ..api::Node::default() };
         Node::read(&node, tls_name)
     }
 
@@ -317,11 +305,7 @@ mod tests {
     }
 
     fn at(address: &str) -> Front<'_> {
-        Front {
-            address,
-            certificate: None,
-            authorities: None,
-        }
+        Front { address, certificate: None, authorities: None }
     }
 
     #[test]
@@ -394,15 +378,9 @@ mod tests {
         };
         let tls = "\n    bind :443 ssl crt /etc/lake.pem alpn h2,http/1.1\n";
         let trust = "verify required ca-file /etc/ca.pem\n";
-        check(
-            haproxy(&with(":80"), &nodes),
-            &["\n    bind :80\n", tls, trust],
-        );
+        check(haproxy(&with(":80"), &nodes), &["\n    bind :80\n", tls, trust]);
         let alone = haproxy(&with(":443"), &nodes);
-        assert!(
-            !alone.contains("bind :443\n") && alone.contains(tls),
-            "{alone}"
-        );
+        assert!(!alone.contains("bind :443\n") && alone.contains(tls), "{alone}");
         let expected = [
             "\n    listen 10.0.0.1:80 default_server;\n",
             "\n    listen 10.0.0.1:443 ssl http2 default_server;\n",
@@ -424,10 +402,7 @@ mod tests {
             let node = read(1, listed, Some("lake.example.net")).unwrap();
             assert_eq!(node.tls_name.as_deref(), Some("lake.example.net"));
         }
-        assert_eq!(
-            read(1, "http://10.0.0.1:9000", None).unwrap().tls_name,
-            None
-        );
+        assert_eq!(read(1, "http://10.0.0.1:9000", None).unwrap().tls_name, None);
         assert!(check_name("lake.example.net").is_ok());
         for bad in ["", "10.0.0.1", "a b", "a;", "::1"] {
             assert!(check_name(bad).is_err(), "{bad}");

@@ -82,12 +82,7 @@ impl<'a> Leaver<'a> {
         context: &'a Context,
     ) -> Result<Self, ClientError> {
         let api = context.api_for(alias, kind.name(), &id)?;
-        Ok(Self {
-            kind,
-            id,
-            api,
-            context,
-        })
+        Ok(Self { kind, id, api, context })
     }
 
     /// Shows the plan, then applies it.
@@ -112,8 +107,7 @@ impl<'a> Leaver<'a> {
                 confirm(&self.question(way), "--yes").await?;
             }
             let order = api::LeaveOrder { force: args.force };
-            api.call_if(&apply, [&self.id], &order, Basis::of(plan.revision))
-                .await?;
+            api.call_if(&apply, [&self.id], &order, Basis::of(plan.revision)).await?;
         }
         if args.wait {
             let other = self.who_stays().await?;
@@ -161,16 +155,13 @@ impl<'a> Leaver<'a> {
             return Ok(None);
         }
         let nodes = super::node::list(api).await?;
-        let (leaving, others): (Vec<_>, Vec<_>) = nodes
-            .into_iter()
-            .partition(|node| node.id.to_string() == self.id);
+        let (leaving, others): (Vec<_>, Vec<_>) =
+            nodes.into_iter().partition(|node| node.id.to_string() == self.id);
         if !leaving.iter().any(|node| api.is_at(&node.api_address)) {
             return Ok(None);
         }
         let other = others.iter().find(|node| node.state == NodeState::Ok);
-        other
-            .map(|node| api.at(&node.api_address, &context.trust))
-            .transpose()
+        other.map(|node| api.at(&node.api_address, &context.trust)).transpose()
     }
 
     /// Looks until nothing is left on it.
@@ -187,10 +178,8 @@ impl<'a> Leaver<'a> {
                         Kind::Drive => BEFORE_UNMOUNTING,
                         Kind::Node => "You can disable its service and wipe its drives.",
                     };
-                    let text = format!(
-                        "{} was removed; no object depends on it. {next}",
-                        self.name()
-                    );
+                    let text =
+                        format!("{} was removed; no object depends on it. {next}", self.name());
                     return context.out.done("Removed", &object, &text);
                 }
                 Ok(now) => {
@@ -248,15 +237,11 @@ fn refuse(plan: &LeavePlan, force: bool) -> Result<(), ClientError> {
 }
 
 fn plan_text(plan: &LeavePlan, way: Way) -> String {
-    let bytes = plan
-        .bytes
-        .map_or_else(|| "size unknown".to_owned(), human_bytes);
+    let bytes = plan.bytes.map_or_else(|| "size unknown".to_owned(), human_bytes);
     let what = if way == Way::Lost { "rebuild" } else { "move" };
     let mut lines = vec![format!("To {what}: {} positions ({bytes})", plan.positions)];
-    let takers = plan
-        .takers
-        .iter()
-        .map(|taker| format!("node {} ({})", taker.node, taker.positions));
+    let takers =
+        plan.takers.iter().map(|taker| format!("node {} ({})", taker.node, taker.positions));
     let takers: Vec<String> = takers.collect();
     if !takers.is_empty() {
         lines.push(format!("Destinations: {}", takers.join(", ")));
@@ -272,12 +257,7 @@ fn plan_text(plan: &LeavePlan, way: Way) -> String {
     };
     lines.push(format!("Can lose meanwhile: {}", can_lose(&health, 2)));
     let obstacles = plan.obstacles.iter().map(|obstacle| &obstacle.message);
-    lines.extend(
-        plan.notes
-            .iter()
-            .chain(obstacles)
-            .map(|line| format!("! {line}")),
-    );
+    lines.extend(plan.notes.iter().chain(obstacles).map(|line| format!("! {line}")));
     lines.join("\n")
 }
 
@@ -306,12 +286,7 @@ impl<'a> Progress<'a> {
         // It has to fit a line of 80 characters to be drawn over.
         let style = "{bar:24} {pos} of {len} positions{msg}";
         let bar = context.out.bar(style, total);
-        Self {
-            context,
-            total,
-            bar,
-            said: Value::Null,
-        }
+        Self { context, total, bar, said: Value::Null }
     }
 
     fn show(&mut self, now: &Remaining) -> Result<(), ClientError> {

@@ -46,22 +46,12 @@ pub(super) async fn run(args: LifecycleArgs, context: &Context) -> Result<(), Cl
         Verb::Status { bucket } => {
             let (client, bucket) = open_bucket(&bucket, context)?;
             let status = client.get(&api::GET_LIFECYCLE_STATUS, [&bucket]).await?;
-            context
-                .out
-                .result("LifecycleStatus", &status, || status_text(&status))
+            context.out.result("LifecycleStatus", &status, || status_text(&status))
         }
-        Verb::DryRun {
-            bucket,
-            after,
-            include_disabled,
-        } => {
+        Verb::DryRun { bucket, after, include_disabled } => {
             dry_run(
                 &bucket,
-                api::LifecycleDryRun {
-                    after,
-                    include_disabled,
-                    cursor: None,
-                },
+                api::LifecycleDryRun { after, include_disabled, cursor: None },
                 context,
             )
             .await
@@ -77,11 +67,7 @@ fn status_text(status: &api::LifecycleStatus) -> String {
             None => format!("Running since {}:", run.started_at),
         });
         lines.push(format!("  Scanned: {}", run.scanned));
-        lines.push(format!(
-            "  Expired: {} ({})",
-            run.expired,
-            human_bytes(run.expired_bytes)
-        ));
+        lines.push(format!("  Expired: {} ({})", run.expired, human_bytes(run.expired_bytes)));
         lines.extend(
             run.spared
                 .iter()
@@ -104,9 +90,7 @@ async fn dry_run(
     let (client, bucket) = open_bucket(target, context)?;
     let (mut scanned, mut expired, mut bytes, mut spared) = (0, 0u64, 0, 0u64);
     loop {
-        let page = client
-            .call(&api::PREVIEW_LIFECYCLE, [&bucket], &request)
-            .await?;
+        let page = client.call(&api::PREVIEW_LIFECYCLE, [&bucket], &request).await?;
         scanned += page.scanned;
         for found in &page.findings {
             let (action, why) = match &found.spared_for {
@@ -125,10 +109,7 @@ async fn dry_run(
                 format!(", version {}", found.version_id)
             };
             context.out.result("LifecycleFinding", found, || {
-                escaped(
-                    &format!("{action:<17}  {}  ({why}{version})", found.key),
-                    &[],
-                )
+                escaped(&format!("{action:<17}  {}  ({why}{version})", found.key), &[])
             })?;
         }
         request.cursor = page.next;

@@ -202,11 +202,7 @@ pub(crate) fn read_input(path: &str) -> Result<String, ClientError> {
         Box::new(std::fs::File::open(path).map_err(fail)?)
     };
     let mut text = String::new();
-    let n = input
-        .by_ref()
-        .take(INPUT_MAX_BYTES + 1)
-        .read_to_string(&mut text)
-        .map_err(fail)?;
+    let n = input.by_ref().take(INPUT_MAX_BYTES + 1).read_to_string(&mut text).map_err(fail)?;
     if n as u64 > INPUT_MAX_BYTES {
         let message = format!("longer than {INPUT_MAX_BYTES} bytes");
         return Err(ClientError::malformed(path, message));
@@ -254,9 +250,7 @@ mod tests {
     #[test]
     fn fields() {
         let object = json!({ "a": "x", "b": true, "c": ["p", "q"], "d": 7, "e": null });
-        let texts: Vec<String> = ["a", "b", "c", "d", "e", "f"]
-            .map(|f| text(&object, f))
-            .into();
+        let texts: Vec<String> = ["a", "b", "c", "d", "e", "f"].map(|f| text(&object, f)).into();
         assert_eq!(texts, ["x", "yes", "p,q", "7", "", ""]);
     }
 }

@@ -83,11 +83,7 @@ pub(super) async fn run(args: NodeArgs, context: &Context) -> Result<(), ClientE
             // The last column is shown only where it has content.
             let has_zones = nodes.iter().any(|node| !zone_text(node).is_empty());
             let n = HEADINGS.len() - usize::from(!has_zones);
-            context
-                .out
-                .list("Node", &nodes, &HEADINGS[..n], |node: &Node| {
-                    row(node)[..n].to_vec()
-                })
+            context.out.list("Node", &nodes, &HEADINGS[..n], |node: &Node| row(node)[..n].to_vec())
         }
         Verb::Info(NodeArg { alias, node }) => {
             let api = context.api_for(&alias, "node", &node)?;
@@ -103,9 +99,7 @@ pub(super) async fn run(args: NodeArgs, context: &Context) -> Result<(), ClientE
 
 async fn set_zone(args: ZoneArgs, context: &Context) -> Result<(), ClientError> {
     let NodeArg { alias, node } = args.node;
-    let request = api::NodeZone {
-        zone: args.zone.unwrap_or_default(),
-    };
+    let request = api::NodeZone { zone: args.zone.unwrap_or_default() };
     let api = context.api_for(&alias, "node", &node)?;
     api.call(&api::SET_NODE_ZONE, [&node], &request).await?;
     let done = match args.clear {

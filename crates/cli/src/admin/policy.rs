@@ -88,15 +88,13 @@ pub(super) async fn run(args: PolicyArgs, context: &Context) -> Result<(), Clien
         Verb::List(AliasArg { alias }) => {
             let list = context.api(&alias)?.get(&api::LIST_POLICIES, []).await?;
             let headings = ["POLICY", "BUILT IN", "UPDATED"];
-            context
-                .out
-                .list("Policy", &list.policies, &headings, |policy| {
-                    vec![
-                        policy.name.clone(),
-                        yes_no(policy.built_in),
-                        policy.updated_at.clone().unwrap_or_default(),
-                    ]
-                })
+            context.out.list("Policy", &list.policies, &headings, |policy| {
+                vec![
+                    policy.name.clone(),
+                    yes_no(policy.built_in),
+                    policy.updated_at.clone().unwrap_or_default(),
+                ]
+            })
         }
         Verb::Get(args) => {
             let api = context.api_for(&args.alias, "policy", &args.name)?;
@@ -123,10 +121,7 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<(), ClientError
         resource: args.resource.unwrap_or_default(),
         context: args.context,
     };
-    let found = context
-        .api(&args.alias)?
-        .call(&api::EXPLAIN_ACCESS, [], &question)
-        .await?;
+    let found = context.api(&args.alias)?.call(&api::EXPLAIN_ACCESS, [], &question).await?;
     context.out.result("AccessExplanation", &found, || {
         let decision = if found.allowed { "Allowed" } else { "Denied" };
         let head = format!(
@@ -134,10 +129,7 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<(), ClientError
             question.action, found.resource, question.user, found.reason
         );
         let rows = found.statements.iter().map(|matched| {
-            let policy = matched
-                .policy
-                .clone()
-                .unwrap_or_else(|| "(bucket policy)".to_owned());
+            let policy = matched.policy.clone().unwrap_or_else(|| "(bucket policy)".to_owned());
             vec![policy, matched.statement.clone(), matched.effect.clone()]
         });
         match found.statements.is_empty() {
@@ -163,8 +155,7 @@ async fn put(args: &PutArgs, is_update: bool, context: &Context) -> Result<(), C
     };
     let document = read_input(&args.file)?;
     let warnings = lakeport_iam::minio::listing_warnings(&document);
-    api.call_raw(&api::PUT_POLICY, [name], document.into_bytes(), basis)
-        .await?;
+    api.call_raw(&api::PUT_POLICY, [name], document.into_bytes(), basis).await?;
     warnings.iter().for_each(|text| context.out.warning(text));
     let text = format!("Policy '{name}' {done}.");
     context.out.done("Policy", &json!({ "name": name }), &text)

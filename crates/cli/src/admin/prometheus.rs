@@ -42,12 +42,7 @@ enum Verb {
 }
 
 pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), ClientError> {
-    let Verb::Generate {
-        alias,
-        basic_auth,
-        expires,
-        user,
-    } = args.verb;
+    let Verb::Generate { alias, basic_auth, expires, user } = args.verb;
     check_word("user", &user)?;
     let alias = alias_of(&parse_alias(&alias)?)?;
     let api = Api::new(alias.clone(), &context.trust)?;
@@ -56,10 +51,7 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
     let urls = match &nodes[..] {
         // A single node does not know its own name.
         [_] | [] => vec![parse_url(&alias.url)?],
-        nodes => nodes
-            .iter()
-            .map(|node| parse_url(&node.api_address))
-            .collect::<Result<_, _>>()?,
+        nodes => nodes.iter().map(|node| parse_url(&node.api_address)).collect::<Result<_, _>>()?,
     };
     ensure_user(&api, &user).await?;
     let spec = AccessKeySpec {
@@ -99,9 +91,7 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
     let yaml = serde_norway::to_string(&json!({ "scrape_configs": [job] }));
     let yaml = yaml
         .map_err(|error| ClientError::local("the configuration", std::io::Error::other(error)))?;
-    context
-        .out
-        .result("PrometheusConfig", &object, || yaml.trim_end().to_owned())
+    context.out.result("PrometheusConfig", &object, || yaml.trim_end().to_owned())
 }
 
 /// Creates the user and the policy, or checks that the existing ones allow nothing else.
@@ -112,10 +102,7 @@ async fn ensure_user(api: &Api, name: &str) -> Result<(), ClientError> {
     let taken = |what: &str| {
         let message =
             format!("the {what} '{name}' exists, and is not one that can read only metrics");
-        Err(ClientError::usage(
-            message,
-            "choose another name with --user",
-        ))
+        Err(ClientError::usage(message, "choose another name with --user"))
     };
     let has_user = match api.get(&api::GET_USER, [name]).await {
         Ok(user) if user.policies != [name] || !user.enabled => return taken("user"),
@@ -129,13 +116,9 @@ async fn ensure_user(api: &Api, name: &str) -> Result<(), ClientError> {
         Ok(_) => {}
         Err(error) if !is_absent(&error) => return Err(error),
         Err(_) => {
-            let document = PolicyDocument {
-                version: Some("2012-10-17".to_owned()),
-                id: None,
-                statement,
-            };
-            api.call_if(&api::PUT_POLICY, [name], &document, Basis::Absent)
-                .await?;
+            let document =
+                PolicyDocument { version: Some("2012-10-17".to_owned()), id: None, statement };
+            api.call_if(&api::PUT_POLICY, [name], &document, Basis::Absent).await?;
         }
     }
     if !has_user {
@@ -144,8 +127,7 @@ async fn ensure_user(api: &Api, name: &str) -> Result<(), ClientError> {
             description: "Reads metrics".to_owned(),
             enabled: true,
         };
-        api.call_if(&api::PUT_USER, [name], &spec, Basis::Absent)
-            .await?;
+        api.call_if(&api::PUT_USER, [name], &spec, Basis::Absent).await?;
     }
     Ok(())
 }

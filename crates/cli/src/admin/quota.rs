@@ -45,20 +45,12 @@ enum Verb {
 }
 
 fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let large = [
-        ("TB", 10_u64.pow(12)),
-        ("TiB", 1 << 40),
-        ("PB", 10_u64.pow(15)),
-        ("PiB", 1 << 50),
-    ];
+    let large =
+        [("TB", 10_u64.pow(12)), ("TiB", 1 << 40), ("PB", 10_u64.pow(15)), ("PiB", 1 << 50)];
     large
         .iter()
         .find_map(|(unit, bytes)| {
-            text.strip_suffix(unit)?
-                .trim()
-                .parse::<u64>()
-                .ok()?
-                .checked_mul(*bytes)
+            text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*bytes)
         })
         .or_else(|| lakeport_settings::parse::bytes(text))
         .filter(|size| *size > 0)
@@ -75,9 +67,7 @@ pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), Client
     let (client, bucket) = open_bucket(&bucket, context)?;
     match bytes {
         Some(bytes) => {
-            let quota = client
-                .call(&api::PUT_QUOTA, [&bucket], &api::QuotaSpec { bytes })
-                .await?;
+            let quota = client.call(&api::PUT_QUOTA, [&bucket], &api::QuotaSpec { bytes }).await?;
             context.out.done("Quota", &quota, &text(&quota))
         }
         None => {
@@ -93,25 +83,22 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
         quotas.push(client.get(&api::GET_QUOTA, [&usage.bucket]).await?);
     }
     quotas.retain(|quota| quota.bytes > 0);
-    context
-        .out
-        .list("Quota", &quotas, &["BUCKET", "QUOTA", "USED"], |quota| {
-            vec![
-                quota.bucket.clone(),
-                human_bytes(quota.bytes),
-                quota.used_bytes.map_or_else(|| "-".to_owned(), human_bytes),
-            ]
-        })
+    context.out.list("Quota", &quotas, &["BUCKET", "QUOTA", "USED"], |quota| {
+        vec![
+            quota.bucket.clone(),
+            human_bytes(quota.bytes),
+            quota.used_bytes.map_or_else(|| "-".to_owned(), human_bytes),
+        ]
+    })
 }
 
 fn text(quota: &api::Quota) -> String {
     let (bucket, limit) = (&quota.bucket, human_bytes(quota.bytes));
     match quota.used_bytes {
         _ if quota.bytes == 0 => format!("Bucket '{bucket}' has no quota."),
-        Some(used) => format!(
-            "Bucket '{bucket}' uses {} of its quota of {limit}.",
-            human_bytes(used)
-        ),
+        Some(used) => {
+            format!("Bucket '{bucket}' uses {} of its quota of {limit}.", human_bytes(used))
+        }
         None => {
             format!("Bucket '{bucket}' has a quota of {limit}. Its usage is still being counted.")
         }

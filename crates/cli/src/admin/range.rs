@@ -85,32 +85,19 @@ pub(super) async fn run(args: RangeArgs, context: &Context) -> Result<(), Client
         Verb::List { bucket } => {
             let (client, bucket) = open_bucket(&bucket, context)?;
             let ranges = client.get(&api::LIST_RANGES, [&bucket]).await?;
-            return context
-                .out
-                .result("BucketRanges", &ranges, || text(&ranges));
+            return context.out.result("BucketRanges", &ranges, || text(&ranges));
         }
         Verb::Cancel { bucket } => {
             let (client, bucket) = open_bucket(&bucket, context)?;
             client.call(&api::CANCEL_RANGE_MOVE, [&bucket], &()).await?;
             let done = serde_json::json!({ "bucket": bucket });
-            return context
-                .out
-                .done("RangeMoveCancelled", &done, "Move cancelled.");
+            return context.out.done("RangeMoveCancelled", &done, "Move cancelled.");
         }
-        Verb::Split {
-            bucket,
-            at,
-            prefix,
-            target,
-        } => {
+        Verb::Split { bucket, at, prefix, target } => {
             (spec.from, spec.prefix) = (at, prefix);
             (bucket, target)
         }
-        Verb::Move {
-            bucket,
-            key,
-            target,
-        } => {
+        Verb::Move { bucket, key, target } => {
             spec.range_of = Some(key);
             (bucket, target)
         }
@@ -169,11 +156,7 @@ fn bound(key: &str) -> String {
 
 fn text(ranges: &api::BucketRanges) -> String {
     let row = |range: &api::KeyRange| {
-        vec![
-            bound(&range.start),
-            bound(&range.end),
-            range.group.to_string(),
-        ]
+        vec![bound(&range.start), bound(&range.end), range.group.to_string()]
     };
     let text = table(&["FROM", "BEFORE", "GROUP"], ranges.ranges.iter().map(row));
     match &ranges.moving {

@@ -60,16 +60,12 @@ pub(super) async fn run(args: RebuildArgs, context: &Context) -> Result<(), Clie
     match args.verb {
         Verb::Status(AliasArg { alias }) => {
             let state = context.api(&alias)?.get(&api::GET_REBUILD, []).await?;
-            context
-                .out
-                .result("Rebuild", &state, || status_text(&state))
+            context.out.result("Rebuild", &state, || status_text(&state))
         }
         Verb::Hold { scope, duration } => {
             let (client, name) = (context.api(&scope.alias)?, scope.name());
             let request = api::NewRebuildHold { duration };
-            let hold = client
-                .call(&api::PUT_REBUILD_HOLD, [&name], &request)
-                .await?;
+            let hold = client.call(&api::PUT_REBUILD_HOLD, [&name], &request).await?;
             context.out.done("RebuildHold", &hold, &hold_text(&hold))
         }
         Verb::Release(scope) => {
@@ -79,9 +75,7 @@ pub(super) async fn run(args: RebuildArgs, context: &Context) -> Result<(), Clie
             let left = client.get(&api::GET_REBUILD, []).await?.holds;
             lines.extend(left.iter().map(hold_text));
             let released = json!({ "scope": name });
-            context
-                .out
-                .done("RebuildHoldReleased", &released, &lines.join("\n"))
+            context.out.done("RebuildHoldReleased", &released, &lines.join("\n"))
         }
     }
 }
@@ -107,11 +101,6 @@ fn status_text(state: &api::Rebuild) -> String {
         Some(seconds) => format!("Automatic rebuilds: after {seconds} s"),
     }];
     lines.extend(state.holds.iter().map(hold_text));
-    lines.extend(
-        state
-            .notices
-            .iter()
-            .map(|n| format!("Note: {}", printable(n))),
-    );
+    lines.extend(state.notices.iter().map(|n| format!("Note: {}", printable(n))));
     lines.join("\n")
 }

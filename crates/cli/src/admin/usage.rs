@@ -23,19 +23,17 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
         );
     }
     let headings = ["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS"];
-    context
-        .out
-        .list("BucketUsage", &buckets, &headings, |usage| {
-            let mut row = vec![usage.bucket.clone()];
-            if usage.complete {
-                row.push(human_bytes(usage.bytes));
-                row.extend(
-                    [usage.objects, usage.versions, usage.delete_markers].map(|n| n.to_string()),
-                );
-            }
-            row.resize(headings.len(), "-".to_owned());
-            row
-        })
+    context.out.list("BucketUsage", &buckets, &headings, |usage| {
+        let mut row = vec![usage.bucket.clone()];
+        if usage.complete {
+            row.push(human_bytes(usage.bytes));
+            row.extend(
+                [usage.objects, usage.versions, usage.delete_markers].map(|n| n.to_string()),
+            );
+        }
+        row.resize(headings.len(), "-".to_owned());
+        row
+    })
 }
 
 pub(super) async fn read(

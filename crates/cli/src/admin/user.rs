@@ -126,10 +126,7 @@ fn wanted(args: &ChangeArgs, now: Option<&User>) -> UserSpec {
         Some(now) if !args.no_policy && args.policy.is_empty() => &now.policies,
         _ => &args.policy,
     };
-    let description = args
-        .description
-        .as_ref()
-        .or(now.map(|now| &now.description));
+    let description = args.description.as_ref().or(now.map(|now| &now.description));
     UserSpec {
         policies: policies.clone(),
         description: description.cloned().unwrap_or_default(),
@@ -170,33 +167,18 @@ mod tests {
 
     #[test]
     fn only_what_is_given_changes() {
-        let now = User {
-            policies: vec!["p".into()],
-            description: "d".into(),
-            ..User::default()
-        };
+        let now = User { policies: vec!["p".into()], description: "d".into(), ..User::default() };
         let same = json!({ "policies": ["p"], "description": "d", "enabled": false });
         assert_eq!(json!(wanted(&args(), Some(&now))), same);
-        let change = ChangeArgs {
-            policy: vec!["q".into()],
-            enable: true,
-            ..args()
-        };
+        let change = ChangeArgs { policy: vec!["q".into()], enable: true, ..args() };
         let expected = json!({ "policies": ["q"], "description": "d", "enabled": true });
         assert_eq!(json!(wanted(&change, Some(&now))), expected);
-        let change = ChangeArgs {
-            no_policy: true,
-            description: Some(String::new()),
-            ..args()
-        };
+        let change = ChangeArgs { no_policy: true, description: Some(String::new()), ..args() };
         let expected = json!({ "policies": [], "description": "", "enabled": false });
         assert_eq!(json!(wanted(&change, Some(&now))), expected);
         let new = json!({ "policies": [], "description": "", "enabled": true });
         assert_eq!(json!(wanted(&args(), None)), new);
-        let disabled = ChangeArgs {
-            disable: true,
-            ..args()
-        };
+        let disabled = ChangeArgs { disable: true, ..args() };
         assert!(!wanted(&disabled, None).enabled);
     }
 }

@@ -118,9 +118,7 @@ pub(super) async fn run(args: GroupArgs, context: &Context) -> Result<(), Client
         Verb::Create(args) => put(args, false, context).await,
         Verb::Update(args) => put(args, true, context).await,
         Verb::Delete(args) => {
-            args.open(context)?
-                .call(&api::DELETE_USER_GROUP, [&args.name], &())
-                .await?;
+            args.open(context)?.call(&api::DELETE_USER_GROUP, [&args.name], &()).await?;
             deleted("GroupDeleted", "Group", &args.name, context)
         }
     }
@@ -141,9 +139,7 @@ async fn put(args: ChangeArgs, is_update: bool, context: &Context) -> Result<(),
         add_members: args.add,
         remove_members: args.remove,
     };
-    let group = api
-        .call_if(&api::PUT_USER_GROUP, [name], &change, basis)
-        .await?;
+    let group = api.call_if(&api::PUT_USER_GROUP, [name], &change, basis).await?;
     let text = format!("Group '{}' {done}.", group.name);
     context.out.done("Group", &group, &text)
 }

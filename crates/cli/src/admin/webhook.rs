@@ -39,10 +39,7 @@ enum Verb {
         shares: bool,
     },
     /// List the webhooks with their ARNs, backlogs and errors
-    #[command(
-        visible_alias = "ls",
-        before_help = "Examples:\n  lakeport admin webhook list here"
-    )]
+    #[command(visible_alias = "ls", before_help = "Examples:\n  lakeport admin webhook list here")]
     List {
         /// Alias of the store
         alias: String,
@@ -70,14 +67,7 @@ enum Verb {
 
 pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), ClientError> {
     match args.verb {
-        Verb::Add {
-            alias,
-            name,
-            url,
-            token_file,
-            tables,
-            shares,
-        } => {
+        Verb::Add { alias, name, url, token_file, tables, shares } => {
             let spec = api::WebhookSpec {
                 url,
                 token: read_secret(token_file.as_deref())?,
@@ -88,11 +78,8 @@ pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), Clie
                 .api_for(&alias, "webhook", &name)?
                 .call(&api::PUT_WEBHOOK, [&name], &spec)
                 .await?;
-            let added = all
-                .webhooks
-                .into_iter()
-                .find(|webhook| webhook.name == name)
-                .unwrap_or_default();
+            let added =
+                all.webhooks.into_iter().find(|webhook| webhook.name == name).unwrap_or_default();
             let text = format!(
                 "Webhook {name} is set. For the events of a bucket:\n  mc event add {alias}/BUCKET {} --event put,delete",
                 added.arn
@@ -121,19 +108,12 @@ async fn list(alias: &str, name: Option<&str>, context: &Context) -> Result<(), 
         name,
         "Webhook",
         &all.webhooks,
-        &[
-            "NAME", "ARN", "ORIGIN", "EVENTS", "BACKLOG", "DROPPED", "STATE",
-        ],
+        &["NAME", "ARN", "ORIGIN", "EVENTS", "BACKLOG", "DROPPED", "STATE"],
         |webhook| {
-            let events = [
-                (true, "bucket rules"),
-                (webhook.tables, "tables"),
-                (webhook.shares, "shares"),
-            ];
-            let events: Vec<_> = events
-                .into_iter()
-                .filter_map(|(is_on, name)| is_on.then_some(name))
-                .collect();
+            let events =
+                [(true, "bucket rules"), (webhook.tables, "tables"), (webhook.shares, "shares")];
+            let events: Vec<_> =
+                events.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
             let state = webhook.error.clone().unwrap_or_else(|| "ok".to_owned());
             vec![
                 webhook.name.clone(),

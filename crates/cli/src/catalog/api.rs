@@ -85,8 +85,7 @@ impl Catalog {
         body: &impl Serialize,
     ) -> Result<Value, ClientError> {
         let change = (method, Bytes::from(json_body(body)?));
-        self.repeat(change, path, query, self.new_uuid(), Tries::default())
-            .await
+        self.repeat(change, path, query, self.new_uuid(), Tries::default()).await
     }
 
     /// As [`Self::change`], for what may take longer than the store lets a client wait. Then it goes on, and this is the
@@ -98,10 +97,7 @@ impl Catalog {
         path: &[&str],
         query: &[(&str, &str)],
     ) -> Result<Value, ClientError> {
-        let tries = Tries {
-            are_short: true,
-            ..Tries::default()
-        };
+        let tries = Tries { are_short: true, ..Tries::default() };
         let change = (method, Bytes::from(json_body(&())?));
         self.repeat(change, path, query, key, tries).await
     }
@@ -133,8 +129,7 @@ impl Catalog {
         query: &[(&str, &str)],
         body: &impl Serialize,
     ) -> Result<Value, ClientError> {
-        self.send(method, path, query, None, Bytes::from(json_body(body)?))
-            .await
+        self.send(method, path, query, None, Bytes::from(json_body(body)?)).await
     }
 
     async fn send(
@@ -179,11 +174,7 @@ impl Catalog {
         let notes: serde_json::Map<String, Value> = notes.collect();
         let body = self.store.body(answer).await?;
         if body.is_empty() {
-            return Ok(if notes.is_empty() {
-                Value::Null
-            } else {
-                Value::Object(notes)
-            });
+            return Ok(if notes.is_empty() { Value::Null } else { Value::Object(notes) });
         }
         serde_json::from_slice(&body).map_err(|_| self.store.foreign(status.as_u16(), &body))
     }
@@ -305,14 +296,8 @@ mod tests {
     #[test]
     fn what_is_said_after_many_tries() {
         let (url, cause) = (String::new(), String::new());
-        let gone = || ClientError::Network {
-            url: url.clone(),
-            cause: cause.clone(),
-        };
-        let lost = || ClientError::OutcomeUnknown {
-            url: url.clone(),
-            cause: cause.clone(),
-        };
+        let gone = || ClientError::Network { url: url.clone(), cause: cause.clone() };
+        let lost = || ClientError::OutcomeUnknown { url: url.clone(), cause: cause.clone() };
         let refused = |status| ClientError::Refused {
             status,
             code: String::new(),
@@ -321,10 +306,7 @@ mod tests {
         };
         // The exit code, and how many tries it took.
         let check_with = |are_short, failures: Vec<ClientError>, expected| {
-            let mut tries = Tries {
-                are_short,
-                ..Tries::default()
-            };
+            let mut tries = Tries { are_short, ..Tries::default() };
             let mut failures = failures.into_iter();
             let last = loop {
                 if let Err(error) = tries.failed(failures.next().unwrap_or_else(gone)) {

@@ -63,9 +63,7 @@ impl EngineArgs {
         match self {
             Self { spark: true, .. } => Engine::Spark,
             Self { trino: true, .. } => Engine::Trino,
-            Self {
-                pyiceberg: true, ..
-            } => Engine::PyIceberg,
+            Self { pyiceberg: true, .. } => Engine::PyIceberg,
             _ => Engine::DuckDb,
         }
     }
@@ -165,9 +163,7 @@ fn way_to_files(template: &str, vends: bool) -> String {
         false => ("{{KEYS?}}", "{{VENDED?}}"),
     };
     let lines = template.lines().filter(|line| !line.starts_with(other));
-    let lines: Vec<_> = lines
-        .map(|line| line.strip_prefix(this).unwrap_or(line))
-        .collect();
+    let lines: Vec<_> = lines.map(|line| line.strip_prefix(this).unwrap_or(line)).collect();
     lines.join("\n")
 }
 
@@ -212,12 +208,8 @@ mod tests {
     #[test]
     fn a_store_says_whether_credentials_come_with_tables() {
         let told = |last: &str| json!({"endpoints": ["GET /v1/{prefix}/namespaces", last]});
-        assert!(vends(&told(
-            "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}/credentials"
-        )));
-        assert!(!vends(&told(
-            "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}"
-        )));
+        assert!(vends(&told("GET /v1/{prefix}/namespaces/{namespace}/tables/{table}/credentials")));
+        assert!(!vends(&told("GET /v1/{prefix}/namespaces/{namespace}/tables/{table}")));
         assert!(!vends(&json!({})));
     }
 
@@ -255,11 +247,7 @@ mod tests {
                 "\niceberg.rest-catalog.vended-credentials-enabled=true\n",
                 "\niceberg.rest-catalog.vended-credentials-enabled=false\n",
             ),
-            (
-                Engine::PyIceberg,
-                "\"credential\": ",
-                "\n        \"s3.secret-access-key\": ",
-            ),
+            (Engine::PyIceberg, "\"credential\": ", "\n        \"s3.secret-access-key\": "),
             (
                 Engine::DuckDb,
                 "ACCESS_DELEGATION_MODE 'vended_credentials'",
@@ -267,10 +255,7 @@ mod tests {
             ),
         ] {
             let (vended, own) = (config_of(engine, true), config_of(engine, false));
-            assert!(
-                vended.contains(asking) && !vended.contains(keys),
-                "{vended}"
-            );
+            assert!(vended.contains(asking) && !vended.contains(keys), "{vended}");
             assert!(own.contains(keys), "{own}");
             for config in [vended, own] {
                 assert!(!config.contains("?}}"), "{config}");

@@ -15,14 +15,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const DROPPED: &str = "dropped-tables";
-const HEADINGS: [&str; 6] = [
-    "NAMESPACE",
-    "NAME",
-    "UUID",
-    "DROPPED",
-    "UNDROP UNTIL",
-    "THEN",
-];
+const HEADINGS: [&str; 6] = ["NAMESPACE", "NAME", "UUID", "DROPPED", "UNDROP UNTIL", "THEN"];
 
 #[derive(Args)]
 #[command(
@@ -108,14 +101,9 @@ pub(crate) async fn run(args: DroppedArgs, context: &Context) -> Result<(), Clie
         Verb::List(args) => list(&args, context).await,
         Verb::Info(selection) => {
             let (_, _, table) = selection
-                .find(
-                    "table dropped info ALIAS/WAREHOUSE/NAMESPACE/TABLE",
-                    context,
-                )
+                .find("table dropped info ALIAS/WAREHOUSE/NAMESPACE/TABLE", context)
                 .await?;
-            context
-                .out
-                .item("DroppedTable", &table, &HEADINGS, &cells(&table))
+            context.out.item("DroppedTable", &table, &HEADINGS, &cells(&table))
         }
         Verb::Release(args) => release(&args, context).await,
     }
@@ -124,8 +112,7 @@ pub(crate) async fn run(args: DroppedArgs, context: &Context) -> Result<(), Clie
 /// Milliseconds since the epoch, in RFC 3339 to the second.
 pub(super) fn format_time(ms: i64) -> String {
     let time = OffsetDateTime::from_unix_timestamp(ms / 1_000).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_default()
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
 }
 
 /// The dropped tables of a warehouse or namespace, the latest first.
@@ -133,14 +120,9 @@ async fn dropped(catalog: &Catalog, within: &Namespace) -> Result<Vec<Value>, Cl
     let joined = catalog.joined(&within.warehouse, &within.levels).await?;
     let (mut tables, mut token) = (Vec::new(), String::new());
     loop {
-        let mut query = vec![
-            ("pageToken", token.as_str()),
-            ("namespace", joined.as_str()),
-        ];
+        let mut query = vec![("pageToken", token.as_str()), ("namespace", joined.as_str())];
         query.retain(|(_, value)| !value.is_empty());
-        let page = catalog
-            .get(&[within.warehouse.as_str(), DROPPED], &query)
-            .await?;
+        let page = catalog.get(&[within.warehouse.as_str(), DROPPED], &query).await?;
         tables.extend(items(&page, "tables"));
         match page["next-page-token"].as_str() {
             Some(next) => next.clone_into(&mut token),
@@ -152,21 +134,14 @@ async fn dropped(catalog: &Catalog, within: &Namespace) -> Result<Vec<Value>, Cl
 }
 
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
-    let within = parse(
-        &args.words,
-        "table dropped list ALIAS/WAREHOUSE[/NAMESPACE]",
-    )?;
+    let within = parse(&args.words, "table dropped list ALIAS/WAREHOUSE[/NAMESPACE]")?;
     let tables = dropped(&context.catalog(&within.alias)?, &within).await?;
     context.out.list("DroppedTable", &tables, &HEADINGS, cells)
 }
 
 fn cells(table: &Value) -> Vec<String> {
     let time = |field: &str| format_time(table[field].as_i64().unwrap_or_default());
-    let then = if table["purge"] == true {
-        "purge"
-    } else {
-        "keep files"
-    };
+    let then = if table["purge"] == true { "purge" } else { "keep files" };
     vec![
         format_levels(&table["namespace"]),
         text(table, "name"),
@@ -185,9 +160,7 @@ impl Selection {
         context: &Context,
     ) -> Result<(Catalog, Entry, Value), ClientError> {
         let name = parse_entry(&self.words, form)?;
-        let Namespace {
-            alias, warehouse, ..
-        } = &name.namespace;
+        let Namespace { alias, warehouse, .. } = &name.namespace;
         let catalog = context.catalog(alias)?;
         let mut found = dropped(&catalog, &name.namespace).await?;
         found.retain(|table| {
@@ -196,21 +169,13 @@ impl Selection {
         });
         let see = format!("see `lakeport table dropped list {alias}/{warehouse}`");
         if found.len() > 1 {
-            let message = format!(
-                "{} dropped tables had the name '{}'",
-                found.len(),
-                name.rendered()
-            );
-            return Err(ClientError::usage(
-                message,
-                format!("choose one with --uuid: {see}"),
-            ));
+            let message =
+                format!("{} dropped tables had the name '{}'", found.len(), name.rendered());
+            return Err(ClientError::usage(message, format!("choose one with --uuid: {see}")));
         }
         let Some(table) = found.pop() else {
-            let message = format!(
-                "no dropped table '{}' is within an undrop period",
-                name.rendered()
-            );
+            let message =
+                format!("no dropped table '{}' is within an undrop period", name.rendered());
             let remedy = format!(
                 "{see}. Tables are kept only while the setting iceberg.undrop_period is on. If the files remain, use \
                  `lakeport table register`"
@@ -237,20 +202,16 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
     let path = [to.namespace.warehouse.as_str(), DROPPED, &uuid, "undrop"];
     let body = json!({ "destination": to.identifier() });
     let done = catalog.change(Method::POST, &path, &[], &body).await;
-    done.map_err(
-        |error| match error.to_string().contains("under another name") {
-            true => error.with_remedy("pass --to-name or --to-namespace for another name"),
-            false => error,
-        },
-    )?;
+    done.map_err(|error| match error.to_string().contains("under another name") {
+        true => error.with_remedy("pass --to-name or --to-namespace for another name"),
+        false => error,
+    })?;
     let mut object = to.identifier();
     object["uuid"] = uuid.into();
     let said = format!("Table '{}' undropped.", to.rendered());
     context.out.done("TableUndropped", &object, &said)?;
     if let Some(shares) = shares_of(&to, context).await {
-        context
-            .out
-            .note(&format!("Recipients can read it again: {shares}"));
+        context.out.note(&format!("Recipients can read it again: {shares}"));
     }
     Ok(())
 }
@@ -260,11 +221,7 @@ async fn release(args: &ReleaseArgs, context: &Context) -> Result<(), ClientErro
     let (catalog, name, table) = args.table.find(form, context).await?;
     let (rendered, purges) = (name.rendered(), table["purge"] == true);
     if !args.force {
-        let files = if purges {
-            ", and delete all its files"
-        } else {
-            ""
-        };
+        let files = if purges { ", and delete all its files" } else { "" };
         let question = format!("End the undrop period of table '{rendered}'{files}?");
         confirm(&question, "--force").await?;
     }

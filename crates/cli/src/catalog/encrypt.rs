@@ -83,30 +83,19 @@ pub(crate) async fn run(args: EncryptArgs, context: &Context) -> Result<(), Clie
     let (catalog, table, place);
     let (mut path, name): (Vec<&str>, String) = if let Some(parsed) = &warehouse {
         catalog = context.catalog(&parsed.alias)?;
-        (
-            vec!["warehouses", parsed.warehouse.as_str()],
-            format!("Warehouse '{}'", parsed.warehouse),
-        )
+        (vec!["warehouses", parsed.warehouse.as_str()], format!("Warehouse '{}'", parsed.warehouse))
     } else {
         table = iceberg_table(&target.words, &form, context).await?;
         (catalog, place) = Place::open(&table, "tables", context).await?;
-        (
-            place.path().to_vec(),
-            format!("Table '{}'", table.rendered()),
-        )
+        (place.path().to_vec(), format!("Table '{}'", table.rendered()))
     };
     path.push("encryption");
     if method == Method::GET {
         let state = catalog.get(&path, &[]).await?;
-        return context
-            .out
-            .result("TableEncryption", &state, || describe(&name, &state));
+        return context.out.result("TableEncryption", &state, || describe(&name, &state));
     }
     let state = catalog.change(method, &path, &[], &body).await?;
-    let text = format!(
-        "{} Existing files stay as they are.",
-        describe(&name, &state)
-    );
+    let text = format!("{} Existing files stay as they are.", describe(&name, &state));
     context.out.done("TableEncryption", &state, &text)
 }
 

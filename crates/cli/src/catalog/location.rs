@@ -70,10 +70,7 @@ impl EditArgs {
             [table @ .., location] if location.contains("://") => {
                 Ok((iceberg_table(table, &form, context).await?, location))
             }
-            _ => Err(ClientError::wrong_form(
-                "the last argument must be an s3:// location",
-                &form,
-            )),
+            _ => Err(ClientError::wrong_form("the last argument must be an s3:// location", &form)),
         }
     }
 }
@@ -90,15 +87,11 @@ async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("add", context).await?;
     let (catalog, place) = Place::open(&table, "tables", context).await?;
     let body = json!({ "location": location });
-    let all = catalog
-        .change(Method::POST, &path(&place), &[], &body)
-        .await?;
+    let all = catalog.change(Method::POST, &path(&place), &[], &body).await?;
     let text = format!("Table '{}' can read files in {location}.", table.rendered());
     context.out.done("TableLocations", &all, &text)?;
     if let Some(shares) = shares_of(&table, context).await {
-        context
-            .out
-            .note(&format!("So can the recipients of its shares: {shares}"));
+        context.out.note(&format!("So can the recipients of its shares: {shares}"));
     }
     Ok(())
 }
@@ -115,9 +108,7 @@ async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     let (table, location) = args.parse("remove", context).await?;
     let (catalog, place) = Place::open(&table, "tables", context).await?;
     let query = [("location", location)];
-    let all = catalog
-        .change(Method::DELETE, &path(&place), &query, &())
-        .await?;
+    let all = catalog.change(Method::DELETE, &path(&place), &query, &()).await?;
     let text = format!(
         "Location {location} removed from table '{}'. Its files stay, but snapshots that use them can't be read through \
          shares or vended credentials.",
@@ -132,11 +123,7 @@ fn path<'a>(place: &'a Place<'_>) -> Vec<&'a str> {
 
 fn lines(all: &Value) -> String {
     let line = |location: &Value| {
-        let line = format!(
-            "{:<8}  {}",
-            text(location, "kind"),
-            text(location, "location")
-        );
+        let line = format!("{:<8}  {}", text(location, "kind"), text(location, "location"));
         match location["added-by"].as_str() {
             Some(user) => format!("{line}  (by {user})"),
             None => line,

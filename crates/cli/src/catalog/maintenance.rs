@@ -116,8 +116,7 @@ impl Subject {
         context: &Context,
     ) -> Result<(), ClientError> {
         let said = json!({ "status": "enabled", "settings": { job: numbers } });
-        self.change(Method::PUT, job, &json!({ "value": said }))
-            .await?;
+        self.change(Method::PUT, job, &json!({ "value": said })).await?;
         let text = format!("{} has {job} enabled.", self.rendered);
         self.tell(job, &said, &text, context)
     }
@@ -161,9 +160,7 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
 }
 
 fn changes(status: Option<&str>, numbers: &Map<String, Value>) -> String {
-    let numbers = numbers
-        .iter()
-        .map(|(name, number)| format!("{name} {number}"));
+    let numbers = numbers.iter().map(|(name, number)| format!("{name} {number}"));
     let status = status.map(str::to_owned).into_iter();
     status.chain(numbers).collect::<Vec<_>>().join(", ")
 }
@@ -172,10 +169,7 @@ async fn info(args: &LookArgs, context: &Context) -> Result<(), ClientError> {
     let jobs = args.jobs();
     let subject = Subject::of(&args.words, context).await?;
     let configuration = subject.configuration().await?;
-    let rows: Vec<Value> = jobs
-        .into_iter()
-        .map(|job| row(job, &configuration[job]))
-        .collect();
+    let rows: Vec<Value> = jobs.into_iter().map(|job| row(job, &configuration[job])).collect();
     let headings = ["TYPE", "STATUS", "SETTINGS"];
     context.out.list("Maintenance", &rows, &headings, cells)
 }

@@ -191,9 +191,7 @@ impl NumberArgs {
             ("targetFileSizeMB", self.target_file_size_mb),
         ];
         let given = numbers.into_iter();
-        given
-            .filter_map(|(name, number)| Some((name.to_owned(), number?.into())))
-            .collect()
+        given.filter_map(|(name, number)| Some((name.to_owned(), number?.into()))).collect()
     }
 }
 
@@ -204,24 +202,15 @@ mod tests {
 
     #[test]
     fn numbers_have_the_names_of_the_catalog() {
-        let numbers = NumberArgs {
-            max_age_hours: Some(72),
-            interval: Some(5),
-            ..NumberArgs::default()
-        };
+        let numbers =
+            NumberArgs { max_age_hours: Some(72), interval: Some(5), ..NumberArgs::default() };
         let expected = json!({ "maxSnapshotAgeHours": 72, "interval": 5 });
         assert_eq!(Value::Object(numbers.given()), expected);
     }
 
     #[test]
     fn jobs() {
-        let jobs = |job| {
-            LookArgs {
-                words: Vec::new(),
-                job,
-            }
-            .jobs()
-        };
+        let jobs = |job| LookArgs { words: Vec::new(), job }.jobs();
         assert_eq!(jobs(None).len(), 3);
         assert_eq!(jobs(Some(Job::Files)), ["icebergUnreferencedFileRemoval"]);
     }

@@ -91,13 +91,10 @@ async fn start(
     let nothing = json!({});
     let flags = [
         args.rewrite_all.then_some(("rewriteAll", "true")),
-        args.truncate_timestamps
-            .then_some(("truncateTimestamps", "true")),
+        args.truncate_timestamps.then_some(("truncateTimestamps", "true")),
     ];
     let query: Vec<_> = flags.into_iter().flatten().collect();
-    let requested = subject
-        .catalog
-        .attempt(Method::POST, &path, &query, &nothing);
+    let requested = subject.catalog.attempt(Method::POST, &path, &query, &nothing);
     tokio::pin!(requested);
     let answer = loop {
         tokio::select! {
@@ -169,11 +166,7 @@ struct ProgressDisplay {
 impl ProgressDisplay {
     fn new(out: Output) -> Self {
         let bar = out.bar("{bar:16} {wide_msg}", 1);
-        Self {
-            out,
-            bar,
-            said: Instant::now(),
-        }
+        Self { out, bar, said: Instant::now() }
     }
 
     fn look(&mut self, status: &Value) {

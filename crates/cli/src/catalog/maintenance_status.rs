@@ -30,9 +30,7 @@ async fn of_table(args: &LookArgs, context: &Context) -> Result<(), ClientError>
         rows.push(row(job, &subject.status_of(job).await?));
     }
     let headings = ["TYPE", "STATUS", "LAST RUN", "MESSAGE"];
-    context
-        .out
-        .list("MaintenanceStatus", &rows, &headings, cells)
+    context.out.list("MaintenanceStatus", &rows, &headings, cells)
 }
 
 /// Lists what goes on in a warehouse or namespace, and what has gone wrong: the newest first.
@@ -64,17 +62,15 @@ async fn of_many(of: &Namespace, jobs: &[&str], context: &Context) -> Result<(),
     if !rows.is_empty() {
         let headings = ["TABLE", "TYPE", "STATUS", "LAST RUN", "MESSAGE"];
         let list = |row: &Value| [vec![table(row)], cells(row)].concat();
-        context
-            .out
-            .list("MaintenanceStatus", &rows, &headings, list)?;
+        context.out.list("MaintenanceStatus", &rows, &headings, list)?;
     }
     let others = match n_rows.saturating_sub(ROWS_MAX) {
         0 => String::new(),
         n_more => format!(", and {n_more} older ones"),
     };
-    context.out.note(&format!(
-        "{n_tables} tables: {n_rows} jobs are running or need attention{others}"
-    ));
+    context
+        .out
+        .note(&format!("{n_tables} tables: {n_rows} jobs are running or need attention{others}"));
     Ok(())
 }
 
@@ -90,8 +86,7 @@ fn rows_of(table: &Value, jobs: &[&str]) -> Vec<Value> {
         return vec![named(row("", &unknown))];
     }
     let jobs = jobs.iter().filter(|job| !table["status"][**job].is_null());
-    jobs.map(|job| named(row(job, &table["status"][*job])))
-        .collect()
+    jobs.map(|job| named(row(job, &table["status"][*job]))).collect()
 }
 
 /// A purge that has to wait, in the form of a job.
@@ -149,12 +144,7 @@ fn cells(row: &Value) -> Vec<String> {
     });
     said.extend(["failureMessage", "warningMessage"].map(|name| text(row, name)));
     said.retain(|text| !text.is_empty());
-    vec![
-        text(row, "type"),
-        text(row, "jobStatus"),
-        local_ms(&json!(ms)),
-        said.join("; "),
-    ]
+    vec![text(row, "type"), text(row, "jobStatus"), local_ms(&json!(ms)), said.join("; ")]
 }
 
 /// How far a run is.
@@ -166,11 +156,7 @@ pub(super) fn how_far(running: &Value) -> String {
     let (Some(files), Some(bytes)) = (number("filesTotal"), number("bytesTotal")) else {
         return "planning".to_owned();
     };
-    let more = if running["hasMore"] == true {
-        " and more"
-    } else {
-        ""
-    };
+    let more = if running["hasMore"] == true { " and more" } else { "" };
     let eta = number("etaS").map(|s| format!(", about {s} s to go"));
     format!(
         "{} of {files} files, {} of {}{more}{}",
@@ -238,10 +224,7 @@ mod tests {
         check(nothing, "no files to compact");
         check(json!({ "snapshots": 2 }), "2 snapshots expired");
         let swept = json!({ "files": 1, "bytes": 1024, "markedFiles": 7 });
-        check(
-            swept,
-            "1 files (1.0 KiB) deleted, 7 more marked for later deletion",
-        );
+        check(swept, "1 files (1.0 KiB) deleted, 7 more marked for later deletion");
         check(json!({ "status": "Successful" }), "");
         check(Value::Null, "");
     }
@@ -257,10 +240,7 @@ mod tests {
         assert_eq!(rows.len(), 1);
         assert_eq!((table(&rows[0]), moment(&rows[0])), ("a.b.t".into(), 7_000));
         let rendered = cells(&rows[0]);
-        assert_eq!(
-            [&rendered[0], &rendered[1], &rendered[3]],
-            [JOB, "Failed", "no luck"]
-        );
+        assert_eq!([&rendered[0], &rendered[1], &rendered[3]], [JOB, "Failed", "no luck"]);
         assert!(rows_of(&found, &["icebergSnapshotManagement"]).is_empty());
 
         let unknown = json!({ "namespace": ["a"], "name": "t", "message": "not now" });

@@ -48,17 +48,9 @@ fn property_lines(properties: &Value) -> Vec<String> {
     let Some(properties) = properties else {
         return Vec::new();
     };
-    let rendered = |value: &Value| {
-        value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
-    };
-    let lines = properties
-        .iter()
-        .map(|(key, value)| format!("  {key}: {}", rendered(value)));
-    std::iter::once("Properties:".to_owned())
-        .chain(lines)
-        .collect()
+    let rendered = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let lines = properties.iter().map(|(key, value)| format!("  {key}: {}", rendered(value)));
+    std::iter::once("Properties:".to_owned()).chain(lines).collect()
 }
 
 /// What was made, or what has the name already if that will do; with the word for it.

@@ -55,10 +55,7 @@ pub(crate) fn parse_warehouse(
     if namespace.levels.is_empty() {
         return Ok((namespace.alias, namespace.warehouse));
     }
-    let what = format!(
-        "'{}' is not a warehouse name: it has too many parts",
-        words.join(" ")
-    );
+    let what = format!("'{}' is not a warehouse name: it has too many parts", words.join(" "));
     Err(ClientError::wrong_form(what, form))
 }
 
@@ -88,10 +85,7 @@ pub(crate) fn parse(words: &[String], form: &str) -> Result<Namespace, ClientErr
 
 /// Reads a table or view.
 pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientError> {
-    if let Some(url) = words
-        .first()
-        .filter(|word| word.starts_with(crate::table_path::SCHEME))
-    {
+    if let Some(url) = words.first().filter(|word| word.starts_with(crate::table_path::SCHEME)) {
         return Err(ClientError::wrong_form(
             format!("'{url}' is a location, and this command needs a name in the catalog"),
             form,
@@ -107,10 +101,7 @@ pub(crate) fn parse_entry(words: &[String], form: &str) -> Result<Entry, ClientE
     }
     check_word("table or view", name)?;
     let outer: Vec<String> = outer.iter().map(|part| (*part).to_owned()).collect();
-    Ok(Entry {
-        namespace: parse_namespace(&outer, form)?,
-        name: (*name).to_owned(),
-    })
+    Ok(Entry { namespace: parse_namespace(&outer, form)?, name: (*name).to_owned() })
 }
 
 /// Reads the levels of a namespace, each of which may hold some, joined by dots.

@@ -151,14 +151,10 @@ async fn list(words: &[String], context: &Context) -> Result<(), ClientError> {
     let path = [parent.warehouse.as_str(), "namespaces"];
     let answer = catalog.get(&path, query.as_slice()).await?;
     let namespaces = items(&answer, "namespaces").into_iter();
-    let namespaces: Vec<Value> = namespaces
-        .map(|levels| json!({ "namespace": levels }))
-        .collect();
-    context
-        .out
-        .list("Namespace", &namespaces, &["NAMESPACE"], |namespace| {
-            vec![format_levels(&namespace["namespace"])]
-        })
+    let namespaces: Vec<Value> = namespaces.map(|levels| json!({ "namespace": levels })).collect();
+    context.out.list("Namespace", &namespaces, &["NAMESPACE"], |namespace| {
+        vec![format_levels(&namespace["namespace"])]
+    })
 }
 
 /// Levels of an answer as people write them.
@@ -187,9 +183,7 @@ async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError>
     let changed = catalog.change(Method::POST, &path, &[], &requested).await?;
     for missing in items(&changed, "missing") {
         let missing = missing.as_str().unwrap_or_default();
-        context
-            .out
-            .note(&format!("property '{missing}' was not set"));
+        context.out.note(&format!("property '{missing}' was not set"));
     }
     let text = format!("Namespace '{}' updated.", name.rendered());
     context.out.done("NamespaceUpdated", &changed, &text)

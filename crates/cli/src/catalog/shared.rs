@@ -48,13 +48,7 @@ fn rendered(list: &ShareList, is_meant: impl Fn(&TableView) -> bool) -> Option<S
 
 /// Whether it is this very table that is shared: the store says what that is called now.
 fn is_same(shared: &TableView, table: &Entry) -> bool {
-    let TableRef::Uniform {
-        warehouse,
-        namespace,
-        table: name,
-        ..
-    } = &shared.source
-    else {
+    let TableRef::Uniform { warehouse, namespace, table: name, .. } = &shared.source else {
         return false;
     };
     let place = &table.namespace;
@@ -107,18 +101,14 @@ mod tests {
         check(vec![share("x", others.clone())], None);
         let all = json!({ "shares": [share("x", others.clone())] });
         let all: ShareList = serde_json::from_value(all).unwrap();
-        for (with_bucket, expected) in [
-            (false, "x (as s.b), x (as s.c)"),
-            (true, "x (as s.d), x (as s.b), x (as s.c)"),
-        ] {
+        for (with_bucket, expected) in
+            [(false, "x (as s.b), x (as s.c)"), (true, "x (as s.d), x (as s.b), x (as s.c)")]
+        {
             let found = rendered(&all, |shared| is_in(shared, "lake", with_bucket));
             assert_eq!(found.as_deref(), Some(expected));
         }
         let one = share("sales", vec![table("sold", orders, false)]);
-        check(
-            vec![share("x", others), one.clone()],
-            Some("sales (as s.sold)"),
-        );
+        check(vec![share("x", others), one.clone()], Some("sales (as s.sold)"));
         let named = ["sales (as s.sold)"; NAMED_MAX].join(", ");
         let more = format!("{named} and 2 more");
         check(vec![one; NAMED_MAX + 2], Some(&more));

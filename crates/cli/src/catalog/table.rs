@@ -148,12 +148,7 @@ impl<'a> Place<'a> {
     ) -> Result<Self, ClientError> {
         let namespace = &entry.namespace;
         let joined = catalog.joined(&namespace.warehouse, &namespace.levels);
-        Ok(Self {
-            warehouse: &namespace.warehouse,
-            joined: joined.await?,
-            kind,
-            name: &entry.name,
-        })
+        Ok(Self { warehouse: &namespace.warehouse, joined: joined.await?, kind, name: &entry.name })
     }
 
     /// The catalog of a table or view, and its place there.
@@ -209,9 +204,7 @@ pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), Clie
     let name = iceberg_table(words, form, context).await?;
     let (catalog, place) = Place::open(&name, "tables", context).await?;
     let table = catalog.get(&place.path(), &[]).await?;
-    context
-        .out
-        .result("Table", &table, || table_text(&name.rendered(), &table))
+    context.out.result("Table", &table, || table_text(&name.rendered(), &table))
 }
 
 pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), ClientError> {
@@ -241,10 +234,7 @@ async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), C
         parse_entry(std::slice::from_ref(new), form)?
     } else {
         check_word("table", new)?;
-        Entry {
-            namespace: from.namespace.clone(),
-            name: new.clone(),
-        }
+        Entry { namespace: from.namespace.clone(), name: new.clone() }
     };
     if let Some(namespace) = &args.to_namespace {
         let parts: Vec<&str> = namespace.split('/').collect();
@@ -256,10 +246,7 @@ async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), C
         return Ok((from, to));
     }
     let remedy = "its files are stored in its warehouse's bucket: copy it with an engine instead";
-    Err(ClientError::usage(
-        "a table can't move to another warehouse",
-        remedy,
-    ))
+    Err(ClientError::usage("a table can't move to another warehouse", remedy))
 }
 
 pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(), ClientError> {
@@ -297,9 +284,7 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     let done = catalog.change(Method::DELETE, &path, &query, &()).await?;
     // The store may have a reason to leave them where they are.
     let kept = done["filesKept"].as_str();
-    let until = done["undropUntilMs"]
-        .as_str()
-        .and_then(|ms| ms.parse().ok());
+    let until = done["undropUntilMs"].as_str().and_then(|ms| ms.parse().ok());
     let until = until.map(super::dropped::format_time);
     let files = match kept {
         Some(why) => format!("its files stay: {why}"),
@@ -319,9 +304,7 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     }
     context.out.done("TableRemoved", &object, &text)?;
     if let Some(until) = until {
-        context.out.note(&format!(
-            "`lakeport table undrop` brings it back until {until}."
-        ));
+        context.out.note(&format!("`lakeport table undrop` brings it back until {until}."));
     }
     if let Some(why) = done["purgeDelayed"].as_str() {
         let (alias, warehouse) = (&table.namespace.alias, &table.namespace.warehouse);
@@ -351,13 +334,8 @@ mod tests {
                 words: line.split(' ').map(str::to_owned).collect(),
                 to_namespace: to_namespace.map(str::to_owned),
             };
-            let context = Context {
-                out: crate::Output::default(),
-                trust: crate::Trust::default(),
-            };
-            let both = futures::FutureExt::now_or_never(names(&args, &context))
-                .unwrap()
-                .ok();
+            let context = Context { out: crate::Output::default(), trust: crate::Trust::default() };
+            let both = futures::FutureExt::now_or_never(names(&args, &context)).unwrap().ok();
             let both = both.map(|(from, to)| format!("{} {}", from.rendered(), to.rendered()));
             assert_eq!(both.as_deref(), expected, "{line}");
         };

@@ -111,9 +111,7 @@ pub(crate) async fn run(args: ViewArgs, context: &Context) -> Result<(), ClientE
         }
         Verb::Show(args) => {
             let (name, view) = load(&args, "show", context).await?;
-            context
-                .out
-                .result("View", &view, || view_text(&name, &view))
+            context.out.result("View", &view, || view_text(&name, &view))
         }
         Verb::Exists(args) => {
             let (name, view) = load(&args, "exists", context).await?;

@@ -121,9 +121,7 @@ pub(crate) async fn run(args: WarehouseArgs, context: &Context) -> Result<(), Cl
             let (alias, name) = parse_warehouse(&words, form)?;
             let catalog = context.catalog(&alias)?;
             let warehouse = catalog.get(&["warehouses", &name], &[]).await?;
-            context
-                .out
-                .result("Warehouse", &warehouse, || info_text(&warehouse))
+            context.out.result("Warehouse", &warehouse, || info_text(&warehouse))
         }
         Verb::Remove(args) => remove(&args, context).await,
         Verb::Maintenance(args) => maintenance::run(args, context).await,
@@ -151,22 +149,14 @@ async fn create(args: &CreateArgs, context: &Context) -> Result<(), ClientError>
 
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
     let answer = context.catalog(alias)?.get(&["warehouses"], &[]).await?;
-    let headings = [
-        "WAREHOUSE",
-        "NAMESPACES",
-        "TABLES AND VIEWS",
-        "OWNER",
-        "CREATED",
-    ];
+    let headings = ["WAREHOUSE", "NAMESPACES", "TABLES AND VIEWS", "OWNER", "CREATED"];
     let warehouses = items(&answer, "warehouses");
-    context
-        .out
-        .list("Warehouse", &warehouses, &headings, |warehouse| {
-            let fields = ["name", "namespaces", "tables-and-views", "owner"];
-            let mut row: Vec<String> = fields.iter().map(|f| text(warehouse, f)).collect();
-            row.push(local_ms(&warehouse["created-ms"]));
-            row
-        })
+    context.out.list("Warehouse", &warehouses, &headings, |warehouse| {
+        let fields = ["name", "namespaces", "tables-and-views", "owner"];
+        let mut row: Vec<String> = fields.iter().map(|f| text(warehouse, f)).collect();
+        row.push(local_ms(&warehouse["created-ms"]));
+        row
+    })
 }
 
 fn info_text(warehouse: &Value) -> String {
@@ -193,16 +183,9 @@ async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError>
         false => None,
     };
     let flag = |is_set| if is_set { "true" } else { "false" };
-    let query = [
-        ("preserve-bucket", flag(!args.purge)),
-        ("force", flag(args.force)),
-    ];
+    let query = [("preserve-bucket", flag(!args.purge)), ("force", flag(args.force))];
     remove_wholly(&catalog, &name, &query, context.out).await?;
-    let bucket = if args.purge {
-        "removed with its bucket"
-    } else {
-        "removed; its bucket stays"
-    };
+    let bucket = if args.purge { "removed with its bucket" } else { "removed; its bucket stays" };
     let object = json!({ "name": name, "bucketRemoved": args.purge });
     let text = format!("Warehouse '{name}' {bucket}.");
     context.out.done("WarehouseRemoved", &object, &text)?;

@@ -66,10 +66,9 @@ impl Job {
         let maintenance = maintenance.map_err(|e| ClientError::local("threads", e))?;
         let work: LocalBoxFuture<'_, _> = Box::pin(async {
             match work {
-                Work::Optimize {
-                    target_bytes,
-                    is_dry,
-                } => self.optimize(&maintenance, target_bytes, is_dry).await,
+                Work::Optimize { target_bytes, is_dry } => {
+                    self.optimize(&maintenance, target_bytes, is_dry).await
+                }
                 Work::Checkpoint => self.checkpoint(&maintenance).await,
                 Work::Vacuum(sweep) => self.vacuum(&maintenance, sweep).await,
             }
@@ -90,10 +89,8 @@ impl Job {
             let n_new = plan.n_new_files();
             let object = json!({ "files": n_files, "bytes": bytes, "newFiles": n_new });
             let size = human_bytes(bytes);
-            let text = format!(
-                "Table '{}': {n_files} files ({size}) would become {n_new}.",
-                self.name
-            );
+            let text =
+                format!("Table '{}': {n_files} files ({size}) would become {n_new}.", self.name);
             return self.say("OptimizePlan", object, &text);
         }
         let has_more = plan.is_partial;
@@ -110,8 +107,7 @@ impl Job {
         }
         self.warn_of_skipped(&done.skipped);
         if has_more {
-            self.out
-                .note("there are more small files: run the command again");
+            self.out.note("there are more small files: run the command again");
         }
         let object = json!({
             "version": done.version,
@@ -146,10 +142,7 @@ impl Job {
         for (reason, (path, n_files)) in reasons {
             self.out.warning(&match n_files {
                 1 => format!("'{path}' was not optimized: {reason}"),
-                _ => format!(
-                    "'{path}' and {} more were not optimized: {reason}",
-                    n_files - 1
-                ),
+                _ => format!("'{path}' and {} more were not optimized: {reason}", n_files - 1),
             });
         }
     }
@@ -213,9 +206,7 @@ impl Job {
             confirm(&question, "--yes").await?;
         }
         let progress = Progress::new(garbage.bytes, self.out);
-        let gone = maintenance
-            .delete(&garbage, |bytes| progress.add(bytes))
-            .await;
+        let gone = maintenance.delete(&garbage, |bytes| progress.add(bytes)).await;
         drop(progress);
         let (n_files, bytes) = gone.map_err(|error| self.explain(&error))?;
         if n_files < garbage.n_files {
@@ -252,8 +243,7 @@ impl Job {
         let failed = |error| ClientError::local("the list of files", error);
         for file in garbage.files() {
             let file = file.map_err(failed)?;
-            self.out
-                .result("UnneededFile", &file, || file.key.clone())?;
+            self.out.result("UnneededFile", &file, || file.key.clone())?;
         }
         Ok(())
     }
@@ -272,11 +262,9 @@ impl Job {
                 return self.refused(500, "OutcomeUnknown", error, &remedy);
             }
             MaintenanceError::Refused { .. } => (501, "UnsupportedTable", ""),
-            MaintenanceError::Overtaken { .. } => (
-                409,
-                "Changed",
-                "run the command again when the table has fewer writers",
-            ),
+            MaintenanceError::Overtaken { .. } => {
+                (409, "Changed", "run the command again when the table has fewer writers")
+            }
             MaintenanceError::File { .. } => (500, "DamagedTable", ""),
             MaintenanceError::Local { .. } => (500, "LocalFile", ""),
             MaintenanceError::Table(Error::NotATable { .. }) => (
@@ -322,10 +310,7 @@ pub(crate) fn rendered(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
     let unit = units.iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
-    unit.map_or_else(
-        || format!("{seconds}s"),
-        |(unit, name)| format!("{}{name}", seconds / unit),
-    )
+    unit.map_or_else(|| format!("{seconds}s"), |(unit, name)| format!("{}{name}", seconds / unit))
 }
 
 #[cfg(test)]

@@ -91,21 +91,13 @@ pub(crate) struct VacuumArgs {
 }
 
 pub(crate) async fn optimize(args: OptimizeArgs, context: &Context) -> Result<(), ClientError> {
-    let work = Work::Optimize {
-        target_bytes: args.target_file_size_mb << 20,
-        is_dry: args.dry_run,
-    };
+    let work =
+        Work::Optimize { target_bytes: args.target_file_size_mb << 20, is_dry: args.dry_run };
     look_after(&args.tables, work, args.kms_key.as_deref(), context).await
 }
 
 pub(crate) async fn checkpoint(args: CheckpointArgs, context: &Context) -> Result<(), ClientError> {
-    look_after(
-        &args.tables,
-        Work::Checkpoint,
-        args.kms_key.as_deref(),
-        context,
-    )
-    .await
+    look_after(&args.tables, Work::Checkpoint, args.kms_key.as_deref(), context).await
 }
 
 pub(crate) async fn vacuum(args: VacuumArgs, context: &Context) -> Result<(), ClientError> {
@@ -167,12 +159,8 @@ async fn as_iceberg(
         Work::Checkpoint => "leave it out: Iceberg has no checkpoints".to_owned(),
         Work::Vacuum(_) => format!("run `lakeport table maintenance run {word} --type snapshots`, and then `--type files`"),
     };
-    Err(ClientError::refused(
-        404,
-        not_found.code(),
-        &format!("'{word}' is an Iceberg table"),
-    )
-    .with_remedy(&remedy))
+    Err(ClientError::refused(404, not_found.code(), &format!("'{word}' is an Iceberg table"))
+        .with_remedy(&remedy))
 }
 
 /// Checkpoints and vacuum expire removed files by this machine's clock. Signatures tie that to the node's clock, so it is
@@ -197,10 +185,7 @@ async fn look_after_one(
     kms_key: Option<&str>,
     context: &Context,
 ) -> Result<(), ClientError> {
-    if matches!(
-        work,
-        Work::Checkpoint | Work::Vacuum(Sweep { is_dry: false, .. })
-    ) {
+    if matches!(work, Work::Checkpoint | Work::Vacuum(Sweep { is_dry: false, .. })) {
         check_clock(&named.alias, context).await?;
     }
     if let Work::Vacuum(sweep) = &mut work
@@ -245,8 +230,7 @@ fn parse_table(word: &str) -> Result<Named, ClientError> {
     check_word("bucket", bucket)?;
     let path = parts.next().unwrap_or_default();
     if !path.is_empty() {
-        path.split('/')
-            .try_for_each(|part| check_word("folder", part))?;
+        path.split('/').try_for_each(|part| check_word("folder", part))?;
     }
     Ok(Named {
         alias: alias.to_owned(),

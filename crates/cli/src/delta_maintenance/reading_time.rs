@@ -65,27 +65,14 @@ mod tests {
                 changed_at: field("changedAt"),
                 ..Setting::default()
             };
-            assert_eq!(
-                by_setting(&set, now),
-                Duration::from_hours(hours),
-                "{setting}"
-            );
+            assert_eq!(by_setting(&set, now), Duration::from_hours(hours), "{setting}");
         };
         check(Value::Null, 3);
         check(json!({"key": "k"}), 3);
-        check(
-            json!({"value": "3h", "changedAt": "2026-01-01T00:00:00Z"}),
-            5,
-        );
-        check(
-            json!({"value": "3h", "changedAt": "2026-02-12T00:00:00Z"}),
-            7 * 24,
-        );
+        check(json!({"value": "3h", "changedAt": "2026-01-01T00:00:00Z"}), 5);
+        check(json!({"value": "3h", "changedAt": "2026-02-12T00:00:00Z"}), 7 * 24);
         check(json!({"changedAt": "2026-01-01T00:00:00Z"}), 3);
-        check(
-            json!({"value": "soon", "changedAt": "2026-01-01T00:00:00Z"}),
-            7 * 24 + 2,
-        );
+        check(json!({"value": "soon", "changedAt": "2026-01-01T00:00:00Z"}), 7 * 24 + 2);
         check(json!({"value": "3h", "changedAt": "soon"}), 7 * 24);
     }
 }

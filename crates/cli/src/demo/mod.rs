@@ -102,10 +102,7 @@ pub fn run(args: DemoArgs, out: Output) -> Task<'static> {
         };
         let mut terminated = signal(SignalKind::terminate()).map_err(failed("signals"))?;
         let mut hung_up = signal(SignalKind::hangup()).map_err(failed("signals"))?;
-        out.note(&format!(
-            "Starting a store of four drives in {}",
-            demo.home.path().display()
-        ));
+        out.note(&format!("Starting a store of four drives in {}", demo.home.path().display()));
         let mut server = demo.start(&address, &console)?;
         let serve = async {
             let started = timeout(START_TIME, demo.started()).await;
@@ -126,10 +123,7 @@ pub fn run(args: DemoArgs, out: Output) -> Task<'static> {
         // Nothing of it is kept, so it need not stop gracefully. This does not await, or Ctrl-C would end it as a failure.
         let _ = server.start_kill();
         if let Some(pid) = server.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            let _ = waitid(
-                WaitId::Pid(pid),
-                WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
-            );
+            let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
         }
         result
     })
@@ -145,16 +139,11 @@ impl Demo {
         let mut command = Command::new(&self.program);
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         for name in names.filter(|name| {
-            ["LAKEPORT_", "MINIO_", "MC_"]
-                .iter()
-                .any(|prefix| name.starts_with(prefix))
+            ["LAKEPORT_", "MINIO_", "MC_"].iter().any(|prefix| name.starts_with(prefix))
         }) {
             command.env_remove(name);
         }
-        command
-            .current_dir(self.home.path())
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
+        command.current_dir(self.home.path()).stdin(Stdio::null()).kill_on_drop(true);
         command
             .env("XDG_CONFIG_HOME", self.path("config"))
             .env("XDG_STATE_HOME", self.path("state"));
@@ -164,22 +153,12 @@ impl Demo {
     fn start(&self, address: &str, console: &str) -> Result<Child, ClientError> {
         let log = File::create(self.path("server.log")).map_err(failed("the server's log"))?;
         let mut server = self.command();
-        server.args([
-            "server",
-            "d{1...4}",
-            "--allow-folders",
-            "--log-format",
-            "json",
-        ]);
+        server.args(["server", "d{1...4}", "--allow-folders", "--log-format", "json"]);
         server.args(["--address", address, "--console-address", console]);
         server
             .env("LAKEPORT_ROOT_USER", &self.access_key)
             .env("LAKEPORT_ROOT_PASSWORD", &self.secret_key);
-        server
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .map_err(failed("starting the server"))
+        server.stdout(Stdio::null()).stderr(log).spawn().map_err(failed("starting the server"))
     }
 
     fn log(&self) -> String {
@@ -188,10 +167,9 @@ impl Demo {
 
     fn server_error(&self) -> ClientError {
         let log = self.log();
-        let message = log.split_once("\nerror: ").map_or_else(
-            || log.lines().last().unwrap_or_default(),
-            |(_, error)| error,
-        );
+        let message = log
+            .split_once("\nerror: ")
+            .map_or_else(|| log.lines().last().unwrap_or_default(), |(_, error)| error);
         ClientError::job_failed("the server", message.trim())
     }
 
@@ -199,9 +177,8 @@ impl Demo {
     async fn started(&self) -> (String, Option<String>) {
         loop {
             let log = self.log();
-            let mut events = log
-                .lines()
-                .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            let mut events =
+                log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             if let Some(up) = events.find(|event| event["message"] == "lakeport is up") {
                 return (
                     up["endpoint"].as_str().unwrap_or_default().to_owned(),
@@ -227,35 +204,22 @@ impl Demo {
     }
 
     async fn fill(&self, endpoint: &str, profile: &Path, out: Output) -> Result<(), ClientError> {
-        for (name, rows) in [
-            ("customers.csv", samples::customers()),
-            ("orders.csv", samples::orders()),
-        ] {
+        for (name, rows) in
+            [("customers.csv", samples::customers()), ("orders.csv", samples::orders())]
+        {
             fs::write(self.path(name), rows).map_err(failed("the sample data"))?;
         }
-        self.call(&format!(
-            "alias set demo {endpoint} {} {}",
-            self.access_key, self.secret_key
-        ))
-        .await?;
-        for step in STEPS
-            .into_iter()
-            .chain(["recipient create demo/acme --share sales"])
-        {
+        self.call(&format!("alias set demo {endpoint} {} {}", self.access_key, self.secret_key))
+            .await?;
+        for step in STEPS.into_iter().chain(["recipient create demo/acme --share sales"]) {
             out.note(&format!("  lakeport {step}"));
             self.call(step).await?;
         }
-        let token = self
-            .call("recipient token create demo/acme --expires 30d --json")
-            .await?;
+        let token = self.call("recipient token create demo/acme --expires 30d --json").await?;
         let token: Value = serde_json::from_slice(&token)
             .map_err(|error| ClientError::local("the token", error.into()))?;
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(profile);
+        let file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(profile);
         let written = file.and_then(|mut file| writeln!(file, "{:#}", token["profile"]));
         written.map_err(|error| ClientError::local(profile.display().to_string(), error))
     }

@@ -190,9 +190,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
         name.to_owned(),
         name.replace(['-', '_'], ""),
         name.replace('_', "-").replace("-sig", ""),
-        name.replace("cp932", "shift_jis")
-            .replace("cp936", "gbk")
-            .replace("cp949", "euc-kr"),
+        name.replace("cp932", "shift_jis").replace("cp936", "gbk").replace("cp949", "euc-kr"),
     ];
     let mut labels = spellings.iter();
     let found = labels.find_map(|label| Encoding::for_label_no_replacement(label.as_bytes()));
@@ -217,11 +215,9 @@ mod tests {
 
     #[test]
     fn encodings() {
-        for (name, expected) in [
-            ("latin-1", "windows-1252"),
-            ("utf-8-sig", "UTF-8"),
-            ("cp932", "Shift_JIS"),
-        ] {
+        for (name, expected) in
+            [("latin-1", "windows-1252"), ("utf-8-sig", "UTF-8"), ("cp932", "Shift_JIS")]
+        {
             assert_eq!(parse_encoding(name).unwrap().name(), expected);
         }
         assert!(parse_encoding("klingon").is_err());

@@ -32,11 +32,7 @@ impl CatalogClient for CatalogTable<'_> {
     async fn exists(&self) -> Result<bool, RequestError> {
         let [namespace @ .., _] = self.place.list();
         self.catalog.get(&namespace, &[]).await?;
-        match self
-            .catalog
-            .get(&self.place.path(), &[("snapshots", "refs")])
-            .await
-        {
+        match self.catalog.get(&self.place.path(), &[("snapshots", "refs")]).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == "NoSuchTableException" => Ok(false),
             Err(error) => Err(error.into()),
@@ -55,18 +51,13 @@ impl CatalogClient for CatalogTable<'_> {
     async fn create(&self, mut request: Value) -> Result<Value, RequestError> {
         let path = self.place.list();
         request["name"] = self.name.into();
-        let mut table = self
-            .catalog
-            .change(Method::POST, &path, &[], &request)
-            .await?;
+        let mut table = self.catalog.change(Method::POST, &path, &[], &request).await?;
         Ok(table["metadata"].take())
     }
 
     async fn commit(&self, request: &Value) -> Result<(), RequestError> {
         let path = self.place.path();
-        self.catalog
-            .change(Method::POST, &path, &[], request)
-            .await?;
+        self.catalog.change(Method::POST, &path, &[], request).await?;
         Ok(())
     }
 }
@@ -78,13 +69,8 @@ impl From<ClientError> for RequestError {
         // A proxy sends these also when the server has acted.
         let is_gateway_error = matches!(
             error,
-            ClientError::Refused {
-                status: 502 | 504,
-                ..
-            } | ClientError::Foreign {
-                status: 502 | 504,
-                ..
-            }
+            ClientError::Refused { status: 502 | 504, .. }
+                | ClientError::Foreign { status: 502 | 504, .. }
         );
         Self {
             status: match error {
@@ -135,12 +121,7 @@ impl From<ImportError> for ClientError {
             ImportError::Conflict { .. } => (409, "Changed", "run the command again".into()),
             ImportError::OutcomeUnknown { remedy, .. } => (500, "OutcomeUnknown", remedy),
         };
-        Self::Refused {
-            status,
-            code: code.to_owned(),
-            message,
-            remedy,
-        }
+        Self::Refused { status, code: code.to_owned(), message, remedy }
     }
 }
 
@@ -155,42 +136,15 @@ mod tests {
             assert_eq!((error.code(), error.exit_code()), expected);
         };
         let text = String::new;
+        check(ImportError::Usage { message: text(), remedy: text() }, ("Usage", 2));
+        check(ImportError::InvalidFile { message: text(), remedy: text() }, ("MalformedFile", 1));
         check(
-            ImportError::Usage {
-                message: text(),
-                remedy: text(),
-            },
-            ("Usage", 2),
-        );
-        check(
-            ImportError::InvalidFile {
-                message: text(),
-                remedy: text(),
-            },
-            ("MalformedFile", 1),
-        );
-        check(
-            ImportError::OutcomeUnknown {
-                message: text(),
-                remedy: text(),
-            },
+            ImportError::OutcomeUnknown { message: text(), remedy: text() },
             ("OutcomeUnknown", 1),
         );
-        check(
-            ImportError::TableExists { table: text() },
-            ("AlreadyExistsException", 6),
-        );
-        check(
-            ImportError::Unsupported {
-                table: text(),
-                reason: text(),
-            },
-            ("UnsupportedTable", 7),
-        );
-        let network = ClientError::Network {
-            url: text(),
-            cause: text(),
-        };
+        check(ImportError::TableExists { table: text() }, ("AlreadyExistsException", 6));
+        check(ImportError::Unsupported { table: text(), reason: text() }, ("UnsupportedTable", 7));
+        let network = ClientError::Network { url: text(), cause: text() };
         check(RequestError::from(network).into(), ("Unreachable", 3));
     }
 

@@ -62,11 +62,7 @@ pub(crate) async fn run(args: ImportArgs, context: &Context) -> Result<(), Clien
             import.preview(format).await.map_err(ClientError::from)
         }
         (_, Mode::Append | Mode::Overwrite) if table.is_empty() => {
-            let option = if args.append {
-                "--append"
-            } else {
-                "--overwrite"
-            };
+            let option = if args.append { "--append" } else { "--overwrite" };
             return Err(ClientError::usage(
                 format!("{option} needs a table"),
                 "name the table after the files",
@@ -126,10 +122,7 @@ async fn into_iceberg(
     kms_key: Option<String>,
     context: &Context,
 ) -> Result<Summary, ClientError> {
-    let entry = parse_entry(
-        words,
-        "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE",
-    )?;
+    let entry = parse_entry(words, "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE")?;
     let catalog = context.catalog(&entry.namespace.alias)?;
     let alias = catalog.store().alias();
     let store = Store::new(alias.clone(), &context.trust)?;
@@ -139,9 +132,7 @@ async fn into_iceberg(
         place: Place::of(&catalog, &entry, "tables").await?,
         name: &entry.name,
     };
-    let done = import
-        .into_iceberg(&entry.rendered(), &table, store.clone())
-        .await;
+    let done = import.into_iceberg(&entry.rendered(), &table, store.clone()).await;
     done.map_err(|error| explain(error, &store, &alias.url))
 }
 
@@ -170,8 +161,7 @@ fn parse_folder(target: &str) -> Result<(&str, TableRef), ClientError> {
     };
     check_word("alias", alias)?;
     check_word("bucket", bucket)?;
-    path.split('/')
-        .try_for_each(|part| check_word("folder", part))?;
+    path.split('/').try_for_each(|part| check_word("folder", part))?;
     Ok((alias, TableRef::new(bucket, path)))
 }
 
@@ -185,14 +175,7 @@ mod tests {
         assert_eq!(alias, "here");
         assert_eq!(folder.bucket, "analytics");
         assert_eq!(folder.prefix, "hr/employees");
-        for bad in [
-            "",
-            "here",
-            "here/analytics",
-            "here//x",
-            "here/b/../x",
-            "here/b/a//x",
-        ] {
+        for bad in ["", "here", "here/analytics", "here//x", "here/b/../x", "here/b/a//x"] {
             assert_eq!(parse_folder(bad).unwrap_err().exit_code(), 2, "{bad}");
         }
     }

@@ -56,9 +56,7 @@ impl Progress {
     /// So many bytes more have arrived.
     pub(crate) fn add(&self, bytes: u64) {
         // A file that is read again with another encoding or quoting counts twice.
-        let done = self
-            .total
-            .min(self.done.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        let done = self.total.min(self.done.fetch_add(bytes, Ordering::Relaxed) + bytes);
         if let Some(bar) = &self.bar {
             bar.set_position(done);
             return;

@@ -37,17 +37,13 @@ impl Reporter for Terminal {
 }
 
 fn schema(columns: &[SchemaColumn]) -> String {
-    let rows = columns
-        .iter()
-        .map(|column| vec![printable(&column.name), column.type_name.clone()]);
+    let rows = columns.iter().map(|column| vec![printable(&column.name), column.type_name.clone()]);
     table(&["COLUMN", "TYPE"], rows)
 }
 
 fn schema_json(columns: &[SchemaColumn]) -> Value {
     let columns = columns.iter();
-    columns
-        .map(|c| json!({ "name": c.name, "type": c.type_name }))
-        .collect()
+    columns.map(|c| json!({ "name": c.name, "type": c.type_name })).collect()
 }
 
 /// Prints the result of an import into the table `name`, or of a dry run.
@@ -95,14 +91,9 @@ fn dry_run(summary: &Summary, out: Output) -> Result<(), ClientError> {
         let names: Vec<String> = summary.columns.iter().map(|c| printable(&c.name)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let rendered = |value: &Option<String>| {
-            value
-                .as_deref()
-                .map_or_else(|| "(null)".to_owned(), printable)
+            value.as_deref().map_or_else(|| "(null)".to_owned(), printable)
         };
-        let rows = summary
-            .preview
-            .iter()
-            .map(|row| row.iter().map(rendered).collect());
+        let rows = summary.preview.iter().map(|row| row.iter().map(rendered).collect());
         format!(
             "{}\n\n{}\n\nDry run: {} in {}. Nothing was written.",
             schema(&summary.columns),

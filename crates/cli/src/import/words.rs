@@ -53,12 +53,8 @@ fn ends_with_table(words: &[String], is_alias: &impl Fn(&str) -> bool) -> bool {
 }
 
 fn is_data_file(word: &str) -> bool {
-    let extension = word
-        .rsplit_once('.')
-        .map(|(_, end)| end.to_ascii_lowercase());
-    let known = [
-        "csv", "tsv", "json", "jsonl", "ndjson", "parquet", "xlsx", "gz", "zst",
-    ];
+    let extension = word.rsplit_once('.').map(|(_, end)| end.to_ascii_lowercase());
+    let known = ["csv", "tsv", "json", "jsonl", "ndjson", "parquet", "xlsx", "gz", "zst"];
     extension.is_some_and(|extension| known.contains(&extension.as_str()))
 }
 

@@ -79,19 +79,12 @@ impl Minio {
         if iam.users.contains_key(key) || iam.service_accounts.contains_key(key) {
             return Err(needs_root(&store));
         }
-        let deployment = info["deploymentID"]
-            .as_str()
-            .ok_or_else(|| not_minio(&store))?
-            .to_owned();
+        let deployment = info["deploymentID"].as_str().ok_or_else(|| not_minio(&store))?.to_owned();
         let store = match info["region"].as_str().filter(|region| !region.is_empty()) {
             Some(region) if region.bytes().all(|b| b.is_ascii_graphic()) => store.in_region(region),
             _ => store,
         };
-        Ok(Self {
-            s3: S3::new(store),
-            deployment,
-            iam,
-        })
+        Ok(Self { s3: S3::new(store), deployment, iam })
     }
 
     /// In bytes; 0 for none.
@@ -101,9 +94,7 @@ impl Minio {
             return Ok(0);
         };
         let quota: Value = serde_json::from_slice(&body).map_err(|_| not_minio(self.s3.store()))?;
-        let mut sizes = ["size", "quota"]
-            .into_iter()
-            .filter_map(|name| quota[name].as_u64());
+        let mut sizes = ["size", "quota"].into_iter().filter_map(|name| quota[name].as_u64());
         Ok(sizes.find(|bytes| *bytes > 0).unwrap_or(0))
     }
 }
@@ -145,32 +136,24 @@ async fn admin(store: &Store, route: &str) -> Result<Vec<u8>, ClientError> {
         return Err(ClientError::job_failed(format!("MinIO's {route}"), cause));
     }
     let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-    Err(
-        match (status, error["Code"].as_str(), error["Message"].as_str()) {
-            (403, Some("AccessDenied"), _) => needs_root(store),
-            (403 | 500 | 503, Some(code), Some(message)) => {
-                ClientError::refused(status, code, &format!("{}: {message}", store.alias().url))
-            }
-            _ => not_minio(store),
-        },
-    )
+    Err(match (status, error["Code"].as_str(), error["Message"].as_str()) {
+        (403, Some("AccessDenied"), _) => needs_root(store),
+        (403 | 500 | 503, Some(code), Some(message)) => {
+            ClientError::refused(status, code, &format!("{}: {message}", store.alias().url))
+        }
+        _ => not_minio(store),
+    })
 }
 
 pub(super) fn needs_root(store: &Store) -> ClientError {
-    let message = format!(
-        "a migration needs the root credentials of {}",
-        store.alias().url
-    );
+    let message = format!("a migration needs the root credentials of {}", store.alias().url);
     ClientError::refused(403, "AccessDenied", &message)
         .with_remedy("set them with `lakeport alias set NAME URL KEY SECRET`")
 }
 
 fn not_minio(store: &Store) -> ClientError {
     ClientError::usage(
-        format!(
-            "{} is not a MinIO server that can export its users",
-            store.alias().url
-        ),
+        format!("{} is not a MinIO server that can export its users", store.alias().url),
         "name MinIO first and Lakeport second, and use MinIO's S3 port; `mc admin cluster iam export` must work there",
     )
 }
@@ -195,9 +178,7 @@ fn member<T: DeserializeOwned>(
     zip: &mut ZipArchive<Cursor<Vec<u8>>>,
     name: &str,
 ) -> Result<T, ClientError> {
-    let file = zip
-        .by_name(&format!("iam-assets/{name}"))
-        .map_err(|_| unreadable(name))?;
+    let file = zip.by_name(&format!("iam-assets/{name}")).map_err(|_| unreadable(name))?;
     serde_json::from_reader(BufReader::new(file.take(ANSWER_MAX_BYTES as u64)))
         .map_err(|_| unreadable(name))
 }

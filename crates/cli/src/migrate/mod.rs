@@ -136,19 +136,12 @@ impl Migration {
         // The root's keys are recorded before they are created, and until they are removed.
         let former = plan.claim.iter().flat_map(|claim| &claim.root_keys);
         let root_keys = former.chain(plan.identities.root_keys());
-        self.target
-            .claim(&self.source.deployment, root_keys)
-            .await?;
+        self.target.claim(&self.source.deployment, root_keys).await?;
         self.target.create_master_keys(&plan.master_keys).await?;
         identities::apply(self, &plan.identities).await?;
-        self.target
-            .claim(&self.source.deployment, plan.identities.root_keys())
-            .await?;
+        self.target.claim(&self.source.deployment, plan.identities.root_keys()).await?;
         for bucket in &plan.buckets {
-            bucket
-                .settings
-                .apply(self, bucket.listing.is_in_target)
-                .await?;
+            bucket.settings.apply(self, bucket.listing.is_in_target).await?;
         }
         objects::copy(self, plan).await
     }

@@ -48,30 +48,19 @@ impl Plan {
             if run.report.skips(&item) {
                 continue;
             }
-            let listing = Listing::new(
-                name,
-                of_source.contains(name),
-                contents.buckets.contains(name),
-            );
+            let listing =
+                Listing::new(name, of_source.contains(name), contents.buckets.contains(name));
             if let Err(error) = BucketName::new(name) {
                 run.report.block(&item, error);
             } else if listing.is_in_source {
                 let settings = Settings::read(run, name).await?;
                 let inventory = Inventory::take(run, &listing).await?;
-                plan.buckets.push(Bucket {
-                    listing,
-                    settings,
-                    inventory,
-                });
+                plan.buckets.push(Bucket { listing, settings, inventory });
             } else if objects::is_all_imported(run, &listing).await? {
-                run.report.note(
-                    &item,
-                    "MinIO no longer has it, so its copy is to be removed",
-                );
+                run.report.note(&item, "MinIO no longer has it, so its copy is to be removed");
                 plan.removed.push(listing);
             } else {
-                run.report
-                    .note(&item, "only in Lakeport, and left as it is");
+                run.report.note(&item, "only in Lakeport, and left as it is");
             }
         }
         plan.find_master_keys(run).await?;
@@ -85,10 +74,7 @@ impl Plan {
     async fn find_master_keys(&mut self, run: &Migration) -> Result<(), ClientError> {
         for bucket in &self.buckets {
             let of_objects = bucket.inventory.kms_keys.iter().map(String::as_str);
-            for id in of_objects
-                .chain([bucket.settings.kms_key()])
-                .filter(|id| !id.is_empty())
-            {
+            for id in of_objects.chain([bucket.settings.kms_key()]).filter(|id| !id.is_empty()) {
                 match lakeport_kms::key_name(id) {
                     Ok(name) => drop(self.master_keys.insert(name.to_owned())),
                     Err(error) => run.report.block(
@@ -114,21 +100,12 @@ impl Plan {
 
     async fn check_settings(&self, run: &Migration) -> Result<(), ClientError> {
         let settings = run.target.api.get(&api::LIST_SETTINGS, []).await?.settings;
-        let value = |key: &str| {
-            settings
-                .iter()
-                .find(|setting| setting.key == key)?
-                .value
-                .as_deref()
-        };
+        let value =
+            |key: &str| settings.iter().find(|setting| setting.key == key)?.value.as_deref();
         let blocks = value("s3.block_public_access")
             .map(|text| lakeport_settings::BLOCK_PUBLIC_ACCESS.parse(text));
         if matches!(blocks, Some(Ok(true))) {
-            for bucket in self
-                .buckets
-                .iter()
-                .filter(|bucket| bucket.settings.is_public())
-            {
+            for bucket in self.buckets.iter().filter(|bucket| bucket.settings.is_public()) {
                 let item = format!("bucket-policy:{}", bucket.listing.bucket);
                 run.report.block(
                     &item,
@@ -152,45 +129,28 @@ impl Plan {
             row
         };
         let all = &self.identities;
-        let [users, groups, keys, policies] = [
-            all.users.len(),
-            all.groups.len(),
-            all.keys.len(),
-            all.policies.len(),
-        ];
+        let [users, groups, keys, policies] =
+            [all.users.len(), all.groups.len(), all.keys.len(), all.policies.len()];
         let object = json!({
             "buckets": self.buckets.iter().map(describe).collect::<Vec<_>>(),
             "users": users, "groups": groups, "accessKeys": keys, "policies": all.policies,
         });
         run.report.out.result("MigrationPlan", &object, || {
-            let rows = self.buckets.iter().map(
-                |Bucket {
-                     listing,
-                     settings,
-                     inventory,
-                 }| {
-                    vec![
-                        listing.bucket.clone(),
-                        inventory.versions.to_string(),
-                        human_bytes(inventory.bytes),
-                        format!(
-                            "{} ({})",
-                            inventory.versions_to_copy,
-                            human_bytes(inventory.bytes_to_copy)
-                        ),
-                        inventory.versions_to_remove.to_string(),
-                        settings.names().join(", "),
-                    ]
-                },
-            );
-            let headings = [
-                "BUCKET",
-                "VERSIONS",
-                "SIZE",
-                "TO COPY",
-                "TO REMOVE",
-                "SETTINGS",
-            ];
+            let rows = self.buckets.iter().map(|Bucket { listing, settings, inventory }| {
+                vec![
+                    listing.bucket.clone(),
+                    inventory.versions.to_string(),
+                    human_bytes(inventory.bytes),
+                    format!(
+                        "{} ({})",
+                        inventory.versions_to_copy,
+                        human_bytes(inventory.bytes_to_copy)
+                    ),
+                    inventory.versions_to_remove.to_string(),
+                    settings.names().join(", "),
+                ]
+            });
+            let headings = ["BUCKET", "VERSIONS", "SIZE", "TO COPY", "TO REMOVE", "SETTINGS"];
             format!(
                 "{}\nUsers: {users}, groups: {groups}, access keys: {keys}, policies: {policies}",
                 table(&headings, rows)

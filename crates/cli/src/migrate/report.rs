@@ -41,10 +41,7 @@ impl Report {
         Self {
             out,
             totals: RefCell::default(),
-            skipped: skipped
-                .iter()
-                .map(|item| (item.clone(), Cell::new(false)))
-                .collect(),
+            skipped: skipped.iter().map(|item| (item.clone(), Cell::new(false))).collect(),
             blocked: RefCell::default(),
             last_progress: Cell::new(Instant::now()),
         }
@@ -95,10 +92,7 @@ impl Report {
         let Some(first) = blocked.first() else {
             return Ok(());
         };
-        let message = format!(
-            "blockers in the plan: {}; nothing was changed",
-            blocked.len()
-        );
+        let message = format!("blockers in the plan: {}; nothing was changed", blocked.len());
         let remedy = format!(
             "change each in MinIO, or go on without it, as with --skip '{}'",
             escaped(first, &[])
@@ -112,8 +106,7 @@ impl Report {
         if self.out.json || totals.differences <= PRINTED_MAX {
             self.print("Difference", item, message);
         } else if totals.differences == PRINTED_MAX + 1 {
-            self.out
-                .note("Further differences are only counted; --json prints all.");
+            self.out.note("Further differences are only counted; --json prints all.");
         }
     }
 
@@ -131,9 +124,7 @@ impl Report {
             let line = json!({ "doing": doing, "done": done, "total": total });
             let _ = self.out.result("Progress", &line, String::new);
         } else {
-            let of = total
-                .map(|total| format!(" of {total}"))
-                .unwrap_or_default();
+            let of = total.map(|total| format!(" of {total}")).unwrap_or_default();
             self.out.note(&format!("{doing}: {done}{of}"));
         }
     }

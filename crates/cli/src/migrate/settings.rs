@@ -36,11 +36,7 @@ impl Settings {
         let (s3, report) = (&run.source.s3, &run.report);
         let mut documents = BTreeMap::new();
         for name in COPIED.into_iter().chain([LIFECYCLE]) {
-            documents.extend(
-                get(s3, bucket, name)
-                    .await?
-                    .map(|document| (name, document)),
-            );
+            documents.extend(get(s3, bucket, name).await?.map(|document| (name, document)));
         }
         for name in NOT_COPIED {
             if get(s3, bucket, name).await?.is_some() {
@@ -60,9 +56,7 @@ impl Settings {
             versioning.children.retain(|child| child.name == "Status");
         }
         if let Some(lifecycle) = documents.get_mut(LIFECYCLE) {
-            lifecycle
-                .children
-                .retain(|rule| rule.name == "Rule" && check_rule(run, bucket, rule));
+            lifecycle.children.retain(|rule| rule.name == "Rule" && check_rule(run, bucket, rule));
         }
         documents.retain(|_, document| !document.children.is_empty());
         let item = format!("bucket-policy:{bucket}");
@@ -78,23 +72,15 @@ impl Settings {
     }
 
     pub(super) fn names(&self) -> Vec<&'static str> {
-        let others = [
-            self.policy.is_some().then_some("policy"),
-            (self.quota > 0).then_some("quota"),
-        ];
-        self.documents
-            .keys()
-            .copied()
-            .chain(others.into_iter().flatten())
-            .collect()
+        let others =
+            [self.policy.is_some().then_some("policy"), (self.quota > 0).then_some("quota")];
+        self.documents.keys().copied().chain(others.into_iter().flatten()).collect()
     }
 
     /// The key of the default encryption, or nothing.
     pub(super) fn kms_key(&self) -> &str {
         let path = "Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID";
-        self.documents
-            .get("encryption")
-            .map_or("", |document| document.text_at(path))
+        self.documents.get("encryption").map_or("", |document| document.text_at(path))
     }
 
     pub(super) fn is_public(&self) -> bool {
@@ -114,8 +100,7 @@ impl Settings {
             self.apply_document(s3, name).await?;
         }
         if !self.has_equal_policy(s3).await? {
-            self.put(s3, "policy", self.policy.as_ref().map(Value::to_string))
-                .await?;
+            self.put(s3, "policy", self.policy.as_ref().map(Value::to_string)).await?;
         }
         Ok(())
     }
@@ -123,10 +108,7 @@ impl Settings {
     pub(super) async fn apply_limits(&self, run: &Migration) -> Result<(), ClientError> {
         if !self.has_equal_quota(run).await? {
             let spec = api::QuotaSpec { bytes: self.quota };
-            run.target
-                .api
-                .call(&api::PUT_QUOTA, [&self.bucket], &spec)
-                .await?;
+            run.target.api.call(&api::PUT_QUOTA, [&self.bucket], &spec).await?;
         }
         self.apply_document(&run.target.s3, LIFECYCLE).await
     }
@@ -140,11 +122,7 @@ impl Settings {
     }
 
     pub(super) async fn compare_limits(&self, run: &Migration) -> Result<(), ClientError> {
-        self.expect(
-            run,
-            LIFECYCLE,
-            self.is_equal(&run.target.s3, LIFECYCLE).await?,
-        );
+        self.expect(run, LIFECYCLE, self.is_equal(&run.target.s3, LIFECYCLE).await?);
         self.expect(run, "quota", self.has_equal_quota(run).await?);
         Ok(())
     }
@@ -203,10 +181,7 @@ fn check_rule(run: &Migration, bucket: &str, rule: &Element) -> bool {
     let item = format!("lifecycle-rule:{bucket}/{}", rule.text_at("ID"));
     let alone = Element::parent("LifecycleConfiguration", [rule.clone()]);
     let parsed = parse_lifecycle_rules(alone.to_xml().into());
-    parsed
-        .inspect_err(|why| run.report.block(&item, why))
-        .is_ok()
-        && !run.report.skips(&item)
+    parsed.inspect_err(|why| run.report.block(&item, why)).is_ok() && !run.report.skips(&item)
 }
 
 /// A document regardless of its order, and of elements that only state a default.
@@ -219,20 +194,14 @@ fn canonical(element: &Element) -> Option<String> {
 }
 
 async fn get(s3: &S3, bucket: &str, name: &str) -> Result<Option<Element>, ClientError> {
-    match s3
-        .fetch_xml(&Request::new(Method::GET, bucket).query(name, ""))
-        .await
-    {
+    match s3.fetch_xml(&Request::new(Method::GET, bucket).query(name, "")).await {
         Err(error) if status_of(&error) == Some(501) => Ok(None),
         result => Ok(optional(result)?.filter(|document| !document.children.is_empty())),
     }
 }
 
 async fn get_policy(s3: &S3, bucket: &str) -> Result<Option<Value>, ClientError> {
-    let body = optional(
-        s3.fetch(&Request::new(Method::GET, bucket).query("policy", ""))
-            .await,
-    )?;
+    let body = optional(s3.fetch(&Request::new(Method::GET, bucket).query("policy", "")).await)?;
     let parse =
         |body: Vec<u8>| serde_json::from_slice(&body).map_err(|_| s3.store().foreign(200, &body));
     body.map(parse).transpose()

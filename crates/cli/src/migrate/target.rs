@@ -47,10 +47,7 @@ impl Target {
             return Err(ClientError::refused(412, "FeatureLevel", &message)
                 .with_remedy("upgrade all nodes, and reset the setting feature_level.hold"));
         }
-        Ok(Self {
-            s3: S3::new(Store::new(alias, trust)?),
-            api,
-        })
+        Ok(Self { s3: S3::new(Store::new(alias, trust)?), api })
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, ClientError> {
@@ -58,10 +55,7 @@ impl Target {
         let store = self.s3.store();
         let root_keys = self.api.get(&api::LIST_ACCESS_KEYS, ["root"]).await?.keys;
         let root_keys: BTreeSet<String> = root_keys.into_iter().map(|key| key.access_key).collect();
-        let mut issued = users
-            .iter()
-            .flat_map(|user| &user.access_keys)
-            .chain(&root_keys);
+        let mut issued = users.iter().flat_map(|user| &user.access_keys).chain(&root_keys);
         if issued.any(|id| *id == store.alias().access_key) {
             return Err(needs_root(store));
         }
@@ -83,24 +77,16 @@ impl Target {
     ) -> Result<(), ClientError> {
         let keys: BTreeSet<String> = root_keys.map(|key| format!(" {key}")).collect();
         let change = api::UserGroupChange {
-            description: Some(format!(
-                "{CLAIM_PREFIX}{deployment}{}",
-                String::from_iter(keys)
-            )),
+            description: Some(format!("{CLAIM_PREFIX}{deployment}{}", String::from_iter(keys))),
             enabled: Some(false),
             ..api::UserGroupChange::default()
         };
-        self.api
-            .call(&api::PUT_USER_GROUP, [CLAIM_GROUP], &change)
-            .await
-            .map(drop)
+        self.api.call(&api::PUT_USER_GROUP, [CLAIM_GROUP], &change).await.map(drop)
     }
 
     /// Ends the migration: later runs find a store that is not empty.
     pub(super) async fn release(&self) -> Result<(), ClientError> {
-        self.api
-            .call(&api::DELETE_USER_GROUP, [CLAIM_GROUP], &())
-            .await
+        self.api.call(&api::DELETE_USER_GROUP, [CLAIM_GROUP], &()).await
     }
 
     pub(super) async fn create_master_keys(
@@ -116,16 +102,9 @@ impl Target {
 
 impl Contents {
     pub(super) fn claim(&self) -> Option<Claim> {
-        let text = self
-            .groups
-            .get(CLAIM_GROUP)?
-            .description
-            .strip_prefix(CLAIM_PREFIX)?;
+        let text = self.groups.get(CLAIM_GROUP)?.description.strip_prefix(CLAIM_PREFIX)?;
         let mut words = text.split(' ').map(str::to_owned);
-        Some(Claim {
-            deployment: words.next()?,
-            root_keys: words.collect(),
-        })
+        Some(Claim { deployment: words.next()?, root_keys: words.collect() })
     }
 
     /// Refuses a store that is neither empty nor claimed for this MinIO.
@@ -135,22 +114,18 @@ impl Contents {
             ("user", self.users.keys().next()),
             ("group", self.groups.keys().next()),
         ];
-        let first = first
-            .into_iter()
-            .find_map(|(kind, name)| Some((kind, name?)));
+        let first = first.into_iter().find_map(|(kind, name)| Some((kind, name?)));
         let why = match (self.claim(), first) {
             (Some(claim), _) if claim.deployment != deployment => {
-                format!(
-                    "it holds a migration from another MinIO, {}",
-                    claim.deployment
-                )
+                format!("it holds a migration from another MinIO, {}", claim.deployment)
             }
             (None, Some((kind, name))) => format!("it has the {kind} '{name}'"),
             _ => return Ok(()),
         };
         let message = format!("the target is not empty: {why}; nothing was changed");
-        Err(ClientError::refused(409, "TargetNotEmpty", &message)
-            .with_remedy("migrate to a store without buckets, users and groups; --verify-only compares any two"))
+        Err(ClientError::refused(409, "TargetNotEmpty", &message).with_remedy(
+            "migrate to a store without buckets, users and groups; --verify-only compares any two",
+        ))
     }
 }
 
@@ -158,10 +133,7 @@ pub(super) async fn bucket_names(s3: &S3) -> Result<BTreeSet<String>, ClientErro
     let (mut names, mut token) = (BTreeSet::new(), None::<String>);
     loop {
         let (page, next) = s3.buckets(token.as_deref()).await?;
-        names.extend(
-            page.iter()
-                .map(|bucket| bucket.key.trim_end_matches('/').to_owned()),
-        );
+        names.extend(page.iter().map(|bucket| bucket.key.trim_end_matches('/').to_owned()));
         if next.is_none() {
             return Ok(names);
         }

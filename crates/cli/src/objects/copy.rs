@@ -78,14 +78,9 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
     for source in &args.sources {
         match (place(source)?, &target) {
             (Place::Local(_), Place::Local(_)) => {
-                let message = format!(
-                    "neither '{source}' nor '{}' begins with an alias",
-                    args.target
-                );
-                return Err(ClientError::usage(
-                    message,
-                    "`lakeport alias list` lists the aliases",
-                ));
+                let message =
+                    format!("neither '{source}' nor '{}' begins with an alias", args.target);
+                return Err(ClientError::usage(message, "`lakeport alias list` lists the aliases"));
             }
             _ if source == "-" && (is_into_folder || args.sources.len() > 1) => {
                 return Err(ClientError::usage(
@@ -101,10 +96,7 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
         }
     }
     let is_into_folder = is_into_folder || found.has_folder || args.sources.len() > 1;
-    let (n_files, bytes) = (
-        found.items.len(),
-        found.items.iter().map(|item| item.size).sum(),
-    );
+    let (n_files, bytes) = (found.items.len(), found.items.iter().map(|item| item.size).sum());
     let progress = Progress::new(bytes, context.out);
     let add = |bytes| progress.add(bytes);
     match &target {
@@ -196,11 +188,7 @@ impl Found {
                 "to copy from a pipe, use - as the source",
             ));
         }
-        let folder = if name.is_empty() || name.ends_with('/') {
-            name
-        } else {
-            format!("{name}/")
-        };
+        let folder = if name.is_empty() || name.ends_with('/') { name } else { format!("{name}/") };
         for entry in fs::read_dir(&path).map_err(&failed)? {
             let entry = entry.map_err(&failed)?;
             let name = entry.file_name().into_string().map_err(|_| {
@@ -235,15 +223,9 @@ impl Found {
                 .into_iter()
                 .filter(|entry| !(entry.key.ends_with('/') && entry.size == Some(0)))
             {
-                let name = format!(
-                    "{base}{}",
-                    entry.key.strip_prefix(&folder).unwrap_or(&entry.key)
-                );
-                self.add(
-                    Place::Remote(remote.with_key(entry.key)),
-                    name,
-                    entry.size.unwrap_or(0),
-                )?;
+                let name =
+                    format!("{base}{}", entry.key.strip_prefix(&folder).unwrap_or(&entry.key));
+                self.add(Place::Remote(remote.with_key(entry.key)), name, entry.size.unwrap_or(0))?;
             }
             if token.is_none() {
                 return Ok(());
@@ -265,10 +247,7 @@ pub(super) async fn download(
     progress: &dyn Fn(u64),
 ) -> Result<(), ClientError> {
     if from.key.is_empty() {
-        return Err(ClientError::usage(
-            format!("'{from}' is a bucket"),
-            "write ALIAS/BUCKET/KEY",
-        ));
+        return Err(ClientError::usage(format!("'{from}' is a bucket"), "write ALIAS/BUCKET/KEY"));
     }
     let failed = |error| ClientError::local(sink_name, error);
     let mut pieces = std::pin::pin!(from.s3.read(&from.bucket, &from.key).await?);
@@ -285,11 +264,8 @@ async fn to_files(
     is_folder: bool,
     progress: &dyn Fn(u64),
 ) -> Result<(), ClientError> {
-    let leaves_folder = |item: &&Item| {
-        item.name
-            .split('/')
-            .any(|part| matches!(part, "" | "." | ".."))
-    };
+    let leaves_folder =
+        |item: &&Item| item.name.split('/').any(|part| matches!(part, "" | "." | ".."));
     if let Some(item) = items.iter().filter(|_| is_folder).find(leaves_folder) {
         let message = format!(
             "the key '{}' has an empty, '.' or '..' segment, so it is not a file name",
@@ -304,11 +280,7 @@ async fn to_files(
         let Place::Remote(from) = &item.from else {
             return Ok(());
         };
-        let path = if is_folder {
-            target.join(&item.name)
-        } else {
-            target.to_owned()
-        };
+        let path = if is_folder { target.join(&item.name) } else { target.to_owned() };
         let (failed, rendered) = (local_error(&path), path.display().to_string());
         let existing = fs::symlink_metadata(&path).ok();
         if existing.as_ref().is_some_and(|found| !found.is_file()) {
@@ -321,30 +293,20 @@ async fn to_files(
             )
             .await;
         }
-        let folder = path
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty())
-            .unwrap_or(Path::new("."));
+        let folder =
+            path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         fs::create_dir_all(folder).map_err(&failed)?;
         // The file appears only when it is complete. The umask applies to its mode.
-        let file = tempfile::Builder::new()
-            .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(folder);
+        let file =
+            tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder);
         let mut file = file.map_err(&failed)?;
         if let Some(existing) = existing {
-            file.as_file()
-                .set_permissions(existing.permissions())
-                .map_err(&failed)?;
+            file.as_file().set_permissions(existing.permissions()).map_err(&failed)?;
         }
         download(from, &mut file, &rendered, progress).await?;
-        file.persist(&path)
-            .map(drop)
-            .map_err(|error| failed(error.error))
+        file.persist(&path).map(drop).map_err(|error| failed(error.error))
     });
-    stream::iter(downloads)
-        .buffer_unordered(AT_ONCE)
-        .try_collect()
-        .await
+    stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await
 }
 
 async fn to_objects(
@@ -355,11 +317,7 @@ async fn to_objects(
 ) -> Result<(), ClientError> {
     let mut files = Vec::new();
     for Item { from, name, size } in items {
-        let key = if is_folder {
-            format!("{}{name}", target.folder())
-        } else {
-            target.key.clone()
-        };
+        let key = if is_folder { format!("{}{name}", target.folder()) } else { target.key.clone() };
         match from {
             Place::Local(path) => files.push((Content::of_file(path, size), key)),
             Place::Remote(from) => {

@@ -92,12 +92,7 @@ impl Remote {
             ));
         }
         let s3 = S3::new(Store::new(alias_of(&alias)?, &context.trust)?);
-        Ok(Self {
-            s3,
-            alias,
-            bucket,
-            key,
-        })
+        Ok(Self { s3, alias, bucket, key })
     }
 
     fn in_bucket(self) -> Result<Self, ClientError> {
@@ -129,17 +124,11 @@ impl Remote {
     }
 
     fn with_key(&self, key: String) -> Self {
-        Self {
-            key,
-            ..self.clone()
-        }
+        Self { key, ..self.clone() }
     }
 
     fn not_found(&self, what: &'static str) -> ClientError {
-        ClientError::NotFound {
-            what,
-            name: self.to_string(),
-        }
+        ClientError::NotFound { what, name: self.to_string() }
     }
 
     /// A page of what is in it, taken as a folder.
@@ -193,15 +182,10 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
         let parse = |text: &str| Remote::parse(text, context);
         let bucket_done = |target: &Remote, done: &str| {
             let text = format!("Bucket '{}' {done}.", target.bucket);
-            context
-                .out
-                .done("Bucket", &json!({ "bucket": target.bucket }), &text)
+            context.out.done("Bucket", &json!({ "bucket": target.bucket }), &text)
         };
         match command {
-            ObjectCommand::Mb {
-                target,
-                ignore_existing,
-            } => {
+            ObjectCommand::Mb { target, ignore_existing } => {
                 let target = parse(&target)?.bucket_only()?;
                 match target.s3.create_bucket(&target.bucket).await {
                     Err(error) if ignore_existing && error.code().starts_with("BucketAlready") => {
@@ -239,11 +223,7 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
                 }
                 Ok(())
             }
-            ObjectCommand::Rm {
-                targets,
-                recursive,
-                force,
-            } => {
+            ObjectCommand::Rm { targets, recursive, force } => {
                 for target in targets {
                     remove(&parse(&target)?.in_bucket()?, recursive, force, context).await?;
                 }
@@ -258,18 +238,10 @@ async fn list(target: &Remote, is_recursive: bool, context: &Context) -> Result<
     let (folder, mut token, mut is_empty) = (target.folder(), None, true);
     let print = |entry: &crate::s3::Entry, kind: &str, base: &str| {
         context.out.result(kind, entry, || {
-            let time = entry
-                .last_modified
-                .as_deref()
-                .and_then(|time| time.get(..19));
-            let time = time
-                .map(|time| format!("{}Z", time.replace('T', " ")))
-                .unwrap_or_default();
-            let name = entry
-                .key
-                .strip_prefix(base)
-                .filter(|name| !name.is_empty())
-                .unwrap_or(&entry.key);
+            let time = entry.last_modified.as_deref().and_then(|time| time.get(..19));
+            let time = time.map(|time| format!("{}Z", time.replace('T', " "))).unwrap_or_default();
+            let name =
+                entry.key.strip_prefix(base).filter(|name| !name.is_empty()).unwrap_or(&entry.key);
             format!(
                 "{time:20}  {:>10}  {}",
                 entry.size.map(human_bytes).unwrap_or_default(),
@@ -297,16 +269,9 @@ async fn list(target: &Remote, is_recursive: bool, context: &Context) -> Result<
         }
     }
     if is_empty && !target.key.is_empty() {
-        let (entries, _) = target
-            .s3
-            .entries(&target.bucket, &target.key, false, None)
-            .await?;
+        let (entries, _) = target.s3.entries(&target.bucket, &target.key, false, None).await?;
         let object = entries.iter().find(|entry| entry.key == target.key);
-        return print(
-            object.ok_or_else(|| target.not_found("object or folder"))?,
-            "Object",
-            "",
-        );
+        return print(object.ok_or_else(|| target.not_found("object or folder"))?, "Object", "");
     }
     if is_empty {
         context.out.note("no results");
@@ -332,10 +297,7 @@ async fn remove(
     let is_object = !is_folder && target.size().await?.is_some();
     if is_object {
         target.refuse_if_also_folder(is_recursive).await?;
-        target
-            .s3
-            .delete_all(&target.bucket, std::slice::from_ref(&target.key))
-            .await?;
+        target.s3.delete_all(&target.bucket, std::slice::from_ref(&target.key)).await?;
         return done(1);
     }
     let (mut entries, mut token) = target.first_objects().await?;
@@ -358,9 +320,7 @@ async fn remove(
         if token.is_none() {
             return done(n_removed);
         }
-        context
-            .out
-            .note(&format!("{n_removed} objects removed so far"));
+        context.out.note(&format!("{n_removed} objects removed so far"));
         (entries, token) = target.entries(true, token.as_deref()).await?;
     }
 }

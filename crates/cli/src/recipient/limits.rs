@@ -24,11 +24,7 @@ pub(crate) struct LimitArgs {
 impl LimitArgs {
     /// Whether any flag was given.
     pub(crate) fn is_given(&self) -> bool {
-        let flags = [
-            self.requests_per_second,
-            self.concurrency,
-            self.bytes_per_second,
-        ];
+        let flags = [self.requests_per_second, self.concurrency, self.bytes_per_second];
         flags.iter().any(Option::is_some)
     }
 

@@ -36,10 +36,7 @@ enum Verb {
   lakeport recipient create here/acme --allow-address 203.0.113.0/24 --endpoint https://acme.share.example.com")]
     Create(CreateArgs),
     /// List recipients, and warn about tokens that expire soon
-    #[command(
-        visible_alias = "ls",
-        before_help = "Examples:\n  lakeport recipient list here"
-    )]
+    #[command(visible_alias = "ls", before_help = "Examples:\n  lakeport recipient list here")]
     List(AliasArg),
     /// Show a recipient with its shares and tokens
     #[command(before_help = "Examples:\n  lakeport recipient info here/acme")]
@@ -172,9 +169,7 @@ pub fn run(args: RecipientArgs, context: &Context) -> Task<'_> {
             Verb::List(AliasArg { alias }) => {
                 let api = context.api(&alias)?;
                 let recipients = api.get(&api::LIST_RECIPIENTS, []).await?.recipients;
-                context
-                    .out
-                    .list("Recipient", &recipients, &text::HEADINGS, text::row)?;
+                context.out.list("Recipient", &recipients, &text::HEADINGS, text::row)?;
                 for recipient in &recipients {
                     warn(recipient, context);
                 }
@@ -183,9 +178,7 @@ pub fn run(args: RecipientArgs, context: &Context) -> Task<'_> {
             Verb::Info(named) => {
                 let (api, name) = named.open(context)?;
                 let recipient = api.get(&api::GET_RECIPIENT, [name]).await?;
-                context
-                    .out
-                    .result("Recipient", &recipient, || text::info(&recipient))?;
+                context.out.result("Recipient", &recipient, || text::info(&recipient))?;
                 warn(&recipient, context);
                 Ok(())
             }
@@ -194,9 +187,7 @@ pub fn run(args: RecipientArgs, context: &Context) -> Task<'_> {
                 let (api, name) = named.open(context)?;
                 api.call(&api::DELETE_RECIPIENT, [name], &()).await?;
                 let text = format!("Recipient '{name}' removed.");
-                context
-                    .out
-                    .done("RecipientRemoved", &json!({ "name": name }), &text)
+                context.out.done("RecipientRemoved", &json!({ "name": name }), &text)
             }
             Verb::Grant(args) => change_shares(args, true, context).await,
             Verb::Revoke(args) => change_shares(args, false, context).await,
@@ -219,10 +210,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         suspended: false,
         limits: args.settings.limits.over(Limits::default()),
     };
-    let created = context
-        .api(alias)?
-        .call(&api::CREATE_RECIPIENT, [], &spec)
-        .await?;
+    let created = context.api(alias)?.call(&api::CREATE_RECIPIENT, [], &spec).await?;
     done(&created, "created", context)?;
     context.out.note(&format!(
         "it has no token yet: lakeport recipient token create {alias}/{} --expires 90d --activation-link", lakeport_doctor::shell_word(name)
@@ -234,10 +222,7 @@ async fn update(args: UpdateArgs, context: &Context) -> Result<(), ClientError> 
     let (api, name) = args.named.open(context)?;
     let settings = args.settings;
     let sets_addresses = args.allow_any_address || !settings.allow_address.is_empty();
-    let removed = args
-        .remove_property
-        .into_iter()
-        .map(|name| (name, Vec::new()));
+    let removed = args.remove_property.into_iter().map(|name| (name, Vec::new()));
     let mut change = RecipientChange {
         endpoint: settings.endpoint(),
         description: settings.description,
@@ -277,15 +262,9 @@ async fn change_shares(
     let prefix = format!("{alias}/");
     let shares = args.shares.iter();
     let shares = shares.map(|share| share.strip_prefix(&prefix).unwrap_or(share).to_owned());
-    let names = ShareNames {
-        shares: shares.collect(),
-    };
+    let names = ShareNames { shares: shares.collect() };
     let changed = context.api(alias)?.call(route, [name], &names).await?;
-    done(
-        &changed,
-        &format!("{verb} {}", names.shares.join(", ")),
-        context,
-    )
+    done(&changed, &format!("{verb} {}", names.shares.join(", ")), context)
 }
 
 async fn set_suspended(
@@ -294,16 +273,9 @@ async fn set_suspended(
     context: &Context,
 ) -> Result<(), ClientError> {
     let (api, name) = named.open(context)?;
-    let change = RecipientChange {
-        suspended: Some(suspended),
-        ..RecipientChange::default()
-    };
+    let change = RecipientChange { suspended: Some(suspended), ..RecipientChange::default() };
     let changed = api.call(&api::UPDATE_RECIPIENT, [name], &change).await?;
-    done(
-        &changed,
-        if suspended { "suspended" } else { "resumed" },
-        context,
-    )
+    done(&changed, if suspended { "suspended" } else { "resumed" }, context)
 }
 
 fn done(recipient: &RecipientView, what: &str, context: &Context) -> Result<(), ClientError> {
@@ -316,8 +288,6 @@ fn done(recipient: &RecipientView, what: &str, context: &Context) -> Result<(), 
 
 fn warn(recipient: &RecipientView, context: &Context) {
     for warning in &recipient.warnings {
-        context
-            .out
-            .warning(&format!("recipient '{}': {warning}", recipient.name));
+        context.out.warning(&format!("recipient '{}': {warning}", recipient.name));
     }
 }

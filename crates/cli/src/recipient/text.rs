@@ -5,23 +5,10 @@ use crate::local_time::{local, local_or_never};
 use crate::output::{printable, table};
 use lakeport_admin_api::{RecipientToken, RecipientView, TokenType, TokenView};
 
-pub(super) const HEADINGS: [&str; 6] = [
-    "NAME",
-    "STATE",
-    "SHARES",
-    "TOKENS",
-    "LAST USED",
-    "DESCRIPTION",
-];
-pub(super) const TOKEN_HEADINGS: [&str; 7] = [
-    "TOKEN ID",
-    "TYPE",
-    "STATE",
-    "EXPIRES",
-    "LAST USED",
-    "LIMITS",
-    "DESCRIPTION",
-];
+pub(super) const HEADINGS: [&str; 6] =
+    ["NAME", "STATE", "SHARES", "TOKENS", "LAST USED", "DESCRIPTION"];
+pub(super) const TOKEN_HEADINGS: [&str; 7] =
+    ["TOKEN ID", "TYPE", "STATE", "EXPIRES", "LAST USED", "LIMITS", "DESCRIPTION"];
 
 pub(super) fn row(recipient: &RecipientView) -> Vec<String> {
     vec![
@@ -37,17 +24,9 @@ pub(super) fn row(recipient: &RecipientView) -> Vec<String> {
 pub(super) fn token_row(token: &TokenView) -> Vec<String> {
     let state = match token {
         TokenView { expired: true, .. } => "expired",
-        TokenView {
-            replaced_by: Some(_),
-            ..
-        } => "rotated",
-        TokenView {
-            link_expires_at: Some(_),
-            ..
-        } => "not activated",
-        TokenView {
-            expires_soon: true, ..
-        } => "expires soon",
+        TokenView { replaced_by: Some(_), .. } => "rotated",
+        TokenView { link_expires_at: Some(_), .. } => "not activated",
+        TokenView { expires_soon: true, .. } => "expires soon",
         _ => "active",
     };
     vec![
@@ -55,10 +34,7 @@ pub(super) fn token_row(token: &TokenView) -> Vec<String> {
         token.token_type.to_string(),
         state.to_owned(),
         local_or_never(token.expires_at.as_deref()),
-        last_use(
-            token.last_used_at.as_deref(),
-            token.last_used_from.as_deref(),
-        ),
+        last_use(token.last_used_at.as_deref(), token.last_used_from.as_deref()),
         limits_text(token.limits),
         token.description.clone(),
     ]
@@ -69,20 +45,14 @@ pub(super) fn info(recipient: &RecipientView) -> String {
         [] => "any".to_owned(),
         ranges => ranges.join(", "),
     };
-    let used = last_use(
-        recipient.last_used_at.as_deref(),
-        recipient.last_used_from.as_deref(),
-    );
+    let used = last_use(recipient.last_used_at.as_deref(), recipient.last_used_from.as_deref());
     let mut lines = vec![
         format!("Recipient: {}", recipient.name),
         format!("ID: {}", recipient.id),
         format!("State: {}", state(recipient)),
         format!("Shares: {}", shares(recipient)),
         format!("Allowed addresses: {addresses}"),
-        format!(
-            "Endpoint: {}",
-            recipient.endpoint.as_deref().unwrap_or("default")
-        ),
+        format!("Endpoint: {}", recipient.endpoint.as_deref().unwrap_or("default")),
         format!("Limits: {}", limits_text(recipient.limits)),
         format!("Created: {}", local(&recipient.created_at)),
         format!("Last used: {used}"),
@@ -98,10 +68,7 @@ pub(super) fn info(recipient: &RecipientView) -> String {
     );
     lines.push(format!("Tokens: {}", recipient.token_count));
     if !recipient.tokens.is_empty() {
-        lines.push(table(
-            &TOKEN_HEADINGS,
-            recipient.tokens.iter().map(token_row),
-        ));
+        lines.push(table(&TOKEN_HEADINGS, recipient.tokens.iter().map(token_row)));
     }
     for token in &recipient.tokens {
         if let Some(policy) = &token.federation {

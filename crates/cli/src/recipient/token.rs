@@ -157,9 +157,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
         Verb::List(named) => {
             let (api, name) = named.open(context)?;
             let tokens = api.get(&api::LIST_RECIPIENT_TOKENS, [name]).await?.tokens;
-            context
-                .out
-                .list("Token", &tokens, &text::TOKEN_HEADINGS, text::token_row)?;
+            context.out.list("Token", &tokens, &text::TOKEN_HEADINGS, text::token_row)?;
             warn_of_expiry(&tokens, context);
             Ok(())
         }
@@ -175,10 +173,7 @@ pub(super) async fn run(args: TokenArgs, context: &Context) -> Result<(), Client
                 activation_link: args.link.activation_link,
                 link_expires: args.link.link_expires,
             };
-            let issued = context
-                .api(alias)?
-                .call(&api::ROTATE_TOKEN, [name], &rotation)
-                .await?;
+            let issued = context.api(alias)?.call(&api::ROTATE_TOKEN, [name], &rotation).await?;
             print_issued(alias, &issued, file, context)
         }
         Verb::Update { token, change } => {
@@ -201,17 +196,11 @@ impl NamedToken {
         let (alias, name) = self.named.parts()?;
         let api = context.api(alias)?;
         let token = api.get(&api::GET_TOKEN, [&self.token_id]).await?;
-        if token
-            .recipient
-            .is_some_and(|own| own.to_lowercase() == name.to_lowercase())
-        {
+        if token.recipient.is_some_and(|own| own.to_lowercase() == name.to_lowercase()) {
             return Ok(api);
         }
         Err(ClientError::usage(
-            format!(
-                "token '{}' does not belong to recipient '{name}'",
-                self.token_id
-            ),
+            format!("token '{}' does not belong to recipient '{name}'", self.token_id),
             format!("`lakeport recipient token list {alias}/{name}` lists its tokens"),
         ))
     }
@@ -220,12 +209,7 @@ impl NamedToken {
 pub(crate) async fn info(api: &Api, id: &str, context: &Context) -> Result<(), ClientError> {
     check_id(id)?;
     let token = api.get(&api::GET_TOKEN, [id]).await?;
-    context.out.item(
-        "Token",
-        &token,
-        &text::TOKEN_HEADINGS,
-        &text::token_row(&token),
-    )
+    context.out.item("Token", &token, &text::TOKEN_HEADINGS, &text::token_row(&token))
 }
 
 async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> {
@@ -247,9 +231,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         limits: args.limits.over(Limits::default()),
     };
     let api = context.api(alias)?;
-    let issued = api
-        .call(&api::CREATE_RECIPIENT_TOKEN, [name], &request)
-        .await?;
+    let issued = api.call(&api::CREATE_RECIPIENT_TOKEN, [name], &request).await?;
     print_issued(alias, &issued, file, context)
 }
 
@@ -261,10 +243,7 @@ pub(crate) async fn update(
     context: &Context,
 ) -> Result<(), ClientError> {
     check_id(id)?;
-    let mut change = TokenChange {
-        description: args.description,
-        ..TokenChange::default()
-    };
+    let mut change = TokenChange { description: args.description, ..TokenChange::default() };
     if args.limits.is_given() {
         let current = api.get(&api::GET_TOKEN, [id]).await?;
         change.limits = Some(args.limits.over(current.limits));
@@ -275,9 +254,7 @@ pub(crate) async fn update(
         return Err(ClientError::usage("nothing to change", remedy));
     }
     let token = api.call(&api::UPDATE_TOKEN, [id], &change).await?;
-    context
-        .out
-        .done("Token", &token, &format!("Token '{id}' updated."))
+    context.out.done("Token", &token, &format!("Token '{id}' updated."))
 }
 
 /// Removes any token.
@@ -290,9 +267,7 @@ pub(crate) async fn remove(api: &Api, id: &str, context: &Context) -> Result<(),
 pub(crate) fn warn_of_expiry(tokens: &[TokenView], context: &Context) {
     for token in tokens.iter().filter(|token| token.expires_soon) {
         let end = token.expires_at.as_deref().map(local).unwrap_or_default();
-        context
-            .out
-            .warning(&format!("token {} expires at {end}", token.token_id));
+        context.out.warning(&format!("token {} expires at {end}", token.token_id));
     }
 }
 

@@ -53,16 +53,9 @@ pub(crate) type Page = (Vec<Entry>, Option<String>);
 
 /// A request without a body, with the parameters that have a value.
 pub(super) fn request(method: Method, path: String, query: &[(&str, Option<&str>)]) -> Request {
-    let query = query
-        .iter()
-        .filter_map(|(name, value)| Some(((*name).to_owned(), (*value)?.to_owned())));
-    Request {
-        method,
-        path,
-        query: query.collect(),
-        headers: HeaderMap::new(),
-        body: Bytes::new(),
-    }
+    let query =
+        query.iter().filter_map(|(name, value)| Some(((*name).to_owned(), (*value)?.to_owned())));
+    Request { method, path, query: query.collect(), headers: HeaderMap::new(), body: Bytes::new() }
 }
 
 impl S3 {
@@ -81,27 +74,17 @@ impl S3 {
 
     async fn document<T: DeserializeOwned>(&self, request: &Request) -> Result<T, ClientError> {
         let store = self.transport.store();
-        let body = store
-            .body(self.transport.send(request).await?)
-            .await
-            .map_err(harmless)?;
+        let body = store.body(self.transport.send(request).await?).await.map_err(harmless)?;
         quick_xml::de::from_reader(&body[..]).map_err(|_| store.foreign(200, &body))
     }
 
     pub(crate) async fn buckets(&self, token: Option<&str>) -> Result<Page, ClientError> {
         let list: BucketList = self
-            .document(&request(
-                Method::GET,
-                "/".to_owned(),
-                &[("continuation-token", token)],
-            ))
+            .document(&request(Method::GET, "/".to_owned(), &[("continuation-token", token)]))
             .await?;
         let mut entries = list.buckets.all;
         entries.iter_mut().for_each(|bucket| bucket.key.push('/'));
-        Ok((
-            entries,
-            list.continuation_token.filter(|token| !token.is_empty()),
-        ))
+        Ok((entries, list.continuation_token.filter(|token| !token.is_empty())))
     }
 
     /// The objects whose keys begin with `prefix`. Unless `is_recursive`, subfolders stand for their objects.
@@ -119,25 +102,15 @@ impl S3 {
             ("delimiter", (!is_recursive).then_some("/")),
             ("continuation-token", token),
         ];
-        let level: Level = self
-            .document(&request(Method::GET, format!("/{bucket}/"), &query))
-            .await?;
-        let mut entries: Vec<Entry> = level
-            .contents
-            .into_iter()
-            .chain(level.common_prefixes)
-            .collect();
+        let level: Level =
+            self.document(&request(Method::GET, format!("/{bucket}/"), &query)).await?;
+        let mut entries: Vec<Entry> =
+            level.contents.into_iter().chain(level.common_prefixes).collect();
         for entry in &mut entries {
-            entry.key = percent_decode_str(&entry.key.replace('+', " "))
-                .decode_utf8_lossy()
-                .into_owned();
+            entry.key =
+                percent_decode_str(&entry.key.replace('+', " ")).decode_utf8_lossy().into_owned();
         }
         entries.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok((
-            entries,
-            level
-                .next_continuation_token
-                .filter(|token| !token.is_empty()),
-        ))
+        Ok((entries, level.next_continuation_token.filter(|token| !token.is_empty())))
     }
 }

@@ -60,9 +60,7 @@ impl S3 {
                 }
             }
         }
-        Ok(Self {
-            transport: self.transport.with_encryption(headers),
-        })
+        Ok(Self { transport: self.transport.with_encryption(headers) })
     }
 
     /// How an object is encrypted.

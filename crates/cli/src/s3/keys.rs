@@ -121,11 +121,7 @@ impl Listing {
             true => Some(objects.last()?.key.clone()),
             false => None,
         };
-        Some(ListPage {
-            objects,
-            next_after,
-            ..ListPage::default()
-        })
+        Some(ListPage { objects, next_after, ..ListPage::default() })
     }
 }
 
@@ -141,9 +137,7 @@ impl Deletion {
         };
         // A vacuum passes over that refusal, so it must not hide another one.
         let first = errors.into_iter().min_by_key(|error| {
-            error
-                .message
-                .starts_with(lakeport_table_read::KEPT_FOR_PUBLISHING)
+            error.message.starts_with(lakeport_table_read::KEPT_FOR_PUBLISHING)
         });
         first.map_or(Ok(()), |error| Err(error.with_status(status)))
     }
@@ -232,18 +226,9 @@ mod tests {
             Some(deletion.check().map_or_else(|e| e.exit_code(), |()| 0))
         };
         let denied = "<Error><Key>a</Key><Code>AccessDenied</Code></Error>";
-        assert_eq!(
-            exit_code("<DeleteResult xmlns=\"x\"></DeleteResult>"),
-            Some(0)
-        );
-        assert_eq!(
-            exit_code(&format!("<DeleteResult>{denied}</DeleteResult>")),
-            Some(4)
-        );
-        assert_eq!(
-            exit_code("<Error><Code>InternalError</Code></Error>"),
-            Some(1)
-        );
+        assert_eq!(exit_code("<DeleteResult xmlns=\"x\"></DeleteResult>"), Some(0));
+        assert_eq!(exit_code(&format!("<DeleteResult>{denied}</DeleteResult>")), Some(4));
+        assert_eq!(exit_code("<Error><Code>InternalError</Code></Error>"), Some(1));
         assert_eq!(exit_code("<html></html>"), None);
     }
 }

@@ -45,9 +45,7 @@ pub(crate) struct S3 {
 impl S3 {
     /// Nothing is sent yet.
     pub(crate) fn new(store: Store) -> Self {
-        Self {
-            transport: Transport::new(store),
-        }
+        Self { transport: Transport::new(store) }
     }
 
     /// The bytes of an object of any size.
@@ -62,10 +60,7 @@ impl S3 {
 
     /// The size of an object; `None` if it does not exist.
     pub(crate) async fn size(&self, bucket: &str, key: &str) -> Result<Option<u64>, ClientError> {
-        let options = GetOptions {
-            head: true,
-            ..GetOptions::default()
-        };
+        let options = GetOptions { head: true, ..GetOptions::default() };
         match self.open(bucket, key, options).await {
             Ok(object) => Ok(Some(object.meta.size)),
             // A response to HEAD has no error document.
@@ -132,11 +127,7 @@ impl S3 {
 
     /// The error of the transport, or else what `object_store` found wrong with a response.
     fn explain(&self, error: &object_store::Error) -> ClientError {
-        let invalid = || {
-            self.transport
-                .store()
-                .foreign(200, error.to_string().as_bytes())
-        };
+        let invalid = || self.transport.store().foreign(200, error.to_string().as_bytes());
         transport::failure_in(error).unwrap_or_else(invalid)
     }
 }
@@ -182,10 +173,7 @@ mod tests {
         ] {
             let (request, result) = put_new(key, http("200 OK\r\netag: \"1\"", "")).await;
             result.unwrap();
-            assert!(
-                request.starts_with(&format!("PUT /b%201/{sent} HTTP/1.1")),
-                "{request}"
-            );
+            assert!(request.starts_with(&format!("PUT /b%201/{sent} HTTP/1.1")), "{request}");
             assert!(
                 request.contains("if-none-match: *") && request.contains("Credential=AKID/"),
                 "{request}"
@@ -199,10 +187,7 @@ mod tests {
     #[tokio::test]
     async fn the_error_of_the_store_comes_through() {
         let body = "<Error><Code>AccessDenied</Code><Message>no</Message></Error>";
-        let error = put_new("t/0.json", http("403 Forbidden", body))
-            .await
-            .1
-            .unwrap_err();
+        let error = put_new("t/0.json", http("403 Forbidden", body)).await.1.unwrap_err();
         assert_eq!((error.code(), error.exit_code()), ("AccessDenied", 4));
         assert_eq!(error.to_string(), "no");
     }

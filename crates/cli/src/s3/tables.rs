@@ -32,22 +32,14 @@ pub(crate) struct RemoteTables {
 
 impl RemoteTables {
     pub(crate) fn new(store: Store, kms_key: Option<String>) -> Self {
-        Self {
-            s3: S3::new(store),
-            refused: Arc::default(),
-            kms_key,
-            default: Arc::default(),
-        }
+        Self { s3: S3::new(store), refused: Arc::default(), kms_key, default: Arc::default() }
     }
 
     /// What is known of the place where an object derived from `source` is written.
     async fn target(&self, bucket: &str, source: &SourceEncryption) -> EncryptionTarget {
         // Without headers the store applies its defaults by itself.
         if source.is_plaintext() || self.kms_key.is_some() {
-            return EncryptionTarget {
-                required_key: self.kms_key.clone(),
-                default: None,
-            };
+            return EncryptionTarget { required_key: self.kms_key.clone(), default: None };
         }
         let ask = || async {
             EncryptionTarget {
@@ -71,9 +63,7 @@ impl RemoteTables {
         let s3 = self.s3.encrypting(sse.as_ref());
         let written = write(s3.map_err(|error| self.unavailable(error))?).await;
         let is_implied = |error: &ClientError| match status_of(error) {
-            Some(400) => error
-                .to_string()
-                .contains(&OTHER_THAN_TABLE_KEY.to_string()),
+            Some(400) => error.to_string().contains(&OTHER_THAN_TABLE_KEY.to_string()),
             Some(403) => target.is_implied(sse.as_ref()),
             _ => false,
         };
@@ -91,9 +81,9 @@ impl RemoteTables {
     /// What tables are told of a failure.
     fn explain(&self, error: ClientError, key: &str) -> StoreError {
         match status_of(&error) {
-            Some(404) if error.code() != "NoSuchBucket" => StoreError::NotFound {
-                key: key.to_owned(),
-            },
+            Some(404) if error.code() != "NoSuchBucket" => {
+                StoreError::NotFound { key: key.to_owned() }
+            }
             Some(416) => StoreError::Range { size: 0 },
             _ => self.unavailable(error),
         }
@@ -141,10 +131,7 @@ impl TableStore for RemoteTables {
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
         let options = GetOptions::new().with_head(true);
         let object = self.s3.open(bucket, key, options).await;
-        Ok(facts(
-            key,
-            &object.map_err(|error| self.explain(error, key))?.meta,
-        ))
+        Ok(facts(key, &object.map_err(|error| self.explain(error, key))?.meta))
     }
 
     async fn read(
@@ -166,18 +153,14 @@ impl TableStore for RemoteTables {
     async fn list(&self, request: &ListFrom<'_>) -> Result<ListPage, StoreError> {
         let mut after = request.after.to_owned();
         loop {
-            let from = ListFrom {
-                after: &after,
-                ..request.clone()
-            };
+            let from = ListFrom { after: &after, ..request.clone() };
             let page = self.s3.list(&from).await;
             let mut page = page.map_err(|error| self.explain(error, request.prefix))?;
             let is_here = |key: &str| {
                 let name = key.strip_prefix(request.prefix);
                 name.is_some_and(|name| !name.contains('/'))
             };
-            page.objects
-                .retain(|object| request.is_recursive || is_here(&object.key));
+            page.objects.retain(|object| request.is_recursive || is_here(&object.key));
             match page.next_after {
                 Some(next) if page.objects.is_empty() => after = next,
                 _ => return Ok(page),

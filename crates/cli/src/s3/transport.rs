@@ -181,9 +181,7 @@ impl HttpConnector for Transport {
 
 impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Transport")
-            .field(&self.0.url().as_str())
-            .finish()
+        f.debug_tuple("Transport").field(&self.0.url().as_str()).finish()
     }
 }
 
@@ -196,10 +194,7 @@ mod tests {
         let text = "<?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code>\
                     <Message>a &lt;b&gt; &amp;amp;</Message></Error>";
         let error = error_in(404, text.as_bytes()).unwrap();
-        assert_eq!(
-            (error.exit_code(), error.to_string()),
-            (5, "a <b> &amp;".to_owned())
-        );
+        assert_eq!((error.exit_code(), error.to_string()), (5, "a <b> &amp;".to_owned()));
         for other in ["<CompleteMultipartUploadResult/>", "", "Bad Gateway"] {
             assert!(error_in(200, other.as_bytes()).is_none(), "{other}");
         }

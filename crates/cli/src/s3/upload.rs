@@ -68,9 +68,7 @@ impl Upload<'_> {
         if size <= part_bytes {
             let _room = self.room.acquire().await;
             let bytes = read(content, 0, size)?;
-            self.s3
-                .put(self.bucket, key, bytes, PutMode::Overwrite)
-                .await?;
+            self.s3.put(self.bucket, key, bytes, PutMode::Overwrite).await?;
             (self.progress)(size);
             return Ok(());
         }
@@ -109,13 +107,7 @@ impl Upload<'_> {
         let error = self.s3.explain(&error);
         let may_exist = matches!(error, ClientError::Foreign { status: 200, .. })
             || error.code() == "NoSuchUpload";
-        if may_exist
-            && self
-                .client
-                .head(path)
-                .await
-                .is_ok_and(|object| object.size == size)
-        {
+        if may_exist && self.client.head(path).await.is_ok_and(|object| object.size == size) {
             return Ok(());
         }
         Err(error)

@@ -59,10 +59,7 @@ impl<'a> Versions<'a> {
             && let Some(markers) = self.next.take()
         {
             let mut request = self.first.clone();
-            for (name, value) in [
-                ("key-marker", &markers.0),
-                ("version-id-marker", &markers.1),
-            ] {
+            for (name, value) in [("key-marker", &markers.0), ("version-id-marker", &markers.1)] {
                 if !value.is_empty() {
                     request = request.query(name, value);
                 }
@@ -79,9 +76,9 @@ impl<'a> Versions<'a> {
         let mut versions = Vec::new();
         while self.peek().await? == Some(key) {
             if versions.len() == KEY_VERSIONS_MAX {
-                return Err(self.invalid(&format!(
-                    "'{key}' has more than {KEY_VERSIONS_MAX} versions"
-                )));
+                return Err(
+                    self.invalid(&format!("'{key}' has more than {KEY_VERSIONS_MAX} versions"))
+                );
             }
             versions.extend(self.page.pop_front().map(|(_, version)| version));
         }
@@ -96,8 +93,7 @@ impl<'a> Versions<'a> {
     fn read(&mut self, page: &Element) -> Option<()> {
         for entry in &page.children {
             if matches!(entry.name.as_str(), "Version" | "DeleteMarker") {
-                self.page
-                    .push_back((decode_key(entry.text_at("Key"))?, version(entry)?));
+                self.page.push_back((decode_key(entry.text_at("Key"))?, version(entry)?));
             }
         }
         if page.text_at("IsTruncated").parse().ok()? {
@@ -140,8 +136,6 @@ fn version(entry: &Element) -> Option<Version> {
 
 /// A time in RFC 3339. One before 1970 is 0.
 pub(crate) fn parse_time_ms(text: &str) -> Option<u64> {
-    let nanos = OffsetDateTime::parse(text, &Rfc3339)
-        .ok()?
-        .unix_timestamp_nanos();
+    let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
     Some(u64::try_from(nanos / 1_000_000).unwrap_or(0))
 }

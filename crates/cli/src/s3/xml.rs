@@ -17,18 +17,11 @@ pub(crate) struct Element {
 
 impl Element {
     pub(crate) fn leaf(name: &str, text: impl Into<String>) -> Self {
-        Self {
-            name: name.to_owned(),
-            text: text.into(),
-            children: Vec::new(),
-        }
+        Self { name: name.to_owned(), text: text.into(), children: Vec::new() }
     }
 
     pub(crate) fn parent(name: &str, children: impl IntoIterator<Item = Self>) -> Self {
-        Self {
-            children: children.into_iter().collect(),
-            ..Self::leaf(name, "")
-        }
+        Self { children: children.into_iter().collect(), ..Self::leaf(name, "") }
     }
 
     /// The root of a complete document.
@@ -63,10 +56,7 @@ impl Element {
     /// The first descendant at a path such as `Owner/ID`, ignoring case.
     pub(crate) fn find(&self, path: &str) -> Option<&Self> {
         path.split('/').try_fold(self, |element, name| {
-            element
-                .children
-                .iter()
-                .find(|child| child.name.eq_ignore_ascii_case(name))
+            element.children.iter().find(|child| child.name.eq_ignore_ascii_case(name))
         })
     }
 
@@ -77,10 +67,6 @@ impl Element {
 
     pub(crate) fn to_xml(&self) -> String {
         let children: String = self.children.iter().map(Self::to_xml).collect();
-        format!(
-            "<{0}>{1}{children}</{0}>",
-            self.name,
-            escape(self.text.as_str())
-        )
+        format!("<{0}>{1}{children}</{0}>", self.name, escape(self.text.as_str()))
     }
 }

@@ -6,15 +6,8 @@ use lakeport_admin_api::{self as api, ShareChange, SourceView, TableChange, Tabl
 
 /// The table named `*`, if the prefix is itself a Delta table.
 pub(super) async fn table_at(store: &Api, source: &SourceView) -> Option<TableView> {
-    let (bucket, location) = source
-        .delta
-        .as_ref()?
-        .strip_prefix("s3://")?
-        .split_once('/')?;
-    let place = TableRef::Delta {
-        bucket: bucket.to_owned(),
-        location: location.to_owned(),
-    };
+    let (bucket, location) = source.delta.as_ref()?.strip_prefix("s3://")?.split_once('/')?;
+    let place = TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() };
     let table = TableView::new("*", place);
     store.call(&api::DESCRIBE_TABLE, [], &table).await.ok()?;
     Some(table)
@@ -30,10 +23,7 @@ pub(super) async fn resolve(
         match table_at(store, &added.source).await {
             Some(table) => change.add.push(TableChange {
                 schema: added.schema,
-                table: TableView {
-                    options: added.source.options,
-                    ..table
-                },
+                table: TableView { options: added.source.options, ..table },
             }),
             None => change.add_sources.push(added),
         }

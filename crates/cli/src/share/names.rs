@@ -31,16 +31,10 @@ pub(crate) async fn replace_paths(
 
 async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<String, ClientError> {
     let wanted = place(&resolve_in(&name.alias, path, context).await?.source);
-    let share = context
-        .api(&name.alias)?
-        .get(&api::GET_SHARE, [&name.share])
-        .await?;
+    let share = context.api(&name.alias)?.get(&api::GET_SHARE, [&name.share]).await?;
     let mut found = Vec::new();
     for schema in &share.schemas {
-        let tables = schema
-            .tables
-            .iter()
-            .filter(|table| place(&table.source) == wanted);
+        let tables = schema.tables.iter().filter(|table| place(&table.source) == wanted);
         found.extend(tables.map(|table| format!("{}/{}", schema.name, table.name)));
     }
     match &found[..] {
@@ -67,12 +61,9 @@ pub(crate) fn place(source: &TableRef) -> String {
         TableRef::Delta { bucket, location } => {
             format!("{SCHEME}{bucket}/{}", location.trim_matches('/'))
         }
-        TableRef::Uniform {
-            warehouse,
-            namespace,
-            table,
-            ..
-        } => format!("{warehouse}/{namespace}/{table}"),
+        TableRef::Uniform { warehouse, namespace, table, .. } => {
+            format!("{warehouse}/{namespace}/{table}")
+        }
         TableRef::Other(_) => String::new(),
     }
 }

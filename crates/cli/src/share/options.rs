@@ -67,10 +67,9 @@ fn switch() -> impl TypedValueParser<Value = bool> {
 impl OptionArgs {
     /// A new table has no filter to remove, so an empty one is more likely an unset shell variable.
     pub(crate) fn refuse_empty_filters(&self) -> Result<(), ClientError> {
-        for (flag, filter) in [
-            ("--row-filter", &self.row_filter),
-            ("--partition-filter", &self.partition_filter),
-        ] {
+        for (flag, filter) in
+            [("--row-filter", &self.row_filter), ("--partition-filter", &self.partition_filter)]
+        {
             if filter.as_deref() == Some("") {
                 let remedy = "give it a condition, or omit it to share all rows";
                 return Err(ClientError::usage(format!("{flag} is empty"), remedy));

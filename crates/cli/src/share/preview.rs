@@ -33,29 +33,18 @@ pub(super) struct PreviewArgs {
 }
 
 pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), ClientError> {
-    let name = args
-        .share
-        .parse("table share preview ALIAS/SHARE --as RECIPIENT")?;
+    let name = args.share.parse("table share preview ALIAS/SHARE --as RECIPIENT")?;
     super::names::replace_paths(&mut args.table, &name, context).await?;
-    let (store, mut tables) = (
-        context.api(&name.alias)?,
-        parse_names("--table", &args.table)?,
-    );
+    let (store, mut tables) = (context.api(&name.alias)?, parse_names("--table", &args.table)?);
     if tables.is_empty() {
         let share = store.get(&api::GET_SHARE, [&name.share]).await?;
         for schema in &share.schemas {
             let names = schema.tables.iter().map(|table| &table.name);
             let is_listed = |table: &&String| {
                 share.publish.as_deref() != Some("manual")
-                    || share
-                        .published_versions
-                        .contains_key(&format!("{}.{table}", schema.name))
+                    || share.published_versions.contains_key(&format!("{}.{table}", schema.name))
             };
-            tables.extend(
-                names
-                    .filter(is_listed)
-                    .map(|table| format!("{}/{table}", schema.name)),
-            );
+            tables.extend(names.filter(is_listed).map(|table| format!("{}/{table}", schema.name)));
         }
     }
     if tables.is_empty() {
@@ -70,19 +59,13 @@ pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), 
     let mut outcome = Ok(());
     for (schema, table) in tables.iter().filter_map(|name| name.split_once('/')) {
         match store
-            .call(
-                &api::PREVIEW_SHARED_TABLE,
-                [name.share.as_str(), schema, table],
-                &request,
-            )
+            .call(&api::PREVIEW_SHARED_TABLE, [name.share.as_str(), schema, table], &request)
             .await
         {
             Ok(preview) => {
                 let (name, mut object) = (format!("{schema}.{table}"), json!(preview));
                 object["table"] = json!(name);
-                context
-                    .out
-                    .result("SharePreview", &object, || text(&name, &preview))?;
+                context.out.result("SharePreview", &object, || text(&name, &preview))?;
             }
             Err(error) => outcome = outcome.and(Err(error)),
         }
@@ -91,17 +74,10 @@ pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), 
 }
 
 pub(crate) fn text(name: &str, preview: &TablePreview) -> String {
-    let columns: Vec<String> = preview
-        .columns
-        .iter()
-        .map(|name| escaped(name, &[]))
-        .collect();
+    let columns: Vec<String> = preview.columns.iter().map(|name| escaped(name, &[])).collect();
     let headings: Vec<&str> = columns.iter().map(String::as_str).collect();
     let cell = |value: &Option<String>| value.clone().unwrap_or_else(|| "NULL".to_owned());
-    let rows = preview
-        .rows
-        .iter()
-        .map(|row| row.iter().map(cell).collect());
+    let rows = preview.rows.iter().map(|row| row.iter().map(cell).collect());
     let rows = table(&headings, [preview.types.clone()].into_iter().chain(rows));
     let which = if preview.complete { "all" } else { "first" };
     format!(

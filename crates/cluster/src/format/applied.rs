@@ -28,11 +28,7 @@ pub(crate) struct Applied {
 impl Applied {
     /// The encoded form.
     pub(crate) fn encode(&self, plane: Plane) -> Vec<u8> {
-        let version = if self.commands_of_next == 0 {
-            1
-        } else {
-            VERSION
-        };
+        let version = if self.commands_of_next == 0 { 1 } else { VERSION };
         let mut out = Encoder::new(MAGIC, version, 192);
         out.plane(plane);
         out.u32(self.generation);
@@ -79,13 +75,8 @@ mod tests {
 
     #[test]
     fn golden_applied() {
-        let leader = LeaderId {
-            term: 9,
-            node_id: 4,
-        };
-        let node = PeerNode {
-            address: "10.0.0.4:9010".into(),
-        };
+        let leader = LeaderId { term: 9, node_id: 4 };
+        let node = PeerNode { address: "10.0.0.4:9010".into() };
         let membership =
             Membership::new(vec![BTreeSet::from([4])], BTreeMap::from([(4, node)])).unwrap();
         let applied = Applied {
@@ -98,10 +89,7 @@ mod tests {
         golden::check("applied", &applied.encode(Plane::Control));
         let back = Applied::decode(Plane::Control, &golden::read("applied"));
         assert_eq!(back.as_ref(), Ok(&applied));
-        let within = Applied {
-            commands_of_next: 77,
-            ..applied
-        };
+        let within = Applied { commands_of_next: 77, ..applied };
         golden::check("applied-within", &within.encode(Plane::Control));
         let back = Applied::decode(Plane::Control, &golden::read("applied-within"));
         assert_eq!(back, Ok(within));

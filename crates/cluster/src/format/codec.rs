@@ -146,11 +146,7 @@ impl<'a> Decoder<'a> {
         if found == 0 || found > known {
             return Err(FormatError::Version { what, found, known });
         }
-        Ok(Self {
-            what,
-            version: found,
-            rest: &body[HEADER_LEN..],
-        })
+        Ok(Self { what, version: found, rest: &body[HEADER_LEN..] })
     }
 
     /// The version that the record states.
@@ -159,10 +155,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn malformed(&self, field: &'static str) -> FormatError {
-        FormatError::Malformed {
-            what: self.what,
-            field,
-        }
+        FormatError::Malformed { what: self.what, field }
     }
 
     pub(crate) fn bytes(&mut self, n: usize, field: &'static str) -> Result<&'a [u8], FormatError> {
@@ -211,18 +204,11 @@ impl<'a> Decoder<'a> {
 
     /// The group must be this one: a row of another group in its place is damage.
     pub(crate) fn expect_plane(&mut self, expected: Plane) -> Result<(), FormatError> {
-        if self.plane()? == expected {
-            Ok(())
-        } else {
-            Err(self.malformed("group"))
-        }
+        if self.plane()? == expected { Ok(()) } else { Err(self.malformed("group")) }
     }
 
     pub(crate) fn leader(&mut self) -> Result<LeaderId, FormatError> {
-        Ok(LeaderId {
-            term: self.u64("term")?,
-            node_id: self.u64("leader")?,
-        })
+        Ok(LeaderId { term: self.u64("term")?, node_id: self.u64("leader")? })
     }
 
     pub(crate) fn log_id(&mut self) -> Result<LogId, FormatError> {
@@ -234,11 +220,7 @@ impl<'a> Decoder<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<Option<LogId>, FormatError> {
-        if self.flag(field)? {
-            self.log_id().map(Some)
-        } else {
-            Ok(None)
-        }
+        if self.flag(field)? { self.log_id().map(Some) } else { Ok(None) }
     }
 
     /// Bytes not read yet.
@@ -248,11 +230,7 @@ impl<'a> Decoder<'a> {
 
     /// Nothing may be left.
     pub(crate) fn finish(self) -> Result<(), FormatError> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(self.malformed("length"))
-        }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed("length")) }
     }
 }
 

@@ -98,10 +98,7 @@ mod tests {
     const PLANE: Plane = Plane::Index(IndexGroupId(3));
 
     fn log_id(index: u64) -> LogId {
-        let leader = LeaderId {
-            term: 7,
-            node_id: 2,
-        };
+        let leader = LeaderId { term: 7, node_id: 2 };
         LogId::new(leader, index)
     }
 
@@ -112,17 +109,11 @@ mod tests {
         let nodes = BTreeMap::from([(1, node("a:9010")), (2, node("b:9010")), (9, node("c:1"))]);
         let configs = vec![BTreeSet::from([1]), BTreeSet::from([1, 2])];
         let membership = Membership::new(configs, nodes).unwrap();
-        let entry = |index, payload| Entry {
-            log_id: log_id(index),
-            payload,
-        };
+        let entry = |index, payload| Entry { log_id: log_id(index), payload };
         vec![
             ("entry-blank", entry(0, Payload::Blank)),
             ("entry-commands", entry(41, Payload::Normal(batch))),
-            (
-                "entry-membership",
-                entry(42, Payload::Membership(membership)),
-            ),
+            ("entry-membership", entry(42, Payload::Membership(membership))),
         ]
     }
 

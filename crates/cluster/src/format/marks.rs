@@ -23,10 +23,7 @@ pub(crate) fn decode_vote(plane: Plane, record: &[u8]) -> Result<Vote, FormatErr
     let committed = from.flag("committed")?;
     let leader_id = from.leader()?;
     from.finish()?;
-    Ok(Vote {
-        leader_id,
-        committed,
-    })
+    Ok(Vote { leader_id, committed })
 }
 
 /// Encodes a log id that marks a place in a group's log.
@@ -62,14 +59,8 @@ mod tests {
 
     #[test]
     fn golden_marks() {
-        let leader_id = LeaderId {
-            term: 5,
-            node_id: 1,
-        };
-        let vote = Vote {
-            leader_id,
-            committed: true,
-        };
+        let leader_id = LeaderId { term: 5, node_id: 1 };
+        let vote = Vote { leader_id, committed: true };
         golden::check("vote", &encode_vote(Plane::Control, &vote));
         assert_eq!(decode_vote(Plane::Control, &golden::read("vote")), Ok(vote));
 

@@ -37,10 +37,7 @@ fn put_vote(out: &mut Encoder, vote: &Vote) {
 fn take_vote(from: &mut Decoder<'_>) -> Result<Vote, FormatError> {
     let committed = from.flag("committed")?;
     let leader_id = from.leader()?;
-    Ok(Vote {
-        leader_id,
-        committed,
-    })
+    Ok(Vote { leader_id, committed })
 }
 
 /// Head and body of an append.
@@ -86,12 +83,7 @@ pub(crate) fn decode_append(head: &[u8], body: &Bytes) -> Result<(Plane, Append)
         return Err(from.malformed("entries"));
     }
     from.finish()?;
-    let request = AppendEntriesRequest {
-        vote,
-        prev_log_id,
-        entries,
-        leader_commit,
-    };
+    let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
     Ok((plane, request))
 }
 
@@ -216,9 +208,7 @@ pub(crate) fn encode_transferred(response: &TransferLeaderResponse<TypeConfig>) 
             put_vote(&mut out, actual);
         }
         Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
-            out.u8(2)
-                .optional_log_id(expected.as_ref())
-                .optional_log_id(actual.as_ref());
+            out.u8(2).optional_log_id(expected.as_ref()).optional_log_id(actual.as_ref());
         }
     }
     out.seal()
@@ -300,13 +290,7 @@ mod tests {
     }
 
     fn vote() -> Vote {
-        Vote {
-            leader_id: LeaderId {
-                term: 5,
-                node_id: 2,
-            },
-            committed: true,
-        }
+        Vote { leader_id: LeaderId { term: 5, node_id: 2 }, committed: true }
     }
 
     fn membership() -> Membership {
@@ -325,14 +309,8 @@ mod tests {
             vote: vote(),
             prev_log_id: Some(id(4, 10)),
             entries: vec![
-                Entry {
-                    log_id: id(5, 11),
-                    payload: Payload::Normal(batch),
-                },
-                Entry {
-                    log_id: id(5, 12),
-                    payload: Payload::Membership(membership()),
-                },
+                Entry { log_id: id(5, 11), payload: Payload::Normal(batch) },
+                Entry { log_id: id(5, 12), payload: Payload::Membership(membership()) },
             ],
             leader_commit: Some(id(4, 9)),
         };
@@ -360,31 +338,19 @@ mod tests {
             let record = encode_appended(&response);
             assert_eq!(decode_appended(&record).unwrap(), response);
         }
-        let changed = TransferLeaderError::VoteChanged {
-            expected: vote(),
-            actual: vote(),
-        };
-        let behind = TransferLeaderError::LogNotFlushed {
-            expected: Some(id(3, 4)),
-            actual: None,
-        };
+        let changed = TransferLeaderError::VoteChanged { expected: vote(), actual: vote() };
+        let behind = TransferLeaderError::LogNotFlushed { expected: Some(id(3, 4)), actual: None };
         for response in [Ok(()), Err(changed), Err(behind)] {
             let record = encode_transferred(&response);
             assert_eq!(decode_transferred(&record).unwrap(), response);
         }
-        assert_eq!(
-            decode_installed(&encode_installed(&vote())).unwrap(),
-            vote()
-        );
+        assert_eq!(decode_installed(&encode_installed(&vote())).unwrap(), vote());
     }
 
     #[test]
     fn questions_come_back() {
-        let request = VoteRequest {
-            vote: vote(),
-            last_log_id: Some(id(4, 10)),
-            leadership_transfer: true,
-        };
+        let request =
+            VoteRequest { vote: vote(), last_log_id: Some(id(4, 10)), leadership_transfer: true };
         let record = encode_vote_request(PLANE, &request);
         assert_eq!(decode_vote_request(&record).unwrap(), (PLANE, request));
         let response = VoteResponse::new(vote(), Some(id(4, 10)), true);
@@ -398,9 +364,6 @@ mod tests {
             last_membership: StoredMembership::new(Some(id(1, 0)), membership()),
         };
         let record = encode_snapshot_head(PLANE, &vote(), &meta);
-        assert_eq!(
-            decode_snapshot_head(&record).unwrap(),
-            (PLANE, vote(), meta)
-        );
+        assert_eq!(decode_snapshot_head(&record).unwrap(), (PLANE, vote(), meta));
     }
 }

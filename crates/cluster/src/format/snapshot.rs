@@ -127,9 +127,7 @@ impl Iterator for SnapshotEncoder {
 }
 
 fn length(bytes: &[u8]) -> [u8; 4] {
-    u32::try_from(bytes.len())
-        .expect("a row is smaller than an entry")
-        .to_be_bytes()
+    u32::try_from(bytes.len()).expect("a row is smaller than an entry").to_be_bytes()
 }
 
 /// Whether a frame claims to end its snapshot.
@@ -197,10 +195,7 @@ impl SnapshotDecoder {
     pub(crate) fn finish(self) -> Result<SnapshotHeader, FormatError> {
         match self.header {
             Some(header) if self.ended => Ok(header),
-            _ => Err(FormatError::Malformed {
-                what: "snapshot",
-                field: "end",
-            }),
+            _ => Err(FormatError::Malformed { what: "snapshot", field: "end" }),
         }
     }
 
@@ -260,21 +255,14 @@ mod tests {
         let kv = MemKv::new();
         let mut batch = WriteBatch::new();
         for i in 0..n {
-            batch.put(
-                FAMILY,
-                format!("key-{i:06}"),
-                vec![i.to_le_bytes()[0]; value_len],
-            );
+            batch.put(FAMILY, format!("key-{i:06}"), vec![i.to_le_bytes()[0]; value_len]);
         }
         kv.write(batch, Durability::Synced).unwrap();
         kv.snapshot(FAMILY).unwrap()
     }
 
     fn header() -> SnapshotHeader {
-        let leader = LeaderId {
-            term: 1,
-            node_id: 1,
-        };
+        let leader = LeaderId { term: 1, node_id: 1 };
         SnapshotHeader {
             applied: Applied {
                 log_id: Some(LogId::new(leader, 500)),
@@ -285,9 +273,7 @@ mod tests {
     }
 
     fn frames(rows: Arc<dyn Rows>) -> Vec<Bytes> {
-        SnapshotEncoder::new(Plane::Control, rows, header())
-            .collect::<Result<_, _>>()
-            .unwrap()
+        SnapshotEncoder::new(Plane::Control, rows, header()).collect::<Result<_, _>>().unwrap()
     }
 
     fn decode(frames: &[Bytes]) -> Result<(SnapshotHeader, Vec<Row>), FormatError> {

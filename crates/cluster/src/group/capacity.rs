@@ -109,9 +109,7 @@ impl RaftGroup {
 
 fn grows(plane: Plane, entry: &Entry) -> bool {
     match &entry.payload {
-        Payload::Normal(batch) => batch
-            .commands()
-            .any(|command| command_grows(plane, command)),
+        Payload::Normal(batch) => batch.commands().any(|command| command_grows(plane, command)),
         _ => false,
     }
 }

@@ -45,11 +45,7 @@ async fn skews(
     let me = *raft.node_id();
     let others: Vec<u64> = raft.voter_ids().filter(|id| *id != me).collect();
     let requested = others.into_iter().map(|id| async move {
-        let peer = Peer {
-            plane,
-            node: NodeId(id),
-            address: String::new(),
-        };
+        let peer = Peer { plane, node: NodeId(id), address: String::new() };
         match transport.ask(&peer, Question::Wall, CLOCK_TIMEOUT).await {
             Ok(Reply::Wall(theirs)) => Some(theirs.0.abs_diff(clock.wall().0)),
             _ => None,

@@ -34,10 +34,7 @@ pub(crate) enum Leadership {
     Following { leader: NodeId },
     /// This node, and an entry of this leadership is applied: everything acknowledged before is in
     /// the state.
-    Leading {
-        leader: LeaderId,
-        stamper: Arc<Mutex<Stamper>>,
-    },
+    Leading { leader: LeaderId, stamper: Arc<Mutex<Stamper>> },
 }
 
 impl Leadership {
@@ -101,8 +98,7 @@ impl Steward {
         if !self.stopping.load(Ordering::Acquire) {
             let stopped = self.raft.is_initialized().await;
             let reason = stopped.map_or_else(|fatal| fatal.to_string(), |_| "ended".into());
-            self.fatal
-                .report(Some(plane), format!("raft core: {reason}"));
+            self.fatal.report(Some(plane), format!("raft core: {reason}"));
         }
     }
 
@@ -121,11 +117,8 @@ impl Steward {
             self.resign().await;
             return false;
         }
-        let stamper = Stamper::begin(
-            self.clock.clone(),
-            self.clock_guard.clone(),
-            self.state.stamp(),
-        );
+        let stamper =
+            Stamper::begin(self.clock.clone(), self.clock_guard.clone(), self.state.stamp());
         let stamper = Arc::new(Mutex::new(stamper));
         self.publish(Leadership::Leading { leader, stamper });
         true

@@ -283,9 +283,7 @@ impl RaftGroup {
             return Ok(self.state.applied().0.map_or(0, |id| id.index));
         }
         // Tried once: who asks had better ask the next leader than wait for this node to lead again.
-        let found = self
-            .round(&self.log_reads, Instant::now() + allowed)
-            .await?;
+        let found = self.round(&self.log_reads, Instant::now() + allowed).await?;
         found.map_err(|reason| self.unavailable(reason))
     }
 
@@ -317,16 +315,12 @@ impl RaftGroup {
         let machine = self.state.machine();
         let mut answer = machine.query(&*self.view_now()?, query);
         // A view is of one drive. When that fails or hangs, the next view is of another.
-        if matches!(
-            answer,
-            Err(ApplyError::Kv(lakeport_kv::Error::ReadFailed { .. }))
-        ) {
+        if matches!(answer, Err(ApplyError::Kv(lakeport_kv::Error::ReadFailed { .. }))) {
             answer = machine.query(&*self.view_now()?, query);
         }
-        answer.map(Bytes::from).map_err(|e| MetadataError::Corrupt {
-            plane: self.plane,
-            what: e.to_string(),
-        })
+        answer
+            .map(Bytes::from)
+            .map_err(|e| MetadataError::Corrupt { plane: self.plane, what: e.to_string() })
     }
 
     /// Waits until a round has confirmed this copy, and tries again while there is no leader.
@@ -419,10 +413,7 @@ impl RaftGroup {
         let plane = self.plane;
         match self.is_stopping() {
             false => MetadataError::Fatal { plane, reason },
-            true => MetadataError::Unavailable {
-                plane,
-                reason: "shutting_down",
-            },
+            true => MetadataError::Unavailable { plane, reason: "shutting_down" },
         }
     }
 
@@ -440,10 +431,7 @@ impl RaftGroup {
     }
 
     fn failed(&self, error: &dyn std::fmt::Display) -> Error {
-        Error::Raft {
-            plane: self.plane,
-            reason: error.to_string(),
-        }
+        Error::Raft { plane: self.plane, reason: error.to_string() }
     }
 }
 

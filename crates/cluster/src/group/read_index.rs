@@ -97,11 +97,7 @@ impl ReadIndex {
                 let (Some(node), Some(member)) = (leader.leader_id, leader.leader_node) else {
                     return Err(ReadIndexError::NoLeader);
                 };
-                let leader = Peer {
-                    plane,
-                    node: NodeId(node),
-                    address: member.address,
-                };
+                let leader = Peer { plane, node: NodeId(node), address: member.address };
                 follow(&raft, &leader, &*transport).await
             })
         })
@@ -111,10 +107,7 @@ impl ReadIndex {
 impl<T: Clone + Send + 'static> ReadIndex<T> {
     /// Confirms by the rounds that `round` makes.
     pub(crate) fn new(round: impl Fn() -> Round<T> + Send + Sync + 'static) -> Arc<Self> {
-        let state = State {
-            running: false,
-            waiting: Vec::new(),
-        };
+        let state = State { running: false, waiting: Vec::new() };
         Arc::new(Self {
             round: Box::new(round),
             state: Mutex::new(state),
@@ -136,9 +129,7 @@ impl<T: Clone + Send + 'static> ReadIndex<T> {
             self.runtime.spawn(async move { rounds.run().await });
         }
         answer.await.unwrap_or_else(|_| {
-            Err(ReadIndexError::Fatal(
-                "the read index task has stopped".into(),
-            ))
+            Err(ReadIndexError::Fatal("the read index task has stopped".into()))
         })
     }
 

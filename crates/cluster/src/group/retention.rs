@@ -54,12 +54,7 @@ impl Retention {
         // The applied index at each of the last looks.
         let mut recent = VecDeque::new();
         loop {
-            tokio::time::sleep(if self.is_short() {
-                PAUSE_WHEN_SHORT
-            } else {
-                PAUSE
-            })
-            .await;
+            tokio::time::sleep(if self.is_short() { PAUSE_WHEN_SHORT } else { PAUSE }).await;
             self.report();
             if self.state.has_abandoned_transfer()
                 && let Err(error) = blocking(|| self.state.discard_transfer())
@@ -109,11 +104,7 @@ impl Retention {
         let bytes_after = |index| self.log.bytes_after(index);
         let down_to = |bytes| {
             let entries_min = self.kept.entries_min.min(ENTRIES_LEAST);
-            let kept = KeptLog {
-                entries_min,
-                bytes,
-                ..self.kept
-            };
+            let kept = KeptLog { entries_min, bytes, ..self.kept };
             plan(kept, first, last, bytes_after)
         };
         let is_short = self.is_short();
@@ -121,20 +112,14 @@ impl Retention {
             down_to(BYTES_WHEN_SHORT)?
         } else if old >= Some(first) && bytes_after(first)? > grown(OLD_BYTES_MIN) {
             let stored = blocking(|| self.state.stored_bytes());
-            stored
-                .map_or(Ok(None), |bytes| down_to(bytes.max(OLD_BYTES_MIN)))?
-                .min(old)
+            stored.map_or(Ok(None), |bytes| down_to(bytes.max(OLD_BYTES_MIN)))?.min(old)
         } else {
             None
         };
         let Some(upto) = plan(self.kept, first, last, bytes_after)?.max(early) else {
             return Ok(None);
         };
-        let held_bytes = if is_short {
-            HELD_BYTES_WHEN_SHORT
-        } else {
-            HELD_BYTES
-        };
+        let held_bytes = if is_short { HELD_BYTES_WHEN_SHORT } else { HELD_BYTES };
         spare_followers(first..=upto, &self.followers(), held_bytes, bytes_after)
     }
 
@@ -143,9 +128,7 @@ impl Retention {
         let metrics = metrics_of(&self.raft);
         let responds = |id: &u64| {
             let mut acks = metrics.heartbeat.iter().flatten();
-            let ack = acks
-                .find(|(node, _)| *node == id)
-                .and_then(|(_, at)| at.as_ref());
+            let ack = acks.find(|(node, _)| *node == id).and_then(|(_, at)| at.as_ref());
             ack.is_some_and(|at| at.into_inner().elapsed() < SILENT_AFTER)
         };
         let others = metrics.replication.iter().flatten();

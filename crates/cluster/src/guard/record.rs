@@ -44,12 +44,7 @@ pub(crate) struct GuardRecord {
 impl GuardRecord {
     /// A record that knows of nothing.
     pub(crate) fn new(cluster: ClusterId, node: NodeId) -> Self {
-        Self {
-            cluster,
-            node,
-            sequence: 0,
-            groups: HashMap::new(),
-        }
+        Self { cluster, node, sequence: 0, groups: HashMap::new() }
     }
 
     /// The bytes of a slot, without the padding behind them.
@@ -71,10 +66,7 @@ impl GuardRecord {
     /// Reads a slot, padding and all.
     pub(crate) fn decode(slot: &[u8]) -> Result<Self, FormatError> {
         let what = "vote guard";
-        let too_short = FormatError::TooShort {
-            what,
-            len: slot.len(),
-        };
+        let too_short = FormatError::TooShort { what, len: slot.len() };
         let Some(length) = slot.get(5..HEADER_LEN) else {
             return Err(too_short);
         };
@@ -96,12 +88,7 @@ impl GuardRecord {
             groups.insert(plane, group);
         }
         from.finish()?;
-        Ok(Self {
-            cluster,
-            node,
-            sequence,
-            groups,
-        })
+        Ok(Self { cluster, node, sequence, groups })
     }
 }
 
@@ -119,10 +106,7 @@ fn encode_group(out: &mut Encoder, plane: Plane, group: &GuardedGroup) {
         flags |= HAS_FLUSHED;
     }
     out.plane(plane).u16(flags);
-    let nobody = LeaderId {
-        term: 0,
-        node_id: 0,
-    };
+    let nobody = LeaderId { term: 0, node_id: 0 };
     out.leader(group.vote.map_or(nobody, |v| v.leader_id));
     match &group.flushed {
         Some(id) => out.log_id(id),
@@ -135,10 +119,7 @@ fn decode_group(from: &mut Decoder<'_>) -> Result<(Plane, GuardedGroup), FormatE
     let flags = from.u16("flags")?;
     let leader_id = from.leader()?;
     let flushed = from.log_id()?;
-    let vote = Vote {
-        leader_id,
-        committed: flags & VOTE_COMMITTED != 0,
-    };
+    let vote = Vote { leader_id, committed: flags & VOTE_COMMITTED != 0 };
     let group = GuardedGroup {
         vote: (flags & HAS_VOTE != 0).then_some(vote),
         flushed: (flags & HAS_FLUSHED != 0).then_some(flushed),
@@ -154,21 +135,13 @@ pub(super) mod tests {
     use proptest::prelude::*;
 
     pub(in crate::guard) fn sample(sequence: u64) -> GuardRecord {
-        let leader_id = LeaderId {
-            term: 3,
-            node_id: 1,
-        };
-        let vote = Some(Vote {
-            leader_id,
-            committed: true,
-        });
+        let leader_id = LeaderId { term: 3, node_id: 1 };
+        let vote = Some(Vote { leader_id, committed: true });
         let flushed = Some(LogId::new(leader_id, 900 + sequence));
         let cluster = ClusterId(Uuid::from_u128(0x1234));
         let mut record = GuardRecord::new(cluster, NodeId(1));
         record.sequence = sequence;
-        record
-            .groups
-            .insert(Plane::Control, GuardedGroup { vote, flushed });
+        record.groups.insert(Plane::Control, GuardedGroup { vote, flushed });
         let new = GuardedGroup::default();
         record.groups.insert(Plane::Index(IndexGroupId(7)), new);
         record

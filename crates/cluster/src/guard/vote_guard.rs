@@ -96,20 +96,14 @@ impl VoteGuard {
             let path = file.path().to_owned();
             GuardDir::spawn(path, STALL_LIMIT, move |record| file.write(record))
         });
-        let guard = Self {
-            dirs: dirs.collect(),
-            simulated: None,
-        };
+        let guard = Self { dirs: dirs.collect(), simulated: None };
         Ok((guard, newest))
     }
 
     /// The guard of a simulated node, and its record.
     pub(crate) fn simulated(drives: Arc<dyn SimulatedDrives>) -> (Self, Option<GuardRecord>) {
         let found = GuardRecord::decode(&drives.guard_record()).ok();
-        let guard = Self {
-            dirs: Vec::new(),
-            simulated: Some(drives),
-        };
+        let guard = Self { dirs: Vec::new(), simulated: Some(drives) };
         (guard, found)
     }
 
@@ -278,10 +272,7 @@ mod tests {
         let working = GuardDir::spawn("works".into(), STALL_LIMIT, move |record| {
             written.send(record.to_vec()).map_err(io::Error::other)
         });
-        let guard = VoteGuard {
-            dirs: vec![hanging, working],
-            simulated: None,
-        };
+        let guard = VoteGuard { dirs: vec![hanging, working], simulated: None };
         for sequence in 1..4 {
             guard.wait(guard.submit(&sample(sequence)));
             assert_eq!(guard.health(), (1, 2));
@@ -318,12 +309,9 @@ mod tests {
         let file = dir.path().join("file");
         std::fs::write(&file, b"x").unwrap();
         let unusable = file.join("below");
-        let (guard, _) = VoteGuard::open(
-            &[unusable.clone(), dir.path().to_owned()],
-            CLUSTER,
-            NodeId(1),
-        )
-        .unwrap();
+        let (guard, _) =
+            VoteGuard::open(&[unusable.clone(), dir.path().to_owned()], CLUSTER, NodeId(1))
+                .unwrap();
         assert_eq!(guard.health(), (1, 1));
         let none = VoteGuard::open(&[unusable], CLUSTER, NodeId(1)).err();
         assert!(matches!(none, Some(Error::GuardUnusable { .. })));

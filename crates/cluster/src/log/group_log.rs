@@ -45,11 +45,7 @@ impl State {
 
 impl GroupLog {
     pub(super) fn new(plane: Plane, kv: &dyn Kv, state: State) -> Arc<Self> {
-        Arc::new(Self {
-            plane,
-            rows: kv.rows(keys::LOG),
-            state: Mutex::new(state),
-        })
+        Arc::new(Self { plane, rows: kv.rows(keys::LOG), state: Mutex::new(state) })
     }
 
     /// The group it belongs to.
@@ -230,11 +226,8 @@ impl GroupLog {
         out: &mut Vec<StoredEntry>,
     ) -> io::Result<()> {
         let (first, end) = (keys::log(self.plane, from), keys::log(self.plane, to));
-        let scan = self.rows.scan(
-            Bound::Included(&first),
-            Bound::Excluded(&end),
-            Direction::Forward,
-        );
+        let scan =
+            self.rows.scan(Bound::Included(&first), Bound::Excluded(&end), Direction::Forward);
         let mut next = from;
         for row in scan {
             let (key, value) = row.map_err(io::Error::other)?;

@@ -17,10 +17,6 @@ impl LogHolds {
     pub(crate) fn indexes(&self) -> Vec<u64> {
         let mut holds = self.0.lock();
         holds.retain(|hold| hold.strong_count() > 0);
-        holds
-            .iter()
-            .filter_map(Weak::upgrade)
-            .map(|index| *index)
-            .collect()
+        holds.iter().filter_map(Weak::upgrade).map(|index| *index).collect()
     }
 }

@@ -42,13 +42,7 @@ impl GroupLog {
         };
         let purged = mark(MetaTag::Purged)?;
         let committed = mark(MetaTag::Committed)?;
-        let mut state = State {
-            vote,
-            committed,
-            purged,
-            last: purged,
-            ..State::default()
-        };
+        let mut state = State { vote, committed, purged, last: purged, ..State::default() };
         check_start(plane, kv, purged.as_ref())?;
         let applied_next = applied.map_or(0, |id| id.index + 1);
         read_end(plane, kv, applied_next, &mut state)?;
@@ -61,21 +55,13 @@ fn check_start(plane: Plane, kv: &dyn Kv, purged: Option<&LogId>) -> Result<(), 
     let expected = purged.map_or(0, |id| id.index + 1);
     let (from, to) = (keys::log(plane, 0), keys::log(plane, u64::MAX));
     let rows = kv.rows(keys::LOG);
-    let mut scan = rows.scan(
-        Bound::Included(&from),
-        Bound::Included(&to),
-        Direction::Forward,
-    );
+    let mut scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Forward);
     let Some(row) = scan.next() else {
         return Ok(());
     };
     match keys::log_index(&row?.0) {
         Some(first) if first == expected => Ok(()),
-        found => Err(Error::Hole {
-            plane,
-            missing: expected,
-            beyond: found.unwrap_or(u64::MAX),
-        }),
+        found => Err(Error::Hole { plane, missing: expected, beyond: found.unwrap_or(u64::MAX) }),
     }
 }
 
@@ -84,22 +70,14 @@ fn read_end(plane: Plane, kv: &dyn Kv, applied_next: u64, state: &mut State) -> 
     let first = state.purged.map_or(0, |id| id.index + 1);
     let (from, to) = (keys::log(plane, first), keys::log(plane, u64::MAX));
     let rows = kv.rows(keys::LOG);
-    let scan = rows.scan(
-        Bound::Included(&from),
-        Bound::Included(&to),
-        Direction::Reverse,
-    );
+    let scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Reverse);
     let mut expected: Option<u64> = None;
     let (mut n, mut bytes) = (0, 0);
     for row in scan {
         let (key, value) = row?;
         let index = keys::log_index(&key).unwrap_or(u64::MAX);
         if let Some(expected) = expected.filter(|e| *e != index) {
-            return Err(Error::Hole {
-                plane,
-                missing: expected,
-                beyond: expected + 1,
-            });
+            return Err(Error::Hole { plane, missing: expected, beyond: expected + 1 });
         }
         let entry = decode_entry(plane, index, &value)
             .map_err(|source| Error::Damaged { plane, source })?;
@@ -117,11 +95,7 @@ fn read_end(plane: Plane, kv: &dyn Kv, applied_next: u64, state: &mut State) -> 
     }
     match expected {
         // The walk ended above the first entry.
-        Some(missing) => Err(Error::Hole {
-            plane,
-            missing,
-            beyond: missing + 1,
-        }),
+        Some(missing) => Err(Error::Hole { plane, missing, beyond: missing + 1 }),
         None => Ok(()),
     }
 }
@@ -167,10 +141,7 @@ pub(crate) fn check_against_guard(
         kv.write(batch, Durability::Synced)?;
         log.set_vote(vote);
     }
-    Ok(GuardedGroup {
-        vote,
-        flushed: last,
-    })
+    Ok(GuardedGroup { vote, flushed: last })
 }
 
 /// Whether a log still holds an entry, or has purged it.

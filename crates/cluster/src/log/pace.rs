@@ -27,9 +27,7 @@ impl LogPace {
 
     /// Whether the round in progress hangs.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.round_began
-            .lock()
-            .is_some_and(|at| at.elapsed() >= STALLED_AFTER)
+        self.round_began.lock().is_some_and(|at| at.elapsed() >= STALLED_AFTER)
     }
 
     /// Learns what a round took, from its first request to the flush. Only the thread that writes does this.

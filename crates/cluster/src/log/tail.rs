@@ -32,19 +32,12 @@ impl Tail {
     pub(super) fn range(&self, from: u64, to: u64) -> impl Iterator<Item = &StoredEntry> {
         let first = self.first_index().unwrap_or(u64::MAX);
         let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
-        self.entries
-            .iter()
-            .skip(skip)
-            .take_while(move |e| e.entry.log_id.index < to)
+        self.entries.iter().skip(skip).take_while(move |e| e.entry.log_id.index < to)
     }
 
     /// Drops the entries behind an index.
     pub(super) fn truncate(&mut self, next_index: u64) {
-        while self
-            .entries
-            .back()
-            .is_some_and(|e| e.entry.log_id.index >= next_index)
-        {
+        while self.entries.back().is_some_and(|e| e.entry.log_id.index >= next_index) {
             let dropped = self.entries.pop_back().expect("just looked at");
             self.bytes -= size(&dropped.entry);
         }

@@ -97,13 +97,7 @@ impl LogWriter {
                 drop(running);
             })
             .expect("the system can start a thread");
-        Arc::new(Self {
-            queue: Mutex::new(Some(queue)),
-            wake: None,
-            ended,
-            patience,
-            pace,
-        })
+        Arc::new(Self { queue: Mutex::new(Some(queue)), wake: None, ended, patience, pace })
     }
 
     /// As [`Self::start`], with a task of this runtime in place of the thread: in a simulation nothing may
@@ -125,13 +119,7 @@ impl LogWriter {
             worker.run_as_task(requests, &woken, &*drives).await;
             drop(running);
         });
-        Arc::new(Self {
-            queue: Mutex::new(Some(queue)),
-            wake: Some(wake),
-            ended,
-            patience,
-            pace,
-        })
+        Arc::new(Self { queue: Mutex::new(Some(queue)), wake: Some(wake), ended, patience, pace })
     }
 
     pub(super) fn append(
@@ -141,12 +129,7 @@ impl LogWriter {
         last: Option<LogId>,
         callback: IOFlushed<TypeConfig>,
     ) {
-        self.send(Op::Append {
-            log,
-            batch,
-            last,
-            callback,
-        });
+        self.send(Op::Append { log, batch, last, callback });
     }
 
     pub(super) async fn save_vote(&self, log: Arc<GroupLog>, vote: Vote) -> io::Result<()> {
@@ -159,13 +142,7 @@ impl LogWriter {
         batch: WriteBatch,
         keep: Option<LogId>,
     ) -> io::Result<()> {
-        self.call(|done| Op::Truncate {
-            log,
-            batch,
-            keep,
-            done,
-        })
-        .await
+        self.call(|done| Op::Truncate { log, batch, keep, done }).await
     }
 
     pub(super) async fn purge(&self, batch: WriteBatch) -> io::Result<()> {
@@ -381,9 +358,7 @@ impl Worker {
         let mut round = Vec::new();
         for op in ops {
             let (plane, batch, keep) = match &op {
-                Op::Truncate {
-                    log, batch, keep, ..
-                } => (log.plane(), batch.clone(), *keep),
+                Op::Truncate { log, batch, keep, .. } => (log.plane(), batch.clone(), *keep),
                 Op::Forget { plane, .. } => (*plane, everything_but_the_vote(*plane), None),
                 _ => {
                     round.push(op);
@@ -462,12 +437,7 @@ impl Worker {
 
     fn note_flushed(&mut self, round: &[Op]) {
         for op in round {
-            if let Op::Append {
-                log,
-                last: Some(last),
-                ..
-            } = op
-            {
+            if let Op::Append { log, last: Some(last), .. } = op {
                 log.flushed(last);
                 self.record.groups.entry(log.plane()).or_default().flushed = Some(*last);
                 self.flushed_since_record = true;

@@ -47,11 +47,7 @@ impl RaftNetworkFactory<TypeConfig> for GroupNetwork {
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> PeerClient {
         PeerClient {
-            peer: Peer {
-                plane: self.plane,
-                node: NodeId(target),
-                address: node.address.clone(),
-            },
+            peer: Peer { plane: self.plane, node: NodeId(target), address: node.address.clone() },
             state: self.state.clone(),
             holds: self.holds.clone(),
             transport: self.transport.clone(),
@@ -106,16 +102,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let hold = self
-            .holds
-            .hold(snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let hold = self.holds.hold(snapshot.meta.last_log_id.map_or(0, |id| id.index));
         let patience = match self.state.kv().headroom() {
             Headroom::Ample => RESUME_WITHIN,
             _ => RESUME_WITHIN_WHEN_SHORT,
         };
-        let sent = self
-            .transport
-            .snapshot(&self.peer, vote, snapshot, patience);
+        let sent = self.transport.snapshot(&self.peer, vote, snapshot, patience);
         let installed = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sent => answer.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e)))?,
@@ -132,9 +124,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = self
-            .transport
-            .transfer_leader(&self.peer, req, option.soft_ttl());
+        let answer = self.transport.transfer_leader(&self.peer, req, option.soft_ttl());
         answer.await.map_err(|e| unreachable(&e))
     }
 }

@@ -12,12 +12,8 @@ const QUESTION: [u8; 4] = *b"LKMQ";
 const REPLY: [u8; 4] = *b"LKMR";
 
 /// In the order of their numbers on the wire.
-const CAPACITIES: [Capacity; 4] = [
-    Capacity::Stalled,
-    Capacity::Exhausted,
-    Capacity::Full,
-    Capacity::Ready,
-];
+const CAPACITIES: [Capacity; 4] =
+    [Capacity::Stalled, Capacity::Exhausted, Capacity::Full, Capacity::Ready];
 
 /// Head and body of a question.
 pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Bytes) {
@@ -73,10 +69,7 @@ fn number_of(reason: &str) -> u8 {
 }
 
 fn reason_of(number: u8) -> &'static str {
-    REASONS
-        .get(usize::from(number))
-        .copied()
-        .unwrap_or(REASONS[0])
+    REASONS.get(usize::from(number)).copied().unwrap_or(REASONS[0])
 }
 
 /// Head and body of a reply.
@@ -116,9 +109,7 @@ fn put_error(out: &mut Encoder, error: MetadataError) -> Bytes {
         MetadataError::OutcomeUnknown { reason, .. } => {
             out.u8(1).u8(number_of(reason));
         }
-        MetadataError::TooLarge {
-            bytes, bytes_max, ..
-        } => {
+        MetadataError::TooLarge { bytes, bytes_max, .. } => {
             out.u8(2).u64(bytes as u64).u64(bytes_max as u64);
         }
         MetadataError::NoSuchGroup { .. } => {
@@ -168,14 +159,8 @@ fn take_error(
     body: &Bytes,
 ) -> Result<MetadataError, FormatError> {
     Ok(match from.u8("error")? {
-        0 => MetadataError::Unavailable {
-            plane,
-            reason: reason_of(from.u8("reason")?),
-        },
-        1 => MetadataError::OutcomeUnknown {
-            plane,
-            reason: reason_of(from.u8("reason")?),
-        },
+        0 => MetadataError::Unavailable { plane, reason: reason_of(from.u8("reason")?) },
+        1 => MetadataError::OutcomeUnknown { plane, reason: reason_of(from.u8("reason")?) },
         2 => MetadataError::TooLarge {
             plane,
             bytes: usize::try_from(from.u64("bytes")?).unwrap_or(usize::MAX),
@@ -183,10 +168,7 @@ fn take_error(
         },
         3 => MetadataError::NoSuchGroup { plane },
         4 => MetadataError::OutOfSpace { plane },
-        5 => MetadataError::Corrupt {
-            plane,
-            what: String::from_utf8_lossy(body).into_owned(),
-        },
+        5 => MetadataError::Corrupt { plane, what: String::from_utf8_lossy(body).into_owned() },
         _ => return Err(from.malformed("error")),
     })
 }
@@ -211,25 +193,12 @@ mod tests {
             assert_eq!(decode_question(&head, body).unwrap(), (plane, question));
         }
         let errors = [
-            MetadataError::Unavailable {
-                plane,
-                reason: "queue_full",
-            },
-            MetadataError::OutcomeUnknown {
-                plane,
-                reason: "timeout",
-            },
-            MetadataError::TooLarge {
-                plane,
-                bytes: 9,
-                bytes_max: 8,
-            },
+            MetadataError::Unavailable { plane, reason: "queue_full" },
+            MetadataError::OutcomeUnknown { plane, reason: "timeout" },
+            MetadataError::TooLarge { plane, bytes: 9, bytes_max: 8 },
             MetadataError::NoSuchGroup { plane },
             MetadataError::OutOfSpace { plane },
-            MetadataError::Corrupt {
-                plane,
-                what: "a row".into(),
-            },
+            MetadataError::Corrupt { plane, what: "a row".into() },
         ];
         let replies = [
             Reply::Done(bytes),
@@ -253,19 +222,11 @@ mod tests {
     #[test]
     fn a_word_of_a_later_version_keeps_its_kind() {
         let plane = Plane::Control;
-        let error = MetadataError::OutcomeUnknown {
-            plane,
-            reason: "something_new",
-        };
+        let error = MetadataError::OutcomeUnknown { plane, reason: "something_new" };
         let (head, body) = encode_reply(Reply::Failed(error));
         let back = decode_reply(plane, &head, body).unwrap();
-        let kept = matches!(
-            back,
-            Reply::Failed(MetadataError::OutcomeUnknown {
-                reason: "remote",
-                ..
-            })
-        );
+        let kept =
+            matches!(back, Reply::Failed(MetadataError::OutcomeUnknown { reason: "remote", .. }));
         assert!(kept, "{back:?}");
     }
 }

@@ -54,9 +54,7 @@ impl<C: Calls> RpcTransport<C> {
         allowed: Duration,
     ) -> Result<Frame, PeerError> {
         self.peers.learn(to.node, &to.address);
-        let answer = self
-            .peers
-            .call(to.node, lane, (SERVICE, method), request, allowed);
+        let answer = self.peers.call(to.node, lane, (SERVICE, method), request, allowed);
         answer.await.map_err(|e| failed(to, &e))
     }
 }
@@ -65,10 +63,7 @@ impl<C: Calls> RpcTransport<C> {
 /// without its last frame, and the peer refuses what it has.
 fn snapshot_frames(snapshot: SnapshotData) -> BoxStream<'static, Frame> {
     let body = |read: io::Result<Bytes>| match read {
-        Ok(body) => Some(Frame {
-            head: Bytes::new(),
-            body,
-        }),
+        Ok(body) => Some(Frame { head: Bytes::new(), body }),
         Err(error) => {
             tracing::error!(%error, "failed to read the snapshot");
             None
@@ -95,20 +90,12 @@ fn snapshot_frames(snapshot: SnapshotData) -> BoxStream<'static, Frame> {
 }
 
 fn failed(to: &Peer, error: &lakeport_rpc::Error) -> PeerError {
-    PeerError {
-        node: to.node,
-        reason: error.to_string(),
-        undone: error.is_undone(),
-    }
+    PeerError { node: to.node, reason: error.to_string(), undone: error.is_undone() }
 }
 
 /// A peer that can't be understood has acted, perhaps.
 fn garbled(to: &Peer, error: &FormatError) -> PeerError {
-    PeerError {
-        node: to.node,
-        reason: error.to_string(),
-        undone: false,
-    }
+    PeerError { node: to.node, reason: error.to_string(), undone: false }
 }
 
 #[async_trait]
@@ -159,23 +146,16 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         let head = encode_snapshot_head(to.plane, &vote, &snapshot.meta);
         let method = (SERVICE, snapshot_parts::METHOD);
         let probe = Frame::of(Vec::new());
-        match self
-            .peers
-            .call(to.node, Lane::Calls, method, probe, PROBE_TIMEOUT)
-            .await
-        {
+        match self.peers.call(to.node, Lane::Calls, method, probe, PROBE_TIMEOUT).await {
             Ok(_) => {
                 let frames = snapshot_frames(snapshot.snapshot);
                 let sent =
                     snapshot_parts::send(&*self.peers, to.node, head.into(), frames, allowed);
-                return sent
-                    .await
-                    .map(SnapshotResponse::new)
-                    .map_err(|reason| PeerError {
-                        node: to.node,
-                        reason,
-                        undone: false,
-                    });
+                return sent.await.map(SnapshotResponse::new).map_err(|reason| PeerError {
+                    node: to.node,
+                    reason,
+                    undone: false,
+                });
             }
             // A node of an earlier release.
             Err(lakeport_rpc::Error::Refused { .. }) => {}
@@ -184,9 +164,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         let frames = stream::iter([Frame::of(head)]).chain(snapshot_frames(snapshot.snapshot));
         // Beside the shards, so that heartbeats don't wait behind it.
         let method = (SERVICE, "snapshot");
-        let answer = self
-            .peers
-            .send(to.node, Lane::Bulk, method, frames, WHOLE_SNAPSHOT_TIMEOUT);
+        let answer = self.peers.send(to.node, Lane::Bulk, method, frames, WHOLE_SNAPSHOT_TIMEOUT);
         let answer = answer.await.map_err(|e| failed(to, &e))?;
         let vote = decode_installed(&answer.head).map_err(|e| garbled(to, &e))?;
         Ok(SnapshotResponse::new(vote))

@@ -45,8 +45,7 @@ impl PeerService {
     pub fn acknowledged_by(&self, node: NodeId) -> Vec<(Plane, u64)> {
         let groups: Vec<Arc<RaftGroup>> = self.groups.read().values().cloned().collect();
         let led = groups.iter().filter(|group| group.leads());
-        led.filter_map(|group| Some((group.plane(), group.acknowledged_by(node)?)))
-            .collect()
+        led.filter_map(|group| Some((group.plane(), group.acknowledged_by(node)?))).collect()
     }
 
     /// The index of the last entry of a group here; `None` without a replica, or with an empty one.
@@ -91,9 +90,7 @@ impl PeerService {
         let raft = self.raft(plane)?;
         let is_empty = metrics_of(&raft).last_log_index.is_none();
         match is_empty {
-            true => Err(Refusal::NotNow(format!(
-                "this node's replica of {plane} is empty"
-            ))),
+            true => Err(Refusal::NotNow(format!("this node's replica of {plane} is empty"))),
             false => Ok(raft),
         }
     }
@@ -126,10 +123,9 @@ async fn answer(group: &RaftGroup, question: Question, allowed: Duration) -> Rep
     };
     match answered {
         Ok(reply) => reply,
-        Err(MetadataError::Unavailable {
-            reason: "no_leader",
-            ..
-        }) => Reply::Elsewhere(group.leader()),
+        Err(MetadataError::Unavailable { reason: "no_leader", .. }) => {
+            Reply::Elsewhere(group.leader())
+        }
         Err(error) => Reply::Failed(error),
     }
 }
@@ -153,9 +149,7 @@ impl Service for PeerService {
         allowed: Duration,
     ) -> Result<Frame, Refusal> {
         if caller == Caller::Joining {
-            return Err(Refusal::NotAllowed(
-                "only cluster members may send Raft messages",
-            ));
+            return Err(Refusal::NotAllowed("only cluster members may send Raft messages"));
         }
         let answer = match method {
             "append" => {
@@ -200,9 +194,7 @@ impl Service for PeerService {
     ) -> Result<Frame, Refusal> {
         let is_part = method == snapshot_parts::METHOD;
         if caller == Caller::Joining || !(is_part || method == "snapshot") {
-            return Err(Refusal::NotAllowed(
-                "only cluster members may send snapshots",
-            ));
+            return Err(Refusal::NotAllowed("only cluster members may send snapshots"));
         }
         let first = frames.next().await.map_err(Refusal::NotNow)?;
         let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;

@@ -50,10 +50,7 @@ fn decode_part(record: &[u8]) -> Result<(u64, u64), FormatError> {
 fn encode_ack(status: u8, body: Vec<u8>) -> Frame {
     let mut out = Encoder::new(ACK, VERSION, 1);
     out.u8(status);
-    Frame {
-        head: out.seal().into(),
-        body: body.into(),
-    }
+    Frame { head: out.seal().into(), body: body.into() }
 }
 
 fn decode_ack(record: &[u8]) -> Result<u8, FormatError> {
@@ -106,21 +103,14 @@ async fn send_part(
 ) -> Result<Frame, String> {
     let (began, mut pause) = (Instant::now(), RETRY_PAUSE);
     loop {
-        let mut frames = vec![Frame {
-            head: head.clone(),
-            body: encode_part(first, part.len() as u64).into(),
-        }];
+        let mut frames =
+            vec![Frame { head: head.clone(), body: encode_part(first, part.len() as u64).into() }];
         for body in part {
             let (head, body) = (Bytes::new(), body.clone());
             frames.push(Frame { head, body });
         }
-        let sent = calls.send(
-            to,
-            Lane::Bulk,
-            (SERVICE, METHOD),
-            stream::iter(frames),
-            PART_TIMEOUT,
-        );
+        let sent =
+            calls.send(to, Lane::Bulk, (SERVICE, METHOD), stream::iter(frames), PART_TIMEOUT);
         let error = match sent.await {
             Ok(ack) if decode_ack(&ack.head) != Ok(LATER) => return Ok(ack),
             Ok(_) => "the receiver is busy or has no room".to_owned(),
@@ -160,11 +150,7 @@ pub(super) async fn receive(
         bytes += frame.body.len().max(1);
         part.push(frame.body);
     }
-    let received = blocking(|| {
-        group
-            .state()
-            .receive_part((vote, meta.clone()), first, &part)
-    });
+    let received = blocking(|| group.state().receive_part((vote, meta.clone()), first, &part));
     let snapshot = match received.map_err(|e| invalid(&e))? {
         Received::Stored => return Ok(encode_ack(STORED, Vec::new())),
         Received::Later => return Ok(encode_ack(LATER, Vec::new())),

@@ -31,12 +31,7 @@ pub(super) fn first_members(
     let member = |id: &NodeId| {
         let node = map.nodes.get(id);
         let address = node.map(|node| node.cluster_address.clone());
-        (
-            id.0,
-            PeerNode {
-                address: address.unwrap_or_default(),
-            },
-        )
+        (id.0, PeerNode { address: address.unwrap_or_default() })
     };
     Some(row.voters.iter().map(member).collect())
 }

@@ -43,10 +43,7 @@ pub(super) fn begin_log(
     let failed = |reason: String| Error::Raft { plane, reason };
     let voters = members.keys().copied().collect();
     let membership = Membership::new(vec![voters], members);
-    let first = LeaderId {
-        term: 0,
-        node_id: me.0,
-    };
+    let first = LeaderId { term: 0, node_id: me.0 };
     let entry = Entry {
         log_id: LogId::new(first, 0),
         payload: Payload::Membership(membership.map_err(|e| failed(e.to_string()))?),
@@ -73,9 +70,7 @@ impl Groups {
             }
         }
         self.elect().await?;
-        let outcome = self
-            .insist(settings, || Command::Initialize(command.clone()))
-            .await?;
+        let outcome = self.insist(settings, || Command::Initialize(command.clone())).await?;
         match outcome {
             Outcome::Refused(refused) if refused.reason() != Reason::AlreadyBootstrapped => {
                 Err(bootstrap_refused(&refused))
@@ -132,9 +127,7 @@ impl Groups {
         };
         match self.insist(settings, command).await? {
             Outcome::Incarnation(incarnation) => Ok(incarnation.number),
-            Outcome::Refused(refused) => Err(Error::NotWanted {
-                reason: refused.detail,
-            }),
+            Outcome::Refused(refused) => Err(Error::NotWanted { reason: refused.detail }),
             _ => Err(Error::Raft {
                 plane: Plane::Control,
                 reason: "unexpected response to a request for an incarnation".into(),
@@ -195,9 +188,6 @@ impl Groups {
 
 /// From now on control state says all that the node was told at its beginning.
 pub(super) fn end_beginning(row: &IdentityRow, kv: &dyn Kv) -> Result<(), Error> {
-    let row = IdentityRow {
-        beginning: Beginning::Over,
-        ..row.clone()
-    };
+    let row = IdentityRow { beginning: Beginning::Over, ..row.clone() };
     row.store(kv)
 }

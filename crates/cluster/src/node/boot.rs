@@ -41,10 +41,7 @@ pub(crate) fn open(
     fatal: &Arc<FatalHook>,
 ) -> Result<Opened, Error> {
     if planes.len() > GROUPS_MAX {
-        return Err(Error::TooManyGroups {
-            n: planes.len(),
-            max: GROUPS_MAX,
-        });
+        return Err(Error::TooManyGroups { n: planes.len(), max: GROUPS_MAX });
     }
     // What a killed process had written but not flushed is readable now. From here on it counts as
     // flushed, so it has to be.

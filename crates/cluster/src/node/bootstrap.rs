@@ -31,9 +31,7 @@ fn control_voters(command: &Initialize) -> Vec<u64> {
 
 /// What the store of a node is to say of it.
 pub(super) fn identity_of(bootstrap: &Bootstrap) -> Result<IdentityRow, Error> {
-    let refused = |reason: &str| Error::BootstrapRefused {
-        reason: reason.into(),
-    };
+    let refused = |reason: &str| Error::BootstrapRefused { reason: reason.into() };
     let command = &bootstrap.command;
     let cluster = Uuid::from_slice(&command.cluster_id);
     let cluster = cluster.map_err(|_| refused("the cluster id is not a UUID"))?;
@@ -51,10 +49,7 @@ pub(super) fn identity_of(bootstrap: &Bootstrap) -> Result<IdentityRow, Error> {
         return Err(refused("there is no index group"));
     }
     Ok(IdentityRow {
-        identity: NodeIdentity {
-            cluster: ClusterId(cluster),
-            node,
-        },
+        identity: NodeIdentity { cluster: ClusterId(cluster), node },
         groups,
         beginning: Beginning::Bootstrap(Bytes::from(command.encode_to_vec())),
     })
@@ -75,26 +70,18 @@ pub(super) fn joined(identity: NodeIdentity, introduction: &Initialize) -> Ident
 pub(super) fn rehearse(command: Initialize, clock: &dyn Clock) -> Result<(), Error> {
     let rows = MemKv::new().rows(crate::keys::ROWS);
     let mut overlay = Overlay::new(&*rows);
-    let context = ApplyContext {
-        index: 0,
-        term: 0,
-        stamp: clock.wall(),
-    };
+    let context = ApplyContext { index: 0, term: 0, stamp: clock.wall() };
     let command = ControlMachine::encode(Command::Initialize(command));
     let outcome = ControlMachine.apply(&mut overlay, context, &command);
     match outcome.and_then(|outcome| ControlMachine::decode_outcome(&outcome)) {
         Ok(Outcome::Refused(refused)) => Err(bootstrap_refused(&refused)),
         Ok(_) => Ok(()),
-        Err(e) => Err(Error::BootstrapRefused {
-            reason: e.to_string(),
-        }),
+        Err(e) => Err(Error::BootstrapRefused { reason: e.to_string() }),
     }
 }
 
 pub(super) fn bootstrap_refused(refused: &Refused) -> Error {
-    Error::BootstrapRefused {
-        reason: format!("{:?}: {}", refused.reason(), refused.detail),
-    }
+    Error::BootstrapRefused { reason: format!("{:?}: {}", refused.reason(), refused.detail) }
 }
 
 /// The first membership of a group, when `node` votes in it. Every voter makes it, and it is the same one:
@@ -127,9 +114,7 @@ pub(super) fn first_members(
 pub(super) fn addresses(command: &Initialize) -> BTreeMap<NodeId, String> {
     let nodes = command.nodes.iter();
     let nodes = nodes.filter(|n| n.state() != NodeState::NodeRemoved);
-    nodes
-        .map(|n| (NodeId(n.node_id), n.cluster_address.clone()))
-        .collect()
+    nodes.map(|n| (NodeId(n.node_id), n.cluster_address.clone())).collect()
 }
 
 #[cfg(test)]

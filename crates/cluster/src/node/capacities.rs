@@ -54,9 +54,7 @@ impl Known {
 
     fn other_voters(&self, me: NodeId, voters: &[NodeId]) -> OtherVoters {
         let majority = voters.len() / 2 + 1;
-        let others = voters
-            .iter()
-            .filter(|node| **node != me && self.is_up(**node));
+        let others = voters.iter().filter(|node| **node != me && self.is_up(**node));
         let others: Vec<Option<Capacity>> = others.map(|node| self.of(*node)).collect();
         let at_least = |least| others.iter().filter(|c| **c >= Some(least)).count();
         let is_full =
@@ -106,9 +104,7 @@ impl Groups {
         });
         let mut problems: Vec<String> = problems.collect();
         let index = known.map.iter().flat_map(|map| map.index_groups.values());
-        let all = index
-            .map(|group| &group.voters[..])
-            .chain([&control_voters[..]]);
+        let all = index.map(|group| &group.voters[..]).chain([&control_voters[..]]);
         let n_blocked = all.filter(|voters| known.blocks(voters)).count();
         if n_blocked > 0 {
             problems.push(format!(
@@ -119,16 +115,8 @@ impl Groups {
     }
 
     async fn ask_capacity(&self, node: NodeId) -> (NodeId, Option<Capacity>) {
-        let peer = Peer {
-            plane: Plane::Control,
-            node,
-            address: String::new(),
-        };
-        match self
-            .transport
-            .ask(&peer, Question::Capacity, ASK_LIMIT)
-            .await
-        {
+        let peer = Peer { plane: Plane::Control, node, address: String::new() };
+        match self.transport.ask(&peer, Question::Capacity, ASK_LIMIT).await {
             Ok(Reply::Capacity(capacity)) => (node, Some(capacity)),
             _ => (node, None),
         }
@@ -149,15 +137,11 @@ impl Groups {
             if !must_go || !group.leads() {
                 return;
             }
-            let fresh = voters
-                .iter()
-                .filter_map(|node| match known.reports.get(node) {
-                    Some((capacity, 0)) if *capacity > own => Some((*capacity, *node)),
-                    _ => None,
-                });
-            fresh
-                .filter(|(_, node)| *node != self.node && group.is_caught_up(*node))
-                .max()
+            let fresh = voters.iter().filter_map(|node| match known.reports.get(node) {
+                Some((capacity, 0)) if *capacity > own => Some((*capacity, *node)),
+                _ => None,
+            });
+            fresh.filter(|(_, node)| *node != self.node && group.is_caught_up(*node)).max()
         };
         if let Some((_, to)) = next {
             let plane = group.plane();
@@ -237,9 +221,6 @@ mod tests {
     fn nodes_of_earlier_releases_block_nothing_and_get_no_leadership() {
         let mixed = known([Some(Ready), None, None]);
         assert!(!mixed.blocks(&VOTERS));
-        assert_eq!(
-            mixed.other_voters(NodeId(1), &VOTERS),
-            OtherVoters::default()
-        );
+        assert_eq!(mixed.other_voters(NodeId(1), &VOTERS), OtherVoters::default());
     }
 }

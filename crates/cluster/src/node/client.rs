@@ -98,11 +98,7 @@ impl Groups {
     ) -> Result<Bytes, MetadataError> {
         let mut here = pin!(self.query_here(plane, query, scans));
         let is_alone = self.local(plane).is_some_and(|group| group.is_alone());
-        let patience = if is_alone {
-            Duration::MAX
-        } else {
-            HEDGED_AFTER
-        };
+        let patience = if is_alone { Duration::MAX } else { HEDGED_AFTER };
         if let Ok(answer) = timeout(patience, &mut here).await {
             return match answer? {
                 Some(answer) => Ok(answer),
@@ -166,15 +162,9 @@ impl Groups {
 /// reads a few rows, mostly from memory, for which a change of threads costs more than the answer.
 fn scans(query: &index::query::Kind) -> bool {
     use index::query::Kind;
-    !matches!(
-        query,
-        Kind::GetBucket(_) | Kind::Lookup(_) | Kind::GetUpload(_)
-    )
+    !matches!(query, Kind::GetBucket(_) | Kind::Lookup(_) | Kind::GetUpload(_))
 }
 
 fn corrupt(plane: Plane, error: &ApplyError) -> MetadataError {
-    MetadataError::Corrupt {
-        plane,
-        what: error.to_string(),
-    }
+    MetadataError::Corrupt { plane, what: error.to_string() }
 }

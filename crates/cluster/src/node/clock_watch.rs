@@ -109,16 +109,12 @@ impl Groups {
         let row = settlement.unwrap_or_else(|| guard.checkpoint());
         // A plausible downtime must not be recorded as a jump.
         let is_unsettled = !was_paused && guard.now().is_err() && settlement.is_none();
-        let must_rewind = guard
-            .now()
-            .is_ok_and(|now| is_future(view.committed_time().0, now));
+        let must_rewind = guard.now().is_ok_and(|now| is_future(view.committed_time().0, now));
         if is_unsettled || !(must_rewind || recorded.is_none_or(|old| is_news(&old, &row))) {
             return Ok(());
         }
-        let command = control::command::Kind::SetClock(SetClock {
-            row: Some(row),
-            is_confirmation: false,
-        });
+        let command =
+            control::command::Kind::SetClock(SetClock { row: Some(row), is_confirmation: false });
         // If it is refused, another record came first; the next round starts from that one.
         self.propose_control(command).await?;
         self.control(Freshness::Linearizable).await?;
@@ -198,15 +194,9 @@ impl Groups {
             _ => true,
         };
         // Legal holds don't depend on the time.
-        let retention = index::ObjectLock {
-            legal_hold: 0,
-            ..lock
-        };
-        let is_locked = !is_allowed
-            && self
-                .deps
-                .clock_guard
-                .is_locked(&retention, version.modified_ms);
+        let retention = index::ObjectLock { legal_hold: 0, ..lock };
+        let is_locked =
+            !is_allowed && self.deps.clock_guard.is_locked(&retention, version.modified_ms);
         Ok(is_locked.then(|| {
             index::outcome::Kind::Refused(index::Refused {
                 reason: index::Reason::ObjectLocked.into(),

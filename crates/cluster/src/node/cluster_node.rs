@@ -50,12 +50,7 @@ pub struct Deps {
 impl Deps {
     /// Of a node that has no peers.
     pub fn alone(kv: Arc<dyn Kv>, clock: Arc<dyn Clock>) -> Self {
-        Self {
-            kv,
-            clock,
-            transport: Arc::new(NoPeers),
-            service: PeerService::default(),
-        }
+        Self { kv, clock, transport: Arc::new(NoPeers), service: PeerService::default() }
     }
 }
 
@@ -237,13 +232,7 @@ impl ClusterNode {
             );
             let write_ids = WriteIds::new(groups.clone(), identity.node, incarnation);
             let jobs = start_jobs(&groups, &write_ids, &settings);
-            Ok(Arc::new(Self {
-                identity,
-                groups,
-                service: deps.service,
-                write_ids,
-                jobs,
-            }))
+            Ok(Arc::new(Self { identity, groups, service: deps.service, write_ids, jobs }))
         })
     }
 
@@ -439,7 +428,6 @@ async fn keep_write_ids(
             }
         }
         pending = left;
-        job.round_after(interval, async { Ok(write_ids.renew_all().await?) })
-            .await;
+        job.round_after(interval, async { Ok(write_ids.renew_all().await?) }).await;
     }
 }

@@ -89,10 +89,7 @@ impl Groups {
         self.service.remove(plane);
         group.shutdown().await;
         let forgotten = self.deps.writer.forget(plane).await;
-        forgotten.map_err(|e| Error::Raft {
-            plane,
-            reason: e.to_string(),
-        })?;
+        forgotten.map_err(|e| Error::Raft { plane, reason: e.to_string() })?;
         blocking(|| self.keep_planes(|planes| planes.retain(|known| *known != plane)))?;
         tracing::info!(%plane, "removed a replica from this node");
         Ok(())

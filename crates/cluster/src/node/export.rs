@@ -30,9 +30,7 @@ impl GroupExport {
 
     /// The rows as a Raft snapshot without a log position or members, which a restore replaces. Reading blocks.
     pub fn frames(&self) -> Frames {
-        let header = SnapshotHeader {
-            applied: Applied::default(),
-        };
+        let header = SnapshotHeader { applied: Applied::default() };
         let frames = SnapshotEncoder::new(self.plane, self.rows(), header);
         Box::new(frames.map(|frame| frame.map_err(io::Error::other)))
     }

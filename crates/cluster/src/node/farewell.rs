@@ -34,11 +34,7 @@ impl Groups {
     async fn record_down(&self) -> Result<(), MetadataError> {
         let map = self.control(Freshness::Linearizable).await?.map()?;
         let Some(map) = map else { return Ok(()) };
-        let is_up = |id: &NodeId| {
-            map.nodes
-                .get(id)
-                .is_some_and(|n| n.state == NodeState::NodeUp)
-        };
+        let is_up = |id: &NodeId| map.nodes.get(id).is_some_and(|n| n.state == NodeState::NodeUp);
         let Some(me) = map.nodes.get(&self.node).filter(|me| is_up(&me.id)) else {
             return Ok(());
         };
@@ -116,11 +112,7 @@ mod tests {
         let node = NodeId(1);
         let mut farewells = Farewells::default();
         let mut check = |is_up, answers, is_leaving| {
-            farewells.learn(Seen {
-                node,
-                is_up,
-                answers,
-            });
+            farewells.learn(Seen { node, is_up, answers });
             assert_eq!(farewells.is_leaving(node), is_leaving, "{is_up} {answers}");
         };
         // Down before this node led: nothing was said to it.
@@ -141,32 +133,20 @@ mod tests {
         let mut farewells = Farewells::default();
         for is_up in [true, false] {
             for node in [silent, leaving] {
-                farewells.learn(Seen {
-                    node,
-                    is_up,
-                    answers: true,
-                });
+                farewells.learn(Seen { node, is_up, answers: true });
             }
             farewells.not_said(silent);
         }
         assert!(!farewells.is_leaving(silent) && farewells.is_leaving(leaving));
         // What was recorded of it comes to pass only after it was seen as up once more.
         for is_up in [true, false] {
-            farewells.learn(Seen {
-                node: silent,
-                is_up,
-                answers: true,
-            });
+            farewells.learn(Seen { node: silent, is_up, answers: true });
         }
         assert!(!farewells.is_leaving(silent));
         // A minute later its own word counts again.
         tokio::time::advance(RECORDED_WITHIN).await;
         for is_up in [true, false] {
-            farewells.learn(Seen {
-                node: silent,
-                is_up,
-                answers: true,
-            });
+            farewells.learn(Seen { node: silent, is_up, answers: true });
         }
         assert!(farewells.is_leaving(silent));
         tokio::time::advance(GONE_WITHIN).await;

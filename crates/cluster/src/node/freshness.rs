@@ -149,8 +149,5 @@ impl ControlFreshness {
 }
 
 fn read_error(error: &ReadError) -> MetadataError {
-    MetadataError::Corrupt {
-        plane: Plane::Control,
-        what: error.to_string(),
-    }
+    MetadataError::Corrupt { plane: Plane::Control, what: error.to_string() }
 }

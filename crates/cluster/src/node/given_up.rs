@@ -20,10 +20,7 @@ pub(super) fn map_for_votes<'a>(map: &'a ClusterMap, control: &[NodeId]) -> Cow<
     }
     let mut changed = map.clone();
     for node in gone {
-        let leaving = Node {
-            leaving_since: Some(node.joined),
-            ..node.clone()
-        };
+        let leaving = Node { leaving_since: Some(node.joined), ..node.clone() };
         changed.nodes.insert(node.id, leaving);
     }
     Cow::Owned(changed)

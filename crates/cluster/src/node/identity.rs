@@ -100,11 +100,7 @@ impl IdentityRow {
             _ => return Err(from.malformed("state")),
         };
         from.finish()?;
-        Ok(Self {
-            identity: NodeIdentity { cluster, node },
-            groups,
-            beginning,
-        })
+        Ok(Self { identity: NodeIdentity { cluster, node }, groups, beginning })
     }
 
     /// Reads the row of a store; `None` when the store belongs to nobody yet.
@@ -141,10 +137,8 @@ mod tests {
 
     #[test]
     fn golden_identity() {
-        let identity = NodeIdentity {
-            cluster: ClusterId(Uuid::from_u128(0x0123_4567)),
-            node: NodeId(3),
-        };
+        let identity =
+            NodeIdentity { cluster: ClusterId(Uuid::from_u128(0x0123_4567)), node: NodeId(3) };
         let mut row = IdentityRow {
             identity,
             groups: vec![Plane::Control, Plane::Index(IndexGroupId(2))],
@@ -167,15 +161,9 @@ mod tests {
     fn a_store_knows_whose_it_is() {
         let kv = MemKv::new();
         assert_eq!(IdentityRow::load(&kv).unwrap(), None);
-        let identity = NodeIdentity {
-            cluster: ClusterId(Uuid::from_u128(9)),
-            node: NodeId(1),
-        };
-        let row = IdentityRow {
-            identity,
-            groups: vec![Plane::Control],
-            beginning: Beginning::Over,
-        };
+        let identity = NodeIdentity { cluster: ClusterId(Uuid::from_u128(9)), node: NodeId(1) };
+        let row =
+            IdentityRow { identity, groups: vec![Plane::Control], beginning: Beginning::Over };
         row.store(&kv).unwrap();
         assert_eq!(IdentityRow::load(&kv).unwrap().as_ref(), Some(&row));
         // With more groups than a node can have a store was bootstrapped, and no start could read whose it was.

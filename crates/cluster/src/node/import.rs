@@ -47,11 +47,7 @@ impl<'a> Import<'a> {
             let NodeIdentity { cluster, node } = row.identity;
             return Err(Error::AlreadyBootstrapped { cluster, node });
         }
-        Ok(Self {
-            kv,
-            batch: WriteBatch::new(),
-            groups: Vec::new(),
-        })
+        Ok(Self { kv, batch: WriteBatch::new(), groups: Vec::new() })
     }
 
     /// Writes a row of a group; `None` deletes it.
@@ -94,10 +90,7 @@ impl<'a> Import<'a> {
         let members: BTreeMap<u64, PeerNode> = start.members.iter().map(peer).collect();
         let membership = Membership::new(vec![start.voters.clone()], members);
         let membership = membership.map_err(|error| invalid(error.to_string()))?;
-        let leader = LeaderId {
-            term: start.position,
-            node_id: first,
-        };
+        let leader = LeaderId { term: start.position, node_id: first };
         let id = LogId::new(leader, start.position);
         let applied = Applied {
             log_id: Some(id),
@@ -126,11 +119,7 @@ impl<'a> Import<'a> {
     /// The store can't be written.
     pub fn finish(mut self, identity: NodeIdentity) -> Result<(), Error> {
         self.groups.sort_by_key(|plane| keys::prefix(*plane));
-        let row = IdentityRow {
-            identity,
-            groups: self.groups,
-            beginning: Beginning::Over,
-        };
+        let row = IdentityRow { identity, groups: self.groups, beginning: Beginning::Over };
         row.store(self.kv)
     }
 

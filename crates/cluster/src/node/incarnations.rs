@@ -27,10 +27,7 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
     let mut away = Away::default();
     loop {
         job.round_after(EVERY, async {
-            if !groups
-                .local(Plane::Control)
-                .is_some_and(|group| group.leads())
-            {
+            if !groups.local(Plane::Control).is_some_and(|group| group.leads()) {
                 // While another one leads, nodes come back and go again.
                 away = Away::default();
                 return Ok(());
@@ -70,10 +67,7 @@ impl Away {
         };
         self.0.retain(|id, _| is_down(id));
         for id in nodes.keys().filter(|id| is_down(id)) {
-            self.0.entry(*id).or_insert(Gone {
-                since: Instant::now(),
-                ended: None,
-            });
+            self.0.entry(*id).or_insert(Gone { since: Instant::now(), ended: None });
         }
         let is_over = |id: &NodeId| {
             let node = nodes.get(id);
@@ -116,9 +110,7 @@ async fn end_incarnations_in(
     map: &ClusterMap,
     nodes: &[NodeId],
 ) -> Result<(), MetadataError> {
-    let status = groups
-        .query_index(group, query::Kind::GroupStatus(GroupStatus {}))
-        .await?;
+    let status = groups.query_index(group, query::Kind::GroupStatus(GroupStatus {})).await?;
     let answer::Kind::Status(status) = status else {
         return Err(MetadataError::Corrupt {
             plane: Plane::Index(group),
@@ -148,10 +140,7 @@ mod tests {
     /// Shards could leave no drive for ten minutes after a node was drained: its lives went on.
     #[tokio::test(start_paused = true)]
     async fn lives_of_nodes_that_are_out_end_at_once() {
-        let row = |id, state, lost| Node {
-            lost,
-            ..node(id, state)
-        };
+        let row = |id, state, lost| Node { lost, ..node(id, state) };
         let nodes = [
             row(1, NodeState::NodeUp, false),
             row(2, NodeState::NodeDown, false),

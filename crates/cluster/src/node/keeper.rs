@@ -71,13 +71,8 @@ async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, is_le
     let Some(level) = common.filter(|level| *level > now || is_left) else {
         return;
     };
-    let raise = RaiseFeatureLevel {
-        feature_level: level,
-    };
-    match groups
-        .propose_control(Command::RaiseFeatureLevel(raise))
-        .await
-    {
+    let raise = RaiseFeatureLevel { feature_level: level };
+    match groups.propose_control(Command::RaiseFeatureLevel(raise)).await {
         Ok(_) if level > now => {
             tracing::info!(level, "all nodes support a newer feature level; raised it")
         }
@@ -111,11 +106,7 @@ async fn judge(
     let away = futures::future::join_all(away).await;
     let others = acks.into_iter().zip(away);
     let others = others.map(|(MemberAck { node, silent_for }, is_away)| {
-        let signs = Signs {
-            silent_for,
-            is_away,
-            knows_all,
-        };
+        let signs = Signs { silent_for, is_away, knows_all };
         (node, signs)
     });
     for (node, signs) in others.chain([(groups.node, Signs::LEADS)]) {
@@ -166,11 +157,7 @@ fn takes_writes(map: &ClusterMap) -> bool {
 
 impl Signs {
     /// The leader itself. The one before it may have recorded it as down, and nobody else would take that back.
-    const LEADS: Self = Self {
-        silent_for: Some(Duration::ZERO),
-        is_away: false,
-        knows_all: true,
-    };
+    const LEADS: Self = Self { silent_for: Some(Duration::ZERO), is_away: false, knows_all: true };
 
     fn answers(self) -> bool {
         !self.is_away && self.silent_for.is_some_and(|silent| silent < UP_WITHIN)
@@ -227,12 +214,7 @@ mod tests {
             open: true,
             geometry: Geometry::new(2, 2).unwrap(),
             most_per_node: 1,
-            positions: (1..=4)
-                .map(|n| Position {
-                    drive: id(n),
-                    previous: None,
-                })
-                .collect(),
+            positions: (1..=4).map(|n| Position { drive: id(n), previous: None }).collect(),
             revision: 1,
         };
         let nodes = (1..).zip(states).map(|(n, state)| node(n, state));
@@ -286,22 +268,14 @@ mod tests {
     fn a_node_that_is_away_is_down_at_once_whoever_leads() {
         use NodeState::{NodeDown, NodeUp};
         for knows_all in [false, true] {
-            let signs = |silent_for, is_away| Signs {
-                silent_for,
-                is_away,
-                knows_all,
-            };
+            let signs = |silent_for, is_away| Signs { silent_for, is_away, knows_all };
             for last in [None, Some(Duration::ZERO)] {
                 assert_eq!(new_state(NodeUp, signs(last, true)), Some(NodeDown));
                 assert_eq!(new_state(NodeDown, signs(last, true)), None);
             }
             assert_eq!(new_state(NodeUp, signs(Some(Duration::ZERO), false)), None);
         }
-        let early = Signs {
-            silent_for: None,
-            is_away: false,
-            knows_all: false,
-        };
+        let early = Signs { silent_for: None, is_away: false, knows_all: false };
         assert_eq!(new_state(NodeUp, early), None);
     }
 }

@@ -59,12 +59,7 @@ impl Leading {
             change_voters(groups, group, row.id, &voters, &target).await;
         } else if let Some(former) = members.difference(&target).next() {
             let removed = group.remove_learner(*former).await;
-            report(
-                row.id,
-                *former,
-                "removing a replica of an index group",
-                removed,
-            );
+            report(row.id, *former, "removing a replica of an index group", removed);
         } else if !row.former_voters.is_empty() {
             release_former(groups, row).await;
         } else {

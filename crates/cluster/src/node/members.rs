@@ -50,8 +50,7 @@ impl Members {
         map: &ClusterMap,
     ) {
         let for_votes = map_for_votes(map, &control.voters());
-        self.keep_control(control, &for_votes, view.is_rebalanced())
-            .await;
+        self.keep_control(control, &for_votes, view.is_rebalanced()).await;
         keep_votes(groups, &for_votes, view.is_rebalanced()).await;
         adding::abandon(groups, map).await;
         self.remove_emptied(groups, control, map).await;
@@ -60,9 +59,7 @@ impl Members {
     /// Gives every node a copy of the control plane, moves its votes, and takes removed nodes out.
     async fn keep_control(&mut self, control: &RaftGroup, map: &ClusterMap, evens_out: bool) {
         let there = map.nodes.values();
-        let there: Vec<&Node> = there
-            .filter(|n| n.state != NodeState::NodeRemoved)
-            .collect();
+        let there: Vec<&Node> = there.filter(|n| n.state != NodeState::NodeRemoved).collect();
         let members = control.members();
         for node in there.iter().filter(|node| !members.contains(&node.id)) {
             let address = node.cluster_address.clone();
@@ -90,11 +87,7 @@ impl Members {
             let since = *self.removed.entry(*gone).or_insert_with(Instant::now);
             if since.elapsed() > FAREWELL {
                 let removed = control.remove_learner(*gone).await;
-                report(
-                    "removing a node's replica of the control plane",
-                    *gone,
-                    removed,
-                );
+                report("removing a node's replica of the control plane", *gone, removed);
             }
         }
     }
@@ -224,9 +217,7 @@ async fn keep_votes(groups: &Groups, map: &ClusterMap, evens_out: bool) {
     }
     let nodes = voting_nodes(map);
     let index_groups = map.index_groups.values();
-    let now: Vec<_> = index_groups
-        .map(|group| (group.id, group.voters.clone()))
-        .collect();
+    let now: Vec<_> = index_groups.map(|group| (group.id, group.voters.clone())).collect();
     let staying = nodes.iter().filter(|node| !node.leaves).count();
     let plan = match evens_out {
         true => plan_votes(&nodes, &now, n_voters(staying)),
@@ -280,16 +271,8 @@ mod tests {
         check(&[1], &[(1, Up), (2, Up)], &[1, 2]);
         check(&[1], &[(1, Up), (2, Up), (3, Up), (4, Up)], &[1, 2, 3]);
         // A voter that is down keeps its vote; one that was removed loses it.
-        check(
-            &[1, 2, 3],
-            &[(1, Up), (2, Down), (3, Up), (4, Up)],
-            &[1, 2, 3],
-        );
-        check(
-            &[1, 2, 3],
-            &[(1, Up), (3, Up), (4, Down), (5, Up)],
-            &[1, 3, 5],
-        );
+        check(&[1, 2, 3], &[(1, Up), (2, Down), (3, Up), (4, Up)], &[1, 2, 3]);
+        check(&[1, 2, 3], &[(1, Up), (3, Up), (4, Down), (5, Up)], &[1, 3, 5]);
     }
 
     #[test]

@@ -56,10 +56,8 @@ impl Groups {
                     Err(refused) => Err(refused),
                 };
                 match outcome {
-                    Err(MetadataError::Unavailable {
-                        reason: "no_leader",
-                        ..
-                    }) if !group.is_alone() => {}
+                    Err(MetadataError::Unavailable { reason: "no_leader", .. })
+                        if !group.is_alone() => {}
                     outcome => return outcome.map(Bytes::from),
                 }
             }
@@ -166,11 +164,7 @@ impl Groups {
                 let map = self.control(Freshness::Confirmed).await?.map()?;
                 let row = map.as_ref().and_then(|map| map.index_groups.get(&id));
                 let row = row.ok_or(MetadataError::NoSuchGroup { plane })?;
-                row.voters
-                    .iter()
-                    .chain(&row.former_voters)
-                    .copied()
-                    .collect()
+                row.voters.iter().chain(&row.former_voters).copied().collect()
             }
         };
         let mut nodes: Vec<NodeId> = leader.into_iter().collect();
@@ -192,11 +186,7 @@ impl Groups {
         question: Question,
         allowed: Duration,
     ) -> Result<Option<Reply>, ()> {
-        let peer = Peer {
-            plane,
-            node,
-            address: String::new(),
-        };
+        let peer = Peer { plane, node, address: String::new() };
         let mut asking = std::pin::pin!(self.transport.ask(&peer, question, allowed));
         let answer = match tokio::time::timeout(PATIENCE, &mut asking).await {
             Ok(answer) => answer,

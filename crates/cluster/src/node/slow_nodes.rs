@@ -38,11 +38,7 @@ impl SlowNodes {
                 Some(_) => FIRST_WAIT,
             },
         };
-        let past = Past {
-            wait,
-            answers_since: None,
-            up_since: None,
-        };
+        let past = Past { wait, answers_since: None, up_since: None };
         self.0.insert(node, past);
     }
 

@@ -79,9 +79,7 @@ impl Groups {
             return Err(format!("node {to} is already a voter of the control plane"));
         }
         if from == self.node {
-            return Err(format!(
-                "node {from} leads the control plane: transfer leadership first"
-            ));
+            return Err(format!("node {from} leads the control plane: transfer leadership first"));
         }
         if !group.is_caught_up(to) {
             return Err(format!("node {to} is still behind in the control plane"));

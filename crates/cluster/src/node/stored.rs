@@ -76,9 +76,7 @@ impl Stored {
 pub(super) fn decode_beginning(row: &IdentityRow) -> Result<Option<Initialize>, Error> {
     let command = row.beginning.command().cloned();
     let command = command.map(Initialize::decode).transpose();
-    command.map_err(|e| Error::BootstrapRefused {
-        reason: e.to_string(),
-    })
+    command.map_err(|e| Error::BootstrapRefused { reason: e.to_string() })
 }
 
 fn control_view(kv: &dyn Kv) -> Result<Option<ControlView>, Error> {
@@ -96,8 +94,5 @@ fn control_view(kv: &dyn Kv) -> Result<Option<ControlView>, Error> {
 }
 
 fn unreadable(error: lakeport_metadata::control::ReadError) -> Error {
-    Error::Raft {
-        plane: Plane::Control,
-        reason: MetadataError::from(error).to_string(),
-    }
+    Error::Raft { plane: Plane::Control, reason: MetadataError::from(error).to_string() }
 }

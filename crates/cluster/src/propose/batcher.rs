@@ -69,19 +69,15 @@ impl Batcher {
         let known = |l: &Leadership| !matches!(l, Leadership::Unknown);
         let leadership = self.leadership.wait_for(known).await.ok()?;
         match &*leadership {
-            Leadership::Leading { leader, stamper } => Some(Ok(Leading {
-                leader: *leader,
-                stamp: stamper.lock().next(),
-            })),
+            Leadership::Leading { leader, stamper } => {
+                Some(Ok(Leading { leader: *leader, stamp: stamper.lock().next() }))
+            }
             _ => Some(Err(Elsewhere)),
         }
     }
 
     fn no_leader(&self) -> MetadataError {
-        MetadataError::Unavailable {
-            plane: self.plane,
-            reason: "no_leader",
-        }
+        MetadataError::Unavailable { plane: self.plane, reason: "no_leader" }
     }
 
     /// Fills an entry with what waits, and hands it over.
@@ -147,10 +143,9 @@ fn complete(plane: Plane, proposals: Vec<Proposal>, result: Option<ClientWriteRe
             unknown("outcomes_missing")
         }
         // Refused before it was appended.
-        Some(Err(ClientWriteError::ForwardToLeader(_))) => MetadataError::Unavailable {
-            plane,
-            reason: "no_leader",
-        },
+        Some(Err(ClientWriteError::ForwardToLeader(_))) => {
+            MetadataError::Unavailable { plane, reason: "no_leader" }
+        }
         Some(Err(_)) => unknown("leader_lost"),
         None => unknown("stopped"),
     };

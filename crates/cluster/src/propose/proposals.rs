@@ -45,9 +45,7 @@ const CANCELLED: u8 = 2;
 impl Stage {
     fn move_to(&self, to: u8) -> bool {
         let order = Ordering::AcqRel;
-        self.0
-            .compare_exchange(QUEUED, to, order, Ordering::Acquire)
-            .is_ok()
+        self.0.compare_exchange(QUEUED, to, order, Ordering::Acquire).is_ok()
     }
 }
 
@@ -67,12 +65,7 @@ impl Proposals {
     /// A queue whose proposers wait for `allowed` at most.
     pub(crate) fn new(plane: Plane, allowed: Duration) -> (Self, ProposalQueue) {
         let (queue, proposals) = mpsc::channel(QUEUE_COMMANDS);
-        let front = Self {
-            plane,
-            queue,
-            bytes: Arc::new(Semaphore::new(QUEUE_BYTES)),
-            allowed,
-        };
+        let front = Self { plane, queue, bytes: Arc::new(Semaphore::new(QUEUE_BYTES)), allowed };
         (front, proposals)
     }
 
@@ -110,13 +103,8 @@ impl Proposals {
     async fn enqueue(
         &self,
         command: Bytes,
-    ) -> Result<
-        (
-            Arc<Stage>,
-            oneshot::Receiver<Result<Vec<u8>, MetadataError>>,
-        ),
-        MetadataError,
-    > {
+    ) -> Result<(Arc<Stage>, oneshot::Receiver<Result<Vec<u8>, MetadataError>>), MetadataError>
+    {
         let stopped = || self.unavailable("shutting_down");
         let n = u32::try_from(command.len()).expect("checked by the caller");
         let permit = self.bytes.clone().acquire_many_owned(n).await;
@@ -124,26 +112,15 @@ impl Proposals {
         let slot = self.queue.reserve().await.map_err(|_| stopped())?;
         let stage = Arc::new(Stage(AtomicU8::new(QUEUED)));
         let (reply, answer) = oneshot::channel();
-        slot.send(Proposal {
-            command,
-            stage: stage.clone(),
-            reply,
-            _bytes: permit,
-        });
+        slot.send(Proposal { command, stage: stage.clone(), reply, _bytes: permit });
         Ok((stage, answer))
     }
 
     fn unavailable(&self, reason: &'static str) -> MetadataError {
-        MetadataError::Unavailable {
-            plane: self.plane,
-            reason,
-        }
+        MetadataError::Unavailable { plane: self.plane, reason }
     }
 
     fn unknown(&self, reason: &'static str) -> MetadataError {
-        MetadataError::OutcomeUnknown {
-            plane: self.plane,
-            reason,
-        }
+        MetadataError::OutcomeUnknown { plane: self.plane, reason }
     }
 }

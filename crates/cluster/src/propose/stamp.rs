@@ -32,17 +32,9 @@ impl Stamper {
         guard: Arc<ClockGuard>,
         applied: TimestampMs,
     ) -> Self {
-        let now = guard
-            .stamp_bounds()
-            .map_or(clock.wall(), |bounds| bounds.min);
+        let now = guard.stamp_bounds().map_or(clock.wall(), |bounds| bounds.min);
         let (last, at) = (applied.max(now), clock.monotonic());
-        Self {
-            clock,
-            guard,
-            last,
-            at,
-            slack: SLACK,
-        }
+        Self { clock, guard, last, at, slack: SLACK }
     }
 
     /// The stamp of the next entry.
@@ -79,11 +71,7 @@ mod tests {
 
     /// A leadership on a node that has not seen control state.
     fn begin(clock: &Arc<ManualClock>, applied: TimestampMs) -> Stamper {
-        Stamper::begin(
-            clock.clone(),
-            ClockGuard::new(clock.clone(), applied),
-            applied,
-        )
+        Stamper::begin(clock.clone(), ClockGuard::new(clock.clone(), applied), applied)
     }
 
     /// The guard of a node that runs with a recorded time.

@@ -235,8 +235,7 @@ impl GroupState {
                 None => batch.delete(keys::ROWS, key),
             }
         }
-        self.patience
-            .insist(|| self.write_mark(applied, batch.clone(), Durability::Buffered))
+        self.patience.insist(|| self.write_mark(applied, batch.clone(), Durability::Buffered))
     }
 
     fn apply_batch(
@@ -252,10 +251,7 @@ impl GroupState {
         let first = entry.log_id.index << COMMAND_POSITION_BITS;
         for (position, command) in (0u32..).zip(batch.commands()).skip(done) {
             if overlay.bytes() >= CHANGES_BYTES {
-                let within = Applied {
-                    commands_of_next: position,
-                    ..applied.clone()
-                };
+                let within = Applied { commands_of_next: position, ..applied.clone() };
                 self.write_changes(overlay, &within)?;
             }
             let context = ApplyContext {
@@ -289,11 +285,7 @@ impl GroupState {
             last_log_id: applied.log_id,
             last_membership: applied.membership.clone(),
         };
-        let source = Source::View {
-            plane: self.plane,
-            rows,
-            applied,
-        };
+        let source = Source::View { plane: self.plane, rows, applied };
         Ok((meta, SnapshotData(source)))
     }
 
@@ -308,15 +300,9 @@ impl GroupState {
             Source::Staged(staged) => staged,
             _ => blocking(|| self.receive(meta, data.into_frames()))?,
         };
-        let Staged {
-            generation,
-            applied: received,
-            guard: _guard,
-        } = staged;
+        let Staged { generation, applied: received, guard: _guard } = staged;
         if generation != old.generation.wrapping_add(1) {
-            return Err(io::Error::other(
-                "the snapshot was staged for an earlier state",
-            ));
+            return Err(io::Error::other("the snapshot was staged for an earlier state"));
         }
         let applied = Applied {
             log_id: meta.last_log_id,
@@ -359,6 +345,5 @@ impl GroupState {
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message")
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

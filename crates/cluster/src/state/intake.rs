@@ -92,11 +92,7 @@ impl GroupState {
         }
         // The last part may use the reserve, as it frees the old rows.
         let is_last = frames.last().is_some_and(|frame| is_end_frame(frame));
-        let needed = if is_last {
-            Headroom::Reserve
-        } else {
-            Headroom::Low
-        };
+        let needed = if is_last { Headroom::Reserve } else { Headroom::Low };
         if self.kv().headroom() < needed {
             return Ok(Received::Later);
         }
@@ -112,22 +108,14 @@ impl GroupState {
             return Ok(Received::Complete(SnapshotData(Source::Staged(staged))));
         }
         self.write_received(&mut intake)?;
-        *slot = Some(Transfer {
-            intake,
-            of,
-            next_frame,
-            advanced: Instant::now(),
-        });
+        *slot = Some(Transfer { intake, of, next_frame, advanced: Instant::now() });
         Ok(Received::Stored)
     }
 
     /// Whether a transfer was interrupted too long ago to be resumed.
     pub(crate) fn has_abandoned_transfer(&self) -> bool {
         let slot = self.transfer.try_lock();
-        slot.is_some_and(|slot| {
-            slot.as_ref()
-                .is_some_and(|t| t.advanced.elapsed() > RESUME_WITHIN)
-        })
+        slot.is_some_and(|slot| slot.as_ref().is_some_and(|t| t.advanced.elapsed() > RESUME_WITHIN))
     }
 
     /// Ends an interrupted transfer and frees its rows. Blocks.
@@ -144,20 +132,13 @@ impl GroupState {
         let end = keys::after(&prefix).expect("a plane is no 255");
         let mut batch = WriteBatch::new();
         batch.delete_range(keys::ROWS, prefix, end);
-        Some(Intake {
-            generation,
-            decoder: SnapshotDecoder::new(self.plane()),
-            batch,
-            guard,
-        })
+        Some(Intake { generation, decoder: SnapshotDecoder::new(self.plane()), batch, guard })
     }
 
     fn take_frame(&self, intake: &mut Intake, frame: &Bytes) -> io::Result<()> {
         let prefix = keys::rows(self.plane(), intake.generation);
         for (key, value) in intake.decoder.frame(frame).map_err(io::Error::other)? {
-            intake
-                .batch
-                .put(keys::ROWS, [&prefix[..], &key[..]].concat(), value);
+            intake.batch.put(keys::ROWS, [&prefix[..], &key[..]].concat(), value);
         }
         if intake.batch.approximate_bytes() >= BATCH_BYTES {
             self.write_received(intake)?;
@@ -171,11 +152,7 @@ impl GroupState {
         if header.applied.log_id != meta.last_log_id {
             return Err(io::Error::other("the snapshot does not match its header"));
         }
-        Ok(Staged {
-            generation: intake.generation,
-            applied: header.applied,
-            guard: intake.guard,
-        })
+        Ok(Staged { generation: intake.generation, applied: header.applied, guard: intake.guard })
     }
 
     fn write_received(&self, intake: &mut Intake) -> io::Result<()> {

@@ -104,9 +104,7 @@ impl RaftStateMachine<TypeConfig> for RaftMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
-        SnapshotMarker {
-            state: self.state.clone(),
-        }
+        SnapshotMarker { state: self.state.clone() }
     }
 
     async fn install_snapshot(
@@ -126,10 +124,7 @@ impl RaftStateMachine<TypeConfig> for RaftMachine {
     /// The state as it is now: it may be newer than the last marker, and is never older.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let (meta, snapshot) = blocking(|| self.state.snapshot())?;
-        Ok(meta
-            .last_log_id
-            .is_some()
-            .then_some(Snapshot { meta, snapshot }))
+        Ok(meta.last_log_id.is_some().then_some(Snapshot { meta, snapshot }))
     }
 }
 

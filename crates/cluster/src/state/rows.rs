@@ -68,11 +68,7 @@ mod tests {
     #[test]
     fn sees_its_own_rows_only() {
         let kv = MemKv::new();
-        let planes = [
-            Plane::Control,
-            Plane::Index(IndexGroupId(0)),
-            Plane::Index(IndexGroupId(1)),
-        ];
+        let planes = [Plane::Control, Plane::Index(IndexGroupId(0)), Plane::Index(IndexGroupId(1))];
         let mut batch = WriteBatch::new();
         for plane in planes {
             batch.put(keys::ROWS, keys::applied(plane), b"mark");
@@ -92,10 +88,7 @@ mod tests {
             assert_eq!(scan(&rows, Unbounded, Unbounded, Direction::Forward), all);
             let mut reverse = all;
             reverse.reverse();
-            assert_eq!(
-                scan(&rows, Unbounded, Unbounded, Direction::Reverse),
-                reverse
-            );
+            assert_eq!(scan(&rows, Unbounded, Unbounded, Direction::Reverse), reverse);
             let part = scan(&rows, Excluded(b"a"), Included(b"c"), Direction::Forward);
             assert_eq!(part, [&b"b"[..], b"c"]);
             assert_eq!(rows.get(b"b").unwrap().unwrap(), "v");

@@ -63,11 +63,7 @@ impl SnapshotData {
     /// The frames to send. Reading blocks.
     pub fn into_frames(self) -> Frames {
         match self.0 {
-            Source::View {
-                plane,
-                rows,
-                applied,
-            } => {
+            Source::View { plane, rows, applied } => {
                 let header = SnapshotHeader { applied };
                 let frames = SnapshotEncoder::new(plane, rows, header);
                 Box::new(frames.map(|frame| frame.map_err(io::Error::other)))

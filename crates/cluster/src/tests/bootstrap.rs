@@ -24,11 +24,7 @@ fn bootstrap(state: NodeState) -> Bootstrap {
             state: state.into(),
             ..NodeRow::default()
         }],
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "default".into(),
-            ..PoolRow::default()
-        }],
+        pools: vec![PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() }],
         index_groups: vec![IndexGroupRow {
             index_group: 1,
             voters: vec![1],

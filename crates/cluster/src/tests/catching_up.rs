@@ -65,10 +65,7 @@ impl Calls for Wire {
             return Err(refused("not understood"));
         }
         let service = self.service(to);
-        service
-            .call(CALLER, method, request, allowed)
-            .await
-            .map_err(refused)
+        service.call(CALLER, method, request, allowed).await.map_err(refused)
     }
 
     async fn send(
@@ -166,15 +163,9 @@ async fn an_interrupted_snapshot_resumes_and_the_log_after_it_is_kept() {
     let other = 3 - leader - behind;
     let snapshot = cluster.members[leader].log.ends().1.unwrap().index;
     write_large(&cluster, 40).await;
-    until("a follower cuts its log", || {
-        purged(&cluster, other) > snapshot
-    })
-    .await;
+    until("a follower cuts its log", || purged(&cluster, other) > snapshot).await;
     let n_lost = script.lock().n_lost;
-    until("the leader has had its turn", || {
-        script.lock().n_lost > n_lost + 1
-    })
-    .await;
+    until("the leader has had its turn", || script.lock().n_lost > n_lost + 1).await;
     assert!(purged(&cluster, leader) <= snapshot);
 
     script.lock().lost_after = None;

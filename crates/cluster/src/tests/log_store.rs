@@ -28,9 +28,7 @@ async fn flushed_entries_survive_a_crash_and_unflushed_ones_may_not() {
     let kv: Arc<dyn Kv> = Arc::new(mem.clone());
     let mut store = store(&kv, &[]);
     for i in 0..50 {
-        append(&mut store.storage, vec![commands(1, i, i, &["a", "b"])])
-            .await
-            .unwrap();
+        append(&mut store.storage, vec![commands(1, i, i, &["a", "b"])]).await.unwrap();
     }
     let vote = Vote::new(3, 1);
     store.storage.save_vote(&vote).await.unwrap();
@@ -47,11 +45,7 @@ async fn entries_are_readable_before_they_are_flushed() {
     let mut store = store(&kv, &[]);
     let (done, flushed) = TypeConfig::oneshot();
     let callback = IOFlushed::signal(done);
-    store
-        .storage
-        .append(vec![blank(1, 0), blank(1, 1)], callback)
-        .await
-        .unwrap();
+    store.storage.append(vec![blank(1, 0), blank(1, 1)], callback).await.unwrap();
     assert_eq!(store.log.read(0, 9, usize::MAX).unwrap().len(), 2);
     flushed.await.unwrap().unwrap();
 }
@@ -62,11 +56,7 @@ async fn an_append_that_leaves_a_hole_is_refused() {
     let mut store = store(&kv, &[]);
     append(&mut store.storage, vec![blank(1, 0)]).await.unwrap();
     assert!(append(&mut store.storage, vec![blank(1, 2)]).await.is_err());
-    assert!(
-        append(&mut store.storage, vec![blank(1, 1), blank(1, 3)])
-            .await
-            .is_err()
-    );
+    assert!(append(&mut store.storage, vec![blank(1, 1), blank(1, 3)]).await.is_err());
     assert_eq!(store.log.ends().1, Some(log_id(1, 0)));
     append(&mut store.storage, vec![blank(1, 1)]).await.unwrap();
 }
@@ -89,9 +79,7 @@ async fn a_hole_or_a_damaged_entry_is_an_error_and_never_skipped() {
 
     delete(&*kv, 5);
     match GroupLog::open(PLANE, &*kv, None).err() {
-        Some(Error::Hole {
-            missing, beyond, ..
-        }) => assert_eq!((missing, beyond), (5, 6)),
+        Some(Error::Hole { missing, beyond, .. }) => assert_eq!((missing, beyond), (5, 6)),
         other => panic!("{other:?}"),
     }
     for i in 0..5 {
@@ -161,11 +149,7 @@ async fn truncation_lowers_the_guard_first() {
     let entries = (0..10).map(|i| blank(1, i)).collect();
     append(&mut store.storage, entries).await.unwrap();
     store.writer.barrier().await.unwrap();
-    store
-        .storage
-        .truncate_after(Some(log_id(1, 4)))
-        .await
-        .unwrap();
+    store.storage.truncate_after(Some(log_id(1, 4))).await.unwrap();
     assert_eq!(guarded(&dirs).flushed, Some(log_id(1, 4)));
     append(&mut store.storage, vec![blank(2, 5)]).await.unwrap();
     store.writer.barrier().await.unwrap();
@@ -185,10 +169,7 @@ async fn a_log_behind_the_guard_does_not_vote() {
     append(&mut store.storage, entries).await.unwrap();
     let log = store.log;
     let check = |flushed, accept| {
-        let guarded = GuardedGroup {
-            vote: None,
-            flushed,
-        };
+        let guarded = GuardedGroup { vote: None, flushed };
         check_against_guard(&log, &kv, guarded, accept)
     };
     check(None, false).unwrap();
@@ -212,10 +193,7 @@ async fn what_was_purged_need_not_be_there() {
     store.storage.purge(log_id(2, 7)).await.unwrap();
     let log = GroupLog::open(PLANE, &kv, None).unwrap();
     assert_eq!(log.ends(), (Some(log_id(2, 7)), Some(log_id(2, 9))));
-    let guarded = GuardedGroup {
-        vote: None,
-        flushed: Some(log_id(2, 5)),
-    };
+    let guarded = GuardedGroup { vote: None, flushed: Some(log_id(2, 5)) };
     check_against_guard(&log, &kv, guarded, false).unwrap();
 }
 
@@ -225,17 +203,11 @@ async fn a_vote_that_only_the_guard_knows_is_kept() {
     let shared: Arc<dyn Kv> = Arc::new(kv.clone());
     let mut store = store(&shared, &[]);
     store.storage.save_vote(&Vote::new(3, 1)).await.unwrap();
-    let newer = GuardedGroup {
-        vote: Some(Vote::new(4, 2)),
-        flushed: None,
-    };
+    let newer = GuardedGroup { vote: Some(Vote::new(4, 2)), flushed: None };
     check_against_guard(&store.log, &kv, newer, false).unwrap();
     let log = GroupLog::open(PLANE, &kv, None).unwrap();
     assert_eq!(log.vote(), Some(Vote::new(4, 2)));
-    let older = GuardedGroup {
-        vote: Some(Vote::new(2, 2)),
-        flushed: None,
-    };
+    let older = GuardedGroup { vote: Some(Vote::new(2, 2)), flushed: None };
     let kept = check_against_guard(&log, &kv, older, false).unwrap();
     assert_eq!(kept.vote, Some(Vote::new(4, 2)));
 }
@@ -261,9 +233,7 @@ async fn a_write_without_space_waits_for_it() {
     append(&mut store.storage, vec![blank(1, 0)]).await.unwrap();
     tight.set(Room::Nothing);
     let (done, flushed) = TypeConfig::oneshot();
-    let appended = store
-        .storage
-        .append(vec![blank(1, 1)], IOFlushed::signal(done));
+    let appended = store.storage.append(vec![blank(1, 1)], IOFlushed::signal(done));
     appended.await.unwrap();
     tight.until_refused();
     tight.set(Room::Everything);
@@ -282,9 +252,7 @@ async fn a_writer_that_waits_for_space_can_be_ended() {
     let mut store = store(&kv, &[]);
     tight.set(Room::Nothing);
     let (done, flushed) = TypeConfig::oneshot();
-    let appended = store
-        .storage
-        .append(vec![blank(1, 0)], IOFlushed::signal(done));
+    let appended = store.storage.append(vec![blank(1, 0)], IOFlushed::signal(done));
     appended.await.unwrap();
     tight.until_refused();
     store.writer.stop_waiting();
@@ -298,9 +266,7 @@ async fn an_ended_writer_has_done_all_and_lets_go_of_the_store() {
     let kv: Arc<dyn Kv> = Arc::new(MemKv::new());
     let mut store = store(&kv, &[]);
     let (done, flushed) = TypeConfig::oneshot();
-    let appended = store
-        .storage
-        .append(vec![blank(1, 0)], IOFlushed::signal(done));
+    let appended = store.storage.append(vec![blank(1, 0)], IOFlushed::signal(done));
     appended.await.unwrap();
     store.writer.end().await.unwrap();
     assert_eq!(Arc::strong_count(&kv), 1);

@@ -48,11 +48,8 @@ pub(super) struct Mesh {
 
 impl Mesh {
     fn reach(&self, to: &Peer) -> Result<RaftHandle, PeerError> {
-        let failed = |reason: &str| PeerError {
-            node: to.node,
-            reason: reason.into(),
-            undone: true,
-        };
+        let failed =
+            |reason: &str| PeerError { node: to.node, reason: reason.into(), undone: true };
         let cut = self.net.cut.lock();
         if cut.contains(&self.from) || cut.contains(&to.node) {
             return Err(failed("cut"));
@@ -62,11 +59,7 @@ impl Mesh {
     }
 
     fn answer<T, E: std::fmt::Display>(to: &Peer, answer: Result<T, E>) -> Result<T, PeerError> {
-        answer.map_err(|e| PeerError {
-            node: to.node,
-            reason: e.to_string(),
-            undone: false,
-        })
+        answer.map_err(|e| PeerError { node: to.node, reason: e.to_string(), undone: false })
     }
 }
 
@@ -158,18 +151,11 @@ pub(super) struct Cluster {
 }
 
 /// Elections come quickly.
-const QUICK: Timing = Timing {
-    heartbeat_ms: 50,
-    election_min_ms: 200,
-    election_max_ms: 400,
-};
+const QUICK: Timing = Timing { heartbeat_ms: 50, election_min_ms: 200, election_max_ms: 400 };
 
 /// Nobody stands for election because time has passed.
-const PATIENT: Timing = Timing {
-    heartbeat_ms: 50,
-    election_min_ms: 3_600_000,
-    election_max_ms: 7_200_000,
-};
+const PATIENT: Timing =
+    Timing { heartbeat_ms: 50, election_min_ms: 3_600_000, election_max_ms: 7_200_000 };
 
 fn settings(timing: Timing) -> Settings {
     let mut settings = Settings::new(|_| {});
@@ -195,10 +181,7 @@ async fn member_with(id: u64, net: &Arc<Net>, kv: Arc<dyn Kv>, timing: Timing) -
         started: tokio::time::Instant::now(),
         node,
         writer: LogWriter::start(kv.clone(), guard, record, fatal.clone()),
-        transport: Arc::new(Mesh {
-            from: node,
-            net: net.clone(),
-        }),
+        transport: Arc::new(Mesh { from: node, net: net.clone() }),
         clock: clock.clone() as Arc<dyn Clock>,
         clock_guard: lakeport_metadata::ClockGuard::new(clock.clone(), TimestampMs(0)),
         fatal,
@@ -208,13 +191,7 @@ async fn member_with(id: u64, net: &Arc<Net>, kv: Arc<dyn Kv>, timing: Timing) -
     let group = Arc::new(group);
     net.groups.lock().insert(node, Arc::downgrade(&group));
     net.nodes.lock().insert(node, group.raft().clone());
-    Member {
-        group,
-        log,
-        reports,
-        clock,
-        kv,
-    }
+    Member { group, log, reports, clock, kv }
 }
 
 fn stores() -> [Arc<dyn Kv>; 3] {

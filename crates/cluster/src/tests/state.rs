@@ -24,21 +24,12 @@ fn text(outcome: &[u8]) -> &str {
 fn every_command_has_an_outcome_and_an_order_of_its_own() {
     let kv: Arc<dyn Kv> = Arc::new(MemKv::new());
     let state = state(&kv);
-    let entries = [
-        blank(1, 0),
-        commands(1, 1, 100, &["a", "b"]),
-        commands(1, 2, 50, &["c"]),
-    ];
+    let entries = [blank(1, 0), commands(1, 1, 100, &["a", "b"]), commands(1, 2, 50, &["c"])];
     let outcomes = state.apply(&entries).unwrap();
-    let texts: Vec<Vec<&str>> = outcomes
-        .iter()
-        .map(|o| o.outcomes.iter().map(|o| text(o)).collect())
-        .collect();
+    let texts: Vec<Vec<&str>> =
+        outcomes.iter().map(|o| o.outcomes.iter().map(|o| text(o)).collect()).collect();
     // The stamp of the last entry went back; what is applied does not.
-    assert_eq!(
-        texts,
-        [vec![], vec!["4096 100", "4097 100"], vec!["8192 100"]]
-    );
+    assert_eq!(texts, [vec![], vec!["4096 100", "4097 100"], vec!["8192 100"]]);
     assert_eq!(all(&*state.view().unwrap()).len(), 3);
 }
 
@@ -65,11 +56,8 @@ fn rows_and_mark_are_of_one_moment_after_a_crash() {
 async fn an_entry_larger_than_a_batch_is_written_in_several() {
     const N: usize = 70;
     const _: () = assert!(N * FAT_BYTES > MAX_BATCH_BYTES);
-    let entries = [
-        commands(1, 0, 1, &["x"]),
-        commands(1, 1, 2, &["fat"; N]),
-        commands(1, 2, 3, &["x"]),
-    ];
+    let entries =
+        [commands(1, 0, 1, &["x"]), commands(1, 1, 2, &["fat"; N]), commands(1, 2, 3, &["x"])];
     let mem = MemKv::with_crashes();
     let kv: Arc<dyn Kv> = Arc::new(mem.clone());
     let before = mem.n_buffered();
@@ -95,15 +83,9 @@ async fn an_entry_larger_than_a_batch_is_written_in_several() {
             let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
             found = state(&(Arc::new(MemKv::new()) as Arc<dyn Kv>));
             let mut machine = RaftMachine::new(found.clone());
-            machine
-                .install_snapshot(&snapshot.meta, snapshot.snapshot)
-                .await
-                .unwrap();
+            machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
         }
-        let next = found
-            .applied()
-            .0
-            .map_or(0, |id| usize::try_from(id.index).unwrap() + 1);
+        let next = found.applied().0.map_or(0, |id| usize::try_from(id.index).unwrap() + 1);
         let outcomes = found.apply(&entries[next..]).unwrap();
         assert_eq!(outcomes.len(), entries.len() - next);
         assert!(all(&*found.view().unwrap()) == rows, "{kept} batches kept");
@@ -153,9 +135,7 @@ async fn a_snapshot_takes_the_place_of_all_rows() {
     target.apply(&[commands(1, 7000, 5, &["old"])]).unwrap();
     let view = target.view().unwrap();
 
-    let snapshot = RaftMachine::new(source.clone())
-        .get_current_snapshot()
-        .await;
+    let snapshot = RaftMachine::new(source.clone()).get_current_snapshot().await;
     let snapshot = snapshot.unwrap().unwrap();
     let meta = snapshot.meta.clone();
     // As a transport would carry it.
@@ -184,11 +164,7 @@ async fn a_snapshot_broken_off_changes_nothing() {
     let machine = &mut RaftMachine::new(source);
     let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
     let meta = snapshot.meta.clone();
-    let frames: Vec<_> = snapshot
-        .snapshot
-        .into_frames()
-        .map(|f| f.unwrap())
-        .collect();
+    let frames: Vec<_> = snapshot.snapshot.into_frames().map(|f| f.unwrap()).collect();
     assert!(frames.len() > 2);
     let mem = MemKv::with_crashes();
     let kv: Arc<dyn Kv> = Arc::new(mem.clone());
@@ -265,10 +241,6 @@ fn removals_are_taken_when_additions_no_longer_are() {
         tight.set(room);
         let add = Command::CommitVersion(CommitVersion::default());
         let remove = Command::DeleteObject(DeleteObject::default());
-        assert_eq!(
-            (is_taken(add), is_taken(remove)),
-            (adds, removes),
-            "{room:?}"
-        );
+        assert_eq!((is_taken(add), is_taken(remove)), (adds, removes), "{room:?}");
     }
 }

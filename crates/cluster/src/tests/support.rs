@@ -34,10 +34,7 @@ impl StateMachine for Journal {
     ) -> Result<Vec<u8>, ApplyError> {
         match command {
             b"unknown" => {
-                return Err(ApplyError::UnknownCommand {
-                    machine: "journal",
-                    version: 9,
-                });
+                return Err(ApplyError::UnknownCommand { machine: "journal", version: 9 });
             }
             b"panic" => panic!("a bug"),
             b"fat" => {
@@ -80,17 +77,11 @@ pub(super) fn log_id(term: u64, index: u64) -> LogId {
 }
 
 pub(super) fn blank(term: u64, index: u64) -> Entry {
-    Entry {
-        log_id: log_id(term, index),
-        payload: Payload::Blank,
-    }
+    Entry { log_id: log_id(term, index), payload: Payload::Blank }
 }
 
 pub(super) fn commands(term: u64, index: u64, stamp: u64, commands: &[&'static str]) -> Entry {
-    let commands: Vec<Bytes> = commands
-        .iter()
-        .map(|c| Bytes::from_static(c.as_bytes()))
-        .collect();
+    let commands: Vec<Bytes> = commands.iter().map(|c| Bytes::from_static(c.as_bytes())).collect();
     Entry {
         log_id: log_id(term, index),
         payload: Payload::Normal(CommandBatch::encode(TimestampMs(stamp), &commands)),
@@ -111,12 +102,7 @@ pub(super) fn store(kv: &Arc<dyn Kv>, guard_dirs: &[PathBuf]) -> Store {
     let log = GroupLog::open(PLANE, &**kv, None).unwrap();
     let record = found.unwrap_or_else(|| GuardRecord::new(CLUSTER, NODE));
     let writer = LogWriter::start(kv.clone(), guard, record, fatal);
-    Store {
-        storage: GroupLogStorage::new(log.clone(), writer.clone()),
-        log,
-        writer,
-        reports,
-    }
+    Store { storage: GroupLogStorage::new(log.clone(), writer.clone()), log, writer, reports }
 }
 
 pub(super) fn state(kv: &Arc<dyn Kv>) -> Arc<GroupState> {
@@ -175,11 +161,7 @@ impl TightKv {
         if enough.contains(&self.state.lock().0) {
             return Ok(());
         }
-        Err(lakeport_kv::Error::OutOfSpace {
-            store: "test".into(),
-            free_bytes: 0,
-            floor_bytes: 1,
-        })
+        Err(lakeport_kv::Error::OutOfSpace { store: "test".into(), free_bytes: 0, floor_bytes: 1 })
     }
 }
 

@@ -39,9 +39,7 @@ async fn leaders_come_and_go_and_nothing_acknowledged_is_lost() {
         assert!(values.iter().any(|v| v == command), "{command} is lost");
     }
     // In the order in which they were acknowledged.
-    let order = values
-        .iter()
-        .filter(|v| acknowledged.iter().any(|a| *v == a));
+    let order = values.iter().filter(|v| acknowledged.iter().any(|a| *v == a));
     assert!(order.eq(acknowledged.iter()));
     cluster.check_alive();
 }
@@ -116,18 +114,14 @@ async fn a_leader_cut_off_answers_no_read() {
     let old = cluster.leader().await;
     cluster.cut(old);
     cluster.write("new".into()).await;
-    let reading = cluster.members[old]
-        .group
-        .confirm(Duration::from_millis(800));
+    let reading = cluster.members[old].group.confirm(Duration::from_millis(800));
     assert!(reading.await.is_err(), "a stale read");
     cluster.heal();
     // The old leader may go on believing in itself for a moment, but it can't confirm it.
     let mut confirmed = None;
     while confirmed.is_none() {
         let leader = cluster.leader().await;
-        let reading = cluster.members[leader]
-            .group
-            .confirm(Duration::from_millis(500));
+        let reading = cluster.members[leader].group.confirm(Duration::from_millis(500));
         confirmed = reading.await.ok().map(|()| leader);
     }
     let rows = cluster.rows(confirmed.unwrap());
@@ -229,10 +223,7 @@ async fn a_copy_that_is_given_up_sends_readers_elsewhere() {
     let confirmed = group.confirm(Duration::from_secs(5)).await;
     for answer in [confirmed, group.view_now().map(drop)] {
         let error = answer.expect_err("an answer of a copy without rows");
-        assert!(
-            matches!(error, MetadataError::Unavailable { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, MetadataError::Unavailable { .. }), "{error}");
     }
 }
 
@@ -241,9 +232,7 @@ async fn stamps_rise_over_leaders_whose_clocks_differ() {
     let cluster = cluster().await;
     let minute = 60_000;
     for (member, offset) in cluster.members.iter().zip([0, 4 * minute, 2 * minute]) {
-        member
-            .clock
-            .set_wall(TimestampMs(1_700_000_000_000 + offset));
+        member.clock.set_wall(TimestampMs(1_700_000_000_000 + offset));
     }
     let mut last = 0u64;
     for round in 0..4 {
@@ -351,17 +340,11 @@ async fn a_lost_majority_is_given_up() {
 
     members = vec![member(4, &cluster.net, Arc::new(MemKv::new())).await];
     cluster.members.append(&mut members);
-    let added = cluster.members[0]
-        .group
-        .add_learner(NodeId(4), PeerNode::default());
+    let added = cluster.members[0].group.add_learner(NodeId(4), PeerNode::default());
     added.await.unwrap();
     cluster.settle(11).await;
     let voters = BTreeSet::from([NodeId(3), NodeId(4)]);
-    cluster.members[0]
-        .group
-        .change_voters(&voters)
-        .await
-        .unwrap();
+    cluster.members[0].group.change_voters(&voters).await.unwrap();
     cluster.write("together".into()).await;
     cluster.settle(12).await;
     cluster.check_alive();

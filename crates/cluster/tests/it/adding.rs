@@ -16,10 +16,7 @@ use std::time::Duration;
 const NEW: IndexGroupId = IndexGroupId(7);
 
 fn newest() -> Settings {
-    Settings {
-        feature_level: FEATURE_LEVEL,
-        ..settings().0
-    }
+    Settings { feature_level: FEATURE_LEVEL, ..settings().0 }
 }
 
 async fn has_begun(client: &dyn MetadataClient) {
@@ -32,9 +29,7 @@ async fn has_begun(client: &dyn MetadataClient) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), begins)
-        .await
-        .unwrap();
+    tokio::time::timeout(Duration::from_secs(30), begins).await.unwrap();
 }
 
 #[tokio::test]
@@ -43,17 +38,9 @@ async fn a_group_that_is_added_takes_buckets_and_stays() {
     let mut bootstrap = bootstrap(3);
     bootstrap.command.feature_level = FEATURE_LEVEL;
     bootstrap.command.nodes[0].feature_level = FEATURE_LEVEL;
-    let node = ClusterNode::initialize(bootstrap, newest(), deps(&kv))
-        .await
-        .unwrap();
-    let group = IndexGroupRow {
-        index_group: NEW.0,
-        voters: vec![1],
-        ..IndexGroupRow::default()
-    };
-    let add = Command::AddIndexGroups(AddIndexGroups {
-        groups: vec![group],
-    });
+    let node = ClusterNode::initialize(bootstrap, newest(), deps(&kv)).await.unwrap();
+    let group = IndexGroupRow { index_group: NEW.0, voters: vec![1], ..IndexGroupRow::default() };
+    let add = Command::AddIndexGroups(AddIndexGroups { groups: vec![group] });
     let added = node.client().propose_control(add).await.unwrap();
     assert!(matches!(added, Outcome::Done(_)), "{added:?}");
     has_begun(&*node.client()).await;

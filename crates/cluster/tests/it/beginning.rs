@@ -79,10 +79,9 @@ impl PeerTransport for Busy {
             return Ok(Reply::Elsewhere(None));
         };
         let kind = match Command::decode(command).unwrap().kind {
-            Some(CommandKind::StartIncarnation(_)) => Answer::Incarnation(Incarnation {
-                number: 4,
-                revision: 1,
-            }),
+            Some(CommandKind::StartIncarnation(_)) => {
+                Answer::Incarnation(Incarnation { number: 4, revision: 1 })
+            }
             _ => Answer::Done(Done { revision: 1 }),
         };
         let outcome = Outcome { kind: Some(kind) };
@@ -108,10 +107,7 @@ async fn a_bootstrapper_without_a_vote_keeps_what_it_was_told_until_it_has_a_cop
         .collect();
     bootstrap.command.sealed_secrets = vec![SealedSecretRow {
         name: "authority".into(),
-        secret: Some(Sealed {
-            key_id: "join".into(),
-            ciphertext: Bytes::from_static(b"sealed"),
-        }),
+        secret: Some(Sealed { key_id: "join".into(), ciphertext: Bytes::from_static(b"sealed") }),
         ..SealedSecretRow::default()
     }];
     bootstrap.node = NodeId(4);

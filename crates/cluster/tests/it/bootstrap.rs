@@ -20,15 +20,8 @@ async fn a_bootstrapped_node_knows_its_cluster() {
     assert_eq!(node.cluster().0.as_bytes(), b"sixteen bytes id");
     assert_eq!(node.index_groups().len(), 3);
     let identity = stored_identity(&*kv).unwrap();
-    assert_eq!(
-        (identity.cluster, identity.node),
-        (node.cluster(), node.node())
-    );
-    let view = node
-        .client()
-        .control(Freshness::Linearizable)
-        .await
-        .unwrap();
+    assert_eq!((identity.cluster, identity.node), (node.cluster(), node.node()));
+    let view = node.client().control(Freshness::Linearizable).await.unwrap();
     assert!(view.cluster().unwrap().is_some());
     assert!(node.incarnation() > 0);
     let readiness = node.readiness();
@@ -39,16 +32,10 @@ async fn a_bootstrapped_node_knows_its_cluster() {
 #[tokio::test]
 async fn an_empty_store_starts_nothing_and_a_bootstrapped_one_is_bootstrapped_once() {
     let kv = memory();
-    assert!(matches!(
-        start(&kv).await.err(),
-        Some(Error::NotBootstrapped)
-    ));
+    assert!(matches!(start(&kv).await.err(), Some(Error::NotBootstrapped)));
     initialize(&kv).await.shutdown().await;
     let again = ClusterNode::initialize(bootstrap(3), settings().0, deps(&kv)).await;
-    assert!(matches!(
-        again.err(),
-        Some(Error::AlreadyBootstrapped { .. })
-    ));
+    assert!(matches!(again.err(), Some(Error::AlreadyBootstrapped { .. })));
 }
 
 #[tokio::test]
@@ -65,10 +52,7 @@ async fn a_bootstrap_that_makes_no_sense_leaves_no_trace() {
     none.command.feature_level = 1;
     for bad in [none, no_node, bad_id, level] {
         let refused = ClusterNode::initialize(bad, settings().0, deps(&kv)).await;
-        assert!(matches!(
-            refused.err(),
-            Some(Error::BootstrapRefused { .. })
-        ));
+        assert!(matches!(refused.err(), Some(Error::BootstrapRefused { .. })));
         assert_eq!(stored_identity(&*kv), None);
     }
 }
@@ -110,10 +94,6 @@ async fn a_bootstrap_broken_off_anywhere_is_finished_by_the_next_start() {
         Some(_) => start(&kv).await.unwrap(),
         None => initialize(&kv).await,
     };
-    let view = node
-        .client()
-        .control(Freshness::Linearizable)
-        .await
-        .unwrap();
+    let view = node.client().control(Freshness::Linearizable).await.unwrap();
     assert!(view.cluster().unwrap().is_some());
 }

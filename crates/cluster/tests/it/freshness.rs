@@ -23,9 +23,7 @@ async fn rig_waiting(read_timeout: Duration) -> Rig {
     let (mut settings, _) = settings();
     settings.read_timeout = read_timeout;
     let deps = deps_on(&kv, clock.clone());
-    let node = ClusterNode::initialize(bootstrap(1), settings, deps)
-        .await
-        .unwrap();
+    let node = ClusterNode::initialize(bootstrap(1), settings, deps).await.unwrap();
     Rig { gate, clock, node }
 }
 
@@ -105,13 +103,7 @@ async fn a_confirmed_view_gets_there_within_a_round() {
     let client = rig.node.client();
     let old = client.control(Freshness::Confirmed).await.unwrap();
     set(&*client, "new").await;
-    while client
-        .control(Freshness::Confirmed)
-        .await
-        .unwrap()
-        .revision()
-        == old.revision()
-    {
+    while client.control(Freshness::Confirmed).await.unwrap().revision() == old.revision() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

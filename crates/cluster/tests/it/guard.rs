@@ -80,10 +80,7 @@ async fn a_loss_is_accepted_only_where_nobody_else_votes() {
     batch.delete_range(FAMILIES[0], [0], [255]);
     damaged.write(batch, Durability::Synced).unwrap();
     let refused = ClusterNode::start(settings, deps(&damaged)).await.err();
-    assert!(
-        matches!(refused, Some(Error::Amnesiac { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Some(Error::Amnesiac { .. })), "{refused:?}");
 }
 
 #[tokio::test]

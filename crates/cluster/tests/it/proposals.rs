@@ -27,12 +27,7 @@ fn n_entries(kv: &dyn Kv) -> usize {
     let prefix = [2, 0, 0, 0, u8::try_from(GROUP.0).unwrap()];
     let mut end = prefix;
     end[4] += 1;
-    rows.scan(
-        Bound::Included(&prefix),
-        Bound::Excluded(&end),
-        Direction::Forward,
-    )
-    .count()
+    rows.scan(Bound::Included(&prefix), Bound::Excluded(&end), Direction::Forward).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,23 +59,15 @@ async fn handed_over_is_unknown_and_left_in_the_queue_is_unavailable() {
     let mut handed_over = Vec::new();
     for id in [2, 3] {
         let client = node.client();
-        handed_over.push(tokio::spawn(
-            async move { create_bucket(&*client, id).await },
-        ));
+        handed_over.push(tokio::spawn(async move { create_bucket(&*client, id).await }));
         gate.until_write_waits().await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let queued = create_bucket(&*client, 4).await.unwrap_err();
-    assert!(
-        matches!(queued, MetadataError::Unavailable { .. }),
-        "{queued:?}"
-    );
+    assert!(matches!(queued, MetadataError::Unavailable { .. }), "{queued:?}");
     for outcome in handed_over {
         let unknown = outcome.await.unwrap().unwrap_err();
-        assert!(
-            matches!(unknown, MetadataError::OutcomeUnknown { .. }),
-            "{unknown:?}"
-        );
+        assert!(matches!(unknown, MetadataError::OutcomeUnknown { .. }), "{unknown:?}");
     }
     gate.close_writes(false);
     // What was unknown is applied after all; what was refused never is.
@@ -111,10 +98,7 @@ async fn the_queue_is_bounded_in_bytes() {
     let (mut full, mut unknown) = (0, 0);
     while let Some(result) = proposals.join_next().await {
         match result.unwrap().unwrap_err() {
-            MetadataError::Unavailable {
-                reason: "queue_full",
-                ..
-            } => full += 1,
+            MetadataError::Unavailable { reason: "queue_full", .. } => full += 1,
             MetadataError::OutcomeUnknown { .. } => unknown += 1,
             MetadataError::Unavailable { .. } => {}
             other => panic!("{other:?}"),
@@ -155,9 +139,7 @@ async fn committed_time_never_goes_back_whatever_the_clock_does() {
     for (round, wall) in [0, 2, -2, 0, 48, -48, 1].into_iter().enumerate() {
         if round % 3 == 2 {
             node.shutdown().await;
-            node = ClusterNode::start(settings().0, deps_on(&kv, clock.clone()))
-                .await
-                .unwrap();
+            node = ClusterNode::start(settings().0, deps_on(&kv, clock.clone())).await.unwrap();
         }
         let client = node.client();
         clock.set_wall(hours(wall));

@@ -15,11 +15,7 @@ async fn a_restarted_node_has_everything_and_a_new_life() {
     let mut incarnation_rows = Vec::new();
     for incarnation in 0..4 {
         let kv = open();
-        let node = if incarnation == 0 {
-            initialize(&kv).await
-        } else {
-            start(&kv).await.unwrap()
-        };
+        let node = if incarnation == 0 { initialize(&kv).await } else { start(&kv).await.unwrap() };
         let client = node.client();
         for earlier in 0..incarnation {
             assert!(bucket_exists(&*client, 1 + earlier).await);
@@ -37,10 +33,7 @@ async fn a_restarted_node_has_everything_and_a_new_life() {
             }
         }
     }
-    assert!(
-        incarnation_rows.is_sorted_by(|a, b| a < b),
-        "{incarnation_rows:?}"
-    );
+    assert!(incarnation_rows.is_sorted_by(|a, b| a < b), "{incarnation_rows:?}");
 }
 
 #[tokio::test]
@@ -60,11 +53,8 @@ async fn earlier_lives_of_the_node_are_ended() {
         let Answer::Status(status) = client.query_index(group, query).await.unwrap() else {
             panic!("no status");
         };
-        let incarnation_rows: Vec<_> = status
-            .incarnation_rows
-            .iter()
-            .map(|l| l.incarnation)
-            .collect();
+        let incarnation_rows: Vec<_> =
+            status.incarnation_rows.iter().map(|l| l.incarnation).collect();
         if incarnation_rows == [second.id().incarnation] {
             assert!(status.fence > first.epoch);
             break;
@@ -79,9 +69,7 @@ async fn a_dead_store_ends_the_node() {
     let kv: Arc<dyn Kv> = Arc::new(mem.clone());
     initialize(&kv).await.shutdown().await;
     let (settings, reports) = settings();
-    let node = ClusterNode::start(settings, crate::support::deps(&kv))
-        .await
-        .unwrap();
+    let node = ClusterNode::start(settings, crate::support::deps(&kv)).await.unwrap();
     let client = node.client();
     create_bucket(&*client, 1).await.unwrap();
     mem.fail();
@@ -94,12 +82,7 @@ async fn a_dead_store_ends_the_node() {
     while reports.lock().is_empty() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    assert!(
-        client
-            .propose_index(crate::support::GROUP, crate::support::create(3))
-            .await
-            .is_err()
-    );
+    assert!(client.propose_index(crate::support::GROUP, crate::support::create(3)).await.is_err());
     assert!(!node.readiness().ready);
     assert_eq!(reports.lock().len(), 1);
 }

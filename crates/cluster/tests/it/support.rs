@@ -18,11 +18,8 @@ pub const GROUP: IndexGroupId = IndexGroupId(2);
 
 /// A cluster of one with `n` index groups.
 pub fn bootstrap(n: u32) -> Bootstrap {
-    let index_group = |index_group| IndexGroupRow {
-        index_group,
-        voters: vec![1],
-        ..IndexGroupRow::default()
-    };
+    let index_group =
+        |index_group| IndexGroupRow { index_group, voters: vec![1], ..IndexGroupRow::default() };
     let node = NodeRow {
         node_id: 1,
         cluster_address: "127.0.0.1:9010".into(),
@@ -30,11 +27,7 @@ pub fn bootstrap(n: u32) -> Bootstrap {
         feature_level: 1,
         ..NodeRow::default()
     };
-    let pool = PoolRow {
-        pool_id: 1,
-        name: "default".into(),
-        ..PoolRow::default()
-    };
+    let pool = PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() };
     let command = Initialize {
         cluster_id: Bytes::from_static(b"sixteen bytes id"),
         feature_level: 1,
@@ -43,10 +36,7 @@ pub fn bootstrap(n: u32) -> Bootstrap {
         index_groups: (1..=n).map(index_group).collect(),
         ..Initialize::default()
     };
-    Bootstrap {
-        node: NodeId(1),
-        command,
-    }
+    Bootstrap { node: NodeId(1), command }
 }
 
 pub type Reports = Arc<Mutex<Vec<String>>>;
@@ -71,9 +61,7 @@ pub fn manual_clock() -> Arc<ManualClock> {
 }
 
 pub async fn initialize(kv: &Arc<dyn Kv>) -> Arc<ClusterNode> {
-    ClusterNode::initialize(bootstrap(3), settings().0, deps(kv))
-        .await
-        .unwrap()
+    ClusterNode::initialize(bootstrap(3), settings().0, deps(kv)).await.unwrap()
 }
 
 pub async fn start(kv: &Arc<dyn Kv>) -> Result<Arc<ClusterNode>, Error> {
@@ -116,11 +104,7 @@ pub fn copy(kv: &dyn Kv) -> Arc<dyn Kv> {
     let mut batch = WriteBatch::new();
     for family in FAMILIES {
         let rows = kv.rows(family);
-        let scan = rows.scan(
-            Bound::Unbounded,
-            Bound::Unbounded,
-            lakeport_kv::Direction::Forward,
-        );
+        let scan = rows.scan(Bound::Unbounded, Bound::Unbounded, lakeport_kv::Direction::Forward);
         for row in scan {
             let (key, value) = row.unwrap();
             batch.put(family, key, value);
@@ -146,11 +130,7 @@ struct Gates {
 
 impl GatedKv {
     pub fn new() -> Arc<Self> {
-        Arc::new(Self {
-            inner: MemKv::new(),
-            gates: Mutex::default(),
-            moved: Condvar::new(),
-        })
+        Arc::new(Self { inner: MemKv::new(), gates: Mutex::default(), moved: Condvar::new() })
     }
 
     pub fn close_writes(&self, closed: bool) {

@@ -42,9 +42,7 @@ pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
     let (mut words, mut input, mut table) = (Vec::new(), "-".to_owned(), None);
     for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
         let in_store = || match value.split('/').any(|part| matches!(part, "" | "." | "..")) {
-            true => Err(invalid(format!(
-                "'{value}' has a part that is empty, '.' or '..'"
-            ))),
+            true => Err(invalid(format!("'{value}' has a part that is empty, '.' or '..'"))),
             false => Ok(format!("{ALIAS}/{value}")),
         };
         match &*name {
@@ -71,13 +69,7 @@ mod tests {
         let words = parse("table=lake/n/t&append=on&null=--ca-file+x&object=--help/a").ok();
         assert_eq!(
             words.unwrap(),
-            [
-                "--append",
-                "--null=--ca-file x",
-                "--",
-                "store/--help/a",
-                "store/lake/n/t"
-            ]
+            ["--append", "--null=--ca-file x", "--", "store/--help/a", "store/lake/n/t"]
         );
         for query in [
             "ca-file=x",

@@ -50,11 +50,8 @@ pub(crate) async fn start(
         return Err(Refusal::cross_origin());
     }
     let arguments = arguments::parse(request.uri().query().unwrap_or_default())?;
-    let size = body
-        .size_hint()
-        .exact()
-        .filter(|size| *size <= UPLOAD_BYTES_MAX)
-        .ok_or_else(|| {
+    let size =
+        body.size_hint().exact().filter(|size| *size <= UPLOAD_BYTES_MAX).ok_or_else(|| {
             let message = "an upload for an import needs a Content-Length of at most 1 GiB";
             Refusal::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -90,10 +87,7 @@ pub(crate) async fn start(
             Err(_) => (" ".to_owned(), Some(job)),
         })
     });
-    Ok((
-        [(CONTENT_TYPE, "application/json")],
-        Body::from_stream(text.map(Ok::<_, Infallible>)),
-    )
+    Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(text.map(Ok::<_, Infallible>)))
         .into_response())
 }
 
@@ -110,10 +104,7 @@ async fn serve(
             Err(refusal) => return Ok::<_, Infallible>(refusal.into_response()),
         };
         let extensions = request.extensions_mut();
-        extensions.insert(ConsoleCaller {
-            principal,
-            api_host: None,
-        });
+        extensions.insert(ConsoleCaller { principal, api_host: None });
         extensions.insert(PathStyle);
         if let Some(info) = origin.extensions().get::<RequestInfo>() {
             extensions.insert(RequestInfo {

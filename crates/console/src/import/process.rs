@@ -18,11 +18,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// Its memory, the size of each temporary file, and no core dump with the file's rows.
-const LIMITS: [(Resource, u64); 3] = [
-    (Resource::Data, 2 << 30),
-    (Resource::Fsize, 4 << 30),
-    (Resource::Core, 0),
-];
+const LIMITS: [(Resource, u64); 3] =
+    [(Resource::Data, 2 << 30), (Resource::Fsize, 4 << 30), (Resource::Core, 0)];
 const NICENESS: i32 = 10;
 const OUTPUT_BYTES_MAX: u64 = 32 << 20;
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -77,41 +74,19 @@ impl Process {
             .ok_or(io::ErrorKind::NotFound)?;
         for (resource, limit) in LIMITS {
             let limit = Some(
-                rustix::process::getrlimit(resource)
-                    .maximum
-                    .map_or(limit, |own| own.min(limit)),
+                rustix::process::getrlimit(resource).maximum.map_or(limit, |own| own.min(limit)),
             );
-            prlimit(
-                Some(id),
-                resource,
-                Rlimit {
-                    current: limit,
-                    maximum: limit,
-                },
-            )?;
+            prlimit(Some(id), resource, Rlimit { current: limit, maximum: limit })?;
         }
         // These only favour the node, and a container may forbid them.
         let _ = setpriority_process(Some(id), NICENESS);
-        let _ = fs::write(
-            format!("/proc/{}/oom_score_adj", id.as_raw_nonzero()),
-            "1000",
-        );
-        Ok((
-            Self {
-                input: child.stdin.take(),
-                child,
-                _folder: folder,
-            },
-            socket,
-        ))
+        let _ = fs::write(format!("/proc/{}/oom_score_adj", id.as_raw_nonzero()), "1000");
+        Ok((Self { input: child.stdin.take(), child, _folder: folder }, socket))
     }
 
     /// Returns the command's result, with what it printed for people as `messages`.
     pub(super) async fn run(mut self, upload: (Body, u64), uploaded: oneshot::Sender<()>) -> Value {
-        let (stdout, stderr) = (
-            read(self.child.stdout.take()),
-            read(self.child.stderr.take()),
-        );
+        let (stdout, stderr) = (read(self.child.stdout.take()), read(self.child.stderr.take()));
         let feed = async {
             self.feed(upload).await?;
             let _ = uploaded.send(());
@@ -126,10 +101,7 @@ impl Process {
                 "the file may need more than 2 GiB of memory or 4 GiB of temporary space ({status})"
             ));
         };
-        result.insert(
-            "messages".to_owned(),
-            String::from_utf8_lossy(&stderr).lines().collect(),
-        );
+        result.insert("messages".to_owned(), String::from_utf8_lossy(&stderr).lines().collect());
         result.into()
     }
 
@@ -155,9 +127,6 @@ impl Process {
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    pipe.ok_or(io::ErrorKind::NotFound)?
-        .take(OUTPUT_BYTES_MAX)
-        .read_to_end(&mut bytes)
-        .await?;
+    pipe.ok_or(io::ErrorKind::NotFound)?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
     Ok(bytes)
 }

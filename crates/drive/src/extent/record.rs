@@ -74,12 +74,7 @@ impl ExtentRecord {
 
     /// A record of tombstones or of a trailer belongs to no block.
     pub(crate) const NO_SHARD: ShardId = ShardId {
-        write: WriteId {
-            group: IndexGroupId(0),
-            epoch: 0,
-            incarnation: 0,
-            counter: 0,
-        },
+        write: WriteId { group: IndexGroupId(0), epoch: 0, incarnation: 0, counter: 0 },
         index: 0,
     };
 
@@ -168,10 +163,7 @@ impl ExtentRecord {
         let placement_group = PlacementGroupId(at.get_u32_le());
         let sequence = at.get_u32_le();
         let group_epoch = at.get_u64_le();
-        let place = ShardPlace {
-            placement_group,
-            group_epoch,
-        };
+        let place = ShardPlace { placement_group, group_epoch };
         let mut record = Self {
             kind,
             packed,

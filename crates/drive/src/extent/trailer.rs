@@ -63,11 +63,7 @@ pub(crate) fn decode_trailer(mut bytes: &[u8]) -> Option<Trailer> {
         let n = bytes.try_get_u32_le().ok()? as usize;
         all_blocks.push(hashes(&mut bytes, n)?);
     }
-    bytes.is_empty().then_some(Trailer {
-        shard_len,
-        roots,
-        all_blocks,
-    })
+    bytes.is_empty().then_some(Trailer { shard_len, roots, all_blocks })
 }
 
 fn hashes(bytes: &mut &[u8], n: usize) -> Option<Vec<Hash>> {

@@ -76,10 +76,8 @@ impl ExtentMap {
             let _place = place;
             work(&map)
         });
-        waiting.await.unwrap_or_else(|error| {
-            Err(Error::OutcomeUnknown {
-                reason: error.to_string(),
-            })
-        })
+        waiting
+            .await
+            .unwrap_or_else(|error| Err(Error::OutcomeUnknown { reason: error.to_string() }))
     }
 }

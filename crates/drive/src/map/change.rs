@@ -22,12 +22,7 @@ pub(super) struct Change<'a> {
 
 impl<'a> Change<'a> {
     pub(super) fn new(map: &'a ExtentMap, guard: &'a MutexGuard<'a, ()>) -> Self {
-        Self {
-            map,
-            _guard: guard,
-            batch: WriteBatch::new(),
-            segments: BTreeMap::new(),
-        }
+        Self { map, _guard: guard, batch: WriteBatch::new(), segments: BTreeMap::new() }
     }
 
     /// The row of a shard as stored; a shard may be stored once in a change.
@@ -59,10 +54,7 @@ impl<'a> Change<'a> {
         let mut copies = None;
         let mut losers = Vec::new();
         for attempt in attempts {
-            if row
-                .live
-                .is_some_and(|live| live.instance == attempt.instance)
-            {
+            if row.live.is_some_and(|live| live.instance == attempt.instance) {
                 copies = Some(attempt);
                 continue;
             }
@@ -100,19 +92,14 @@ impl<'a> Change<'a> {
     pub(super) fn add_stale(&self, row: &mut ShardRow, extents: &[ExtentRecord]) {
         let state = self.map.state.lock();
         let uses = extents.iter().map(use_of);
-        row.stale
-            .extend(uses.filter(|used| is_current(&state, *used)));
+        row.stale.extend(uses.filter(|used| is_current(&state, *used)));
     }
 
     fn install(&mut self, shard: ShardId, row: &mut ShardRow, attempt: &Attempt, shard_len: u64) {
         let Some(first) = attempt.extents.first() else {
             return;
         };
-        let live = LiveShard {
-            instance: attempt.instance,
-            place: first.place,
-            shard_len,
-        };
+        let live = LiveShard { instance: attempt.instance, place: first.place, shard_len };
         for extent in &attempt.extents {
             self.put_extent(extent, shard_len);
         }
@@ -229,8 +216,7 @@ impl<'a> Change<'a> {
             self.batch.delete(keys::STAGED, key);
         }
         for (number, row) in &self.segments {
-            self.batch
-                .put(keys::SEGMENTS, keys::segment(*number), row.encode());
+            self.batch.put(keys::SEGMENTS, keys::segment(*number), row.encode());
         }
         if self.batch.is_empty() {
             return Ok(());

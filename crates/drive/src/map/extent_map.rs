@@ -123,11 +123,7 @@ impl ExtentMap {
     pub(crate) fn load_segments(&self) -> Result<Option<BTreeMap<u32, SegmentRow>>, Error> {
         let rows = self.kv.rows(keys::SEGMENTS);
         let mut segments = Vec::new();
-        for item in rows.scan(
-            Bound::Unbounded,
-            Bound::Unbounded,
-            lakeport_kv::Direction::Forward,
-        ) {
+        for item in rows.scan(Bound::Unbounded, Bound::Unbounded, lakeport_kv::Direction::Forward) {
             let (key, value) = item?;
             let number = key.first_chunk::<4>().map(|n| u32::from_be_bytes(*n));
             match number.zip(SegmentRow::decode(&value)) {
@@ -152,18 +148,14 @@ impl ExtentMap {
         let (extents, deleted_by, unneeded) = {
             let state = self.state.lock();
             let Some(open) = state.open.get(&id) else {
-                return Err(Error::Misuse {
-                    rule: "an attempt is finished once",
-                });
+                return Err(Error::Misuse { rule: "an attempt is finished once" });
             };
             let unneeded = state.staged_only_by(id);
             (open.extents.clone(), open.deleted_by, unneeded)
         };
         let (attempt, _) = Attempt::of(instance, extents);
         if attempt.complete_len().is_none() {
-            return Err(Error::Corrupt {
-                what: "a finished shard is missing an extent",
-            });
+            return Err(Error::Corrupt { what: "a finished shard is missing an extent" });
         }
         let mut change = Change::new(self, &guard);
         let mut row = change.load(shard)?;
@@ -188,11 +180,7 @@ impl ExtentMap {
         let mut found = Vec::new();
         for shard in distinct {
             let is_open = self.state.lock().open_attempts(shard).next().is_some();
-            if is_open
-                || self
-                    .load_shard(shard)?
-                    .is_some_and(|row| row.live.is_some())
-            {
+            if is_open || self.load_shard(shard)?.is_some_and(|row| row.live.is_some()) {
                 found.push(shard);
             }
         }

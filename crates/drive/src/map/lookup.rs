@@ -52,9 +52,7 @@ impl View {
         };
         match ShardRow::decode(&bytes) {
             Some(row) => Ok(Some(row)),
-            None => Err(Error::Corrupt {
-                what: "a shard's row in the extent map",
-            }),
+            None => Err(Error::Corrupt { what: "a shard's row in the extent map" }),
         }
     }
 
@@ -76,11 +74,8 @@ impl View {
     /// The extents of `n` blocks from `first` on, fewer at the end of the shard. One row is read
     /// for each extent, and no other.
     pub(crate) fn blocks(&self, shard: ShardId, first: u64, n: u32) -> Result<Lookup, Answer> {
-        let outside = |shard_len| Answer::OutOfBounds {
-            first_block: first,
-            n_blocks: n,
-            shard_len,
-        };
+        let outside =
+            |shard_len| Answer::OutOfBounds { first_block: first, n_blocks: n, shard_len };
         let start = first.checked_mul(BLOCK as u64);
         let Some(start) = start.filter(|_| n > 0) else {
             return Err(outside(self.live(shard)?.shard_len));
@@ -97,9 +92,7 @@ impl View {
         if first >= n_blocks(shard_len) {
             return Err(outside(shard_len));
         }
-        let end = start
-            .saturating_add(u64::from(n) * BLOCK as u64)
-            .min(shard_len);
+        let end = start.saturating_add(u64::from(n) * BLOCK as u64).min(shard_len);
         let mut extents = vec![extent];
         loop {
             let last = &extents[extents.len() - 1];
@@ -142,13 +135,9 @@ impl View {
         let to = keys::extent(shard, Kind::Tombstones, 0);
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         let rows = self.extents.scan(from, to, Direction::Forward);
-        let extents: Result<Vec<ExtentRecord>, Answer> = rows
-            .map(|item| decode(&item.map_err(Answer::unknown)?.1))
-            .collect();
-        Ok(Lookup {
-            shard_len: live.shard_len,
-            extents: extents?,
-        })
+        let extents: Result<Vec<ExtentRecord>, Answer> =
+            rows.map(|item| decode(&item.map_err(Answer::unknown)?.1)).collect();
+        Ok(Lookup { shard_len: live.shard_len, extents: extents? })
     }
 
     /// The extents that hold the trailer of a shard.
@@ -158,18 +147,14 @@ impl View {
         let to = keys::extent(shard, Kind::Tombstones, 0);
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         let rows = self.extents.scan(from, to, Direction::Forward);
-        let extents: Result<Vec<ExtentRecord>, Answer> = rows
-            .map(|item| decode(&item.map_err(Answer::unknown)?.1))
-            .collect();
+        let extents: Result<Vec<ExtentRecord>, Answer> =
+            rows.map(|item| decode(&item.map_err(Answer::unknown)?.1)).collect();
         let mut extents = extents?;
         if extents.is_empty() {
             // It stands in the header of the last data extent.
             extents.extend(self.extent_at(shard, live.shard_len)?);
         }
-        Ok(Lookup {
-            shard_len: live.shard_len,
-            extents,
-        })
+        Ok(Lookup { shard_len: live.shard_len, extents })
     }
 
     /// The first placement group from `from` on that has a live shard.
@@ -179,8 +164,7 @@ impl View {
     ) -> Result<Option<PlacementGroupId>, Answer> {
         let from = keys::group_after(from, None);
         let mut rows =
-            self.groups
-                .scan(Bound::Included(&from), Bound::Unbounded, Direction::Forward);
+            self.groups.scan(Bound::Included(&from), Bound::Unbounded, Direction::Forward);
         let first = rows.next().transpose().map_err(Answer::unknown)?;
         Ok(first
             .and_then(|(key, _)| Some(PlacementGroupId(u32::from_be_bytes(*key.first_chunk()?)))))
@@ -201,10 +185,7 @@ impl View {
             _ => Bound::Excluded(&to[..]),
         };
         let mut found: Vec<(ShardId, ShardStat)> = Vec::new();
-        for item in self
-            .groups
-            .scan(Bound::Included(&from), to, Direction::Forward)
-        {
+        for item in self.groups.scan(Bound::Included(&from), to, Direction::Forward) {
             let (key, value) = item.map_err(Answer::unknown)?;
             let shard = keys::parse_shard(&key[4..]);
             let Some((shard, stat)) = shard.zip(decode_stat(group, &value)) else {

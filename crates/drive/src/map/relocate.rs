@@ -21,9 +21,8 @@ impl ExtentMap {
         let key = keys::extent(record.shard, record.kind, record.at);
         let stored = match self.rows.extents.get(&key)? {
             None => return Ok(Liveness::Dead),
-            Some(bytes) => ExtentRecord::decode(&mut &bytes[..]).ok_or(Error::Corrupt {
-                what: "an extent's row in the extent map",
-            })?,
+            Some(bytes) => ExtentRecord::decode(&mut &bytes[..])
+                .ok_or(Error::Corrupt { what: "an extent's row in the extent map" })?,
         };
         Ok(match stored.location == record.location {
             true => Liveness::Live,

@@ -30,10 +30,7 @@ pub(crate) struct LiveShard {
 
 impl LiveShard {
     pub(crate) fn stat(&self) -> ShardStat {
-        ShardStat {
-            place: self.place,
-            shard_len: self.shard_len,
-        }
+        ShardStat { place: self.place, shard_len: self.shard_len }
     }
 }
 
@@ -76,10 +73,7 @@ impl ShardRow {
             let group_epoch = at.try_get_u64_le().ok()?;
             row.live = Some(LiveShard {
                 instance,
-                place: ShardPlace {
-                    placement_group,
-                    group_epoch,
-                },
+                place: ShardPlace { placement_group, group_epoch },
                 shard_len: at.try_get_u64_le().ok()?,
             });
         }
@@ -104,10 +98,7 @@ pub(crate) fn encode_stat(stat: &ShardStat) -> Vec<u8> {
 
 pub(crate) fn decode_stat(group: PlacementGroupId, mut bytes: &[u8]) -> Option<ShardStat> {
     let at = &mut bytes;
-    let place = ShardPlace {
-        placement_group: group,
-        group_epoch: at.try_get_u64_le().ok()?,
-    };
+    let place = ShardPlace { placement_group: group, group_epoch: at.try_get_u64_le().ok()? };
     let shard_len = at.try_get_u64_le().ok()?;
     at.is_empty().then_some(ShardStat { place, shard_len })
 }
@@ -241,10 +232,7 @@ impl MapIdentity {
             return None;
         };
         let drive = DriveId(Uuid::from_bytes(id.try_into().ok()?));
-        (*version == VERSION).then_some(Self {
-            drive,
-            complete: *complete == 1,
-        })
+        (*version == VERSION).then_some(Self { drive, complete: *complete == 1 })
     }
 }
 
@@ -285,10 +273,7 @@ mod tests {
         (row.mark, row.used, row.live) = (1, 2, 3);
         (row.punched, row.gaps, row.trimmed) = (4, 5, 6);
         assert_eq!(SegmentRow::decode(&row.encode()), Some(row));
-        let identity = MapIdentity {
-            drive: DriveId(Uuid::from_u128(9)),
-            complete: true,
-        };
+        let identity = MapIdentity { drive: DriveId(Uuid::from_u128(9)), complete: true };
         assert_eq!(MapIdentity::decode(&identity.encode()), Some(identity));
     }
 }

@@ -139,10 +139,7 @@ impl Segments {
 
 impl Sums {
     pub(super) fn read(&self) -> Census {
-        Census {
-            live: self.live.load(Ordering::Relaxed),
-            dead: self.dead.load(Ordering::Relaxed),
-        }
+        Census { live: self.live.load(Ordering::Relaxed), dead: self.dead.load(Ordering::Relaxed) }
     }
 
     fn add(&self, row: &SegmentRow) {

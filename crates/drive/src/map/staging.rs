@@ -45,15 +45,11 @@ impl ExtentMap {
     pub(crate) fn resolve(&self) -> Result<u64, Error> {
         let mut highest = 0;
         let mut group: Option<StagedShard> = None;
-        let rows = self
-            .staged
-            .scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+        let rows = self.staged.scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward);
         for item in rows {
             let (key, value) = item?;
             let Some((shard, number, is_tombstone)) = keys::parse_staged(&key) else {
-                return Err(Error::Corrupt {
-                    what: "a staged row in the extent map",
-                });
+                return Err(Error::Corrupt { what: "a staged row in the extent map" });
             };
             highest = highest.max(number);
             if group.as_ref().is_none_or(|group| group.shard != shard)
@@ -116,12 +112,8 @@ impl ExtentMap {
                 row.status = marked.status;
             }
         }
-        change
-            .batch
-            .put(keys::META, keys::IDENTITY_KEY, identity.encode());
-        change
-            .batch
-            .put(keys::META, keys::BOOT_KEY, boot.to_le_bytes());
+        change.batch.put(keys::META, keys::IDENTITY_KEY, identity.encode());
+        change.batch.put(keys::META, keys::BOOT_KEY, boot.to_le_bytes());
         change.commit()?;
         drop(guard);
         self.flush()
@@ -148,12 +140,7 @@ struct StagedShard {
 
 impl StagedShard {
     fn new(shard: ShardId) -> Self {
-        Self {
-            shard,
-            attempts: BTreeMap::new(),
-            tombstone: None,
-            keys: Vec::new(),
-        }
+        Self { shard, attempts: BTreeMap::new(), tombstone: None, keys: Vec::new() }
     }
 
     fn add(
@@ -168,9 +155,8 @@ impl StagedShard {
             self.tombstone = self.tombstone.max(Some(number));
             return Ok(());
         }
-        let record = ExtentRecord::decode(&mut &value[..]).ok_or(Error::Corrupt {
-            what: "a staged row in the extent map",
-        })?;
+        let record = ExtentRecord::decode(&mut &value[..])
+            .ok_or(Error::Corrupt { what: "a staged row in the extent map" })?;
         self.attempts.entry(number).or_default().push(record);
         Ok(())
     }

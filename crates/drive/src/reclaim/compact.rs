@@ -126,9 +126,7 @@ impl Drive {
         let Some((found, inline)) = header.filter(|_| payload_is_whole(record, payload)) else {
             self.device.count_bitrot();
             note();
-            return Err(Error::Corrupt {
-                what: "an extent selected for compaction",
-            });
+            return Err(Error::Corrupt { what: "an extent selected for compaction" });
         };
         let mut copy = found;
         copy.relocation = self.numbers.next();
@@ -141,9 +139,7 @@ impl Drive {
     async fn copy_tombstones(self: &Arc<Self>, survey: &Survey) -> Result<(), Error> {
         for (number, shards) in &survey.tombstones {
             let relocation = self.numbers.next();
-            let copy = self
-                .write_tombstones(shards, *number, relocation, Taker::Compact)
-                .await?;
+            let copy = self.write_tombstones(shards, *number, relocation, Taker::Compact).await?;
             copy.segment.flush(&self.device).await?;
             copy.written();
         }

@@ -45,9 +45,7 @@ impl Drive {
             }
         }
         let next = reused.as_ref().map(|s| SegmentRow::new(s.incarnation()));
-        self.map
-            .change(move |map| map.end_release(used, &shards, next))
-            .await?;
+        self.map.change(move |map| map.end_release(used, &shards, next)).await?;
         if let Some(fresh) = reused {
             self.segments.hold(fresh.clone());
             self.space.add_ready(fresh);
@@ -58,10 +56,7 @@ impl Drive {
 
     /// Puts a segment to another use; `None` when its header could not be written.
     async fn renew(&self, segment: &Segment) -> Option<Arc<Segment>> {
-        let header = SegmentHeader {
-            incarnation: self.numbers.next(),
-            ..segment.header
-        };
+        let header = SegmentHeader { incarnation: self.numbers.next(), ..segment.header };
         let fresh = Segment::empty(header, segment.handle().clone());
         let written = self.write_segment_header(&fresh).await;
         written.is_ok().then_some(fresh)
@@ -70,10 +65,7 @@ impl Drive {
     /// Goes on with a release that a crash or a failure interrupted. Returns whether one was ended.
     pub(crate) async fn release_interrupted(&self) -> Result<bool, Error> {
         let releasing = self.map.with_segments(|segments| segments.releasing());
-        let Some(segment) = releasing
-            .into_iter()
-            .find_map(|used| self.segments.held(used))
-        else {
+        let Some(segment) = releasing.into_iter().find_map(|used| self.segments.held(used)) else {
             return Ok(false);
         };
         let shards = self.survey(&segment).await?.map(|s| s.shards);

@@ -30,16 +30,13 @@ impl Drive {
             return Ok(None);
         };
         let mut survey = Survey::default();
-        let (tombstones, extents): (Vec<_>, Vec<_>) = records
-            .into_iter()
-            .partition(|record| record.kind == Kind::Tombstones);
+        let (tombstones, extents): (Vec<_>, Vec<_>) =
+            records.into_iter().partition(|record| record.kind == Kind::Tombstones);
         for record in tombstones {
             match read_tombstones(self, segment.file(), &record).await? {
                 Some(shards) => {
                     let number = record.instance;
-                    let asking = self
-                        .map
-                        .ask(move |map| map.needs_tombstone(&shards, number));
+                    let asking = self.map.ask(move |map| map.needs_tombstone(&shards, number));
                     let needed = asking.await?;
                     match needed.is_empty() {
                         true => survey.dead.push(record),

@@ -50,18 +50,11 @@ pub(crate) async fn identify_one(
         return Ok(Judged::Gone);
     };
     drive.segments.note_number(number);
-    let mut header = SegmentHeader {
-        number,
-        incarnation: 0,
-        len,
-    };
+    let mut header = SegmentHeader { number, incarnation: 0, len };
     if len == drive.sizes.segment_bytes {
         if let Some(header) = read_header(drive, file.id, number, len).await {
             let header_is_whole = true;
-            return Ok(Judged::Segment(Candidate {
-                header,
-                header_is_whole,
-            }));
+            return Ok(Judged::Segment(Candidate { header, header_is_whole }));
         }
         // The row of an unused segment does not prove that a header was ever written.
         let known = known.filter(|row| !row.is_unused());
@@ -70,10 +63,7 @@ pub(crate) async fn identify_one(
             device.count_bitrot();
             header.incarnation = incarnation;
             let header_is_whole = false;
-            return Ok(Judged::Segment(Candidate {
-                header,
-                header_is_whole,
-            }));
+            return Ok(Judged::Segment(Candidate { header, header_is_whole }));
         }
     }
     // Nothing speaks of extents in it. A crash while it was made leaves a file with nothing but
@@ -126,10 +116,5 @@ async fn is_zero_behind_header(
 }
 
 pub(super) fn scanner(drive: &Drive, header: SegmentHeader, file: FileId) -> Scanner<'_> {
-    Scanner {
-        device: &drive.device,
-        keyring: &drive.keyring,
-        header,
-        file,
-    }
+    Scanner { device: &drive.device, keyring: &drive.keyring, header, file }
 }

@@ -25,10 +25,7 @@ struct Checked {
 /// # Durability
 /// When `Ok`, the map on disk is complete, and the next start has nothing to scan.
 pub(crate) async fn recover(drive: &Arc<Drive>) -> Result<(), Error> {
-    let identity = MapIdentity {
-        drive: drive.keyring.drive,
-        complete: true,
-    };
+    let identity = MapIdentity { drive: drive.keyring.drive, complete: true };
     let boot = drive.boot;
     let asking = drive.map.change(move |map| {
         if map.identity()? != Some(identity) {
@@ -113,10 +110,7 @@ async fn check_all(
     tracing::warn!(drive = %identity.drive, n_segments, "rebuilding the extent map from the segments");
     // Before the old map is gone: afterwards nothing shows that the drive had more.
     drive.mark_unchecked().await?;
-    let incomplete = MapIdentity {
-        complete: false,
-        ..identity
-    };
+    let incomplete = MapIdentity { complete: false, ..identity };
     drive.map.change(move |map| map.reset(incomplete)).await?;
     *rows = None;
     let gone = Vec::new();

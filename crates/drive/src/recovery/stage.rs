@@ -55,9 +55,7 @@ pub(super) async fn stage_segment(
         SegmentStatus::Releasing => Phase::Sealed,
         SegmentStatus::Sealed => return Ok(Staged::Kept(row)),
     };
-    drive
-        .segments
-        .hold(Segment::old(header, handle, phase, row.used));
+    drive.segments.hold(Segment::old(header, handle, phase, row.used));
     Ok(Staged::Kept(row))
 }
 
@@ -69,17 +67,14 @@ async fn stage_records(
     mark: u64,
 ) -> Result<(), Error> {
     let behind = records.iter().filter(|r| r.location.offset >= mark);
-    let (tombstones, extents): (Vec<_>, Vec<_>) = behind
-        .cloned()
-        .partition(|record| record.kind == Kind::Tombstones);
+    let (tombstones, extents): (Vec<_>, Vec<_>) =
+        behind.cloned().partition(|record| record.kind == Kind::Tombstones);
     drive.map.change(move |map| map.stage(&extents)).await?;
     for record in tombstones {
         match read_tombstones(drive, file, &record).await? {
             Some(shards) => {
                 let number = record.instance;
-                let staging = drive
-                    .map
-                    .change(move |map| map.stage_tombstones(&shards, number));
+                let staging = drive.map.change(move |map| map.stage_tombstones(&shards, number));
                 staging.await?;
             }
             None => {
@@ -99,9 +94,7 @@ async fn scan_tail(
     file: FileId,
     row: &mut SegmentRow,
 ) -> Result<bool, Error> {
-    let report = scanner(drive, candidate.header, file)
-        .scan(row.mark)
-        .await?;
+    let report = scanner(drive, candidate.header, file).scan(row.mark).await?;
     let is_empty = candidate.header_is_whole
         && row.mark == FIRST_EXTENT
         && row.live == 0
@@ -121,9 +114,7 @@ async fn scan_tail(
             (_, false) => n_torn += 1,
             (Kind::Tombstones, true) => {
                 let (shards, number) = (found.tombstones, found.record.instance);
-                let staging = drive
-                    .map
-                    .change(move |map| map.stage_tombstones(&shards, number));
+                let staging = drive.map.change(move |map| map.stage_tombstones(&shards, number));
                 staging.await?;
             }
             (_, true) => extents.push(found.record),

@@ -82,13 +82,7 @@ impl Segment {
         cursor: u64,
         complete: bool,
     ) -> Arc<Self> {
-        let state = State {
-            phase,
-            cursor,
-            directory_bytes: 0,
-            slots: BTreeMap::new(),
-            complete,
-        };
+        let state = State { phase, cursor, directory_bytes: 0, slots: BTreeMap::new(), complete };
         Arc::new(Self {
             header,
             handle: OnceCell::new_with(file),
@@ -146,18 +140,11 @@ impl Segment {
             incarnation: self.header.incarnation,
             offset: state.cursor,
         };
-        let slot = Slot {
-            record: record.clone(),
-            written: false,
-        };
+        let slot = Slot { record: record.clone(), written: false };
         state.slots.insert(record.location.offset, slot);
         state.directory_bytes = directory_bytes;
         state.cursor = end;
-        Some(Reservation {
-            segment: self.clone(),
-            record,
-            settled: false,
-        })
+        Some(Reservation { segment: self.clone(), record, settled: false })
     }
 
     fn settle(&self, offset: u64, written: bool) {

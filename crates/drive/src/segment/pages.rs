@@ -113,11 +113,7 @@ fn decode_start<'a>(
     let number = at.get_u32_le();
     let mut id = [0; 16];
     at.copy_to_slice(&mut id);
-    let header = SegmentHeader {
-        number,
-        incarnation: at.get_u64_le(),
-        len: at.get_u64_le(),
-    };
+    let header = SegmentHeader { number, incarnation: at.get_u64_le(), len: at.get_u64_le() };
     let ours = version == VERSION && Uuid::from_bytes(id) == drive.0;
     (ours && header.len >= 2 * ALIGN as u64).then_some((header, at))
 }

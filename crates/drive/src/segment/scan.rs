@@ -55,11 +55,7 @@ impl Scanner<'_> {
     /// Scans from `from`, where an extent begins, to the segment's end.
     pub(crate) async fn scan(&self, from: u64) -> Result<ScanReport, Error> {
         let mut window = Window::default();
-        let mut report = ScanReport {
-            end: from,
-            all_zero: true,
-            ..ScanReport::default()
-        };
+        let mut report = ScanReport { end: from, all_zero: true, ..ScanReport::default() };
         let mut offset = from;
         while offset < self.header.len {
             let Some(page) = self.bytes(&mut window, offset, ALIGN).await? else {
@@ -89,9 +85,7 @@ impl Scanner<'_> {
             };
             offset = record.end();
             report.end = offset;
-            report
-                .found
-                .push(self.judge(&mut window, record, &inline).await?);
+            report.found.push(self.judge(&mut window, record, &inline).await?);
         }
         Ok(report)
     }
@@ -108,11 +102,7 @@ impl Scanner<'_> {
             true => (record.location.offset, record.footprint_len()),
             false => (record.payload_offset(), round_up(len)),
         };
-        let mut found = Found {
-            record,
-            whole: false,
-            tombstones: Vec::new(),
-        };
+        let mut found = Found { record, whole: false, tombstones: Vec::new() };
         let Some(stored) = self.bytes(window, at, stored_len).await? else {
             return Ok(found);
         };
@@ -142,11 +132,7 @@ impl Scanner<'_> {
             let page = self.bytes(&mut window, offset, ALIGN).await?;
             if let Some(page) = page.filter(|page| has_magic(page)) {
                 let stated = ExtentRecord::stated_incarnation(page);
-                let place = Location {
-                    segment: self.header.number,
-                    incarnation: stated,
-                    offset,
-                };
+                let place = Location { segment: self.header.number, incarnation: stated, offset };
                 let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
                 if decode_header(page, key, drive, place).is_some() {
                     latest = latest.max(Some(stated));
@@ -174,10 +160,7 @@ impl Scanner<'_> {
             for size in [most, len] {
                 let buf = AlignedBuf::zeroed(size);
                 if let Ok(buf) = self.device.read(self.file, offset, buf).await {
-                    *window = Window {
-                        offset,
-                        buf: Some(buf),
-                    };
+                    *window = Window { offset, buf: Some(buf) };
                     break;
                 }
             }

@@ -74,10 +74,7 @@ async fn everything_at_once() {
 async fn appends_wait_for_the_device() {
     const LARGE: usize = 1 << 20;
     let disk = SimDrive::new(2 << 30);
-    let settings = Settings {
-        segment_bytes: Some(64 << 20),
-        ..settings()
-    };
+    let settings = Settings { segment_bytes: Some(64 << 20), ..settings() };
     let rig = Rig::on(disk, settings).await;
     put(&rig.drive, id(0), 10).await.unwrap();
     // So slow that nothing completes while the writers get ahead.

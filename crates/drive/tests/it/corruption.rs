@@ -32,15 +32,9 @@ async fn scrub_finds_every_kind_of_damage() {
     let trailer = extent(1) + 2 * 4096;
     let cases = [
         (extent(0) + 100, Answer::corrupt(Damage::Header)),
-        (
-            extent(0) + 4096 + 7,
-            Answer::corrupt(Damage::Block { block: 0 }),
-        ),
+        (extent(0) + 4096 + 7, Answer::corrupt(Damage::Block { block: 0 })),
         (extent(1) + 4000, Answer::corrupt(Damage::Header)),
-        (
-            extent(1) + 4096 + 99,
-            Answer::corrupt(Damage::Block { block: 1 }),
-        ),
+        (extent(1) + 4096 + 99, Answer::corrupt(Damage::Block { block: 1 })),
         (trailer + 700, Answer::corrupt(Damage::Header)),
     ];
     for (offset, expected) in cases {
@@ -109,9 +103,7 @@ async fn any_page_of_a_segment() {
                 let shard = id(n as u64);
                 if found.drive.verify(shard).await.is_err() {
                     let bytes = contents(shard, len);
-                    put_bytes(&found.drive, shard, &bytes, Purpose::Heal)
-                        .await
-                        .unwrap();
+                    put_bytes(&found.drive, shard, &bytes, Purpose::Heal).await.unwrap();
                 }
             }
             for _ in 0..50 {
@@ -146,10 +138,7 @@ async fn any_page_of_a_sealed_segment_without_the_map() {
             match get_verified(&found.drive, n).await {
                 Ok(()) => {}
                 Err(answer) => {
-                    assert!(
-                        matches!(answer, Answer::Corrupt { .. }),
-                        "page {page}: {answer}"
-                    );
+                    assert!(matches!(answer, Answer::Corrupt { .. }), "page {page}: {answer}");
                     n_lost += 1;
                 }
             }

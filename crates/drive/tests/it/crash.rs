@@ -64,10 +64,7 @@ async fn run(steps: &[Step], disk: &SimDrive, kv: &MemKv, settings: &Settings) -
     let mut known = Known::default();
     let mut drive: Option<Arc<Drive>> = None;
     for step in steps {
-        if run_step(step, disk, kv, settings, &mut drive, &mut known)
-            .await
-            .is_err()
-        {
+        if run_step(step, disk, kv, settings, &mut drive, &mut known).await.is_err() {
             break;
         }
     }
@@ -249,10 +246,7 @@ impl MapFate {
 
 /// A runtime of its own for each boot of the drive, so that a crash takes all of its tasks.
 fn boot<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap()
-        .block_on(work)
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
 }
 
 /// Cuts the power at every operation of a history.
@@ -366,11 +360,7 @@ fn format_and_open() {
 #[test]
 fn put_small_and_large() {
     enumerate(
-        &begin(&[
-            Step::Put(1, 2, 100),
-            Step::Put(3, 1, 2 * BLOCK + 7),
-            Step::Put(4, 1, 0),
-        ]),
+        &begin(&[Step::Put(1, 2, 100), Step::Put(3, 1, 2 * BLOCK + 7), Step::Put(4, 1, 0)]),
         0..6,
     );
 }
@@ -395,10 +385,7 @@ fn packed_shards() {
 #[test]
 fn puts_at_the_same_time() {
     enumerate(
-        &begin(&[
-            Step::PutTogether(1, 4, 5000),
-            Step::PutTogether(10, 3, BLOCK + 100),
-        ]),
+        &begin(&[Step::PutTogether(1, 4, 5000), Step::PutTogether(10, 3, BLOCK + 100)]),
         0..6,
     );
 }
@@ -406,12 +393,7 @@ fn puts_at_the_same_time() {
 #[test]
 fn long_trailers_and_aborts() {
     enumerate(
-        &begin(&[
-            Step::Abort(5),
-            Step::PutLongTrailer(1),
-            Step::Abort(6),
-            Step::Put(2, 1, 10),
-        ]),
+        &begin(&[Step::Abort(5), Step::PutLongTrailer(1), Step::Abort(6), Step::Put(2, 1, 10)]),
         0..4,
     );
 }
@@ -432,10 +414,7 @@ fn deletes() {
 
 #[test]
 fn epochs() {
-    enumerate(
-        &begin(&[Step::Epoch(1), Step::Put(1, 1, 10), Step::Epoch(7)]),
-        0..8,
-    );
+    enumerate(&begin(&[Step::Epoch(1), Step::Put(1, 1, 10), Step::Epoch(7)]), 0..8);
 }
 
 /// Segments fill, are sealed and followed by others, with marks in between.
@@ -560,9 +539,7 @@ fn crash_during_recovery() {
                 let mut known = Known::default();
                 let mut drive = None;
                 for step in &steps {
-                    run_step(step, &disk, &kv, &settings(), &mut drive, &mut known)
-                        .await
-                        .unwrap();
+                    run_step(step, &disk, &kv, &settings(), &mut drive, &mut known).await.unwrap();
                 }
                 known
             });

@@ -14,10 +14,7 @@ async fn put_raw(drive: &Arc<Drive>, shard: ShardId, bytes: &[u8]) {
     let all = hashes(shard, bytes);
     let mut writer = drive.begin(shard, place(), Purpose::Client).unwrap();
     for (n, cell) in bytes.chunks(BLOCK).enumerate() {
-        writer
-            .append(AlignedBuf::from_slice(cell), vec![all[n]])
-            .await
-            .unwrap();
+        writer.append(AlignedBuf::from_slice(cell), vec![all[n]]).await.unwrap();
     }
     writer.finish(trailer(shard, bytes)).await.unwrap();
 }
@@ -32,12 +29,7 @@ fn image(disk: &SimDrive) -> Vec<u8> {
 }
 
 async fn read_raw(drive: &Drive, shard: ShardId) -> Vec<u8> {
-    let n = drive
-        .stat(shard)
-        .await
-        .unwrap()
-        .shard_len
-        .div_ceil(BLOCK as u64);
+    let n = drive.stat(shard).await.unwrap().shard_len.div_ceil(BLOCK as u64);
     let mut bytes = Vec::new();
     for block in 0..n {
         bytes.extend_from_slice(&drive.read(shard, block, 1).await.unwrap().data);
@@ -65,10 +57,7 @@ async fn the_image_of_the_drive_as_a_shard() {
         }
         assert!(read_raw(drive, id(100)).await == image);
         drive.verify(id(100)).await.unwrap();
-        let listed = drive
-            .shards_of(place().placement_group, None, 1000)
-            .await
-            .unwrap();
+        let listed = drive.shards_of(place().placement_group, None, 1000).await.unwrap();
         assert_eq!(listed.len(), 7);
     };
     check(&rig.drive).await;
@@ -94,15 +83,8 @@ async fn the_image_of_the_drive_as_a_shard() {
     for n in [0, 3] {
         assert_gone(&found.drive, id(n)).await;
     }
-    let listed = found
-        .drive
-        .shards_of(place().placement_group, None, 1000)
-        .await;
-    assert_eq!(
-        listed.unwrap().len(),
-        6,
-        "the image itself is lost, nothing came out of it"
-    );
+    let listed = found.drive.shards_of(place().placement_group, None, 1000).await;
+    assert_eq!(listed.unwrap().len(), 6, "the image itself is lost, nothing came out of it");
 }
 
 /// Pages are put where the drive will look for headers: in the free space of a segment in use.
@@ -138,9 +120,7 @@ async fn a_segment_of_the_past_is_refused() {
         put(&rig.drive, id(n), BLOCK).await.unwrap();
     }
     let name = "segment.00000000";
-    let past = rig
-        .disk
-        .peek(name, 4096, usize::try_from(SEGMENT).unwrap() - 4096);
+    let past = rig.disk.peek(name, 4096, usize::try_from(SEGMENT).unwrap() - 4096);
     put(&rig.drive, id(3), BLOCK).await.unwrap();
     rig.drive.delete(&[id(0), id(1), id(2)]).await.unwrap();
     rig.maintenance().await;
@@ -161,12 +141,8 @@ async fn segments_of_another_drive_are_left_alone() {
     let other = Rig::new().await;
     put(&other.drive, id(2), 9000).await.unwrap();
     let disk = rig.disk.crash(1);
-    let segment = other
-        .disk
-        .peek("segment.00000000", 0, usize::try_from(SEGMENT).unwrap());
-    lakeport_env::DriveIo::create(&disk, "segment.00000009", SEGMENT)
-        .await
-        .unwrap();
+    let segment = other.disk.peek("segment.00000000", 0, usize::try_from(SEGMENT).unwrap());
+    lakeport_env::DriveIo::create(&disk, "segment.00000009", SEGMENT).await.unwrap();
     // Same ids and key in this test, but another number; and damaged, as of another key.
     disk.poke("segment.00000009", 0, &segment);
     let found = Rig::initialize(disk, MemKv::with_crashes()).await;
@@ -174,10 +150,7 @@ async fn segments_of_another_drive_are_left_alone() {
     assert_gone(&found.drive, id(2)).await;
     put(&found.drive, id(3), 9000).await.unwrap();
     let names: Vec<String> = found.disk.files().into_iter().map(|f| f.0).collect();
-    assert!(
-        names.contains(&"segment.00000009".to_owned()),
-        "never removed"
-    );
+    assert!(names.contains(&"segment.00000009".to_owned()), "never removed");
     let kept = found.disk.peek("segment.00000009", 0, segment.len());
     assert!(kept == segment, "never written to");
 }

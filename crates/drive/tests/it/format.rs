@@ -22,10 +22,7 @@ async fn formatted_once() {
     let rig = Rig::new().await;
     put(&rig.drive, id(1), 100).await.unwrap();
     let again = format(&rig.disk, &rig.kv, &settings()).await;
-    let already = Error::AlreadyFormatted {
-        cluster: identity().cluster,
-        drive: identity().drive,
-    };
+    let already = Error::AlreadyFormatted { cluster: identity().cluster, drive: identity().drive };
     assert_eq!(again, Err(already));
     assert_here(&rig.drive, id(1), 100).await;
 }
@@ -33,19 +30,10 @@ async fn formatted_once() {
 #[tokio::test]
 async fn a_foreign_drive_is_refused() {
     let rig = Rig::new().await;
-    let foreign = Error::Foreign {
-        cluster: identity().cluster,
-        drive: identity().drive,
-    };
+    let foreign = Error::Foreign { cluster: identity().cluster, drive: identity().drive };
     let others = [
-        Expect {
-            cluster: ClusterId(Uuid::from_u128(99)),
-            drive: None,
-        },
-        Expect {
-            drive: Some(DriveId(Uuid::from_u128(99))),
-            ..expect()
-        },
+        Expect { cluster: ClusterId(Uuid::from_u128(99)), drive: None },
+        Expect { drive: Some(DriveId(Uuid::from_u128(99))), ..expect() },
     ];
     let before = rig.disk.ops();
     for other in others {
@@ -68,16 +56,10 @@ async fn either_copy_serves() {
         rig.disk.flip(&format!("superblock.{}", 1 - lost), 50, 4);
         let rig = rig.crash(0).await;
         assert_here(&rig.drive, id(1), 100).await;
-        rig.disk
-            .remove(&format!("superblock.{lost}"))
-            .await
-            .unwrap();
+        rig.disk.remove(&format!("superblock.{lost}")).await.unwrap();
         let rig = rig.crash(0).await;
         assert_here(&rig.drive, id(1), 100).await;
-        rig.disk
-            .remove(&format!("superblock.{}", 1 - lost))
-            .await
-            .unwrap();
+        rig.disk.remove(&format!("superblock.{}", 1 - lost)).await.unwrap();
         let rig = rig.crash(0).await;
         assert_here(&rig.drive, id(1), 100).await;
     }
@@ -141,10 +123,7 @@ async fn any_drive_of_the_cluster_will_do_when_none_is_named() {
     let rig = Rig::new().await;
     put(&rig.drive, id(1), 100).await.unwrap();
     let disk = rig.disk.crash(0);
-    let any = Expect {
-        drive: None,
-        ..expect()
-    };
+    let any = Expect { drive: None, ..expect() };
     let (io, kv) = (Arc::new(disk), Arc::new(MemKv::new()));
     let drive = Drive::open(io, kv, any, settings()).await.unwrap();
     drive.ready().await.unwrap();

@@ -140,19 +140,10 @@ async fn a_drive_too_small_is_refused() {
     let disk = SimDrive::new(CAPACITY / 8);
     let kv = lakeport_kv::MemKv::new();
     let result = crate::rig::format(&disk, &kv, &settings()).await;
-    assert!(
-        matches!(result, Err(Error::BadSettings { .. })),
-        "{result:?}"
-    );
-    let odd = Settings {
-        segment_bytes: Some(100_000),
-        ..settings()
-    };
+    assert!(matches!(result, Err(Error::BadSettings { .. })), "{result:?}");
+    let odd = Settings { segment_bytes: Some(100_000), ..settings() };
     let disk = SimDrive::new(CAPACITY);
     let result = crate::rig::format(&disk, &kv, &odd).await;
-    assert!(
-        matches!(result, Err(Error::BadSettings { .. })),
-        "{result:?}"
-    );
+    assert!(matches!(result, Err(Error::BadSettings { .. })), "{result:?}");
     assert!(disk.files().is_empty());
 }

@@ -187,12 +187,7 @@ async fn without_space_for_the_map_nothing_is_begun() {
     let drive = Drive::open(io, kv, expect(), settings()).await.unwrap();
     drive.ready().await.unwrap();
     let before = disk.ops();
-    let is_full = |result| {
-        matches!(
-            result,
-            Err(Error::Map(lakeport_kv::Error::OutOfSpace { .. }))
-        )
-    };
+    let is_full = |result| matches!(result, Err(Error::Map(lakeport_kv::Error::OutOfSpace { .. })));
     assert!(is_full(put(&drive, id(2), 100).await));
     assert!(is_full(drive.delete(&[id(1)]).await));
     assert_eq!(disk.ops(), before);
@@ -228,11 +223,7 @@ impl lakeport_kv::Kv for FullKv {
     }
 
     fn check_space(&self) -> Result<(), lakeport_kv::Error> {
-        Err(lakeport_kv::Error::OutOfSpace {
-            store: "test".into(),
-            free_bytes: 0,
-            floor_bytes: 1,
-        })
+        Err(lakeport_kv::Error::OutOfSpace { store: "test".into(), free_bytes: 0, floor_bytes: 1 })
     }
 }
 

@@ -44,10 +44,7 @@ impl DiskKv {
             state: Mutex::default(),
             changed: Condvar::new(),
         };
-        Self {
-            inner,
-            disk: Arc::new(disk),
-        }
+        Self { inner, disk: Arc::new(disk) }
     }
 
     /// Keeps everybody waiting who asks, until what it returns is dropped.
@@ -68,10 +65,7 @@ impl DiskKv {
 
     fn assert_requested_elsewhere(&self) {
         let state = self.disk.state.lock();
-        assert!(
-            !state.requested_where_served,
-            "a request waited for the disk"
-        );
+        assert!(!state.requested_where_served, "a request waited for the disk");
     }
 }
 
@@ -99,10 +93,7 @@ impl Disk {
 
 impl Kv for DiskKv {
     fn rows(&self, family: Family) -> Arc<dyn Rows> {
-        Arc::new(DiskRows {
-            inner: self.inner.rows(family),
-            disk: self.disk.clone(),
-        })
+        Arc::new(DiskRows { inner: self.inner.rows(family), disk: self.disk.clone() })
     }
 
     fn snapshot(&self, family: Family) -> Result<Arc<dyn Rows>, Error> {
@@ -147,9 +138,7 @@ async fn open(disk: &SimDrive, kv: &DiskKv) -> Arc<Drive> {
 async fn formatted(disk: &SimDrive, kv: &DiskKv) -> Arc<Drive> {
     let (io, map) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
     let random = SeededRandom::new(5);
-    Drive::format(io, map, identity(), &settings(), &random)
-        .await
-        .unwrap();
+    Drive::format(io, map, identity(), &settings(), &random).await.unwrap();
     open(disk, kv).await
 }
 

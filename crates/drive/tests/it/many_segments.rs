@@ -119,19 +119,11 @@ struct Boot {
 impl Boot {
     async fn on(disk: SimDrive, kv: MemKv) -> Self {
         let counts = Arc::<Mutex<Counts>>::default();
-        let io = Counted {
-            disk: disk.clone(),
-            counts: counts.clone(),
-        };
+        let io = Counted { disk: disk.clone(), counts: counts.clone() };
         let drive = Drive::open(Arc::new(io), Arc::new(kv.clone()), expect(), settings());
         let drive = drive.await.unwrap();
         drive.ready().await.unwrap();
-        Self {
-            disk,
-            kv,
-            drive,
-            counts,
-        }
+        Self { disk, kv, drive, counts }
     }
 
     async fn filled() -> Self {
@@ -266,10 +258,7 @@ async fn a_stale_segment_is_found_and_not_reclaimed() {
     }
     boot.drive.close().await.unwrap();
     let (disk, kv) = (boot.disk.crash(0), boot.kv.crash());
-    assert!(
-        disk.peek(&name(STALE), 0, 4096) != old[..4096],
-        "used again"
-    );
+    assert!(disk.peek(&name(STALE), 0, 4096) != old[..4096], "used again");
     disk.poke(&name(STALE), 0, &old);
     let boot = Boot::on(disk, kv).await;
     assert_eq!(boot.counts.lock().listings, 0, "it is in the sample");

@@ -14,10 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::enum_variant_names,
-    reason = "an operation that fails is no operation here"
-)]
+#[expect(clippy::enum_variant_names, reason = "an operation that fails is no operation here")]
 enum Op {
     Put(u64, usize),
     Heal(u64),
@@ -99,13 +96,7 @@ impl Harness {
         let kv = MemKv::with_crashes();
         format(&disk, &kv, &settings()).await.unwrap();
         let (map, drive) = open_over(&disk, &kv).await;
-        Self {
-            disk,
-            kv,
-            map,
-            drive,
-            model: BTreeMap::new(),
-        }
+        Self { disk, kv, map, drive, model: BTreeMap::new() }
     }
 
     /// The length under which a shard is written: the same in every attempt, as its bytes are.
@@ -225,9 +216,7 @@ impl Harness {
 /// that stands in the header of the only cell.
 fn footprint(len: usize) -> u64 {
     const PAGE: usize = 4096;
-    let cells = (0..len)
-        .step_by(CELL)
-        .map(|at| CELL.min(len - at).next_multiple_of(PAGE));
+    let cells = (0..len).step_by(CELL).map(|at| CELL.min(len - at).next_multiple_of(PAGE));
     let headers = match len.div_ceil(CELL) {
         1 => 1,
         n => n + 1,
@@ -244,9 +233,7 @@ async fn open_over(disk: &SimDrive, kv: &MemKv) -> (RefusingKv, Arc<Drive>) {
 }
 
 fn run(ops: &[Op]) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let mut harness = Harness::new().await;
         for op in ops {

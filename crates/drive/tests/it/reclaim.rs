@@ -11,9 +11,7 @@ use lakeport_env::{AlignedBuf, DriveIo};
 
 fn n_segments(disk: &SimDrive) -> usize {
     let files = disk.files();
-    let segments = files
-        .iter()
-        .filter(|(name, _)| name.starts_with("segment."));
+    let segments = files.iter().filter(|(name, _)| name.starts_with("segment."));
     segments.count()
 }
 
@@ -50,11 +48,7 @@ async fn emptied_segments_go() {
     rig.drive.delete(&all).await.unwrap();
     rig.maintenance().await;
     // The active one, and two released ones kept ready.
-    assert!(
-        n_segments(&rig.disk) <= 3,
-        "{} of {most}",
-        n_segments(&rig.disk)
-    );
+    assert!(n_segments(&rig.disk) <= 3, "{} of {most}", n_segments(&rig.disk));
     let space = rig.drive.space();
     assert_eq!(space.live_bytes, 0);
     for n in 0..30 {
@@ -109,10 +103,7 @@ async fn copies_forward_keep_their_shards() {
     let all: Vec<_> = (0..40).map(id).collect();
     rig.drive.delete(&all).await.unwrap();
     rig.maintenance().await;
-    assert!(
-        n_segments(&rig.disk) < before / 2,
-        "{before} segments before"
-    );
+    assert!(n_segments(&rig.disk) < before / 2, "{before} segments before");
     for n in 0..40 {
         assert_here(&rig.drive, small(n), 300).await;
     }
@@ -163,10 +154,7 @@ async fn a_shard_under_way_is_not_reclaimed() {
     let all = hashes(id(1), &bytes);
     let mut writer = rig.drive.begin(id(1), place(), Purpose::Client).unwrap();
     for (n, cell) in bytes.chunks(BLOCK).enumerate() {
-        writer
-            .append(AlignedBuf::from_slice(cell), vec![all[n]])
-            .await
-            .unwrap();
+        writer.append(AlignedBuf::from_slice(cell), vec![all[n]]).await.unwrap();
         for k in 0..3 {
             put(&rig.drive, id(10 + k), BLOCK).await.unwrap();
         }
@@ -190,10 +178,7 @@ async fn space_of_a_shard_that_came_to_nothing_comes_back() {
         let all = hashes(id(1), &bytes);
         let mut writer = rig.drive.begin(id(1), place(), Purpose::Client).unwrap();
         for (n, cell) in bytes.chunks(BLOCK).enumerate() {
-            writer
-                .append(AlignedBuf::from_slice(cell), vec![all[n]])
-                .await
-                .unwrap();
+            writer.append(AlignedBuf::from_slice(cell), vec![all[n]]).await.unwrap();
         }
         // When this one is finished, what was appended before it is written.
         put(&rig.drive, id(2), 10).await.unwrap();
@@ -225,8 +210,7 @@ async fn damage_stops_compaction_of_a_segment_only() {
         put(&rig.drive, id(100 + n), 200).await.unwrap();
     }
     // The first extent of the second shard, behind the first one's 68 KiB.
-    rig.disk
-        .flip("segment.00000000", 4096 + 69632 + 4096 + 5, 1);
+    rig.disk.flip("segment.00000000", 4096 + 69632 + 4096 + 5, 1);
     let all: Vec<_> = (0..12).map(id).collect();
     rig.drive.delete(&all).await.unwrap();
     // The round that meets the damage says so, the next ones go on.
@@ -255,12 +239,7 @@ async fn damage_stops_compaction_of_a_segment_only() {
     for n in 0..12 {
         assert_here(&rig.drive, id(100 + n), 200).await;
     }
-    assert!(
-        rig.disk
-            .files()
-            .iter()
-            .all(|(name, _)| name != "segment.00000000")
-    );
+    assert!(rig.disk.files().iter().all(|(name, _)| name != "segment.00000000"));
 }
 
 /// Readers look the map up, and the bytes move or go before the device gives them.

@@ -35,11 +35,7 @@ impl Kv for RefusingKv {
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), Error> {
         if self.left.load(Ordering::SeqCst) >= 0 && self.left.fetch_sub(1, Ordering::SeqCst) == 0 {
-            return Err(Error::OutOfSpace {
-                store: "test".into(),
-                free_bytes: 0,
-                floor_bytes: 1,
-            });
+            return Err(Error::OutOfSpace { store: "test".into(), free_bytes: 0, floor_bytes: 1 });
         }
         self.inner.write(batch, durability)
     }

@@ -16,17 +16,11 @@ pub(crate) const SEGMENT: u64 = 256 * 1024;
 pub(crate) const CAPACITY: u64 = 48 * SEGMENT;
 
 pub(crate) fn identity() -> Identity {
-    Identity {
-        cluster: ClusterId(Uuid::from_u128(0xc1)),
-        drive: DriveId(Uuid::from_u128(0xd1)),
-    }
+    Identity { cluster: ClusterId(Uuid::from_u128(0xc1)), drive: DriveId(Uuid::from_u128(0xd1)) }
 }
 
 pub(crate) fn expect() -> Expect {
-    Expect {
-        cluster: identity().cluster,
-        drive: Some(identity().drive),
-    }
+    Expect { cluster: identity().cluster, drive: Some(identity().drive) }
 }
 
 pub(crate) fn settings() -> Settings {
@@ -40,21 +34,13 @@ pub(crate) fn settings() -> Settings {
 
 pub(crate) fn id(counter: u64) -> ShardId {
     ShardId {
-        write: WriteId {
-            group: IndexGroupId(1),
-            epoch: 2,
-            incarnation: 3,
-            counter,
-        },
+        write: WriteId { group: IndexGroupId(1), epoch: 2, incarnation: 3, counter },
         index: 0,
     }
 }
 
 pub(crate) fn place() -> ShardPlace {
-    ShardPlace {
-        placement_group: PlacementGroupId(7),
-        group_epoch: 5,
-    }
+    ShardPlace { placement_group: PlacementGroupId(7), group_epoch: 5 }
 }
 
 /// Bytes that differ between shards and between blocks.
@@ -82,11 +68,7 @@ pub(crate) fn trailer(shard: ShardId, bytes: &[u8]) -> Trailer {
     // Of the other shards of the write any hash will do here.
     let mut roots = vec![[9; 32]; 4];
     roots[usize::from(shard.index)] = root;
-    Trailer {
-        shard_len: bytes.len() as u64,
-        roots,
-        all_blocks: Vec::new(),
-    }
+    Trailer { shard_len: bytes.len() as u64, roots, all_blocks: Vec::new() }
 }
 
 /// A trailer as a parity shard has it, too long for a header page.
@@ -168,9 +150,7 @@ pub(crate) async fn assert_here(drive: &Drive, shard: ShardId, len: usize) {
 pub(crate) async fn assert_gone(drive: &Drive, shard: ShardId) {
     let answer = get(drive, shard).await.expect_err("the shard is here");
     assert!(answer.is_gone(), "{shard}: {answer}");
-    let listed = drive
-        .shards_of(place().placement_group, None, usize::MAX)
-        .await;
+    let listed = drive.shards_of(place().placement_group, None, usize::MAX).await;
     assert!(listed.unwrap().iter().all(|(found, _)| *found != shard));
 }
 

@@ -7,18 +7,8 @@ use lakeport_drive::{Answer, Error, MAX_READ_BLOCKS, Purpose, ShardStat};
 use lakeport_env::AlignedBuf;
 
 /// Lengths around everything that is rounded.
-const LENGTHS: [usize; 10] = [
-    0,
-    1,
-    4095,
-    4096,
-    4097,
-    BLOCK - 1,
-    BLOCK,
-    BLOCK + 1,
-    3 * BLOCK + 5,
-    12 * BLOCK,
-];
+const LENGTHS: [usize; 10] =
+    [0, 1, 4095, 4096, 4097, BLOCK - 1, BLOCK, BLOCK + 1, 3 * BLOCK + 5, 12 * BLOCK];
 
 #[tokio::test]
 async fn shards_are_read_as_written() {
@@ -30,10 +20,7 @@ async fn shards_are_read_as_written() {
     let rig = rig.crash(0).await;
     for (n, len) in LENGTHS.into_iter().enumerate() {
         assert_here(&rig.drive, id(n as u64), len).await;
-        let stat = ShardStat {
-            place: place(),
-            shard_len: len as u64,
-        };
+        let stat = ShardStat { place: place(), shard_len: len as u64 };
         assert_eq!(rig.drive.stat(id(n as u64)).await, Ok(stat));
     }
 }
@@ -50,25 +37,13 @@ async fn ranges_of_blocks() {
             let from = first as usize * BLOCK;
             let to = (from + n as usize * BLOCK).min(len);
             assert_eq!(read.data[..], all[from..to], "{n} blocks from {first}");
-            assert_eq!(
-                read.hashes,
-                hashes(id(1), &all)[from / BLOCK..to.div_ceil(BLOCK)]
-            );
+            assert_eq!(read.hashes, hashes(id(1), &all)[from / BLOCK..to.div_ceil(BLOCK)]);
         }
     }
-    for (first, n) in [
-        (6, 1),
-        (u64::MAX, 1),
-        (u64::MAX / 2, 3),
-        (0, 0),
-        (0, MAX_READ_BLOCKS + 1),
-    ] {
+    for (first, n) in [(6, 1), (u64::MAX, 1), (u64::MAX / 2, 3), (0, 0), (0, MAX_READ_BLOCKS + 1)] {
         let answer = rig.drive.read(id(1), first, n).await.unwrap_err();
-        let expected = Answer::OutOfBounds {
-            first_block: first,
-            n_blocks: n,
-            shard_len: len as u64,
-        };
+        let expected =
+            Answer::OutOfBounds { first_block: first, n_blocks: n, shard_len: len as u64 };
         assert_eq!(answer, expected);
     }
     let absent = rig.drive.read(id(2), 0, 1).await.unwrap_err();
@@ -96,9 +71,7 @@ async fn long_trailers() {
             let shard = id((10 * n + k) as u64);
             let bytes = contents(shard, len);
             let trailer = long_trailer(shard, &bytes, n_blocks);
-            put_with(&rig.drive, shard, &bytes, Purpose::Client, trailer.clone())
-                .await
-                .unwrap();
+            put_with(&rig.drive, shard, &bytes, Purpose::Client, trailer.clone()).await.unwrap();
             assert_eq!(rig.drive.trailer(shard).await.unwrap(), trailer);
             assert_here(&rig.drive, shard, len).await;
         }
@@ -165,10 +138,7 @@ async fn nothing_is_seen_before_finish() {
     let mut writer = rig.drive.begin(id(1), place(), Purpose::Client).unwrap();
     for (n, cell) in bytes.chunks(BLOCK).enumerate() {
         let hashes = vec![hashes(id(1), &bytes)[n]];
-        writer
-            .append(AlignedBuf::from_slice(cell), hashes)
-            .await
-            .unwrap();
+        writer.append(AlignedBuf::from_slice(cell), hashes).await.unwrap();
         assert_eq!(rig.drive.stat(id(1)).await, Err(Answer::Absent));
     }
     writer.abort().await;
@@ -182,9 +152,7 @@ async fn a_later_attempt_replaces_an_earlier_one() {
     let rig = Rig::new().await;
     put(&rig.drive, id(1), 3 * BLOCK).await.unwrap();
     let bytes = contents(id(1), 3 * BLOCK);
-    put_bytes(&rig.drive, id(1), &bytes, Purpose::Heal)
-        .await
-        .unwrap();
+    put_bytes(&rig.drive, id(1), &bytes, Purpose::Heal).await.unwrap();
     assert_here(&rig.drive, id(1), 3 * BLOCK).await;
     let space = rig.drive.space();
     assert!(space.reclaimable_bytes >= 3 * BLOCK as u64, "{space:?}");
@@ -200,10 +168,7 @@ async fn a_delete_ends_the_writing_of_a_shard() {
     let rig = Rig::new().await;
     let bytes = contents(id(1), 100);
     let mut writer = rig.drive.begin(id(1), place(), Purpose::Client).unwrap();
-    writer
-        .append(AlignedBuf::from_slice(&bytes), hashes(id(1), &bytes))
-        .await
-        .unwrap();
+    writer.append(AlignedBuf::from_slice(&bytes), hashes(id(1), &bytes)).await.unwrap();
     rig.drive.delete(&[id(1)]).await.unwrap();
     let result = writer.finish(trailer(id(1), &bytes)).await;
     assert_eq!(result, Err(Error::Deleted));
@@ -219,9 +184,7 @@ async fn misuse_is_refused() {
     let begin = || rig.drive.begin(id(1), place(), Purpose::Client).unwrap();
     let buf = |len: usize| AlignedBuf::zeroed(len);
     assert!(is_misuse(begin().append(buf(0), vec![]).await));
-    assert!(is_misuse(
-        begin().append(buf((1 << 20) + 1), vec![[0; 32]; 17]).await
-    ));
+    assert!(is_misuse(begin().append(buf((1 << 20) + 1), vec![[0; 32]; 17]).await));
     assert!(is_misuse(begin().append(buf(10), vec![]).await));
     assert!(is_misuse(begin().append(buf(10), vec![[0; 32]; 2]).await));
     let mut writer = begin();
@@ -249,11 +212,7 @@ async fn epochs_fence_writers() {
     put(&rig.drive, id(1), 10).await.unwrap();
     rig.drive.set_epoch(group, 6).await.unwrap();
     rig.drive.set_epoch(group, 4).await.unwrap();
-    let stale = Error::StaleEpoch {
-        group,
-        known: 6,
-        given: 5,
-    };
+    let stale = Error::StaleEpoch { group, known: 6, given: 5 };
     assert_eq!(put(&rig.drive, id(2), 10).await, Err(stale.clone()));
     for seed in 0..4 {
         let disk = rig.disk.crash(seed);
@@ -281,10 +240,7 @@ async fn census_by_placement_group() {
         let page = rig.drive.shards_of(group, after, 4).await.unwrap();
         after = page.last().map(|(shard, _)| shard.write);
         let is_last = page.len() < 4;
-        seen.extend(
-            page.into_iter()
-                .map(|(shard, stat)| (shard, stat.shard_len)),
-        );
+        seen.extend(page.into_iter().map(|(shard, stat)| (shard, stat.shard_len)));
         if is_last {
             break;
         }

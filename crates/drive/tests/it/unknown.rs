@@ -72,12 +72,7 @@ async fn a_failed_sync_is_final() {
         let refused = rig.drive.begin(id(99), place(), Purpose::Client).err();
         assert!(matches!(refused, Some(Error::Failed { .. })));
         assert!(rig.drive.delete(&[id(1)]).await.is_err());
-        assert!(
-            rig.drive
-                .set_epoch(place().placement_group, 9)
-                .await
-                .is_err()
-        );
+        assert!(rig.drive.set_epoch(place().placement_group, 9).await.is_err());
         // What is finished can be read on.
         for n in &acknowledged {
             let len = if *n == 1 { 100 } else { BLOCK };
@@ -140,8 +135,7 @@ async fn a_bad_sector_is_a_failure() {
     put(&rig.drive, id(2), 100).await.unwrap();
     let segment = "segment.00000000";
     let middle_block = (4096 + 4096 + BLOCK + 4096) as u64;
-    rig.disk
-        .fail_reads_of(segment, middle_block..middle_block + 1);
+    rig.disk.fail_reads_of(segment, middle_block..middle_block + 1);
     let is_failed = |answer: Option<Answer>| matches!(answer, Some(Answer::Failed { .. }));
     assert!(rig.drive.read(id(1), 0, 1).await.is_ok());
     assert!(is_failed(rig.drive.read(id(1), 1, 1).await.err()));
@@ -151,9 +145,7 @@ async fn a_bad_sector_is_a_failure() {
     assert_eq!(rig.drive.state(), DriveState::Ok);
     // Healed by writing it again.
     let bytes = contents(id(1), 3 * BLOCK);
-    put_bytes(&rig.drive, id(1), &bytes, Purpose::Heal)
-        .await
-        .unwrap();
+    put_bytes(&rig.drive, id(1), &bytes, Purpose::Heal).await.unwrap();
     assert_here(&rig.drive, id(1), 3 * BLOCK).await;
 }
 
@@ -190,10 +182,7 @@ async fn closed_is_closed() {
     assert_eq!(rig.drive.state(), DriveState::Closed);
     assert_eq!(put(&rig.drive, id(3), 1).await, Err(Error::Closed));
     assert_eq!(rig.drive.delete(&[id(1)]).await, Err(Error::Closed));
-    assert!(matches!(
-        rig.drive.stat(id(1)).await,
-        Err(Answer::Unknown { .. })
-    ));
+    assert!(matches!(rig.drive.stat(id(1)).await, Err(Answer::Unknown { .. })));
     let rig = rig.crash(0).await;
     assert_here(&rig.drive, id(1), 100).await;
     assert_gone(&rig.drive, id(2)).await;
@@ -209,7 +198,5 @@ async fn writers_are_limited() {
     let refused = rig.drive.begin(id(99_999), place(), Purpose::Client).err();
     assert!(matches!(refused, Some(Error::TooManyWriters { .. })));
     writers.pop();
-    rig.drive
-        .begin(id(99_999), place(), Purpose::Client)
-        .unwrap();
+    rig.drive.begin(id(99_999), place(), Purpose::Client).unwrap();
 }

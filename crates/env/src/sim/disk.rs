@@ -107,10 +107,7 @@ impl Disk {
     }
 
     pub(super) fn space(&self) -> Space {
-        Space {
-            total: self.capacity,
-            free: self.capacity.saturating_sub(self.used()),
-        }
+        Space { total: self.capacity, free: self.capacity.saturating_sub(self.used()) }
     }
 
     pub(super) fn create(&mut self, name: &str, len: u64) -> Result<u64> {
@@ -119,8 +116,7 @@ impl Disk {
             Ok(Admission::Fail) => return Err(io_error()),
             Err(e) => {
                 let name = name.to_owned();
-                self.interrupted
-                    .get_or_insert(Interrupted::Create { name, len });
+                self.interrupted.get_or_insert(Interrupted::Create { name, len });
                 return Err(e);
             }
         }
@@ -229,10 +225,7 @@ impl Disk {
         check_aligned(offset, out.len() as u64)?;
         let range = offset..offset.saturating_add(out.len() as u64);
         let names = self.names.iter().filter(|(_, i)| **i == inode);
-        if names
-            .into_iter()
-            .any(|(name, _)| self.faults.is_bad(name, &range))
-        {
+        if names.into_iter().any(|(name, _)| self.faults.is_bad(name, &range)) {
             return Err(io_error());
         }
         let file = self.file(handle)?;

@@ -25,9 +25,7 @@ impl SimDrive {
     }
 
     fn over(disk: Disk) -> Self {
-        Self {
-            disk: Arc::new(Mutex::new(disk)),
-        }
+        Self { disk: Arc::new(Mutex::new(disk)) }
     }
 
     /// Changing operations begun so far.
@@ -158,9 +156,7 @@ impl SimDrive {
     pub fn files(&self) -> Vec<(String, u64)> {
         let disk = self.disk.lock();
         let files = disk.names.iter();
-        files
-            .map(|(name, inode)| (name.clone(), disk.files[inode].len))
-            .collect()
+        files.map(|(name, inode)| (name.clone(), disk.files[inode].len)).collect()
     }
 
     fn delay(&self) -> u32 {
@@ -220,10 +216,7 @@ impl DriveIo for SimDrive {
         buf: AlignedBuf,
     ) -> IoFuture<(io::Result<()>, AlignedBuf)> {
         let bytes = buf.whole().to_vec();
-        let started = self
-            .disk
-            .lock()
-            .change(file.0, Change::Write { offset, bytes });
+        let started = self.disk.lock().change(file.0, Change::Write { offset, bytes });
         let delay = self.delay();
         let disk = self.disk.clone();
         Box::pin(async move {
@@ -258,10 +251,7 @@ impl DriveIo for SimDrive {
     }
 
     fn punch(&self, file: FileId, offset: u64, len: u64) -> IoFuture<io::Result<()>> {
-        let started = self
-            .disk
-            .lock()
-            .change(file.0, Change::Punch { offset, len });
+        let started = self.disk.lock().change(file.0, Change::Punch { offset, len });
         let delay = self.delay();
         let disk = self.disk.clone();
         Box::pin(async move {

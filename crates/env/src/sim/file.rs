@@ -70,16 +70,12 @@ impl Pending {
 
 impl File {
     pub(super) fn new(len: u64) -> Self {
-        Self {
-            len,
-            ..Self::default()
-        }
+        Self { len, ..Self::default() }
     }
 
     /// Bytes the file takes on the drive.
     pub(super) fn allocated(&self) -> u64 {
-        self.len
-            .saturating_sub(self.holes.len() as u64 * ALIGN as u64)
+        self.len.saturating_sub(self.holes.len() as u64 * ALIGN as u64)
     }
 
     /// Bytes a write there would take again, because they were punched.
@@ -125,11 +121,7 @@ impl File {
     fn push(&mut self, change: Change) -> u64 {
         let id = self.next_change;
         self.next_change += 1;
-        self.pending.push(Pending {
-            id,
-            change,
-            completed: false,
-        });
+        self.pending.push(Pending { id, change, completed: false });
         id
     }
 

@@ -106,10 +106,7 @@ pub async fn empty_transfer_is_a_success(make: &dyn Fn() -> Subject) {
     for offset in [0, PAGE] {
         let (result, buf) = io.write_at(file, offset, AlignedBuf::zeroed(0)).await;
         result.expect("an empty write");
-        io.read_at(file, offset, buf)
-            .await
-            .0
-            .expect("an empty read");
+        io.read_at(file, offset, buf).await.0.expect("an empty read");
     }
 }
 
@@ -120,14 +117,8 @@ pub async fn read_past_end_is_unexpected_eof(make: &dyn Fn() -> Subject) {
     let file = io.create("a", 4 * PAGE).await.expect("create");
     let far = 1 << 50;
     for (offset, pages) in [(4 * PAGE, 1), (3 * PAGE, 2), (0, 5), (far, 1), (0, 256)] {
-        let (result, buf) = io
-            .read_at(file, offset, AlignedBuf::zeroed(pages * ALIGN))
-            .await;
-        assert_eq!(
-            kind(result),
-            ErrorKind::UnexpectedEof,
-            "{pages} pages at {offset}"
-        );
+        let (result, buf) = io.read_at(file, offset, AlignedBuf::zeroed(pages * ALIGN)).await;
+        assert_eq!(kind(result), ErrorKind::UnexpectedEof, "{pages} pages at {offset}");
         assert_eq!(buf.capacity(), pages * ALIGN, "the buffer comes back");
     }
     read(io, file, 3 * PAGE, ALIGN).await;
@@ -141,11 +132,7 @@ pub async fn write_past_end_is_refused(make: &dyn Fn() -> Subject) {
     let last = u64::MAX - (PAGE - 1);
     for (offset, pages) in [(4 * PAGE, 1), (3 * PAGE, 2), (1 << 50, 1), (last, 2)] {
         let (result, buf) = io.write_at(file, offset, pattern(1, pages * ALIGN)).await;
-        assert_eq!(
-            kind(result),
-            ErrorKind::InvalidInput,
-            "{pages} pages at {offset}"
-        );
+        assert_eq!(kind(result), ErrorKind::InvalidInput, "{pages} pages at {offset}");
         assert_same(&buf, &pattern(1, pages * ALIGN), "the buffer comes back");
     }
     let all = read(io, file, 0, 4 * ALIGN).await;

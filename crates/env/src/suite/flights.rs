@@ -103,10 +103,7 @@ pub async fn dropped_writes_still_happen(make: &dyn Fn() -> Subject) {
     let io = &subject.io;
     for round in 0..8 {
         let name = format!("f{round}");
-        let file = io
-            .create(&name, N_WRITES * 16 * PAGE)
-            .await
-            .expect("create");
+        let file = io.create(&name, N_WRITES * 16 * PAGE).await.expect("create");
         for i in 0..N_WRITES {
             let seed = round * N_WRITES + i;
             start(&mut io.write_at(file, i * 16 * PAGE, pattern(seed, 16 * ALIGN))).await;
@@ -136,9 +133,7 @@ pub async fn dropped_reads_keep_their_memory(make: &dyn Fn() -> Subject) {
         for i in 0..N_READS {
             start(&mut io.read_at(again, i * 16 * PAGE, AlignedBuf::zeroed(16 * ALIGN))).await;
         }
-        let fresh: Vec<_> = (0..N_READS)
-            .map(|_| AlignedBuf::zeroed(16 * ALIGN))
-            .collect();
+        let fresh: Vec<_> = (0..N_READS).map(|_| AlignedBuf::zeroed(16 * ALIGN)).collect();
         io.close(again).await.expect("close waits for them");
         for buf in fresh {
             assert_same(&buf, &[0; 16 * ALIGN], "memory of another owner");

@@ -20,10 +20,7 @@ pub async fn names_come_and_go(make: &dyn Fn() -> Subject) {
     assert_ne!(a, b);
     let mut listed = io.list().await.expect("list");
     listed.sort();
-    assert_eq!(
-        listed,
-        vec![("a".to_owned(), 4 * PAGE), ("b.seg".to_owned(), 16 * PAGE)]
-    );
+    assert_eq!(listed, vec![("a".to_owned(), 4 * PAGE), ("b.seg".to_owned(), 16 * PAGE)]);
 
     io.close(a).await.expect("close");
     let (again, len) = io.open("a").await.expect("open");
@@ -132,9 +129,7 @@ pub async fn too_large_is_storage_full(make: &dyn Fn() -> Subject) {
     assert_eq!(kind(refused), ErrorKind::StorageFull);
     assert_eq!(io.list().await.expect("list"), vec![]);
     assert_eq!(kind(io.open("huge").await), ErrorKind::NotFound);
-    io.create("small", PAGE)
-        .await
-        .expect("a full drive is not dead");
+    io.create("small", PAGE).await.expect("a full drive is not dead");
 }
 
 /// Space is told, and free space is a part of it.

@@ -22,9 +22,6 @@ pub(super) fn mix(n: u64) -> u64 {
 pub(super) fn assert_same(found: &[u8], expected: &[u8], what: &str) {
     assert_eq!(found.len(), expected.len(), "{what}: length");
     if let Some(at) = (0..found.len()).find(|&i| found[i] != expected[i]) {
-        panic!(
-            "{what}: byte {at} is {:#04x}, not {:#04x}",
-            found[at], expected[at]
-        );
+        panic!("{what}: byte {at} is {:#04x}, not {:#04x}", found[at], expected[at]);
     }
 }

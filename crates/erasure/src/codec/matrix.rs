@@ -17,9 +17,7 @@ pub(super) struct Square {
 impl Square {
     /// A matrix of as many rows as columns; columns behind that are zero.
     pub(super) fn new(rows: impl Iterator<Item = Row>) -> Self {
-        Self {
-            rows: rows.collect(),
-        }
+        Self { rows: rows.collect() }
     }
 
     /// Row `i`.

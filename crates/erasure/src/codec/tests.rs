@@ -45,11 +45,8 @@ fn check_rebuild(codec: &Codec, truth: &[Vec<u8>], kept: u32) {
         .map(|(i, cell)| (kept & (1 << i) != 0).then_some(&cell[..]))
         .collect();
     let mut rebuilt: Vec<Vec<u8>> = truth.iter().map(|cell| vec![0x77; cell.len()]).collect();
-    let mut want: Vec<(usize, &mut [u8])> = rebuilt
-        .iter_mut()
-        .map(|cell| &mut cell[..])
-        .enumerate()
-        .collect();
+    let mut want: Vec<(usize, &mut [u8])> =
+        rebuilt.iter_mut().map(|cell| &mut cell[..]).enumerate().collect();
     let result = codec.reconstruct(&present, &mut want);
     let (n_kept, k) = (kept.count_ones() as usize, codec.geometry().k());
     if n_kept >= k {
@@ -162,11 +159,7 @@ fn every_loss_pattern_of_small_geometries() {
     for k in 1..=5 {
         for m in 0..=4 {
             let data = random_cells(&mut rng, &stripe_lens(k, 97, k.div_ceil(2), 31));
-            let parity = if m == 0 {
-                Vec::new()
-            } else {
-                oracle_parity(&data, m, 97)
-            };
+            let parity = if m == 0 { Vec::new() } else { oracle_parity(&data, m, 97) };
             let truth: Vec<Vec<u8>> = data.into_iter().chain(parity).collect();
             for codec in codecs(k, m) {
                 for kept in 0..1u32 << (k + m) {
@@ -201,9 +194,8 @@ fn streamed_parity_equals_the_oracle() {
         let expected = oracle_parity(&data, m, len);
         for codec in codecs(k, m) {
             for shift in [0, 1] {
-                let mut parity: Vec<lakeport_env::AlignedBuf> = (0..m)
-                    .map(|_| lakeport_env::AlignedBuf::zeroed(len + shift))
-                    .collect();
+                let mut parity: Vec<lakeport_env::AlignedBuf> =
+                    (0..m).map(|_| lakeport_env::AlignedBuf::zeroed(len + shift)).collect();
                 let mut outs: Vec<&mut [u8]> =
                     parity.iter_mut().map(|cell| &mut cell[shift..]).collect();
                 codec.encode(&slices(&data), &mut outs);
@@ -230,10 +222,7 @@ fn bad_requests_to_reconstruct_are_errors() {
     );
     assert_eq!(
         codec.reconstruct(&[Some(&cell), None, None], &mut [(2, &mut out)]),
-        Err(Error::TooFewCells {
-            present: 1,
-            needed: 2
-        })
+        Err(Error::TooFewCells { present: 1, needed: 2 })
     );
     assert_eq!(out, [0; 4]);
 }

@@ -31,11 +31,8 @@ fn check(rows: &[Row], srcs: &[Vec<u8>], before: &[Vec<u8>], offsets: &[usize], 
             .collect();
         let (inputs, outputs) = buffers.split_at_mut(srcs.len());
         {
-            let inputs: Vec<&[u8]> = inputs
-                .iter()
-                .zip(offsets)
-                .map(|(buf, at)| &buf[*at..at + len])
-                .collect();
+            let inputs: Vec<&[u8]> =
+                inputs.iter().zip(offsets).map(|(buf, at)| &buf[*at..at + len]).collect();
             let mut outs: Vec<&mut [u8]> = outputs
                 .iter_mut()
                 .zip(&offsets[srcs.len()..])

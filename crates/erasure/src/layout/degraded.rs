@@ -36,22 +36,14 @@ impl Layout {
         let start = shard_offset.min(shard_len);
         let end = start.saturating_add(u64::from(len)).min(shard_len);
         let first_block = start / block;
-        let past_last = if end > start {
-            end.div_ceil(block)
-        } else {
-            first_block
-        };
+        let past_last = if end > start { end.div_ceil(block) } else { first_block };
         let rounded_start = first_block * block;
         let rounded_end = (past_last * block).min(shard_len).max(rounded_start);
         BlockSpan {
             first_block,
             n_blocks: u32::try_from(past_last - first_block).expect("len is below 2^32"),
             shard_offset: rounded_start,
-            len: if past_last > first_block {
-                rounded_end - rounded_start
-            } else {
-                0
-            },
+            len: if past_last > first_block { rounded_end - rounded_start } else { 0 },
             skip: u32::try_from(start - rounded_start).expect("less than a block"),
         }
     }
@@ -75,9 +67,7 @@ impl Layout {
             let available = layout.shard_cell_len(stripe, shard);
             CellRead {
                 shard,
-                shard_offset: layout
-                    .cell_offset(stripe)
-                    .saturating_add(u64::from(offset_in_cell)),
+                shard_offset: layout.cell_offset(stripe).saturating_add(u64::from(offset_in_cell)),
                 len: available.saturating_sub(offset_in_cell).min(len),
             }
         })

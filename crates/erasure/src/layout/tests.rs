@@ -170,14 +170,7 @@ fn layouts_that_no_object_has_are_refused() {
     assert!(Layout::new(good, BLOCK, MAX_SIZE).is_ok());
     for (geometry, cell_bytes, size) in [
         (Geometry { data: 0, parity: 2 }, BLOCK, 1),
-        (
-            Geometry {
-                data: 200,
-                parity: 100,
-            },
-            BLOCK,
-            1,
-        ),
+        (Geometry { data: 200, parity: 100 }, BLOCK, 1),
         (good, 0, 1),
         (good, BLOCK + 1, 1),
         (good, BLOCK + 64, 1),
@@ -201,9 +194,7 @@ fn a_short_last_stripe() {
     assert!(lens(1).eq([65_536, 10, 0, 0, 65_536, 65_536]));
 
     // The lost second cell needs ten bytes each of shards 0, 4 and 5; 2 and 3 are free.
-    let reads: Vec<(u8, u32)> = layout
-        .rebuild_reads(1, 1, 0, 10)
-        .map(|read| (read.shard, read.len))
-        .collect();
+    let reads: Vec<(u8, u32)> =
+        layout.rebuild_reads(1, 1, 0, 10).map(|read| (read.shard, read.len)).collect();
     assert_eq!(reads, [(0, 10), (2, 0), (3, 0), (4, 10), (5, 10)]);
 }

@@ -180,10 +180,7 @@ impl Event {
     }
 
     fn is_token_refused(&self) -> bool {
-        matches!(
-            self.reason.as_deref(),
-            Some("InvalidToken" | "ExpiredToken")
-        )
+        matches!(self.reason.as_deref(), Some("InvalidToken" | "ExpiredToken"))
     }
 
     /// Whether it is an authenticated request to change the configuration: through the admin API, or of a bucket,

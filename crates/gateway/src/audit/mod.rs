@@ -165,11 +165,8 @@ pub(crate) fn decision(
         if let Err(denied) = decision
             && !denied.is_unavailable
         {
-            event.denial = Some(Denial {
-                action,
-                resource: resource.arn(),
-                reason: denied.reason.clone(),
-            });
+            event.denial =
+                Some(Denial { action, resource: resource.arn(), reason: denied.reason.clone() });
         }
     });
 }

@@ -131,34 +131,17 @@ impl Trace {
         }
         event.is_complete = length == Some(0);
         // The list of shares is authorised for each of them, and is a request to none.
-        let has_parameter = event
-            .route
-            .as_ref()
-            .is_some_and(|route| route.contains('{'));
+        let has_parameter = event.route.as_ref().is_some_and(|route| route.contains('{'));
         let named = event.share_id.filter(|_| has_parameter);
         let share = match event.grant.map(|grant| grant.share_id).or(named) {
             Some(id) => gateway.share_label(id).await,
             None => None,
         };
-        response.map(|body| {
-            Body::new(Counted {
-                body,
-                length,
-                kind,
-                event,
-                share,
-                trace: self,
-            })
-        })
+        response.map(|body| Body::new(Counted { body, length, kind, event, share, trace: self }))
     }
 
     pub(super) async fn begin_change(&self) {
-        let change = self
-            .event
-            .lock()
-            .as_ref()
-            .filter(|e| e.is_change())
-            .cloned();
+        let change = self.event.lock().as_ref().filter(|e| e.is_change()).cloned();
         if let Some(event) = change {
             self.log.begin_change(event).await;
         }

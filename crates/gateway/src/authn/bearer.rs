@@ -28,10 +28,7 @@ pub fn issue_token(random: &dyn Randomness) -> IssuedToken {
     random.fill(&mut bits);
     let token = format!("{TOKEN_PREFIX}{}", hex::encode(bits));
     let hash = token_hash(&token);
-    IssuedToken {
-        token: Secret::new(token),
-        hash,
-    }
+    IssuedToken { token: Secret::new(token), hash }
 }
 
 /// What is stored of a token.
@@ -69,11 +66,7 @@ mod tests {
         let token = issued.token.expose();
         assert_eq!(token.len(), 68);
         assert!(
-            token
-                .strip_prefix("dapi")
-                .unwrap()
-                .bytes()
-                .all(|b| b"0123456789abcdef".contains(&b))
+            token.strip_prefix("dapi").unwrap().bytes().all(|b| b"0123456789abcdef".contains(&b))
         );
         assert_eq!(token_hash(token), issued.hash);
         assert_ne!(issue_token(&SeededRandom::new(2)).hash, issued.hash);

@@ -38,12 +38,8 @@ impl Gateway {
         principal: &'a Principal,
     ) -> BoxFuture<'a, Result<(Secret<String>, TimestampMs), SessionError>> {
         Box::pin(async move {
-            let session = self
-                .new_session(principal, Use::Alone, TTL, "", None)
-                .await?;
-            let sealed = self
-                .sealer
-                .seal(PURPOSE, session.session_token.expose().as_bytes());
+            let session = self.new_session(principal, Use::Alone, TTL, "", None).await?;
+            let sealed = self.sealer.seal(PURPOSE, session.session_token.expose().as_bytes());
             Ok((Secret::new(URL_SAFE_NO_PAD.encode(sealed)), session.expires))
         })
     }

@@ -95,19 +95,14 @@ impl Gateway {
             self.issue_rate
                 .take(address)
                 .map_err(|retry_after| AuthError::TooMany { retry_after })?;
-            let checked = self
-                .lasting_credential(access_key_id)
-                .await
-                .and_then(|credential| {
-                    crate::audit::access_key(access_key_id);
-                    let is_equal = verify_slices_are_equal(
-                        credential.secret.expose().as_bytes(),
-                        secret.as_bytes(),
-                    );
-                    is_equal
-                        .map(|()| credential.principal)
-                        .map_err(|_| AuthError::UnknownKey)
-                });
+            let checked = self.lasting_credential(access_key_id).await.and_then(|credential| {
+                crate::audit::access_key(access_key_id);
+                let is_equal = verify_slices_are_equal(
+                    credential.secret.expose().as_bytes(),
+                    secret.as_bytes(),
+                );
+                is_equal.map(|()| credential.principal).map_err(|_| AuthError::UnknownKey)
+            });
             match &checked {
                 Err(AuthError::UnknownKey) => self.issue_rate.refused(address),
                 _ => self.issue_rate.proven(address),
@@ -129,10 +124,7 @@ impl Gateway {
         access_key_id: &str,
     ) -> Result<Option<Credential>, AuthError> {
         let now = view.now(self.clock.wall());
-        let Some(key) = view
-            .access_key(access_key_id)?
-            .filter(|key| key.is_valid(now))
-        else {
+        let Some(key) = view.access_key(access_key_id)?.filter(|key| key.is_valid(now)) else {
             return Ok(None);
         };
         // A key without a user is the root's, which comes from the environment or the bootstrap.
@@ -148,15 +140,10 @@ impl Gateway {
             None if user == AccessKey::ROOT => Principal::Root,
             _ => return Ok(None),
         };
-        let plain = self
-            .sealer
-            .open(&access_key_purpose(access_key_id), &key.sealed_secret)?;
+        let plain = self.sealer.open(&access_key_purpose(access_key_id), &key.sealed_secret)?;
         let secret = String::from_utf8(plain.expose().clone()).map_err(|_| crate::SealError)?;
         let principal = self.through_key(owner, key);
-        Ok(Some(Credential {
-            secret: Secret::new(secret),
-            principal,
-        }))
+        Ok(Some(Credential { secret: Secret::new(secret), principal }))
     }
 
     /// The principal of requests that `owner` makes with this key.
@@ -184,10 +171,7 @@ impl Gateway {
     /// Policies of a user and of the enabled groups they are in, parsed.
     fn policies_of(&self, view: &ControlView, user: &User) -> Result<Policies, AuthError> {
         let documents = view.policies_of(user)?;
-        Ok(documents
-            .iter()
-            .map(|document| self.parsed(document))
-            .collect())
+        Ok(documents.iter().map(|document| self.parsed(document)).collect())
     }
 
     /// A policy that can't be parsed denies everything: it is never skipped.

@@ -36,10 +36,7 @@ pub struct IssueRate {
 
 impl IssueRate {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self {
-            clock,
-            addresses: Cache::new(ADDRESSES),
-        }
+        Self { clock, addresses: Cache::new(ADDRESSES) }
     }
 
     /// Takes one request from the allowance of an address.
@@ -81,10 +78,7 @@ impl IssueRate {
 
     fn spend(&self, address: IpAddr, requests: f64) -> f64 {
         let at = self.clock.monotonic();
-        let fresh = Allowance {
-            requests: BURST,
-            at,
-        };
+        let fresh = Allowance { requests: BURST, at };
         let address = network(address);
         let allowance = self.addresses.get(&address).unwrap_or_else(|| {
             let allowance = Arc::new(Mutex::new(fresh));

@@ -50,10 +50,7 @@ impl Key {
 impl Sealer {
     /// A sealer with a store's first key, of 256 bits.
     pub fn new(key: &Secret<[u8; 32]>, random: Arc<dyn Randomness>) -> Self {
-        Self {
-            keys: ArcSwap::from_pointee(vec![Key::new(FIRST_SEALING_KEY, key)]),
-            random,
-        }
+        Self { keys: ArcSwap::from_pointee(vec![Key::new(FIRST_SEALING_KEY, key)]), random }
     }
 
     /// Replaces the keys, given with their IDs. The first one becomes current.
@@ -78,8 +75,7 @@ impl Sealer {
         let info = [purpose.as_bytes()];
         let keys = self.keys.load();
         let made = keys[0].derived.expand(&info, HKDF_SHA256);
-        made.and_then(|okm| okm.fill(&mut key))
-            .expect("one block of SHA-256 can be had");
+        made.and_then(|okm| okm.fill(&mut key)).expect("one block of SHA-256 can be had");
         Secret::new(key)
     }
 
@@ -142,10 +138,7 @@ mod tests {
         let sealer = Sealer::new(&Secret::new([7; 32]), Arc::new(SeededRandom::new(1)));
         let sealed = sealer.seal("access-key/A", b"hunter2");
         assert!(!sealed.windows(7).any(|w| w == b"hunter2"));
-        assert_eq!(
-            sealer.open("access-key/A", &sealed).unwrap().expose(),
-            b"hunter2"
-        );
+        assert_eq!(sealer.open("access-key/A", &sealed).unwrap().expose(), b"hunter2");
         assert_eq!(sealer.open("access-key/B", &sealed), Err(SealError));
         let other = Sealer::new(&Secret::new([8; 32]), Arc::new(SeededRandom::new(1)));
         assert_eq!(other.open("access-key/A", &sealed), Err(SealError));

@@ -42,10 +42,7 @@ impl Denied {
     }
 
     pub(crate) fn unavailable(reason: &str) -> Self {
-        Self {
-            is_unavailable: true,
-            ..Self::because(reason)
-        }
+        Self { is_unavailable: true, ..Self::because(reason) }
     }
 }
 
@@ -121,9 +118,7 @@ impl Gateway {
         context: &Context,
     ) -> Result<(), Denied> {
         let request = Request::new(principal, action, resource, context).checking(Check::NoDeny);
-        self.decide(request)
-            .await
-            .or_else(|denied| noted(Err(denied), request))
+        self.decide(request).await.or_else(|denied| noted(Err(denied), request))
     }
 }
 
@@ -137,13 +132,7 @@ pub(super) fn is_allowed(decision: Result<(), Denied>) -> Result<bool, Denied> {
 
 /// Counts a decision. A denial is logged, and its error names the request.
 pub(super) fn noted(decision: Result<(), Denied>, request: Request<'_>) -> Result<(), Denied> {
-    let Request {
-        principal,
-        action,
-        resource,
-        context,
-        ..
-    } = request;
+    let Request { principal, action, resource, context, .. } = request;
     audit::decision(&decision, principal, action, resource);
     let label = match &decision {
         Ok(()) => "allow",
@@ -159,9 +148,6 @@ pub(super) fn noted(decision: Result<(), Denied>, request: Request<'_>) -> Resul
             reason = %denied.reason,
             "denied"
         );
-        Denied {
-            requested: format!("{action} on {}", resource.as_requested(context)),
-            ..denied
-        }
+        Denied { requested: format!("{action} on {}", resource.as_requested(context)), ..denied }
     })
 }

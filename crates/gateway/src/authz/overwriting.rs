@@ -46,16 +46,8 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<(), Denied>> {
         Box::pin(async move {
             let request = Request::new(principal, Action::DeleteObject, object, context);
-            let decision = self
-                .decide_overwriting(request, Freshness::Linearizable)
-                .await;
-            noted(
-                decision,
-                Request {
-                    action: Action::PutObject,
-                    ..request
-                },
-            )
+            let decision = self.decide_overwriting(request, Freshness::Linearizable).await;
+            noted(decision, Request { action: Action::PutObject, ..request })
         })
     }
 

@@ -73,11 +73,7 @@ impl Resource {
     pub fn folder(bucket: &str, key: &str) -> Self {
         Self::Folder {
             bucket: bucket.to_owned(),
-            prefix: if key.is_empty() {
-                String::new()
-            } else {
-                format!("{key}/")
-            },
+            prefix: if key.is_empty() { String::new() } else { format!("{key}/") },
         }
     }
 
@@ -246,10 +242,7 @@ impl Context {
             ("s3:delimiter", self.delimiter.clone()),
             ("s3:max-keys", self.max_keys.map(|n| n.to_string())),
             ("s3:VersionId", self.version_id.clone()),
-            (
-                "s3tables:namespace",
-                self.namespace.as_deref().map(namespace_text),
-            ),
+            ("s3tables:namespace", self.namespace.as_deref().map(namespace_text)),
             ("s3tables:tableName", self.table_name.clone()),
             ("s3tables:viewName", self.view_name.clone()),
             ("s3tables:registerLocation", self.register_location.clone()),
@@ -294,14 +287,8 @@ mod tests {
             assert_eq!(resource.as_requested(context), expected);
         };
         let none = Context::default();
-        let over_s3 = Context {
-            over_s3: true,
-            ..Context::default()
-        };
-        let object = Resource::Object {
-            bucket: "lake".to_owned(),
-            key: "a/b".to_owned(),
-        };
+        let over_s3 = Context { over_s3: true, ..Context::default() };
+        let object = Resource::Object { bucket: "lake".to_owned(), key: "a/b".to_owned() };
         check(&object, &over_s3, "arn:aws:s3:::lake/a/b");
         // The key may be the place of a table.
         check(&object, &none, "objects in arn:aws:s3:::lake");

@@ -126,10 +126,8 @@ impl Gateway {
         if files.prefix.trim_matches('/').is_empty() || !files.prefix.ends_with('/') {
             return Err(VendError::Unscopable);
         }
-        let folder = Resource::Object {
-            bucket: files.bucket.to_owned(),
-            key: files.prefix.to_owned(),
-        };
+        let folder =
+            Resource::Object { bucket: files.bucket.to_owned(), key: files.prefix.to_owned() };
         let place = self.place_of(&folder, context).await?;
         let is_there = matches!(place, Place::Table(_));
         let called = place.called(context);
@@ -151,16 +149,12 @@ impl Gateway {
             return Err(VendError::Denied);
         }
         let bucket = Resource::Bucket(files.bucket.to_owned());
-        let listing = Context {
-            prefix: Some(files.prefix.to_owned()),
-            ..context.clone()
-        };
+        let listing = Context { prefix: Some(files.prefix.to_owned()), ..context.clone() };
         let list = may(Action::ListBucket, &bucket, &listing).await?;
         let policy = policy(files, &actions, list);
-        let unnamed = called.as_ref().map(|called| StagedTable {
-            arn: called.arn.clone(),
-            ..StagedTable::default()
-        });
+        let unnamed = called
+            .as_ref()
+            .map(|called| StagedTable { arn: called.arn.clone(), ..StagedTable::default() });
         let new_session =
             |called| self.new_session(principal, Use::Signatures, SESSION_TTL, &policy, called);
         let made = match new_session(called).await {

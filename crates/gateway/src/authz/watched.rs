@@ -145,10 +145,7 @@ impl Gateway {
         bucket: &str,
         key: &str,
     ) -> Watched<S> {
-        let (gateway, object) = (
-            Arc::clone(self),
-            Arc::new((bucket.to_owned(), key.to_owned())),
-        );
+        let (gateway, object) = (Arc::clone(self), Arc::new((bucket.to_owned(), key.to_owned())));
         Watched::new(body, move || {
             let (gateway, object) = (Arc::clone(&gateway), Arc::clone(&object));
             async move {
@@ -171,20 +168,12 @@ impl Gateway {
 
     /// A yes from confirmed state, a no from its source.
     async fn still_allows(&self, allowed: &Allowed) -> Result<(), AuthError> {
-        let Allowed {
-            principal,
-            action,
-            resource,
-            context,
-        } = allowed;
+        let Allowed { principal, action, resource, context } = allowed;
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             // What is looked up next rests on this view, or on a newer one.
             self.metadata.control(freshness).await?;
             let now = self.as_now(principal).await?;
-            match self
-                .decide(Request::new(&now, *action, resource, context))
-                .await
-            {
+            match self.decide(Request::new(&now, *action, resource, context)).await {
                 Ok(()) => return Ok(()),
                 Err(denied) if denied.is_unavailable => {
                     return Err(unconfirmed());
@@ -201,10 +190,7 @@ impl Gateway {
             return self.holder_now(principal).await;
         };
         let holder = self.holder_now(&session.holder).await?;
-        Ok(Principal::Session(Session {
-            holder: Arc::new(holder),
-            ..session.clone()
-        }))
+        Ok(Principal::Session(Session { holder: Arc::new(holder), ..session.clone() }))
     }
 
     async fn holder_now(&self, holder: &Principal) -> Result<Principal, AuthError> {
@@ -213,9 +199,7 @@ impl Gateway {
                 self.lasting_credential(access_key).await?.principal
             }
             Principal::ServiceAccount(account) => {
-                self.lasting_credential(&account.access_key)
-                    .await?
-                    .principal
+                self.lasting_credential(&account.access_key).await?.principal
             }
             Principal::WebIdentity(identity) => {
                 Principal::WebIdentity(self.identity_now(identity).await?)

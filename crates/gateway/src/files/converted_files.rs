@@ -123,10 +123,7 @@ mod tests {
             assert_eq!(names.key_of("lake", &moved), None);
         }
         assert_eq!(names.name_of("lake", "a/t", "a/t2/x"), None);
-        assert_eq!(
-            names.name_of("lake", "t", &format!("t/{}", "x".repeat(900))),
-            None
-        );
+        assert_eq!(names.name_of("lake", "t", &format!("t/{}", "x".repeat(900))), None);
     }
 
     /// Made from the text above by another implementation. Names stand in manifests for as long as these are read.

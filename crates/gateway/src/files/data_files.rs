@@ -45,12 +45,7 @@ impl DataFiles {
         engine: Engine,
         virtual_files: Arc<dyn VirtualFiles>,
     ) -> Self {
-        Self {
-            node,
-            gateway,
-            engine,
-            virtual_files,
-        }
+        Self { node, gateway, engine, virtual_files }
     }
 
     /// Whether a request is for this handler.
@@ -81,10 +76,7 @@ impl DataFiles {
             let response = self.read(grant, parts).await;
             response.unwrap_or_else(Refusal::into_response)
         };
-        Ok(self
-            .gateway
-            .limit_file_read(grant, &parts.method, Box::pin(read))
-            .await)
+        Ok(self.gateway.limit_file_read(grant, &parts.method, Box::pin(read)).await)
     }
 
     async fn read(&self, grant: Grant, parts: &Parts) -> Result<Response<Body>, Refusal> {
@@ -95,9 +87,7 @@ impl DataFiles {
         }
         let (bucket, key) = object_of(parts.uri.path())?;
         let object = (bucket.as_str().to_owned(), key.as_str().to_owned());
-        self.gateway
-            .check_location(&grant, &object.0, &object.1)
-            .await?;
+        self.gateway.check_location(&grant, &object.0, &object.1).await?;
         let bucket = self.engine.bucket(&bucket).await?;
         let mut request = GetRequest::new(&bucket, key);
         request.range = range_of(&parts.headers);
@@ -110,13 +100,9 @@ impl DataFiles {
         check_version(&grant, &answer.info)?;
         metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => self.at(parts))
             .increment(answer.range.len());
-        let body = answer
-            .body
-            .inspect_err(|error| tracing::error!(%error, "download failed"));
-        let body = Body::from_stream(
-            self.gateway
-                .watch_shared_file(body, grant, &object.0, &object.1),
-        );
+        let body = answer.body.inspect_err(|error| tracing::error!(%error, "download failed"));
+        let body =
+            Body::from_stream(self.gateway.watch_shared_file(body, grant, &object.0, &object.1));
         head_response(&answer.info, answer.range, answer.is_partial, body)
     }
 
@@ -134,13 +120,9 @@ impl DataFiles {
 /// `/BUCKET/KEY`, decoded once.
 fn object_of(path: &str) -> Result<(BucketName, ObjectKey), Refusal> {
     let absent = || Refusal::new(StatusCode::NOT_FOUND, "NoSuchKey");
-    let decoded = percent_decode_str(path)
-        .decode_utf8()
-        .map_err(|_| absent())?;
-    let (bucket, key) = decoded
-        .strip_prefix('/')
-        .and_then(|p| p.split_once('/'))
-        .ok_or_else(absent)?;
+    let decoded = percent_decode_str(path).decode_utf8().map_err(|_| absent())?;
+    let (bucket, key) =
+        decoded.strip_prefix('/').and_then(|p| p.split_once('/')).ok_or_else(absent)?;
     let bucket = BucketName::new(bucket).map_err(|_| absent())?;
     let key = ObjectKey::new(key).map_err(|_| absent())?;
     Ok((bucket, key))
@@ -151,10 +133,7 @@ fn check_version(grant: &Grant, info: &ObjectInfo) -> Result<(), Refusal> {
     if grant.commit_order == 0 || info.commit_order <= grant.commit_order {
         return Ok(());
     }
-    Err(Refusal::new(
-        StatusCode::PRECONDITION_FAILED,
-        "PreconditionFailed",
-    ))
+    Err(Refusal::new(StatusCode::PRECONDITION_FAILED, "PreconditionFailed"))
 }
 
 /// One `bytes` range. Several, or anything else, are ignored: the whole object is sent (RFC 9110).
@@ -162,9 +141,7 @@ pub(crate) fn range_of(headers: &HeaderMap) -> Option<RangeSpec> {
     let text = headers.get(http::header::RANGE)?.to_str().ok()?;
     let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
     let number = |text: &str| -> Option<u64> {
-        text.bytes()
-            .all(|b| b.is_ascii_digit())
-            .then(|| text.parse().ok())?
+        text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok())?
     };
     match (first, last) {
         ("", "") => None,
@@ -191,9 +168,8 @@ fn head_response(
         }
     };
     let content_type = info.headers.iter().find(|(name, _)| name == "content-type");
-    let content_type = content_type
-        .map_or("binary/octet-stream", |(_, value)| value.as_str())
-        .to_owned();
+    let content_type =
+        content_type.map_or("binary/octet-stream", |(_, value)| value.as_str()).to_owned();
     set(CONTENT_TYPE, content_type);
     set(CONTENT_LENGTH, range.len().to_string());
     set(ETAG, format!("\"{}\"", info.etag));
@@ -202,10 +178,7 @@ fn head_response(
     // What a URL opens may be taken back: nobody between may keep a copy.
     set(CACHE_CONTROL, "private, no-store".to_owned());
     if is_partial && !range.is_empty() {
-        set(
-            CONTENT_RANGE,
-            format!("bytes {}-{}/{}", range.start, range.end - 1, info.size),
-        );
+        set(CONTENT_RANGE, format!("bytes {}-{}/{}", range.start, range.end - 1, info.size));
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
     Ok(response)
@@ -213,10 +186,7 @@ fn head_response(
 
 fn http_date(secs: u64) -> String {
     let moment = OffsetDateTime::from_unix_timestamp(i64::try_from(secs).unwrap_or(0));
-    let text = moment
-        .unwrap_or(OffsetDateTime::UNIX_EPOCH)
-        .format(&Rfc2822)
-        .unwrap_or_default();
+    let text = moment.unwrap_or(OffsetDateTime::UNIX_EPOCH).format(&Rfc2822).unwrap_or_default();
     text.replace("+0000", "GMT")
 }
 
@@ -231,12 +201,7 @@ pub(crate) struct Refusal {
 
 impl Refusal {
     pub(crate) fn new(status: StatusCode, code: &'static str) -> Self {
-        Self {
-            status,
-            code,
-            message: code,
-            content_range: None,
-        }
+        Self { status, code, message: code, content_range: None }
     }
 
     /// The same with a message that has none of XML's special characters.
@@ -251,19 +216,13 @@ impl Refusal {
         );
         let mut response = Response::new(Body::from(text));
         *response.status_mut() = self.status;
-        response
-            .headers_mut()
-            .insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
-        let range = self
-            .content_range
-            .and_then(|range| HeaderValue::from_str(&range).ok());
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+        let range = self.content_range.and_then(|range| HeaderValue::from_str(&range).ok());
         if let Some(range) = range {
             response.headers_mut().insert(CONTENT_RANGE, range);
         }
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            response
-                .headers_mut()
-                .insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
     }
@@ -302,10 +261,7 @@ impl From<Error> for Refusal {
             _ => match error.class() {
                 ErrorClass::NotFound => {
                     tracing::warn!(%error, "a shared table names a data file that does not exist");
-                    Self {
-                        message: FILE_DELETED,
-                        ..Self::new(StatusCode::NOT_FOUND, "NoSuchKey")
-                    }
+                    Self { message: FILE_DELETED, ..Self::new(StatusCode::NOT_FOUND, "NoSuchKey") }
                 }
                 ErrorClass::Unavailable | ErrorClass::Throttled => {
                     Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")
@@ -333,14 +289,7 @@ mod tests {
         check("bytes=0-3", Some(RangeSpec::FromTo(0, 3)));
         check("bytes=5-", Some(RangeSpec::From(5)));
         check("bytes=-8", Some(RangeSpec::Suffix(8)));
-        for ignored in [
-            "bytes=0-1,4-5",
-            "bytes=-",
-            "bytes=3-1",
-            "items=0-1",
-            "bytes=+1-2",
-            "0-1",
-        ] {
+        for ignored in ["bytes=0-1,4-5", "bytes=-", "bytes=3-1", "items=0-1", "bytes=+1-2", "0-1"] {
             check(ignored, None);
         }
     }

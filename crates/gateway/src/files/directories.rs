@@ -46,11 +46,7 @@ fn is_within(folder: &str, path: &str) -> bool {
 
 impl Directory {
     fn new(bucket: &str, location: &str, auxiliary: Vec<String>) -> Self {
-        Self {
-            bucket: bucket.to_owned(),
-            prefix: location.trim_matches('/').to_owned(),
-            auxiliary,
-        }
+        Self { bucket: bucket.to_owned(), prefix: location.trim_matches('/').to_owned(), auxiliary }
     }
 
     /// The folder of a table, if its owner allows directory access and withholds nothing of it.
@@ -58,11 +54,9 @@ impl Directory {
         let options = &table.options;
         let is_open = options.directory_access && table.shares_everything() && !options.rewrite;
         match &table.source {
-            TableSource::Delta { bucket, location } if is_open => Some(Self::new(
-                bucket,
-                location,
-                options.allowed_locations.clone(),
-            )),
+            TableSource::Delta { bucket, location } if is_open => {
+                Some(Self::new(bucket, location, options.allowed_locations.clone()))
+            }
             _ => None,
         }
     }

@@ -54,9 +54,7 @@ impl FileUrl<'_> {
 }
 
 pub(crate) fn host_of(endpoint: &str) -> &str {
-    let rest = endpoint
-        .split_once("://")
-        .map_or(endpoint, |(_, rest)| rest);
+    let rest = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     rest.split_once('/').map_or(rest, |(host, _)| host)
 }
 
@@ -80,10 +78,7 @@ impl UrlSigner {
     /// The URL.
     pub fn sign(&self, url: &FileUrl<'_>) -> String {
         let host = url.host();
-        let extra = [
-            (GRANT, url.grant.encode()),
-            (HOLDER, url.holder.to_string()),
-        ];
+        let extra = [(GRANT, url.grant.encode()), (HOLDER, url.holder.to_string())];
         let query = presign_query(
             &self.key,
             &self.access_key,
@@ -108,8 +103,7 @@ impl UrlSigner {
 pub fn is_file_url(query: Option<&str>) -> bool {
     query.is_some_and(|query| {
         query.split('&').any(|pair| {
-            pair.strip_prefix("X-Amz-Credential=")
-                .is_some_and(|v| v.starts_with(FILE_KEY_PREFIX))
+            pair.strip_prefix("X-Amz-Credential=").is_some_and(|v| v.starts_with(FILE_KEY_PREFIX))
         })
     })
 }
@@ -135,18 +129,11 @@ impl Gateway {
         let now = self.clock.wall();
         let scope = scope_at(now);
         let key = self.keys.get(&access_key, &secret, &scope);
-        Ok(UrlSigner {
-            access_key,
-            scope,
-            key,
-            now,
-        })
+        Ok(UrlSigner { access_key, scope, key, now })
     }
 
     fn open_signing_key(&self, key: &SigningKey) -> Result<Secret<String>, AuthError> {
-        let plain = self
-            .sealer
-            .open(&signing_key_purpose(key.number), &key.sealed_secret)?;
+        let plain = self.sealer.open(&signing_key_purpose(key.number), &key.sealed_secret)?;
         Ok(Secret::new(hex::encode(plain.expose())))
     }
 
@@ -161,17 +148,13 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<Grant, AuthError>> {
         Box::pin(async move {
             if parts.method != Method::GET && parts.method != Method::HEAD {
-                return Err(AuthError::Malformed(
-                    "data-file URLs support only GET and HEAD",
-                ));
+                return Err(AuthError::Malformed("data-file URLs support only GET and HEAD"));
             }
             let pairs = query_pairs(parts.uri.query().unwrap_or_default())
                 .ok_or(AuthError::Malformed("the query is not UTF-8"))?;
             if let Some((name, _)) = pairs.iter().find(|(name, _)| !is_expected_parameter(name)) {
                 tracing::debug!(parameter = %name, "unexpected parameter in a data-file URL");
-                return Err(AuthError::Malformed(
-                    "unexpected parameter in a data-file URL",
-                ));
+                return Err(AuthError::Malformed("unexpected parameter in a data-file URL"));
             }
             let mut grants = pairs.iter().filter(|(name, _)| name == GRANT);
             let (Some((_, text)), None) = (grants.next(), grants.next()) else {

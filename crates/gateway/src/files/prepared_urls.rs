@@ -28,10 +28,7 @@ impl UrlSigner {
         let ttl = url.expires_s.clamp(1, MAX_URL_TTL_S);
         let pairs = [
             ("X-Amz-Algorithm", ALGORITHM.to_owned()),
-            (
-                "X-Amz-Credential",
-                format!("{}/{}", self.access_key, self.scope.text()),
-            ),
+            ("X-Amz-Credential", format!("{}/{}", self.access_key, self.scope.text())),
             ("X-Amz-Date", date.clone()),
             ("X-Amz-Expires", ttl.to_string()),
             ("X-Amz-SignedHeaders", "host".to_owned()),

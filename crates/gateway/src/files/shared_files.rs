@@ -184,10 +184,9 @@ fn is_file_of(
     }
     let source = match table.map(|table| table.source) {
         Some(TableSource::Uniform(source)) => source,
-        Some(TableSource::Delta {
-            bucket: own,
-            location,
-        }) => return Ok(own == bucket && is_visible(names, bucket, &location, key)),
+        Some(TableSource::Delta { bucket: own, location }) => {
+            return Ok(own == bucket && is_visible(names, bucket, &location, key));
+        }
         None => return Ok(false),
     };
     let table = table_holding(view, &source, bucket, key)?;

@@ -113,10 +113,7 @@ pub(crate) async fn answer(
     };
     let mut response = Response::new(body);
     let headers = response.headers_mut();
-    headers.insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("binary/octet-stream"),
-    );
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("binary/octet-stream"));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(range.len()));
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-store"));

@@ -18,9 +18,7 @@ impl BucketHosts {
             let name = domain.trim_end_matches('.').to_ascii_lowercase();
             let is_label = |label: &str| {
                 (1..=63).contains(&label.len())
-                    && label
-                        .bytes()
-                        .all(|b| b.is_ascii_alphanumeric() || b == b'-')
+                    && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
             };
             if !name.split('.').all(is_label) {
                 return Err(format!("'{domain}' is not a valid domain name"));
@@ -43,9 +41,7 @@ impl BucketHosts {
             if name == *domain {
                 return None;
             }
-            let bucket = name
-                .strip_suffix(domain.as_str())
-                .and_then(|rest| rest.strip_suffix('.'));
+            let bucket = name.strip_suffix(domain.as_str()).and_then(|rest| rest.strip_suffix('.'));
             if let Some(bucket) = bucket.filter(|b| !b.is_empty()) {
                 return Some(bucket.to_owned());
             }

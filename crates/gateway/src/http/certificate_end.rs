@@ -44,9 +44,7 @@ fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
         // So many bytes hold the length.
         long @ 0x81..=0x84 => {
             let (len, rest) = rest.split_at_checked(usize::from(long & 0x7f))?;
-            let len = len
-                .iter()
-                .fold(0, |len, byte| len << 8 | usize::from(*byte));
+            let len = len.iter().fold(0, |len, byte| len << 8 | usize::from(*byte));
             (len, rest)
         }
         _ => return None,

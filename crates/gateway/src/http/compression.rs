@@ -18,30 +18,17 @@ const SLICE_BYTES: usize = 64 << 10;
 const LEVEL: Compression = Compression::new(2);
 
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let values = headers
-        .get_all(ACCEPT_ENCODING)
-        .iter()
-        .flat_map(HeaderValue::to_str);
+    let values = headers.get_all(ACCEPT_ENCODING).iter().flat_map(HeaderValue::to_str);
     values.flat_map(|value| value.split(',')).any(|coding| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
-        let weight = weight
-            .trim()
-            .trim_start_matches(['q', 'Q', '='])
-            .parse::<f32>();
+        let weight = weight.trim().trim_start_matches(['q', 'Q', '=']).parse::<f32>();
         name.trim().eq_ignore_ascii_case("gzip") && weight.is_ok_and(|weight| weight > 0.0)
     })
 }
 
 pub(crate) fn gzip(mut response: Response<Body>) -> Response<Body> {
-    let is_small = response
-        .body()
-        .size_hint()
-        .upper()
-        .is_some_and(|bytes| bytes < BYTES_MIN);
-    let kind = response
-        .headers()
-        .get(CONTENT_TYPE)
-        .and_then(|kind| kind.to_str().ok());
+    let is_small = response.body().size_hint().upper().is_some_and(|bytes| bytes < BYTES_MIN);
+    let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if is_small
         || response.status() != StatusCode::OK
         || !kind.is_some_and(|kind| kind.contains("json"))
@@ -75,10 +62,7 @@ async fn next(state: State) -> io::Result<Option<(Bytes, State)>> {
         }
     }
     encoder.flush()?;
-    Ok(Some((
-        std::mem::take(encoder.get_mut()).into(),
-        Some((chunks, encoder)),
-    )))
+    Ok(Some((std::mem::take(encoder.get_mut()).into(), Some((chunks, encoder)))))
 }
 
 #[cfg(test)]
@@ -104,10 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_chunk_arrives_whole_and_only_a_complete_body_ends() {
-        let lines = [
-            "first\n".to_owned(),
-            (0..40_000).map(|n| n.to_string()).collect(),
-        ];
+        let lines = ["first\n".to_owned(), (0..40_000).map(|n| n.to_string()).collect()];
         for fails in [false, true] {
             let chunks = lines
                 .clone()
@@ -115,19 +96,11 @@ mod tests {
                 .into_iter()
                 .chain(fails.then(|| Err(io::Error::other("revoked"))));
             let response = Response::builder().header(CONTENT_TYPE, "application/x-ndjson");
-            let response = gzip(
-                response
-                    .body(Body::from_stream(stream::iter(chunks)))
-                    .unwrap(),
-            );
-            let (mut body, mut decoder) = (
-                response.into_body().into_data_stream(),
-                GzDecoder::new(Vec::new()),
-            );
+            let response = gzip(response.body(Body::from_stream(stream::iter(chunks))).unwrap());
+            let (mut body, mut decoder) =
+                (response.into_body().into_data_stream(), GzDecoder::new(Vec::new()));
             for n in 1..=lines.len() {
-                decoder
-                    .write_all(&body.next().await.unwrap().unwrap())
-                    .unwrap();
+                decoder.write_all(&body.next().await.unwrap().unwrap()).unwrap();
                 decoder.flush().unwrap();
                 assert!(*decoder.get_ref() == lines[..n].concat().into_bytes());
             }

@@ -103,9 +103,7 @@ impl Apis {
         let path = request.uri().path();
         if is_of_bucket || is_virtual(path) {
             let (timeouts, method) = (Timeouts::of(request.extensions()), request.method().clone());
-            return timeouts
-                .limit_work(method, Box::pin(self.object(request, is_of_bucket)))
-                .await;
+            return timeouts.limit_work(method, Box::pin(self.object(request, is_of_bucket))).await;
         }
         if let Some(response) = answer(self.health.as_ref(), request.uri()).await {
             return response;
@@ -150,10 +148,7 @@ impl Apis {
         if let Some(refusal) = scrape::refusal(&self.gateway, &parts, info).await {
             return refusal;
         }
-        let kind = [(
-            http::header::CONTENT_TYPE,
-            "text/plain; version=0.0.4; charset=utf-8",
-        )];
+        let kind = [(http::header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
         (kind, (self.metrics)().await).into_response()
     }
 }
@@ -172,12 +167,7 @@ mod tests {
 
     #[test]
     fn reserved_paths() {
-        for path in [
-            "/_x",
-            "/_delta-sharing/v1/shares",
-            "/delta-sharing",
-            "/minio/health/live",
-        ] {
+        for path in ["/_x", "/_delta-sharing/v1/shares", "/delta-sharing", "/minio/health/live"] {
             assert!(is_reserved(path), "{path}");
         }
         for path in ["/", "/bucket/_x", "/delta-sharing-data/x", "/minio"] {

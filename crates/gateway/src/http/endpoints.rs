@@ -24,10 +24,7 @@ impl FileEndpoints {
     #[must_use]
     pub fn for_recipient(self, recipient: &RecipientInfo) -> Self {
         match recipient.endpoint.clone() {
-            Some(shared) => Self {
-                shared,
-                nodes: None,
-            },
+            Some(shared) => Self { shared, nodes: None },
             None => self,
         }
     }
@@ -95,10 +92,7 @@ impl Gateway {
         shared: String,
     ) -> FileEndpoints {
         let is_direct = SHARING_URLS.get(view) == UrlMode::Direct && map.nodes.len() > 1;
-        FileEndpoints {
-            shared,
-            nodes: is_direct.then(|| Arc::clone(map)),
-        }
+        FileEndpoints { shared, nodes: is_direct.then(|| Arc::clone(map)) }
     }
 
     /// How long data-file URLs made now are good for. URLs that are out keep the life they have.
@@ -154,9 +148,7 @@ mod tests {
         ] {
             assert_eq!(written(host, secure).as_deref(), Some(expected));
         }
-        for bad in [
-            "", ":9000", "x:y", "/y", "x/y?z", "x?y", "u@x", "x y", "x\ty", "%78", "[::1",
-        ] {
+        for bad in ["", ":9000", "x:y", "/y", "x/y?z", "x?y", "u@x", "x y", "x\ty", "%78", "[::1"] {
             assert_eq!(written(bad, false), None, "{bad}");
         }
     }

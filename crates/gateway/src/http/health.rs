@@ -91,15 +91,10 @@ pub trait Health: Send + Sync + 'static {
 /// Answers a health path, or `None` when it is not one.
 pub(crate) async fn answer(health: &dyn Health, uri: &Uri) -> Option<Response> {
     let path = uri.path();
-    let probe = path
-        .strip_prefix("/_lakeport/health/")
-        .or_else(|| path.strip_prefix("/minio/health/"))?;
+    let probe =
+        path.strip_prefix("/_lakeport/health/").or_else(|| path.strip_prefix("/minio/health/"))?;
     let status = |ok: bool| {
-        if ok {
-            StatusCode::OK
-        } else {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
+        if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
     };
     Some(match probe {
         "live" => StatusCode::OK.into_response(),
@@ -149,11 +144,7 @@ mod tests {
     #[async_trait]
     impl Health for Node {
         fn report(&self) -> HealthReport {
-            HealthReport {
-                ready: true,
-                cluster_ok: true,
-                ..HealthReport::default()
-            }
+            HealthReport { ready: true, cluster_ok: true, ..HealthReport::default() }
         }
 
         async fn against_stopping(&self) -> Vec<String> {
@@ -173,12 +164,7 @@ mod tests {
         check(false, "/_lakeport/health/live", Some(200)).await;
         check(false, "/_lakeport/health/ready", Some(200)).await;
         check(false, "/_lakeport/health/cluster", Some(200)).await;
-        check(
-            false,
-            "/_lakeport/health/cluster?maintenance=false",
-            Some(200),
-        )
-        .await;
+        check(false, "/_lakeport/health/cluster?maintenance=false", Some(200)).await;
         for cluster in ["/_lakeport/health/cluster", "/minio/health/cluster"] {
             let uri = format!("{cluster}?x=y&maintenance=true");
             check(true, &uri, Some(200)).await;

@@ -15,18 +15,15 @@ static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 const FOLD_EVERY: Duration = Duration::from_secs(1);
 
 /// Requests: a millisecond to a minute.
-const LATENCY_S: &[f64] = &[
-    0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0,
-];
+const LATENCY_S: &[f64] =
+    &[0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 /// Whole answers of the sharing API, which may name a million files: to an hour.
 const QUERY: &str = "lakeport_sharing_request_duration_seconds";
-const QUERY_S: &[f64] = &[
-    0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 900.0, 3600.0,
-];
+const QUERY_S: &[f64] =
+    &[0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 900.0, 3600.0];
 /// Device and log operations: from 0.1 ms.
-const IO_S: &[f64] = &[
-    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0,
-];
+const IO_S: &[f64] =
+    &[0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
 /// Sizes: 1 KiB to 8 GiB.
 const SIZE_BYTES: &[f64] = &[
     1024.0,

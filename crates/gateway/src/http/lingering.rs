@@ -75,17 +75,8 @@ impl Stall {
 impl<IO> Lingering<IO> {
     /// A write fails when the client has taken nothing for `limit`.
     pub(crate) fn new(io: IO, traffic: Traffic, limit: Duration) -> Self {
-        let stall = Stall {
-            limit,
-            waits: false,
-            timer: Box::pin(tokio::time::sleep(limit)),
-        };
-        Self {
-            io,
-            end: End::Open,
-            stall,
-            traffic,
-        }
+        let stall = Stall { limit, waits: false, timer: Box::pin(tokio::time::sleep(limit)) };
+        Self { io, end: End::Open, stall, traffic }
     }
 
     fn count(&self, written: &Poll<io::Result<usize>>) {
@@ -256,9 +247,6 @@ mod tests {
         }
         let (kind, took) = sender.await.unwrap();
         assert_eq!(kind, io::ErrorKind::TimedOut);
-        assert!(
-            took >= Duration::from_secs(99 * 60) + WRITE_STALL_MAX,
-            "{took:?}"
-        );
+        assert!(took >= Duration::from_secs(99 * 60) + WRITE_STALL_MAX, "{took:?}");
     }
 }

@@ -117,11 +117,7 @@ impl Listener {
         random: Arc<dyn Randomness>,
     ) -> io::Result<Self> {
         use socket2::{Domain, Protocol, Socket, Type};
-        let socket = Socket::new(
-            Domain::for_address(address),
-            Type::STREAM,
-            Some(Protocol::TCP),
-        )?;
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             // `:9000` means both families.
@@ -130,12 +126,7 @@ impl Listener {
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;
         socket.listen(BACKLOG.into())?;
-        Ok(Self {
-            socket: TcpListener::from_std(socket.into())?,
-            settings,
-            tls,
-            random,
-        })
+        Ok(Self { socket: TcpListener::from_std(socket.into())?, settings, tls, random })
     }
 
     /// The address in use, with the port the system chose when 0 was asked for.
@@ -266,10 +257,7 @@ impl Connection {
             let io = Lingering::new(stream, self.traffic.clone(), stall);
             return self.http(io, peer).await;
         };
-        let secure = Origin {
-            secure: true,
-            ..peer
-        };
+        let secure = Origin { secure: true, ..peer };
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
         match tokio::time::timeout(self.settings.timeouts.header, handshake).await {
             Ok(Ok(stream)) => {
@@ -286,10 +274,7 @@ impl Connection {
     /// Where the connection comes from: the other end, or whom a trusted proxy names there before the first
     /// byte. `None` when it is to be closed.
     async fn peer(&self, stream: &mut TcpStream) -> Option<Origin> {
-        let other_end = Origin {
-            address: self.remote.ip().to_canonical(),
-            secure: false,
-        };
+        let other_end = Origin { address: self.remote.ip().to_canonical(), secure: false };
         if !self.settings.trusted_proxies.trust(other_end.address) {
             return Some(other_end);
         }
@@ -300,10 +285,9 @@ impl Connection {
             () = self.stop(std::future::pending::<()>()) => return None,
         };
         match header {
-            Ok(Ok(Some(client))) => Some(Origin {
-                address: told_by(other_end.address, client.address),
-                ..client
-            }),
+            Ok(Ok(Some(client))) => {
+                Some(Origin { address: told_by(other_end.address, client.address), ..client })
+            }
             Ok(Ok(None)) => Some(other_end),
             Ok(Err(error)) => {
                 tracing::debug!(%error, remote = %self.remote, "invalid PROXY protocol header");
@@ -328,18 +312,13 @@ impl Connection {
     {
         /// Streams of one HTTP/2 connection at once.
         const STREAMS_MAX: u32 = 256;
-        let mut builder = auto::Builder::new(StreamExecutor {
-            timeout: self.settings.timeouts.response,
-        });
+        let mut builder =
+            auto::Builder::new(StreamExecutor { timeout: self.settings.timeouts.response });
         builder
             .http1()
             .timer(TokioTimer::new())
             .header_read_timeout(self.settings.timeouts.header)
-            .max_buf_size(
-                self.settings
-                    .header_bytes_max
-                    .max(self.buffer_bytes as usize),
-            );
+            .max_buf_size(self.settings.header_bytes_max.max(self.buffer_bytes as usize));
         builder
             .http2()
             .timer(TokioTimer::new())
@@ -472,10 +451,7 @@ mod tests {
         };
         tokio::spawn(async move {
             let io = Lingering::new(server, Traffic::default(), Timeouts::default().response);
-            let peer = Origin {
-                address: [127, 0, 0, 1].into(),
-                secure: false,
-            };
+            let peer = Origin { address: [127, 0, 0, 1].into(), secure: false };
             connection.http(io, peer).await;
             drop(running);
         });
@@ -552,14 +528,7 @@ mod tests {
             tokio::time::sleep(limit / 2).await;
             let mut read = 0;
             while read < 3 << 20 {
-                read += body
-                    .frame()
-                    .await
-                    .unwrap()
-                    .unwrap()
-                    .into_data()
-                    .unwrap()
-                    .len();
+                read += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
             }
         }
         tokio::time::sleep(2 * limit).await;

@@ -33,9 +33,9 @@ impl ErrorFormat {
         match reserved_path {
             _ if method == Method::HEAD => Self::Empty,
             None => Self::S3,
-            Some(path) if path.starts_with("/_iceberg") => Self::Iceberg {
-                is_change: !method.is_safe(),
-            },
+            Some(path) if path.starts_with("/_iceberg") => {
+                Self::Iceberg { is_change: !method.is_safe() }
+            }
             Some(path) if path.trim_start_matches(['/', '_']).starts_with("delta") => {
                 Self::DeltaSharing
             }
@@ -116,36 +116,11 @@ mod tests {
         assert_eq!(after_panic(Method::HEAD, None).await, "");
         let unknown = "CommitStateUnknownException";
         for (method, path, field, expected) in [
-            (
-                Method::POST,
-                "/_delta-sharing/v1/shares",
-                "/errorCode",
-                "INTERNAL_ERROR",
-            ),
-            (
-                Method::GET,
-                "/delta-sharing/shares",
-                "/errorCode",
-                "INTERNAL_ERROR",
-            ),
-            (
-                Method::GET,
-                "/_iceberg-sharing/v1/config",
-                "/error/type",
-                "InternalServerError",
-            ),
-            (
-                Method::POST,
-                "/_iceberg/v1/w/transactions/commit",
-                "/error/type",
-                unknown,
-            ),
-            (
-                Method::GET,
-                "/_lakeport/admin/v1/info",
-                "/error/code",
-                "Internal",
-            ),
+            (Method::POST, "/_delta-sharing/v1/shares", "/errorCode", "INTERNAL_ERROR"),
+            (Method::GET, "/delta-sharing/shares", "/errorCode", "INTERNAL_ERROR"),
+            (Method::GET, "/_iceberg-sharing/v1/config", "/error/type", "InternalServerError"),
+            (Method::POST, "/_iceberg/v1/w/transactions/commit", "/error/type", unknown),
+            (Method::GET, "/_lakeport/admin/v1/info", "/error/code", "Internal"),
         ] {
             let body = after_panic(method, Some(path)).await;
             let body: serde_json::Value = serde_json::from_str(&body).unwrap();

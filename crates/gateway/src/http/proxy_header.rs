@@ -111,23 +111,11 @@ mod tests {
 
     #[test]
     fn headers() {
-        check(
-            b"PROXY TCP4 203.0.113.7 10.0.0.1 4711 9000\r\n",
-            client("203.0.113.7", false),
-        );
-        check(
-            b"PROXY TCP6 2001:db8::7 2001:db8::1 4711 9000\r\n",
-            client("2001:db8::7", false),
-        );
+        check(b"PROXY TCP4 203.0.113.7 10.0.0.1 4711 9000\r\n", client("203.0.113.7", false));
+        check(b"PROXY TCP6 2001:db8::7 2001:db8::1 4711 9000\r\n", client("2001:db8::7", false));
         check(b"PROXY UNKNOWN\r\n", None);
-        check(
-            &second_version("203.0.113.7:4711", false),
-            client("203.0.113.7", false),
-        );
-        check(
-            &second_version("[2001:db8::7]:4711", true),
-            client("2001:db8::7", true),
-        );
+        check(&second_version("203.0.113.7:4711", false), client("203.0.113.7", false));
+        check(&second_version("[2001:db8::7]:4711", true), client("2001:db8::7", true));
         // Of the balancer itself.
         check(b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0", None);
     }

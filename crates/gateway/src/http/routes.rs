@@ -78,10 +78,7 @@ impl Caller {
         other: &crate::Requester,
     ) -> Result<Self, AuthError> {
         let (principal, _) = self.gateway.with_named_policies(view, other)?;
-        Ok(Self {
-            principal,
-            ..self.clone()
-        })
+        Ok(Self { principal, ..self.clone() })
     }
 
     /// Asks whether this caller may perform this route's action on `resource`.
@@ -111,9 +108,7 @@ impl Caller {
         resource: &Resource,
         context: &Context,
     ) -> Result<(), Denied> {
-        self.gateway
-            .authorize(&self.principal, action, resource, context)
-            .await
+        self.gateway.authorize(&self.principal, action, resource, context).await
     }
 
     /// Checks only that no policy explicitly denies an action that this request implies.
@@ -126,9 +121,7 @@ impl Caller {
         resource: &Resource,
         context: &Context,
     ) -> Result<(), Denied> {
-        self.gateway
-            .refuse_if_denied(&self.principal, action, resource, context)
-            .await
+        self.gateway.refuse_if_denied(&self.principal, action, resource, context).await
     }
 
     /// Whether this caller may perform this route's action on `resource`, for responses that leave out the rest.
@@ -144,9 +137,7 @@ impl Caller {
     /// # Errors
     /// As [`Gateway::allows`].
     pub async fn allows_also(&self, action: Action, resource: &Resource) -> Result<bool, Denied> {
-        self.gateway
-            .allows(&self.principal, action, resource, &self.context())
-            .await
+        self.gateway.allows(&self.principal, action, resource, &self.context()).await
     }
 
     /// The items on whose resource this caller may perform `action`.
@@ -188,8 +179,7 @@ impl Caller {
         {
             return endpoint.clone();
         }
-        self.gateway
-            .endpoint(view, self.host.as_deref(), self.info.secure)
+        self.gateway.endpoint(view, self.host.as_deref(), self.info.secure)
     }
 }
 
@@ -197,11 +187,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     type Rejection = StatusCode;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        parts
-            .extensions
-            .get::<Self>()
-            .cloned()
-            .ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+        parts.extensions.get::<Self>().cloned().ok_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 }
 
@@ -225,13 +211,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         proof: Proof,
         on_error: fn(&AuthError, &RequestInfo) -> Response,
     ) -> Self {
-        Self {
-            router: Router::new(),
-            gateway,
-            proof,
-            body_max: SIGNED_BODY_MAX,
-            on_error,
-        }
+        Self { router: Router::new(), gateway, proof, body_max: SIGNED_BODY_MAX, on_error }
     }
 
     /// Sets the largest signed body in bytes for the routes that are added from here on; else it is
@@ -281,13 +261,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                             Principal::Recipient(recipient) => Some(recipient.token_id),
                             _ => None,
                         };
-                        let caller = Caller {
-                            principal,
-                            info,
-                            host,
-                            action,
-                            gateway: Arc::clone(&gateway),
-                        };
+                        let caller =
+                            Caller { principal, info, host, action, gateway: Arc::clone(&gateway) };
                         request.extensions_mut().insert(caller);
                         let handler = Box::pin(next.run(request));
                         match token {
@@ -330,10 +305,7 @@ fn prove<'a>(
         if let Some(console) = console.filter(|_| proof != Proof::Bearer).cloned() {
             let (parts, body) = request.into_parts();
             let body = whole(body, body_max).await?;
-            return Ok((
-                console.principal,
-                Request::from_parts(parts, Body::from(body)),
-            ));
+            return Ok((console.principal, Request::from_parts(parts, Body::from(body))));
         }
         match proof {
             Proof::Bearer => {
@@ -376,15 +348,10 @@ async fn whole(body: Body, max: usize) -> Result<Bytes, AuthError> {
 /// The signature covers the declared hash; this makes the hash cover the body.
 fn check_body(parts: &Parts, body: &[u8]) -> Result<(), AuthError> {
     let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, body);
-    let declared = parts
-        .headers
-        .get("x-amz-content-sha256")
-        .map(http::HeaderValue::as_bytes);
+    let declared = parts.headers.get("x-amz-content-sha256").map(http::HeaderValue::as_bytes);
     if declared == Some(hex::encode(hash).as_bytes()) {
         Ok(())
     } else {
-        Err(AuthError::Malformed(
-            "x-amz-content-sha256 does not match the request body",
-        ))
+        Err(AuthError::Malformed("x-amz-content-sha256 does not match the request body"))
     }
 }

@@ -37,10 +37,7 @@ pub(crate) async fn refusal(
     let context = gateway.context(info);
     let allowed = gateway.authorize(&principal, Action::Prometheus, &Resource::Server, &context);
     let response = match allowed.await.err()?.is_unavailable {
-        true => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "permissions can't be checked now\n".to_owned(),
-        ),
+        true => (StatusCode::SERVICE_UNAVAILABLE, "permissions can't be checked now\n".to_owned()),
         false => (
             StatusCode::FORBIDDEN,
             format!("reading metrics needs the permission admin:Prometheus; {REMEDY}\n"),
@@ -60,12 +57,7 @@ fn unauthenticated(error: &AuthError) -> Response {
         }
         _ => {
             let challenge = [(WWW_AUTHENTICATE, "Bearer realm=\"metrics\"")];
-            (
-                StatusCode::UNAUTHORIZED,
-                challenge,
-                format!("{error}; {REMEDY}\n"),
-            )
-                .into_response()
+            (StatusCode::UNAUTHORIZED, challenge, format!("{error}; {REMEDY}\n")).into_response()
         }
     }
 }
@@ -77,10 +69,7 @@ async fn authenticate(
 ) -> Result<Principal, AuthError> {
     let bearer = bearer_token(&parts.headers).ok();
     let pair = basic(&parts.headers).or(bearer.map(str::to_owned));
-    match (
-        pair.as_deref().and_then(|pair| pair.split_once(':')),
-        bearer,
-    ) {
+    match (pair.as_deref().and_then(|pair| pair.split_once(':')), bearer) {
         (Some((access_key, secret)), _) => {
             gateway.check_secret(access_key, secret, info.remote).await
         }
@@ -92,8 +81,6 @@ async fn authenticate(
 /// The `USER:PASSWORD` of basic authentication.
 fn basic(headers: &HeaderMap) -> Option<String> {
     let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let encoded = scheme
-        .eq_ignore_ascii_case("basic")
-        .then_some(encoded.trim())?;
+    let encoded = scheme.eq_ignore_ascii_case("basic").then_some(encoded.trim())?;
     String::from_utf8(STANDARD.decode(encoded).ok()?).ok()
 }

@@ -36,10 +36,7 @@ impl Gateway {
     /// What the server's own checks call: the configured endpoint, or else this node. Also the file of further CA certificates
     /// that the server trusts.
     pub fn own_endpoint(&self, view: &ControlView) -> (String, Option<&Path>) {
-        (
-            self.endpoint(view, None, false),
-            self.settings.ca_file.as_deref(),
-        )
+        (self.endpoint(view, None, false), self.settings.ca_file.as_deref())
     }
 }
 
@@ -51,10 +48,8 @@ async fn probe() -> Response {
         Ok::<_, Infallible>(format!("{{\"part\":{part}}}\n"))
     });
     // Those of a query's response.
-    let headers = [
-        ("content-type", "application/x-ndjson; charset=utf-8"),
-        ("x-accel-buffering", "no"),
-    ];
+    let headers =
+        [("content-type", "application/x-ndjson; charset=utf-8"), ("x-accel-buffering", "no")];
     (headers, Body::from_stream(lines)).into_response()
 }
 

@@ -56,13 +56,7 @@ impl Timeouts {
             tracing::warn!(timeout_s = self.work.as_secs(), "request timed out");
             return timed_out(&method);
         };
-        response.map(|body| {
-            Body::new(Produced {
-                body,
-                limit: self.work,
-                timer: None,
-            })
-        })
+        response.map(|body| Body::new(Produced { body, limit: self.work, timer: None }))
     }
 }
 

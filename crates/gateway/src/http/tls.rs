@@ -74,12 +74,7 @@ impl TlsReloader {
     /// TLS it was told to have.
     pub fn load(files: TlsFiles, clock: Arc<dyn Clock>) -> io::Result<Arc<Self>> {
         let (config, ends) = files.load()?;
-        let loaded = Self {
-            files,
-            current: ArcSwap::new(config),
-            ends: AtomicI64::new(0),
-            clock,
-        };
+        let loaded = Self { files, current: ArcSwap::new(config), ends: AtomicI64::new(0), clock };
         loaded.set_end(ends);
         Ok(Arc::new(loaded))
     }
@@ -165,10 +160,7 @@ mod tests {
 
     fn write_pair(dir: &std::path::Path, name: &str) -> TlsFiles {
         let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
-        let files = TlsFiles {
-            certificate: dir.join("public.crt"),
-            key: dir.join("private.key"),
-        };
+        let files = TlsFiles { certificate: dir.join("public.crt"), key: dir.join("private.key") };
         std::fs::write(&files.certificate, made.cert.pem()).unwrap();
         std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
         files
@@ -197,13 +189,9 @@ mod tests {
         let tls = TlsReloader::load(files, Arc::clone(&clock) as Arc<dyn Clock>).unwrap();
         let now = i64::try_from(clock.wall().0 / 1_000).unwrap();
         // Half a day more, so that the test may take its time.
-        for (days, expected) in [
-            (100, None),
-            (30, None),
-            (29, Some(29)),
-            (0, Some(0)),
-            (-3, Some(-3)),
-        ] {
+        for (days, expected) in
+            [(100, None), (30, None), (29, Some(29)), (0, Some(0)), (-3, Some(-3))]
+        {
             tls.set_end(Some(now + days * DAY + DAY / 2));
             assert_eq!(tls.days_left(), expected, "{days}");
         }

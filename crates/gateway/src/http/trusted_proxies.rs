@@ -69,11 +69,7 @@ impl TrustedProxies {
 
     /// The path that a trusted proxy says it has removed.
     pub(crate) fn prefix(&self, peer: Origin, headers: &HeaderMap) -> Option<PathPrefix> {
-        let prefix = headers
-            .get(FORWARDED_PREFIX)?
-            .to_str()
-            .ok()?
-            .trim_end_matches('/');
+        let prefix = headers.get(FORWARDED_PREFIX)?.to_str().ok()?.trim_end_matches('/');
         let is_valid = (1..=PREFIX_MAX).contains(&prefix.len()) && is_path_prefix(prefix);
         (is_valid && self.trust(peer.address)).then(|| PathPrefix(prefix.to_owned()))
     }
@@ -133,10 +129,7 @@ mod tests {
     }
 
     fn check(peer: &str, lists: &[&str], expected: &str) {
-        let peer = Origin {
-            address: peer.parse().unwrap(),
-            secure: false,
-        };
+        let peer = Origin { address: peer.parse().unwrap(), secure: false };
         let origin = trusted().origin(peer, &headers(FORWARDED_FOR, lists));
         assert_eq!(origin.address.to_string(), expected, "{peer:?} {lists:?}");
     }
@@ -149,11 +142,7 @@ mod tests {
         check("10.1.2.3", &["192.0.2.1, 203.0.113.7"], "203.0.113.7");
         check("10.1.2.3", &["192.0.2.1", "203.0.113.7"], "203.0.113.7");
         // A proxy behind a proxy.
-        check(
-            "10.1.2.3",
-            &["192.0.2.1,203.0.113.7 , 10.9.9.9"],
-            "203.0.113.7",
-        );
+        check("10.1.2.3", &["192.0.2.1,203.0.113.7 , 10.9.9.9"], "203.0.113.7");
         check("10.1.2.3", &["10.8.8.8, 10.9.9.9"], "10.8.8.8");
         check("2001:db8:1::5", &["2001:db8:2::1"], "2001:db8:2::1");
     }
@@ -177,16 +166,7 @@ mod tests {
     /// Only a trusted proxy can have written it there: it stays the one we know.
     #[test]
     fn garbage_ends_the_search() {
-        for garbage in [
-            "",
-            "unknown",
-            "_hidden",
-            "203.0.113",
-            "1.2.3.4:x",
-            "[::1",
-            "\u{fc}",
-            "-",
-        ] {
+        for garbage in ["", "unknown", "_hidden", "203.0.113", "1.2.3.4:x", "[::1", "\u{fc}", "-"] {
             check("10.1.2.3", &[garbage], "10.1.2.3");
             let list = format!("192.0.2.1, {garbage}, 10.9.9.9");
             check("10.1.2.3", &[&list], "10.9.9.9");

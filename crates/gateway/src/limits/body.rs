@@ -81,9 +81,7 @@ impl Sender {
         if Instant::now() < self.refresh_at {
             return Ok(());
         }
-        let Admitted {
-            gateway, policy, ..
-        } = &mut self.admitted;
+        let Admitted { gateway, policy, .. } = &mut self.admitted;
         if let Some(grant) = self.grant.filter(|_| policy.piece_bytes().is_some())
             && let Err(error) = gateway.check_grant(&grant).await
             && error.class() != ErrorClass::Unavailable
@@ -134,7 +132,6 @@ impl http_body::Body for Limited {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.left
-            .map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }

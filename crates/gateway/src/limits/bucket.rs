@@ -27,11 +27,7 @@ impl Bucket {
             };
             level + now.saturating_duration_since(filled).as_secs_f64() * rate
         });
-        *self = Self {
-            level: level.min(rate.max(1.0)),
-            rate,
-            filled: Some(now),
-        };
+        *self = Self { level: level.min(rate.max(1.0)), rate, filled: Some(now) };
         Duration::try_from_secs_f64((cost - self.level) / rate).unwrap_or_default()
     }
 

@@ -28,10 +28,7 @@ pub(super) struct Permit {
 
 impl FairQueue {
     pub(super) fn new(n: usize) -> Arc<Self> {
-        Arc::new(Self {
-            permits: Arc::new(Semaphore::new(n)),
-            pause_ns: AtomicU64::new(0),
-        })
+        Arc::new(Self { permits: Arc::new(Semaphore::new(n)), pause_ns: AtomicU64::new(0) })
     }
 
     /// Waits for a permit, in the order of arrival.
@@ -41,11 +38,7 @@ impl FairQueue {
             let pause = Duration::from_nanos(self.pause_ns.swap(0, Ordering::Relaxed));
             sleep(pause.min(PAUSE_MAX)).await;
         }
-        Some(Permit {
-            fair_queue: self,
-            began: Instant::now(),
-            _permit: permit,
-        })
+        Some(Permit { fair_queue: self, began: Instant::now(), _permit: permit })
     }
 
     /// Adds the work of sending bytes, which happens after a permit: about a nanosecond each.

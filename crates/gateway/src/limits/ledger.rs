@@ -68,11 +68,7 @@ pub(super) struct Ledger {
 
 impl Token {
     fn new(now: Instant) -> Self {
-        Self {
-            meter: Meter::default(),
-            seen: now,
-            queue: Arc::default(),
-        }
+        Self { meter: Meter::default(), seen: now, queue: Arc::default() }
     }
 }
 
@@ -229,10 +225,8 @@ impl Ledger {
         self.swept = now;
         let is_present =
             |meter: &Meter, seen: Instant| meter.in_flight > 0 || now < seen + PRESENT_FOR;
-        self.tokens
-            .retain(|_, token| is_present(&token.meter, token.seen));
-        self.recipients
-            .retain(|_, recipient| is_present(&recipient.meter, recipient.seen));
+        self.tokens.retain(|_, token| is_present(&token.meter, token.seen));
+        self.recipients.retain(|_, recipient| is_present(&recipient.meter, recipient.seen));
         let active = self.recipients.values().filter(|r| r.is_active(now));
         self.n_active = active.count() as u64;
     }
@@ -255,10 +249,7 @@ mod tests {
     }
 
     fn with_global(recipient: u128, global: Limits) -> Policy {
-        Policy {
-            global,
-            ..policy(recipient, recipient)
-        }
+        Policy { global, ..policy(recipient, recipient) }
     }
 
     fn once(ledger: &mut Ledger, policy: &Policy, now: Instant) -> bool {
@@ -287,10 +278,7 @@ mod tests {
     fn a_flood_gets_only_what_others_leave_of_the_global_rate() {
         let start = Instant::now();
         let mut ledger = Ledger::new(1, start);
-        let global = Limits {
-            requests: 100,
-            ..Limits::default()
-        };
+        let global = Limits { requests: 100, ..Limits::default() };
         let (flood, quiet) = (with_global(1, global), with_global(2, global));
         let mut n_flood = 0;
         for ms in 0..10_000 {
@@ -305,17 +293,10 @@ mod tests {
     fn global_slots_are_kept_for_other_recipients() {
         let now = Instant::now();
         let mut ledger = Ledger::new(1, now);
-        let global = Limits {
-            concurrency: 8,
-            ..Limits::default()
-        };
+        let global = Limits { concurrency: 8, ..Limits::default() };
         let (flood, quiet) = (with_global(1, global), with_global(2, global));
         assert!(once(&mut ledger, &quiet, now));
-        let mut held = |policy| {
-            (0..20)
-                .filter(|_| ledger.admit(policy, now).is_ok())
-                .count()
-        };
+        let mut held = |policy| (0..20).filter(|_| ledger.admit(policy, now).is_ok()).count();
         assert_eq!([held(&flood), held(&quiet)], [6, 2]);
     }
 
@@ -323,10 +304,7 @@ mod tests {
     fn global_bytes_are_shared_by_recipient_and_not_by_stream() {
         let start = Instant::now();
         let mut ledger = Ledger::new(1, start);
-        let global = Limits {
-            bytes: 1_000,
-            ..Limits::default()
-        };
+        let global = Limits { bytes: 1_000, ..Limits::default() };
         let policies = [with_global(1, global), with_global(2, global)];
         // Whose stream it is, and when it sends next.
         let mut streams = vec![(0, start); 8];
@@ -338,10 +316,7 @@ mod tests {
                 sent[*who] += 100;
             }
         }
-        assert!(
-            sent.iter().all(|n| (48_000..53_000).contains(n)),
-            "{sent:?}"
-        );
+        assert!(sent.iter().all(|n| (48_000..53_000).contains(n)), "{sent:?}");
     }
 
     #[test]
@@ -355,10 +330,7 @@ mod tests {
         assert!(ledger.fair_queue(&flood, now).is_some());
         assert!(ledger.fair_queue(&quiet, now).is_none());
         assert!(ledger.fair_queue(&flood, now + PRESENT_FOR).is_none());
-        let unfair = Policy {
-            is_fair: false,
-            ..flood
-        };
+        let unfair = Policy { is_fair: false, ..flood };
         assert!(ledger.fair_queue(&unfair, now).is_none());
     }
 }

@@ -157,11 +157,7 @@ impl Gateway {
 
     fn try_admit(self: &Arc<Self>, policy: Policy, lease: Duration) -> Result<Admitted, Refusal> {
         self.limiter.ledger.lock().admit(&policy, Instant::now())?;
-        Ok(Admitted {
-            gateway: Arc::clone(self),
-            policy,
-            lease,
-        })
+        Ok(Admitted { gateway: Arc::clone(self), policy, lease })
     }
 
     /// Admits a file read as soon as the limits allow, in the order of arrival. Also returns whether it had to wait.
@@ -193,9 +189,7 @@ impl Gateway {
             }
         };
         let admitted = timeout(WAIT_MAX, wait).await;
-        admitted
-            .map(|admitted| (admitted, true))
-            .map_err(|_| refusal)
+        admitted.map(|admitted| (admitted, true)).map_err(|_| refusal)
     }
 }
 

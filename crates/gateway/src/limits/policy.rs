@@ -104,10 +104,6 @@ impl Gateway {
             Some(policy)
         });
         let last = known.map(|(_, policy)| policy);
-        current.or(last).unwrap_or(Policy {
-            token_id,
-            recipient_id: token_id,
-            ..Policy::default()
-        })
+        current.or(last).unwrap_or(Policy { token_id, recipient_id: token_id, ..Policy::default() })
     }
 }

@@ -45,22 +45,10 @@ fn once(path: &str) -> String {
 }
 
 /// botocore, as PyIceberg uses it.
-const PYTHON: Client = Client {
-    service: "s3tables",
-    hash: None,
-    path: encode_path,
-};
+const PYTHON: Client = Client { service: "s3tables", hash: None, path: encode_path };
 /// The signer of AWS's SDK for Java, as Iceberg uses it.
-const JAVA: Client = Client {
-    service: "s3tables",
-    hash: Some(in_base64),
-    path: encode_path,
-};
-const DUCKDB: Client = Client {
-    service: "s3",
-    hash: Some(in_hex),
-    path: once,
-};
+const JAVA: Client = Client { service: "s3tables", hash: Some(in_base64), path: encode_path };
+const DUCKDB: Client = Client { service: "s3", hash: Some(in_hex), path: once };
 
 impl Client {
     /// A request to `path` by the access key `anna`, whose secret is its name.
@@ -134,14 +122,8 @@ async fn every_way_to_sign() {
         let (status, told) = answer(&world, client.request("/v1/t", "")).await;
         assert_eq!((status, told.as_str()), (200, "anna "));
     }
-    let other_service = Client {
-        service: "execute-api",
-        ..PYTHON
-    };
-    assert_eq!(
-        answer(&world, other_service.request("/v1/t", "")).await.0,
-        401
-    );
+    let other_service = Client { service: "execute-api", ..PYTHON };
+    assert_eq!(answer(&world, other_service.request("/v1/t", "")).await.0, 401);
     let long = "x".repeat(BODY_MAX + 1);
     let (status, told) = answer(&world, PYTHON.request("/v1/t", &long)).await;
     assert_eq!(status, 401);
@@ -161,10 +143,7 @@ async fn a_signature_is_good_for_one_name() {
     };
     let twice = moved(PYTHON, "/v1/a%41", "/v1/a%2541");
     assert_eq!(answer(&world, twice).await.0, 401);
-    assert_eq!(
-        answer(&world, PYTHON.request("/v1/a%2541", "")).await.0,
-        200
-    );
+    assert_eq!(answer(&world, PYTHON.request("/v1/a%2541", "")).await.0, 200);
 }
 
 #[tokio::test]
@@ -185,10 +164,7 @@ async fn bearer_tokens() {
     assert_eq!(ask(format!("Bearer {token}x")).await.0, 401);
     assert_eq!(ask("Bearer dapi00".to_owned()).await.0, 401);
     let nobody = Request::post("/v1/t").extension(info(false));
-    assert_eq!(
-        answer(&world, nobody.body(Body::empty()).unwrap()).await.0,
-        401
-    );
+    assert_eq!(answer(&world, nobody.body(Body::empty()).unwrap()).await.0, 401);
     world.disable_key("anna").await;
     assert_eq!(ask(format!("Bearer {token}")).await.0, 401);
 }

@@ -35,22 +35,13 @@ async fn a_bucket_policy_counts_like_a_policy_of_the_user() {
         let case = [of_user, of_bucket];
         let is_denied = case.contains(&Rule::Deny);
         let is_allowed = case.contains(&Rule::Allow) && !is_denied;
-        let (gateway, anna, context) = (
-            &world.gateway,
-            world.principal("anna").await,
-            world.context(),
-        );
-        let file = Resource::Object {
-            bucket: "lake".to_owned(),
-            key: "orders/data/1.parquet".to_owned(),
-        };
+        let (gateway, anna, context) =
+            (&world.gateway, world.principal("anna").await, world.context());
+        let file =
+            Resource::Object { bucket: "lake".to_owned(), key: "orders/data/1.parquet".to_owned() };
         for resource in [&file, &Resource::folder("lake", "orders")] {
             let read = Action::GetObject;
-            assert_eq!(
-                world.may(&anna, read, resource).await,
-                is_allowed,
-                "{case:?}"
-            );
+            assert_eq!(world.may(&anna, read, resource).await, is_allowed, "{case:?}");
             let listed = gateway.allows(&anna, read, resource, &context).await;
             assert_eq!(listed, Ok(is_allowed), "{case:?}");
             let implied = gateway.refuse_if_denied(&anna, read, resource, &context);
@@ -80,10 +71,7 @@ async fn a_deny_of_an_object_covers_its_null_version() {
         ] {
             let mut context = world.context();
             context.version_id = Some(version.to_owned());
-            let object = Resource::Object {
-                bucket: "lake".to_owned(),
-                key: key.to_owned(),
-            };
+            let object = Resource::Object { bucket: "lake".to_owned(), key: key.to_owned() };
             let allowed = world.gateway.allows(&anna, action, &object, &context);
             assert_eq!(allowed.await, Ok(expected), "{action} {key} {version}");
         }

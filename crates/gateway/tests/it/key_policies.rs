@@ -10,12 +10,7 @@ use lakeport_proto::control::{AccessKeyRow, PutAccessKey, command};
 const ALL: &str = r#"{"Effect":"Allow","Action":"*","Resource":"*"}"#;
 
 async fn view(world: &World) -> ControlView {
-    world
-        .gateway
-        .metadata()
-        .control(Freshness::Linearizable)
-        .await
-        .unwrap()
+    world.gateway.metadata().control(Freshness::Linearizable).await.unwrap()
 }
 
 /// The key is called `limited`.
@@ -27,10 +22,7 @@ async fn world_with_key(owner: &str, statements: &str) -> World {
     let key = view(&world).await.access_key("limited").unwrap().unwrap();
     let policy = format!(r#"{{"Statement":[{statements}]}}"#);
     let put = command::Kind::PutAccessKey(PutAccessKey {
-        key: Some(AccessKeyRow {
-            policy,
-            ..key.into()
-        }),
+        key: Some(AccessKeyRow { policy, ..key.into() }),
         based_on: None,
     });
     assert_eq!(level_of(&put), REPLICATION);
@@ -39,10 +31,7 @@ async fn world_with_key(owner: &str, statements: &str) -> World {
 }
 
 fn object(key: &str) -> Resource {
-    Resource::Object {
-        bucket: "lake".to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: "lake".to_owned(), key: key.to_owned() }
 }
 
 #[tokio::test]
@@ -57,21 +46,13 @@ async fn sessions_explanations_and_bucket_policies_keep_to_the_key() {
         let made = gateway.assume_role(&key, None, None).await.unwrap();
         let session = gateway.credential(&made.access_key, Some(made.session_token.expose()));
         let session = session.await.unwrap().principal;
-        let requester = Requester::named(&view(&world).await, "limited")
-            .unwrap()
-            .unwrap();
-        let context = Context {
-            over_s3: true,
-            ..world.context()
-        };
+        let requester = Requester::named(&view(&world).await, "limited").unwrap().unwrap();
+        let context = Context { over_s3: true, ..world.context() };
         for (name, is_allowed) in [("a", true), ("ab", false), ("b", false)] {
             let (action, object) = (Action::GetObject, object(name));
             for who in [&key, &session] {
                 assert!(!who.is_root() && who.name() == owner);
-                assert_eq!(
-                    gateway.allows(who, action, &object, &context).await,
-                    Ok(is_allowed)
-                );
+                assert_eq!(gateway.allows(who, action, &object, &context).await, Ok(is_allowed));
             }
             let explained = gateway.explain(&requester, action, &object, &context).await;
             assert_eq!(explained.unwrap().denial.is_none(), is_allowed);
@@ -82,17 +63,7 @@ async fn sessions_explanations_and_bucket_policies_keep_to_the_key() {
 #[tokio::test]
 async fn an_unreadable_policy_denies_everything() {
     let world = world_with_key("root", "damaged").await;
-    let (key, object, context) = (
-        world.principal("limited").await,
-        object("a"),
-        world.context(),
-    );
+    let (key, object, context) = (world.principal("limited").await, object("a"), world.context());
     assert!(!world.may(&key, Action::GetObject, &object).await);
-    assert_eq!(
-        world
-            .gateway
-            .denies(&key, Action::GetObject, &object, &context)
-            .await,
-        Ok(true)
-    );
+    assert_eq!(world.gateway.denies(&key, Action::GetObject, &object, &context).await, Ok(true));
 }

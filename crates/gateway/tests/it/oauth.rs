@@ -78,10 +78,7 @@ async fn access_keys_are_client_credentials() {
         "grant_type=client_credentials",
     ] {
         let answer = token(&world, "", wrong).await;
-        assert_eq!(
-            (answer.status, &answer.body["error"]),
-            (401, &"invalid_client".into())
-        );
+        assert_eq!((answer.status, &answer.body["error"]), (401, &"invalid_client".into()));
         assert!(answer.headers.contains_key("www-authenticate"));
     }
     let answer = token(&world, "", "grant_type=password&username=a&password=b").await;
@@ -103,18 +100,9 @@ async fn a_token_is_renewed_by_itself_or_by_its_key() {
     assert!(is_good(&world, &second).await);
     // The first one is over, and only its own key brings another.
     let answer = token(&world, &bearer, &exchange(&first)).await;
-    assert_eq!(
-        (answer.status, &answer.body["error"]),
-        (400, &"invalid_grant".into())
-    );
+    assert_eq!((answer.status, &answer.body["error"]), (400, &"invalid_grant".into()));
     let basic = "Basic YW5uYTphbm5h";
-    assert!(
-        is_good(
-            &world,
-            &token(&world, basic, &exchange(&first)).await.token()
-        )
-        .await
-    );
+    assert!(is_good(&world, &token(&world, basic, &exchange(&first)).await.token()).await);
     let of_bob = "Basic Ym9iOmJvYg==";
     let answer = token(&world, of_bob, &exchange(&second)).await;
     assert_eq!(answer.body["error"], "invalid_grant");
@@ -142,14 +130,9 @@ async fn secrets_are_taken_over_tls_where_there_is_tls() {
     let world = World::new().await;
     world.user("anna", ALL).await;
     assert_eq!(ask(&world, &info(false), "", ANNA).await.status, 200);
-    world
-        .gateway
-        .set_detected_endpoint("https://lake:9000".to_owned());
+    world.gateway.set_detected_endpoint("https://lake:9000".to_owned());
     let answer = ask(&world, &info(false), "", ANNA).await;
-    assert_eq!(
-        (answer.status, &answer.body["error"]),
-        (400, &"invalid_request".into())
-    );
+    assert_eq!((answer.status, &answer.body["error"]), (400, &"invalid_request".into()));
     assert_eq!(ask(&world, &info(true), "", ANNA).await.status, 200);
 }
 
@@ -188,9 +171,6 @@ async fn guessing_is_slowed_down_and_locks_nobody_out() {
     assert_eq!(answer.body["error"], "temporarily_unavailable");
     assert_eq!(answer.headers["retry-after"], "1");
     assert_eq!(token(&world, "", ANNA).await.status, 429);
-    let elsewhere = RequestInfo {
-        remote: [10, 0, 0, 2].into(),
-        ..info(false)
-    };
+    let elsewhere = RequestInfo { remote: [10, 0, 0, 2].into(), ..info(false) };
     assert_eq!(ask(&world, &elsewhere, "", ANNA).await.status, 200);
 }

@@ -60,10 +60,8 @@ impl Provider {
     pub(crate) async fn new(key: &Key) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}/realm", listener.local_addr().unwrap());
-        let rendered = Arc::new(Mutex::new(Published {
-            issuer: issuer.clone(),
-            ..Published::default()
-        }));
+        let rendered =
+            Arc::new(Mutex::new(Published { issuer: issuer.clone(), ..Published::default() }));
         let routes = Router::new()
             .route("/realm/{*document}", get(answer))
             .with_state(Arc::clone(&rendered));
@@ -120,10 +118,7 @@ impl Provider {
 }
 
 pub(crate) fn put(row: IdentityProviderRow) -> command::Kind {
-    command::Kind::PutIdentityProvider(PutIdentityProvider {
-        provider: Some(row),
-        based_on: None,
-    })
+    command::Kind::PutIdentityProvider(PutIdentityProvider { provider: Some(row), based_on: None })
 }
 
 async fn answer(

@@ -38,11 +38,7 @@ fn serve(trusted: &[&str]) -> Server {
     });
     let (stop, shutdown) = Shutdown::new();
     let serving = tokio::spawn(listener.serve(dispatch, shutdown));
-    Server {
-        address,
-        stop,
-        serving,
-    }
+    Server { address, stop, serving }
 }
 
 /// What comes back for bytes that are sent piece by piece: the last line of an answer, or nothing.
@@ -80,24 +76,14 @@ async fn a_trusted_proxy_names_the_client() {
     let first = "203.0.113.7 secure=false";
     assert_eq!(send(&server, &[FIRST, ASK]).await, first);
     assert_eq!(
-        send(
-            &server,
-            &[&FIRST[..3], &FIRST[3..30], &[&FIRST[30..], ASK].concat()]
-        )
-        .await,
+        send(&server, &[&FIRST[..3], &FIRST[3..30], &[&FIRST[30..], ASK].concat()]).await,
         first
     );
     let second = "203.0.113.8 secure=false";
     assert_eq!(send(&server, &[&[SECOND, ASK].concat()]).await, second);
-    assert_eq!(
-        send(&server, &[&SECOND[..20], &SECOND[20..], ASK]).await,
-        second
-    );
+    assert_eq!(send(&server, &[&SECOND[..20], &SECOND[20..], ASK]).await, second);
     let requested = forwarded("192.0.2.1, 203.0.113.9, 10.0.0.3");
-    assert_eq!(
-        send(&server, &[&requested]).await,
-        "203.0.113.9 secure=true"
-    );
+    assert_eq!(send(&server, &[&requested]).await, "203.0.113.9 secure=true");
     // Behind a proxy that passes bytes on, headers are the client's own.
     assert_eq!(send(&server, &[FIRST, &requested]).await, first);
 }

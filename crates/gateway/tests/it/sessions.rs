@@ -27,10 +27,7 @@ async fn prove(world: &World, made: &TemporaryCredentials) -> Result<Principal, 
 }
 
 fn object(key: &str) -> Resource {
-    Resource::Object {
-        bucket: "lake".to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: "lake".to_owned(), key: key.to_owned() }
 }
 
 #[tokio::test]
@@ -55,21 +52,14 @@ async fn they_act_for_who_asked() {
     let root = assume(&world, ROOT, None).await;
     let session = prove(&world, &root).await.unwrap();
     assert!(session.is_root() && session.access_key().is_none());
-    assert!(
-        world
-            .may(&session, Action::ConfigUpdate, &Resource::Server)
-            .await
-    );
+    assert!(world.may(&session, Action::ConfigUpdate, &Resource::Server).await);
 }
 
 #[tokio::test]
 async fn a_key_and_its_token_belong_together() {
     let world = World::new().await;
     world.user("anna", ALL).await;
-    let (one, other) = (
-        assume(&world, "anna", None).await,
-        assume(&world, "anna", None).await,
-    );
+    let (one, other) = (assume(&world, "anna", None).await, assume(&world, "anna", None).await);
     assert_ne!(one.secret_key, other.secret_key);
     let credential = async |key: &str, token: Option<&str>| {
         let found = world.gateway.credential(key, token).await;
@@ -77,17 +67,11 @@ async fn a_key_and_its_token_belong_together() {
     };
     let (key, token) = (one.access_key.as_str(), one.session_token.expose().as_str());
     assert!(credential(key, Some(token)).await.is_ok());
-    assert!(matches!(
-        credential(key, None).await,
-        Err(AuthError::UnknownKey)
-    ));
+    assert!(matches!(credential(key, None).await, Err(AuthError::UnknownKey)));
     let others = other.session_token.expose().as_str();
     for (key, token) in [(key, others), (key, "x"), (key, ""), ("anna", token)] {
         let refused = credential(key, Some(token)).await;
-        assert!(
-            matches!(refused, Err(AuthError::InvalidToken)),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(AuthError::InvalidToken)), "{refused:?}");
     }
 }
 
@@ -100,17 +84,11 @@ async fn they_end_by_themselves() {
     assert!(prove(&world, &made).await.is_ok());
     // Control state may be some milliseconds ahead of the clock.
     world.clock.advance(Duration::from_secs(2));
-    assert!(matches!(
-        prove(&world, &made).await,
-        Err(AuthError::Expired)
-    ));
+    assert!(matches!(prove(&world, &made).await, Err(AuthError::Expired)));
     // A clock that is set back revives nothing that was seen to end.
     world.disable_key("anna").await;
     world.clock.set_wall(crate::world::T0);
-    assert!(matches!(
-        prove(&world, &made).await,
-        Err(AuthError::Expired)
-    ));
+    assert!(matches!(prove(&world, &made).await, Err(AuthError::Expired)));
 }
 
 /// Confirmed state is less than a second old: what it does not know yet is asked at its source, and so
@@ -129,10 +107,7 @@ async fn they_hang_on_the_key_they_were_made_with() {
             _ => world.key(user, user, "another secret").await,
         }
         let refused = prove(&world, &made).await;
-        assert!(
-            matches!(refused, Err(AuthError::UnknownKey)),
-            "{user}: {refused:?}"
-        );
+        assert!(matches!(refused, Err(AuthError::UnknownKey)), "{user}: {refused:?}");
     }
     let made = assume(&world, "carl", None).await;
     assert!(prove(&world, &made).await.is_ok());
@@ -165,17 +140,10 @@ async fn a_policy_of_their_own_narrows() {
             let may = world.may(&session, action, &object(key)).await;
             assert_eq!(may, expected, "{who} {action} {key}");
         }
-        assert!(
-            world
-                .may(&session, Action::ListUsers, &Resource::Server)
-                .await
-        );
+        assert!(world.may(&session, Action::ListUsers, &Resource::Server).await);
         // A key that it made would not be narrowed.
         for action in [Action::CreateAccessKey, Action::AttachPolicy] {
-            assert!(
-                !world.may(&session, action, &Resource::Server).await,
-                "{action}"
-            );
+            assert!(!world.may(&session, action, &Resource::Server).await, "{action}");
         }
     }
 }
@@ -213,11 +181,7 @@ async fn refusals() {
 async fn none_are_made_before_every_node_knows_them() {
     let world = World::at_level(2).await;
     let root = world.principal(ROOT).await;
-    let error = world
-        .gateway
-        .assume_role(&root, None, None)
-        .await
-        .unwrap_err();
+    let error = world.gateway.assume_role(&root, None, None).await.unwrap_err();
     assert_eq!(error.class(), ErrorClass::Unavailable);
 }
 
@@ -226,17 +190,11 @@ async fn everybody_may_ask_unless_a_policy_denies_it() {
     let world = World::new().await;
     let nothing = r#"{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::x/*"}"#;
     world.user("anna", nothing).await;
-    world
-        .user("bob", r#"{"Effect":"Deny","Action":"sts:AssumeRole"}"#)
-        .await;
+    world.user("bob", r#"{"Effect":"Deny","Action":"sts:AssumeRole"}"#).await;
     for (who, expected) in [("anna", true), ("bob", false), (ROOT, true)] {
         let principal = world.principal(who).await;
         let may = world.may(&principal, Action::AssumeRole, &Resource::Server);
         assert_eq!(may.await, expected, "{who}");
     }
-    assert!(
-        !world
-            .may(&Principal::Anonymous, Action::AssumeRole, &Resource::Server)
-            .await
-    );
+    assert!(!world.may(&Principal::Anonymous, Action::AssumeRole, &Resource::Server).await);
 }

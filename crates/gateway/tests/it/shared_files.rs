@@ -108,9 +108,7 @@ async fn vend(world: &World, name: &str) -> Result<TemporaryCredentials, VendErr
     let share = Uuid::from_u128(SHARE);
     let context = world.context();
     let gateway = &world.gateway;
-    gateway
-        .vend_shared(&recipient, &context, share, &table)
-        .await
+    gateway.vend_shared(&recipient, &context, share, &table).await
 }
 
 async fn prove(world: &World, made: &TemporaryCredentials) -> Result<Principal, AuthError> {
@@ -120,10 +118,7 @@ async fn prove(world: &World, made: &TemporaryCredentials) -> Result<Principal, 
 }
 
 fn object(bucket: &str, key: &str) -> Resource {
-    Resource::Object {
-        bucket: bucket.to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() }
 }
 
 #[tokio::test]
@@ -131,10 +126,7 @@ async fn they_read_the_files_of_one_table() {
     let world = lake().await;
     let made = vend(&world, "sold").await.unwrap();
     let reader = prove(&world, &made).await.unwrap();
-    assert_eq!(
-        reader.name(),
-        format!("token:{}", Uuid::from_u128(TOKEN_ID))
-    );
+    assert_eq!(reader.name(), format!("token:{}", Uuid::from_u128(TOKEN_ID)));
     assert!(reader.access_key().is_none() && !reader.is_root());
     let may = async |action, bucket: &str, key: &str| {
         world.may(&reader, action, &object(bucket, key)).await
@@ -181,25 +173,17 @@ async fn they_read_the_files_of_one_table() {
 #[tokio::test]
 async fn they_end_with_what_they_were_given_for() {
     let update = |update: UpdateShare| {
-        command::Kind::UpdateShare(UpdateShare {
-            share_id: id(SHARE),
-            ..update
-        })
+        command::Kind::UpdateShare(UpdateShare { share_id: id(SHARE), ..update })
     };
     let (schema, name) = ("s".to_owned(), "sold".to_owned());
     for change in [
-        command::Kind::RemoveToken(RemoveToken {
-            token_id: id(TOKEN_ID),
-        }),
+        command::Kind::RemoveToken(RemoveToken { token_id: id(TOKEN_ID) }),
         command::Kind::RevokeShare(RevokeShare {
             recipient_id: id(RECIPIENT),
             share_id: id(SHARE),
         }),
         update(UpdateShare {
-            remove_tables: vec![TableName {
-                schema: schema.clone(),
-                table: name.clone(),
-            }],
+            remove_tables: vec![TableName { schema: schema.clone(), table: name.clone() }],
             ..UpdateShare::default()
         }),
         update(UpdateShare {

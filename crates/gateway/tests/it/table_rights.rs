@@ -5,10 +5,7 @@ use lakeport_gateway::{Context, Principal, Resource};
 use lakeport_iam::Action;
 
 fn object(bucket: &str, key: &str) -> Resource {
-    Resource::Object {
-        bucket: bucket.to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() }
 }
 
 /// The warehouse `lake` with the tables `orders` and `people`, and a plain bucket.
@@ -32,14 +29,9 @@ async fn check(world: &World, who: &str, cases: &[(Action, &str, bool)]) {
 
 async fn may_list(world: &World, who: &str, bucket: &str, prefix: Option<&str>) -> bool {
     let principal = world.principal(who).await;
-    let context = Context {
-        prefix: prefix.map(str::to_owned),
-        ..world.context()
-    };
+    let context = Context { prefix: prefix.map(str::to_owned), ..world.context() };
     let resource = Resource::Bucket(bucket.to_owned());
-    let decided = world
-        .gateway
-        .authorize(&principal, Action::ListBucket, &resource, &context);
+    let decided = world.gateway.authorize(&principal, Action::ListBucket, &resource, &context);
     decided.await.is_ok()
 }
 
@@ -135,9 +127,7 @@ async fn files_of_a_table_go_only_by_a_policy_that_speaks_of_it() {
     check(&world, "cleaner", &cases).await;
     let principal = world.principal("cleaner").await;
     let (context, file) = (world.context(), object("lake", "orders/x"));
-    let delete = world
-        .gateway
-        .authorize(&principal, Action::DeleteObject, &file, &context);
+    let delete = world.gateway.authorize(&principal, Action::DeleteObject, &file, &context);
     assert!(delete.await.unwrap_err().is_of_table);
 
     let of_tables = "arn:aws:s3tables:::bucket/lake/table/*";
@@ -155,10 +145,7 @@ async fn files_of_a_table_go_only_by_a_policy_that_speaks_of_it() {
 
 /// A request over S3 for an object.
 fn over_s3(world: &World) -> Context {
-    Context {
-        over_s3: true,
-        ..world.context()
-    }
+    Context { over_s3: true, ..world.context() }
 }
 
 #[tokio::test]
@@ -166,9 +153,7 @@ async fn the_root_says_which_table_it_means() {
     let world = lake().await;
     let delete = async |principal: &Principal, key: &str| {
         let (context, file) = (over_s3(&world), object("lake", key));
-        let decided = world
-            .gateway
-            .authorize(principal, Action::DeleteObject, &file, &context);
+        let decided = world.gateway.authorize(principal, Action::DeleteObject, &file, &context);
         decided.await
     };
     let root = world.principal(ROOT).await;
@@ -188,11 +173,9 @@ async fn the_root_says_which_table_it_means() {
                 {{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::{resource}"}}]}}"#
         )
     };
-    for (policy, expected) in [
-        (None, false),
-        (Some(all_in("lake/*")), false),
-        (Some(all_in("lake/orders/*")), true),
-    ] {
+    for (policy, expected) in
+        [(None, false), (Some(all_in("lake/*")), false), (Some(all_in("lake/orders/*")), true)]
+    {
         let made = world.gateway.assume_role(&root, None, policy.as_deref());
         let made = made.await.unwrap();
         let token = made.session_token.expose();
@@ -226,9 +209,7 @@ async fn what_may_not_be_deleted_may_not_be_written_over() {
         let (principal, file) = (world.principal(who).await, object(bucket, key));
         let keeps = world.gateway.must_keep(&principal, &file, &context);
         assert_eq!(keeps.await.unwrap(), expected, "{who} {bucket}/{key}");
-        let may = world
-            .gateway
-            .authorize_overwriting(&principal, &file, &context);
+        let may = world.gateway.authorize_overwriting(&principal, &file, &context);
         assert_eq!(may.await.is_err(), expected, "{who} {bucket}/{key}");
     }
 }
@@ -241,10 +222,8 @@ async fn a_deny_wins_at_either_api() {
         r#"{all},{{"Effect":"Deny","Action":"s3:GetObject","Resource":"arn:aws:s3:::lake/orders/*"}}"#
     );
     world.user("anna", &no_files).await;
-    let cases = [
-        (Action::GetObject, "lake/orders/x", false),
-        (Action::GetObject, "lake/people/x", true),
-    ];
+    let cases =
+        [(Action::GetObject, "lake/orders/x", false), (Action::GetObject, "lake/people/x", true)];
     check(&world, "anna", &cases).await;
     let no_data = format!(
         r#"{all},{{"Effect":"Deny","Action":["s3tables:GetTableData","s3tables:PutTableData"],
@@ -265,12 +244,7 @@ async fn a_deny_wins_at_either_api() {
     let no_drop =
         format!(r#"{all},{{"Effect":"Deny","Action":"s3tables:DeleteTable","Resource":"*"}}"#);
     world.user("carl", &no_drop).await;
-    check(
-        &world,
-        "carl",
-        &[(Action::DeleteObject, "lake/orders/x", false)],
-    )
-    .await;
+    check(&world, "carl", &[(Action::DeleteObject, "lake/orders/x", false)]).await;
 }
 
 /// The first file of a new table came half a second after its creation, by another node.
@@ -300,10 +274,7 @@ async fn a_session_needs_both() {
         let made = world.gateway.assume_role(&anna, None, Some(&policy)).await;
         let made = made.unwrap();
         let token = made.session_token.expose();
-        let session = world
-            .gateway
-            .credential(&made.access_key, Some(token))
-            .await;
+        let session = world.gateway.credential(&made.access_key, Some(token)).await;
         let session = session.unwrap().principal;
         for (action, key, expected) in [
             (Action::GetObject, "orders/x", true),

@@ -16,11 +16,7 @@ async fn lake() -> World {
 }
 
 fn files(prefix: &str, write: bool) -> TableFiles<'_> {
-    TableFiles {
-        bucket: "lake",
-        prefix,
-        write,
-    }
+    TableFiles { bucket: "lake", prefix, write }
 }
 
 async fn vend(
@@ -39,36 +35,20 @@ async fn proven(world: &World, made: &TemporaryCredentials) -> Principal {
 
 /// What of reading, writing, deleting and listing is allowed at a key.
 async fn rights(world: &World, principal: &Principal, key: &str) -> String {
-    let object = Resource::Object {
-        bucket: "lake".to_owned(),
-        key: key.to_owned(),
-    };
+    let object = Resource::Object { bucket: "lake".to_owned(), key: key.to_owned() };
     let mut rights = String::new();
-    for (letter, action) in [
-        ('r', Action::GetObject),
-        ('w', Action::PutObject),
-        ('d', Action::DeleteObject),
-    ] {
-        let context = Context {
-            over_s3: true,
-            ..world.context()
-        };
-        let may = world
-            .gateway
-            .authorize(principal, action, &object, &context);
+    for (letter, action) in
+        [('r', Action::GetObject), ('w', Action::PutObject), ('d', Action::DeleteObject)]
+    {
+        let context = Context { over_s3: true, ..world.context() };
+        let may = world.gateway.authorize(principal, action, &object, &context);
         if may.await.is_ok() {
             rights.push(letter);
         }
     }
-    let context = Context {
-        prefix: Some(key.to_owned()),
-        over_s3: true,
-        ..world.context()
-    };
+    let context = Context { prefix: Some(key.to_owned()), over_s3: true, ..world.context() };
     let bucket = Resource::Bucket("lake".to_owned());
-    let list = world
-        .gateway
-        .authorize(principal, Action::ListBucket, &bucket, &context);
+    let list = world.gateway.authorize(principal, Action::ListBucket, &bucket, &context);
     if list.await.is_ok() {
         rights.push('l');
     }
@@ -118,10 +98,7 @@ async fn the_first_files_come_before_their_table() {
         let files = files(prefix, true);
         world.gateway.vend(&engine, &context, files).await
     };
-    assert!(matches!(
-        vend_in("people", "new/").await,
-        Err(VendError::Denied)
-    ));
+    assert!(matches!(vend_in("people", "new/").await, Err(VendError::Denied)));
     let made = vend_in("sales", "new/").await.unwrap();
     let session = proven(&world, &made).await;
     assert_eq!(rights(&world, &session, "new/x").await, "rwdl");
@@ -194,39 +171,24 @@ async fn refusals() {
     world.user("other", other).await;
     let engine = world.principal("engine").await;
     for prefix in ["", "/", "orders", "orders/data"] {
-        let error = vend(&world, &engine, files(prefix, false))
-            .await
-            .unwrap_err();
-        assert!(
-            matches!(error, VendError::Unscopable),
-            "{prefix}: {error:?}"
-        );
+        let error = vend(&world, &engine, files(prefix, false)).await.unwrap_err();
+        assert!(matches!(error, VendError::Unscopable), "{prefix}: {error:?}");
     }
     let long = format!("orders/{}/", "x".repeat(1_000));
-    let error = vend(&world, &engine, files(&long, false))
-        .await
-        .unwrap_err();
+    let error = vend(&world, &engine, files(&long, false)).await.unwrap_err();
     assert!(matches!(error, VendError::Unscopable), "{error:?}");
     for denied in [&world.principal("other").await, &Principal::Anonymous] {
-        let error = vend(&world, denied, files("orders/", false))
-            .await
-            .unwrap_err();
+        let error = vend(&world, denied, files("orders/", false)).await.unwrap_err();
         assert!(matches!(error, VendError::Denied), "{error:?}");
     }
     // Narrowed credentials would be exchanged for wider ones.
-    let made = vend(&world, &engine, files("orders/", false))
-        .await
-        .unwrap();
+    let made = vend(&world, &engine, files("orders/", false)).await.unwrap();
     let session = proven(&world, &made).await;
-    let error = vend(&world, &session, files("orders/", true))
-        .await
-        .unwrap_err();
+    let error = vend(&world, &session, files("orders/", true)).await.unwrap_err();
     assert!(matches!(error, VendError::Narrowed), "{error:?}");
 
     world.gateway.set_on_loopback(false);
-    let error = vend(&world, &engine, files("orders/", false))
-        .await
-        .unwrap_err();
+    let error = vend(&world, &engine, files("orders/", false)).await.unwrap_err();
     assert!(matches!(error, VendError::Insecure), "{error:?}");
     let secure = world.gateway.context(&info(true));
     let files = files("orders/", false);

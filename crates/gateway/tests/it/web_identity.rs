@@ -42,10 +42,7 @@ fn lasting_claims(provider: &Provider) -> Value {
 }
 
 fn object(key: &str) -> Resource {
-    Resource::Object {
-        bucket: "lake".to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: "lake".to_owned(), key: key.to_owned() }
 }
 
 async fn assume(world: &World, token: &str, ttl: Option<Duration>) -> TemporaryCredentials {
@@ -63,9 +60,7 @@ async fn prove(world: &World, made: &TemporaryCredentials) -> Result<Principal, 
 
 async fn refusal(world: &World, token: &str) -> WebIdentityError {
     let identity = world.web_identity(token, None).await;
-    identity
-        .map(|identity| identity.subject().to_owned())
-        .unwrap_err()
+    identity.map(|identity| identity.subject().to_owned()).unwrap_err()
 }
 
 /// How often a token is refused before its client is only told to wait, and for how long.
@@ -111,10 +106,7 @@ async fn a_token_gives_what_its_policies_say() {
     let longer = assume(&world, &token, Some(HOUR * 2)).await;
     assert_eq!(longer.expires, T0.plus(HOUR));
     world.clock.advance(HOUR);
-    assert!(matches!(
-        prove(&world, &made).await,
-        Err(AuthError::Expired)
-    ));
+    assert!(matches!(prove(&world, &made).await, Err(AuthError::Expired)));
     let over = refusal(&world, &token).await;
     assert!(matches!(over, WebIdentityError::Expired), "{over:?}");
 }
@@ -141,10 +133,7 @@ async fn tokens_that_are_not_taken() {
     }
     let nobody = key.sign(&with("policy", json!("unknown")));
     let nobody = world.web_identity(&nobody, None).await.unwrap();
-    assert!(matches!(
-        nobody.with_rights(),
-        Err(WebIdentityError::NoRights(_))
-    ));
+    assert!(matches!(nobody.with_rights(), Err(WebIdentityError::NoRights(_))));
 }
 
 #[tokio::test]
@@ -162,11 +151,7 @@ async fn keys_are_asked_for_seldom_and_outlive_their_provider_for_a_while() {
     for _ in 0..10 {
         assert!(!is_good(&new).await);
     }
-    assert_eq!(
-        provider.n_requested(),
-        1,
-        "forged tokens make us ask and ask"
-    );
+    assert_eq!(provider.n_requested(), 1, "forged tokens make us ask and ask");
     world.clock.advance(PAUSE);
     assert!(is_good(&new).await && is_good(&old).await);
     assert_eq!(provider.n_requested(), 2);
@@ -176,10 +161,7 @@ async fn keys_are_asked_for_seldom_and_outlive_their_provider_for_a_while() {
     assert!(is_good(&new).await);
     world.clock.advance(PAUSE);
     let error = refusal(&world, &new.sign(&claims)).await;
-    assert!(
-        matches!(error, WebIdentityError::ProviderUnreachable),
-        "{error:?}"
-    );
+    assert!(matches!(error, WebIdentityError::ProviderUnreachable), "{error:?}");
     provider.set_down(false);
     world.clock.advance(PAUSE);
     assert!(is_good(&new).await);
@@ -300,12 +282,7 @@ async fn credentials_end_with_their_provider() {
         name: "sso".to_owned(),
         based_on: None,
     });
-    for change in [
-        put(disabled),
-        put(other_application),
-        put(added_again),
-        delete,
-    ] {
+    for change in [put(disabled), put(other_application), put(added_again), delete] {
         world.propose(put(row.clone())).await;
         let made = assume(&world, &token, None).await;
         assert!(prove(&world, &made).await.is_ok());
@@ -330,11 +307,7 @@ async fn roles_choose_among_providers_of_one_issuer() {
     };
     assert_eq!(writes(Some(role_arn("ci").as_str())).await, Some(true));
     assert_eq!(writes(Some(role_arn("sso").as_str())).await, Some(false));
-    for unclear in [
-        None,
-        Some("arn:aws:iam::1:role/x"),
-        Some(role_arn("another").as_str()),
-    ] {
+    for unclear in [None, Some("arn:aws:iam::1:role/x"), Some(role_arn("another").as_str())] {
         assert_eq!(writes(unclear).await, None, "{unclear:?}");
     }
 }
@@ -360,10 +333,8 @@ async fn a_token_gives_only_what_its_provider_may_give() {
         world.propose(put(row)).await;
         let identity = world.web_identity(&token, None).await.unwrap();
         // What was given before is worth the same as what is given now.
-        for anna in [
-            prove(&world, &made).await.unwrap(),
-            Principal::WebIdentity(identity.clone()),
-        ] {
+        for anna in [prove(&world, &made).await.unwrap(), Principal::WebIdentity(identity.clone())]
+        {
             let found = (
                 world.may(&anna, Action::GetObject, &file).await,
                 world.may(&anna, Action::PutObject, &file).await,
@@ -386,10 +357,7 @@ async fn strangers_of_the_same_provider_are_kept_out() {
     let role = |subjects: &[&str]| put(provider.role("sso", &["readwrite"], subjects));
     world.propose(role(&["repo:acme/*"])).await;
     let stranger = refusal(&world, &token("repo:acme2/lake:main")).await;
-    assert!(
-        matches!(stranger, WebIdentityError::NoRights(_)),
-        "{stranger:?}"
-    );
+    assert!(matches!(stranger, WebIdentityError::NoRights(_)), "{stranger:?}");
     let lake = assume(&world, &token("repo:acme/lake:main"), None).await;
     let site = assume(&world, &token("repo:acme/site:main"), None).await;
     assert!(prove(&world, &site).await.is_ok());
@@ -418,19 +386,15 @@ async fn policies_tell_subjects_apart() {
     let role = provider.role("sso", &["readwrite", "acme"], &["*"]);
     world.propose(put(role)).await;
     let file = object("x");
-    for (subject, expected) in [
-        ("repo:acme/lake:main", true),
-        ("repo:acme2/lake:main", false),
-    ] {
+    for (subject, expected) in [("repo:acme/lake:main", true), ("repo:acme2/lake:main", false)] {
         let mut claims = claims(&provider);
         claims["sub"] = json!(subject);
         let token = key.sign(&claims);
         let identity = world.web_identity(&token, None).await.unwrap();
         let somebody = Principal::WebIdentity(identity);
-        for (action, resource) in [
-            (Action::AssumeRoleWithWebIdentity, &Resource::Server),
-            (Action::PutObject, &file),
-        ] {
+        for (action, resource) in
+            [(Action::AssumeRoleWithWebIdentity, &Resource::Server), (Action::PutObject, &file)]
+        {
             let may = world.may(&somebody, action, resource).await;
             assert_eq!(may, expected, "{subject} {}", action.as_str());
         }
@@ -473,11 +437,7 @@ async fn credentials_for_a_table_end_with_the_token() {
     let identity = world.web_identity(&token, None).await.unwrap();
     let anna = Principal::WebIdentity(identity);
     world.clock.advance(HOUR / 2);
-    let files = TableFiles {
-        bucket: "lake",
-        prefix: "anna/t/",
-        write: true,
-    };
+    let files = TableFiles { bucket: "lake", prefix: "anna/t/", write: true };
     let context = world.context();
     let made = world.gateway.vend(&anna, &context, files).await.unwrap();
     assert_eq!(made.expires, T0.plus(HOUR));

@@ -57,20 +57,12 @@ impl World {
         };
         let gateway = Gateway::new(GatewaySettings::default(), deps);
         gateway.set_on_loopback(true);
-        let world = Self {
-            gateway,
-            clock,
-            metadata,
-        };
+        let world = Self { gateway, clock, metadata };
         world
             .propose(command::Kind::Initialize(Initialize {
                 cluster_id: Bytes::from_static(&[1; 16]),
                 feature_level,
-                nodes: vec![NodeRow {
-                    node_id: 1,
-                    feature_level,
-                    ..NodeRow::default()
-                }],
+                nodes: vec![NodeRow { node_id: 1, feature_level, ..NodeRow::default() }],
                 index_groups: vec![IndexGroupRow {
                     index_group: 1,
                     voters: vec![1],
@@ -124,11 +116,7 @@ impl World {
             policies: policies.iter().map(|p| (*p).to_owned()).collect(),
             ..UserRow::default()
         };
-        self.propose(command::Kind::PutUser(PutUser {
-            user: Some(user),
-            based_on: None,
-        }))
-        .await;
+        self.propose(command::Kind::PutUser(PutUser { user: Some(user), based_on: None })).await;
     }
 
     pub(crate) async fn key(&self, id: &str, user: &str, secret: &str) {
@@ -137,18 +125,12 @@ impl World {
         let key = AccessKeyRow {
             access_key_id: id.to_owned(),
             user: user.to_owned(),
-            secret: Some(Sealed {
-                key_id: "1".to_owned(),
-                ciphertext: ciphertext.into(),
-            }),
+            secret: Some(Sealed { key_id: "1".to_owned(), ciphertext: ciphertext.into() }),
             enabled: true,
             ..AccessKeyRow::default()
         };
-        self.propose(command::Kind::PutAccessKey(PutAccessKey {
-            key: Some(key),
-            based_on: None,
-        }))
-        .await;
+        self.propose(command::Kind::PutAccessKey(PutAccessKey { key: Some(key), based_on: None }))
+            .await;
     }
 
     pub(crate) async fn disable_key(&self, id: &str) {
@@ -206,12 +188,7 @@ impl World {
     }
 
     pub(crate) async fn bucket_policy(&self, name: &str, statements: &str) {
-        let view = self
-            .gateway
-            .metadata()
-            .control(Freshness::Linearizable)
-            .await
-            .unwrap();
+        let view = self.gateway.metadata().control(Freshness::Linearizable).await.unwrap();
         self.propose(command::Kind::PutBucketAccess(control::PutBucketAccess {
             name: name.to_owned(),
             bucket_id: view.bucket(name).unwrap().unwrap().id.0,
@@ -238,8 +215,7 @@ impl World {
             }),
             history: vec![],
         };
-        self.change_table(warehouse, name, entry_change::Change::Create(create))
-            .await;
+        self.change_table(warehouse, name, entry_change::Change::Create(create)).await;
     }
 
     /// Drops what [`Self::table`] has made. Its files stay.
@@ -249,8 +225,7 @@ impl World {
             expected_metadata_location: format!("s3://{warehouse}/{name}/metadata/0.metadata.json"),
             undrop: None,
         };
-        self.change_table(warehouse, name, entry_change::Change::Remove(remove))
-            .await;
+        self.change_table(warehouse, name, entry_change::Change::Remove(remove)).await;
     }
 
     /// Gives a table another name. Its id and its files stay.
@@ -260,8 +235,7 @@ impl World {
             to_name: to.to_owned(),
             ..RenameEntry::default()
         };
-        self.change_table(warehouse, from, entry_change::Change::Rename(rename))
-            .await;
+        self.change_table(warehouse, from, entry_change::Change::Rename(rename)).await;
     }
 
     async fn change_table(&self, warehouse: &str, name: &str, change: entry_change::Change) {
@@ -301,9 +275,7 @@ impl World {
         resource: &lakeport_gateway::Resource,
     ) -> bool {
         let context = self.context();
-        let decided = self
-            .gateway
-            .authorize(principal, action, resource, &context);
+        let decided = self.gateway.authorize(principal, action, resource, &context);
         decided.await.is_ok()
     }
 
@@ -318,11 +290,7 @@ fn warehouse_id(name: &str) -> Bytes {
 
 /// A request from some client.
 pub(crate) fn info(secure: bool) -> RequestInfo {
-    RequestInfo {
-        id: RequestId(7),
-        remote: IpAddr::from([10, 0, 0, 1]),
-        secure,
-    }
+    RequestInfo { id: RequestId(7), remote: IpAddr::from([10, 0, 0, 1]), secure }
 }
 
 /// Metadata whose confirmed state can be held back, as it is on a node that hears of things later.

@@ -57,11 +57,7 @@ impl Shared {
                     round = Round::of(result);
                 }
                 self.begin_attempts(&*self.map().await?, &mut attempts);
-                Ok(if attempts.groups.is_empty() {
-                    Round::Done
-                } else {
-                    round
-                })
+                Ok(if attempts.groups.is_empty() { Round::Done } else { round })
             })
             .await;
         }
@@ -93,12 +89,7 @@ impl Shared {
             if let Some(job) = attempts.begin(group.id, self) {
                 let (shared, id) = (Arc::clone(self), group.id);
                 attempts.running.spawn(async move {
-                    let filling = Filling {
-                        shared: &shared,
-                        placed,
-                        shards,
-                        job: &job,
-                    };
+                    let filling = Filling { shared: &shared, placed, shards, job: &job };
                     (id, attempt(Box::pin(filling.run())).await)
                 });
             }
@@ -120,10 +111,10 @@ impl Attempts {
     /// The job under which a group is filled, if now is the time for it.
     fn begin(&mut self, group: PlacementGroupId, shared: &Shared) -> Option<Arc<Job>> {
         let is_new = !self.groups.contains_key(&group);
-        let attempt = self.groups.entry(group).or_insert(Attempt {
-            due: Some(Instant::now()),
-            pause: RETRY_MIN,
-        });
+        let attempt = self
+            .groups
+            .entry(group)
+            .or_insert(Attempt { due: Some(Instant::now()), pause: RETRY_MIN });
         if attempt.due.is_none_or(|due| due > Instant::now()) {
             return None;
         }
@@ -257,11 +248,7 @@ impl Filling<'_> {
             Err(_) if self.shared.is_gone(write).await => return Ok(()),
             Err(error) => {
                 let is_lost = error.class() == ErrorClass::Corruption;
-                if is_lost
-                    && engine
-                        .is_off_previous(write, &self.placed, self.shards)
-                        .await
-                {
+                if is_lost && engine.is_off_previous(write, &self.placed, self.shards).await {
                     tracing::error!(write = %write.id(), %error, "an object or part is unrecoverable; continuing the move without it");
                     self.job.update(|view| view.writes_lost += 1);
                     return Ok(());

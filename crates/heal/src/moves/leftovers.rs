@@ -128,9 +128,7 @@ impl Shared {
         };
         // In a task of its own: the turn ends when they are gone for certain, whoever waits for it.
         let removed = tokio::spawn(removal.run()).await;
-        removed.map_err(|error| Error::Internal {
-            what: error.to_string(),
-        })?;
+        removed.map_err(|error| Error::Internal { what: error.to_string() })?;
         Ok(found)
     }
 }

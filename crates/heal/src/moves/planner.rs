@@ -231,9 +231,8 @@ fn is_on_one_node(group: &PlacementGroup, map: &ClusterMap) -> bool {
 /// Draining drives on which no position rests any more.
 fn empty_drives(map: &ClusterMap) -> Vec<DriveId> {
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
-    let used: BTreeSet<DriveId> = positions
-        .flat_map(|p| std::iter::once(p.drive).chain(p.previous))
-        .collect();
+    let used: BTreeSet<DriveId> =
+        positions.flat_map(|p| std::iter::once(p.drive).chain(p.previous)).collect();
     let drives = map.drives.values();
     let empty = drives.filter(|d| d.state == DriveState::DriveDraining && !used.contains(&d.id));
     empty.map(|drive| drive.id).collect()

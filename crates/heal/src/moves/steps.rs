@@ -45,8 +45,7 @@ impl Shared {
         let view = self.metadata.control(Freshness::Confirmed).await;
         let map = view.map_err(Error::from)?.map();
         let map = map.map_err(|e| Error::from(lakeport_metadata::MetadataError::from(e)))?;
-        map.filter(|map| placed.is_as_in(map))
-            .ok_or(NotYet::Changed)
+        map.filter(|map| placed.is_as_in(map)).ok_or(NotYet::Changed)
     }
 
     /// Has the map forget the previous drives of positions. Refused when the group has changed.

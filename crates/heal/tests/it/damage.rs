@@ -80,9 +80,7 @@ async fn what_a_read_finds_stays_recorded_until_it_is_repaired() {
     let (world, writes) = with_objects(1, 3 << 20).await;
     lose(&world, writes[0].id(), 0b1);
     for drive in &world.drives {
-        world
-            .shards
-            .write_fault(*drive, Some(WriteFault::FailFinish));
+        world.shards.write_fault(*drive, Some(WriteFault::FailFinish));
     }
     assert!(world.get("o0").await.unwrap() == body(0, 3 << 20));
     world.run(MINUTE).await;

@@ -63,9 +63,7 @@ async fn healthy_drives_are_asked_once() {
 async fn is_collected(grace: Option<&str>, free_percent: u64, age: Duration) -> bool {
     let world = World::new(Settings::default()).await;
     if let Some(grace) = grace {
-        world
-            .set(lakeport_settings::GARBAGE_GRACE.name(), grace)
-            .await;
+        world.set(lakeport_settings::GARBAGE_GRACE.name(), grace).await;
     }
     delete_some(&world, 1, age).await;
     world.watched.set_free(free_percent);
@@ -97,9 +95,7 @@ async fn what_a_backup_needs_is_kept_while_there_is_room() {
     let world = World::new(Settings::default()).await;
     delete_some(&world, 1, 2 * HOUR).await;
     let backup = lakeport_types::TimestampMs(world.clock.wall().0 - 60_000);
-    world
-        .healer
-        .hold_garbage(Box::new(move |_| Ok(Some(backup))));
+    world.healer.hold_garbage(Box::new(move |_| Ok(Some(backup))));
     delete_some(&world, 2, 2 * HOUR).await;
     world.run(10 * MINUTE).await;
     assert_eq!(world.shards.all_shards().len(), 2 * N_DRIVES);
@@ -144,10 +140,7 @@ async fn nothing_is_collected_before_a_restore_is_confirmed() {
     world.run(7 * HOUR).await;
     assert_eq!(world.shards.all_shards().len(), 2 * N_DRIVES);
     let jobs = world.healer.jobs();
-    assert!(
-        jobs.iter()
-            .all(|job| job.kind != lakeport_heal::JobKind::Orphans)
-    );
+    assert!(jobs.iter().all(|job| job.kind != lakeport_heal::JobKind::Orphans));
 
     let confirm = SetSetting {
         key: RESTORE_SETTING.to_owned(),
@@ -160,8 +153,5 @@ async fn nothing_is_collected_before_a_restore_is_confirmed() {
     world.run(7 * HOUR).await;
     assert_eq!(world.shards.all_shards(), Vec::new());
     let jobs = world.healer.jobs();
-    assert!(
-        jobs.iter()
-            .any(|job| job.kind == lakeport_heal::JobKind::Orphans)
-    );
+    assert!(jobs.iter().any(|job| job.kind == lakeport_heal::JobKind::Orphans));
 }

@@ -35,20 +35,14 @@ async fn a_commit_that_arrives_after_the_release_does_not_count_on_the_lost_driv
         }
     };
     let is_commit = |c: &command::Kind| matches!(c, command::Kind::CommitVersion(_));
-    theirs.before_index(
-        is_commit,
-        replace(world.clone(), world.drives[2], drive(11)),
-    );
+    theirs.before_index(is_commit, replace(world.clone(), world.drives[2], drive(11)));
     // More than one cell, so that the shard on the lost drive has bytes.
     let bytes = Bytes::from(vec![7; 1_500_000]);
     let putting = async {
         let late = put_request(&world.bucket, "late");
         let delayed = engine.put(late, body_of(bytes.clone())).await;
         assert_nothing_is_missed(&world).await;
-        assert!(
-            matches!(delayed, Err(Error::Unavailable { .. })),
-            "{delayed:?}"
-        );
+        assert!(matches!(delayed, Err(Error::Unavailable { .. })), "{delayed:?}");
 
         let (changed, rest) = (world.clone(), bytes.slice(500_000..));
         let rest = futures::stream::once(async move {

@@ -17,9 +17,7 @@ const LEN: usize = 500_000;
 async fn filled() -> World {
     let world = World::new(Settings::default()).await;
     for n in 0..12u8 {
-        world
-            .put(&format!("o{n}"), &Bytes::from(vec![n; LEN]))
-            .await;
+        world.put(&format!("o{n}"), &Bytes::from(vec![n; LEN])).await;
     }
     world
 }
@@ -29,10 +27,7 @@ async fn a_census_counts_and_writes_no_shard() {
     let world = filled().await;
     let census = async || {
         let job = world.ended(world.healer.start_census()).await;
-        assert_eq!(
-            (job.kind.clone(), job.state.clone()),
-            (JobKind::Verify, JobState::Done)
-        );
+        assert_eq!((job.kind.clone(), job.state.clone()), (JobKind::Verify, JobState::Done));
         assert_eq!(job.writes, 12);
         job.census.unwrap()
     };
@@ -42,10 +37,7 @@ async fn a_census_counts_and_writes_no_shard() {
     assert_eq!((whole.missing, whole.damaged, whole.unknown), (0, 0, 0));
 
     let shards = world.shards.all_shards();
-    let of_first: Vec<_> = shards
-        .iter()
-        .filter(|(_, s)| s.write == shards[0].1.write)
-        .collect();
+    let of_first: Vec<_> = shards.iter().filter(|(_, s)| s.write == shards[0].1.write).collect();
     let (drive, shard) = of_first[0];
     assert!(world.shards.lose(*drive, *shard));
     let (drive, shard) = of_first[1];
@@ -58,9 +50,7 @@ async fn a_census_counts_and_writes_no_shard() {
     }
     assert_eq!(world.shards.all_shards(), before);
 
-    world
-        .shards
-        .read_fault(world.drives[3], Some(ReadFault::Unknown));
+    world.shards.read_fault(world.drives[3], Some(ReadFault::Unknown));
     let found = census().await;
     assert_eq!(found.unknown, 12);
     assert_eq!((found.unreadable, found.least_margin), (1, Some(-1)));
@@ -121,9 +111,7 @@ async fn groups_that_lack_shards_are_found_at_once() {
     assert!(engine.owing_groups(home).await.unwrap().is_empty());
     world.lose(world.drives[0]).await;
     for n in 0..1_000 {
-        world
-            .put(&format!("o{n}"), &Bytes::from(vec![7; 40_000]))
-            .await;
+        world.put(&format!("o{n}"), &Bytes::from(vec![7; 40_000])).await;
     }
     let (mut n_backlogged, mut expected) = (0, BTreeSet::new());
     for group in world.map().await.placement_groups.keys() {
@@ -132,10 +120,7 @@ async fn groups_that_lack_shards_are_found_at_once() {
         n_backlogged += backlogged;
         expected.extend((backlogged > 0).then_some(*group));
     }
-    assert!(
-        n_backlogged > 500 && expected.len() > 1,
-        "more than one page"
-    );
+    assert!(n_backlogged > 500 && expected.len() > 1, "more than one page");
     assert_eq!(engine.owing_groups(home).await.unwrap(), expected);
 }
 
@@ -143,9 +128,7 @@ async fn groups_that_lack_shards_are_found_at_once() {
 async fn rotten_after(days: u32, every: Option<&str>) -> usize {
     let world = filled().await;
     if let Some(every) = every {
-        world
-            .set(lakeport_settings::SCRUB_EVERY.name(), every)
-            .await;
+        world.set(lakeport_settings::SCRUB_EVERY.name(), every).await;
     }
     let rotten = world.drives[0];
     for (drive, shard) in world.shards.all_shards() {
@@ -166,10 +149,7 @@ async fn rotten_after(days: u32, every: Option<&str>) -> usize {
 #[tokio::test(start_paused = true)]
 async fn everything_is_scrubbed_within_the_interval() {
     let some = rotten_after(2, None).await;
-    assert!(
-        some > 0 && some < 12,
-        "one group of three has had its turn: {some}"
-    );
+    assert!(some > 0 && some < 12, "one group of three has had its turn: {some}");
     assert_eq!(rotten_after(31, None).await, 0);
     assert_eq!(rotten_after(4, Some("3d")).await, 0);
     assert_eq!(rotten_after(31, Some("off")).await, 12);

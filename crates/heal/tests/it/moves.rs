@@ -33,10 +33,7 @@ async fn one_group() -> (World, DriveId) {
 
 /// A body that waits in its middle.
 fn halting(bytes: &Bytes, go_on: oneshot::Receiver<()>) -> BodyStream {
-    let (a, b) = (
-        bytes.slice(..bytes.len() / 2),
-        bytes.slice(bytes.len() / 2..),
-    );
+    let (a, b) = (bytes.slice(..bytes.len() / 2), bytes.slice(bytes.len() / 2..));
     let rest = futures::stream::once(async move {
         go_on.await.unwrap();
         Ok(b)
@@ -61,10 +58,7 @@ async fn a_release_waits_for_every_write_that_may_count_on_the_previous_drive() 
     // Not longer than a client may be silent.
     world.run(MINUTE - SECOND).await;
     let at_home = world.shards.all_shards();
-    assert!(
-        at_home.iter().filter(|(d, _)| *d == new).count() >= 16,
-        "copied"
-    );
+    assert!(at_home.iter().filter(|(d, _)| *d == new).count() >= 16, "copied");
     assert_eq!(world.n_moving().await, 1, "the write is still under way");
     go_on.send(()).unwrap();
     put.await.unwrap().unwrap();
@@ -137,15 +131,10 @@ async fn a_shard_on_a_drive_that_was_given_up_does_not_count() {
 #[tokio::test(start_paused = true)]
 async fn a_new_drive_that_dies_is_replaced_by_another() {
     let (world, new) = one_group().await;
-    world
-        .shards
-        .write_fault(new, Some(WriteFault::FailAppend(1)));
+    world.shards.write_fault(new, Some(WriteFault::FailAppend(1)));
     world.move_position(GROUP, 0, new).await;
     world.run(2 * MINUTE).await;
-    assert!(
-        world.shards.all_shards().iter().any(|(d, _)| *d == new),
-        "some were written"
-    );
+    assert!(world.shards.all_shards().iter().any(|(d, _)| *d == new), "some were written");
     assert_eq!(world.n_moving().await, 1);
     // Written by the new map, so that the previous drive has nothing of it.
     world.shards.end_faults();
@@ -278,10 +267,7 @@ async fn a_copy_is_left_behind_until_it_is_needed_no_more() {
     }
     let of = |drive| {
         let shards = world.shards.all_shards().into_iter();
-        shards
-            .filter(|(d, _)| *d == drive)
-            .map(|(_, s)| s)
-            .collect::<Vec<_>>()
+        shards.filter(|(d, _)| *d == drive).map(|(_, s)| s).collect::<Vec<_>>()
     };
     let left = of(previous);
     assert_eq!(left.len(), 16, "{left:?}");
@@ -332,10 +318,7 @@ async fn a_lost_write_moves_on_when_nothing_is_left_of_it() {
     for (drive, shard) in of_lost.iter().filter(|(drive, _)| *drive != previous) {
         assert!(world.shards.lose(*drive, *shard));
     }
-    let (_, last) = *of_lost
-        .iter()
-        .find(|(drive, _)| *drive == previous)
-        .unwrap();
+    let (_, last) = *of_lost.iter().find(|(drive, _)| *drive == previous).unwrap();
     assert!(world.shards.rot(previous, last, 7));
     world.move_position(GROUP, 0, new).await;
     world.run(20 * MINUTE).await;

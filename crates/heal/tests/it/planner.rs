@@ -33,11 +33,7 @@ async fn a_new_drive_gets_its_share() {
     assert!(positions.filter(|p| p.drive == drive(11)).count() >= 1);
     let mut jobs = world.healer.jobs().into_iter();
     let job = jobs.find(|job| job.kind == JobKind::Move).unwrap();
-    assert_eq!(
-        (job.state.clone(), job.writes_lost),
-        (JobState::Done, 0),
-        "{job:?}"
-    );
+    assert_eq!((job.state.clone(), job.writes_lost), (JobState::Done, 0), "{job:?}");
     assert!(job.groups_done >= 1 && job.bytes > 0, "{job:?}");
 }
 
@@ -48,14 +44,7 @@ async fn a_drive_that_is_drained_ends_empty_and_removed() {
     world.add(drive(11)).await;
     world.set(lakeport_settings::REBALANCE.name(), "off").await;
     world.run(5 * MINUTE).await;
-    assert!(
-        world
-            .map()
-            .await
-            .placement_groups
-            .values()
-            .all(|g| g.epoch == 1)
-    );
+    assert!(world.map().await.placement_groups.values().all(|g| g.epoch == 1));
     let drained = world.drives[1];
     world.set_state(drained, DriveState::DriveDraining).await;
     settle(&world).await;
@@ -103,18 +92,12 @@ async fn grow(world: &World, new: DriveId) {
                 parity: 1,
                 most_per_node: 1,
                 positions: [world.drives[1], new]
-                    .map(|drive| Position {
-                        drive_id: bytes_of(drive.0),
-                        ..Position::default()
-                    })
+                    .map(|drive| Position { drive_id: bytes_of(drive.0), ..Position::default() })
                     .to_vec(),
                 ..PlacementGroupRow::default()
             }],
         }),
-        Kind::OpenLayout(OpenLayout {
-            layout_generation: 2,
-            close_older: true,
-        }),
+        Kind::OpenLayout(OpenLayout { layout_generation: 2, close_older: true }),
     ];
     for command in commands {
         world.propose(command).await;
@@ -163,11 +146,9 @@ async fn only_so_many_positions_move_to_a_drive_at_a_time() {
             tokio::time::sleep(SECOND).await;
         }
     };
-    let _ = tokio::time::timeout(
-        60 * MINUTE,
-        futures::future::join(looking, world.run(60 * MINUTE)),
-    )
-    .await;
+    let _ =
+        tokio::time::timeout(60 * MINUTE, futures::future::join(looking, world.run(60 * MINUTE)))
+            .await;
     assert_eq!(most, 64);
     let state = world.map().await.drives[&drained].state;
     assert_eq!(state, DriveState::DriveRemoved);

@@ -7,20 +7,13 @@ use lakeport_shard::testing::ReadFault;
 use std::time::Duration;
 
 fn body(seed: u8, len: usize) -> Bytes {
-    (0..len)
-        .map(|i| (i as u8).wrapping_mul(31) ^ seed)
-        .collect()
+    (0..len).map(|i| (i as u8).wrapping_mul(31) ^ seed).collect()
 }
 
 async fn filled(settings: Settings) -> World {
     let world = World::new(settings).await;
     for n in 0..12u8 {
-        world
-            .put(
-                &format!("o{n}"),
-                &body(n, 100_000 + usize::from(n) * 333_333),
-            )
-            .await;
+        world.put(&format!("o{n}"), &body(n, 100_000 + usize::from(n) * 333_333)).await;
     }
     world
 }
@@ -111,11 +104,7 @@ async fn rot_is_found_by_a_heal_alone() {
         }
     }
     let job = world.ended(world.healer.start_heal()).await;
-    assert_eq!(
-        (job.shards_healed, job.shards_left, job.writes_lost),
-        (rotten, 0, 0),
-        "{job:?}"
-    );
+    assert_eq!((job.shards_healed, job.shards_left, job.writes_lost), (rotten, 0, 0), "{job:?}");
     world.lose(world.drives[2]).await;
     world.lose(world.drives[3]).await;
     check(&world).await;

@@ -139,11 +139,7 @@ async fn objects_leave_a_former_layout() {
     world.expand(NEW).await;
     world.set(lakeport_settings::REBALANCE.name(), "off").await;
     world.run(5 * MINUTE).await;
-    assert_eq!(
-        stored(&world, FORMER).await,
-        before,
-        "not against the will of operators"
-    );
+    assert_eq!(stored(&world, FORMER).await, before, "not against the will of operators");
     world.set(lakeport_settings::REBALANCE.name(), "on").await;
     world.run(5 * MINUTE).await;
 
@@ -159,10 +155,7 @@ async fn objects_leave_a_former_layout() {
     let jobs: Vec<_> = jobs.collect();
     assert_eq!(jobs.len(), 2, "one for each home");
     for job in &jobs {
-        assert_eq!(
-            (job.state.clone(), job.message.as_str()),
-            (JobState::Done, "")
-        );
+        assert_eq!((job.state.clone(), job.message.as_str()), (JobState::Done, ""));
         assert_eq!(job.groups_done, job.groups_total);
     }
     assert_eq!(jobs.iter().map(|job| job.bytes).sum::<u64>(), bytes);
@@ -172,11 +165,7 @@ async fn objects_leave_a_former_layout() {
     world.run(2 * MINUTE).await;
     let shards = world.shards.all_shards().into_iter();
     let writes: BTreeSet<_> = shards.map(|(_, shard)| shard.write).collect();
-    assert_eq!(
-        writes.len(),
-        3 + 3 + 20,
-        "of objects, parts, and the other bucket"
-    );
+    assert_eq!(writes.len(), 3 + 3 + 20, "of objects, parts, and the other bucket");
     for (name, bytes) in &all {
         assert!(world.get(name).await.unwrap() == *bytes, "{name}");
     }
@@ -226,10 +215,7 @@ async fn a_job_that_leaves_objects_behind_has_failed() {
     world.expand(NEW).await;
     world.run(3 * MINUTE).await;
     let jobs = world.healer.jobs();
-    let jobs: Vec<_> = jobs
-        .iter()
-        .filter(|job| job.kind == JobKind::Restripe)
-        .collect();
+    let jobs: Vec<_> = jobs.iter().filter(|job| job.kind == JobKind::Restripe).collect();
     assert!(jobs.len() > 1, "it is tried again");
     for job in &jobs {
         assert_eq!(job.state, JobState::Failed);

@@ -100,11 +100,7 @@ async fn add_nodes(world: &World, fault: Fault) -> Arc<Nodes> {
         world.propose(Kind::StartIncarnation(start)).await;
     }
     let healers = OTHERS.map(|node| (node, world.healer_over(world.metadata.clone())));
-    let nodes = Arc::new(Nodes {
-        healers: healers.into(),
-        fault,
-        calls: Mutex::default(),
-    });
+    let nodes = Arc::new(Nodes { healers: healers.into(), fault, calls: Mutex::default() });
     world.healer.join_cluster(NodeId(1), nodes.clone());
     for (node, healer) in &nodes.healers {
         healer.join_cluster(NodeId(*node), nodes.clone());
@@ -159,24 +155,15 @@ async fn assert_no_damage(world: &World) {
     }
 }
 
-const FAULTS: [Fault; 5] = [
-    Fault::None,
-    Fault::Refuses,
-    Fault::Hangs,
-    Fault::Dies,
-    Fault::LosesReports,
-];
+const FAULTS: [Fault; 5] =
+    [Fault::None, Fault::Refuses, Fault::Hangs, Fault::Dies, Fault::LosesReports];
 
 #[tokio::test(start_paused = true)]
 async fn verify_counts_every_write_once() {
     for fault in FAULTS {
         let world = slow_world(6).await;
         let nodes = add_nodes(&world, fault).await;
-        let bytes: u64 = writes(&world)
-            .await
-            .iter()
-            .map(WriteRef::stored_bytes)
-            .sum();
+        let bytes: u64 = writes(&world).await.iter().map(WriteRef::stored_bytes).sum();
         world.shards.reset_counters();
         let job = ended(&world, world.healer.start_census()).await;
         assert_eq!(job.state, JobState::Done, "{fault:?}: {job:?}");

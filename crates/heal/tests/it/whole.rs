@@ -8,9 +8,7 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub(crate) fn body(seed: u8, len: usize) -> Bytes {
-    (0..len)
-        .map(|i| (i as u8).wrapping_mul(31) ^ seed)
-        .collect()
+    (0..len).map(|i| (i as u8).wrapping_mul(31) ^ seed).collect()
 }
 
 /// Objects in buckets of two index groups.

@@ -95,11 +95,7 @@ fn initialize(drives: &[DriveId], n_groups: u32) -> control::Initialize {
             feature_level: FEATURE_LEVEL,
             ..Default::default()
         }],
-        pools: vec![control::PoolRow {
-            pool_id: 1,
-            name: "all".to_owned(),
-            ..Default::default()
-        }],
+        pools: vec![control::PoolRow { pool_id: 1, name: "all".to_owned(), ..Default::default() }],
         drives: drives.iter().copied().map(drive_row).collect(),
         placement_groups: (1..=n_groups).map(group).collect(),
         index_groups: (1..=2)
@@ -129,10 +125,7 @@ pub(crate) fn put_request<'a>(bucket: &'a BucketHandle, name: &str) -> PutReques
     PutRequest {
         bucket,
         key: ObjectKey::new(name).unwrap(),
-        meta: ObjectMeta {
-            owner: "alice".to_owned(),
-            ..ObjectMeta::default()
-        },
+        meta: ObjectMeta { owner: "alice".to_owned(), ..ObjectMeta::default() },
         size: None,
         precondition: Precondition::default(),
         retry: None,
@@ -162,10 +155,7 @@ impl World {
             .propose_control(command::Kind::Initialize(initialize(&drives, n_groups)))
             .await
             .unwrap();
-        assert!(
-            matches!(bootstrapped, outcome::Kind::Done(_)),
-            "{bootstrapped:?}"
-        );
+        assert!(matches!(bootstrapped, outcome::Kind::Done(_)), "{bootstrapped:?}");
         let shards = MemShards::new(&drives);
         let watched = Watched::new(shards.clone());
         let write_ids = WriteIds::new(metadata.clone(), NodeId(1), 1);
@@ -182,25 +172,8 @@ impl World {
         let bucket = make_bucket(&engine, "bucket").await;
         let other = make_bucket(&engine, "other").await;
         assert_ne!(bucket.group, other.group, "writes have several homes");
-        let healer = Healer::new(
-            settings,
-            engine.clone(),
-            metadata.clone(),
-            clock.clone(),
-            duties,
-        );
-        Self {
-            engine,
-            metadata,
-            shards,
-            watched,
-            clock,
-            write_ids,
-            healer,
-            drives,
-            bucket,
-            other,
-        }
+        let healer = Healer::new(settings, engine.clone(), metadata.clone(), clock.clone(), duties);
+        Self { engine, metadata, shards, watched, clock, write_ids, healer, drives, bucket, other }
     }
 
     pub(crate) async fn put(&self, name: &str, bytes: &Bytes) {
@@ -302,9 +275,7 @@ impl World {
     /// Adds an empty drive.
     pub(crate) async fn add(&self, new: DriveId) {
         self.shards.add(new);
-        let add = command::Kind::AddDrive(AddDrive {
-            drive: Some(drive_row(new)),
-        });
+        let add = command::Kind::AddDrive(AddDrive { drive: Some(drive_row(new)) });
         self.propose(add).await;
     }
 
@@ -325,10 +296,8 @@ impl World {
         let groups = groups.map(|id| group_row(&self.drives, id, 2, 3)).collect();
         let add = command::Kind::AddPlacementGroups(AddPlacementGroups { groups });
         self.propose(add).await;
-        let open = command::Kind::OpenLayout(OpenLayout {
-            layout_generation: 2,
-            close_older: true,
-        });
+        let open =
+            command::Kind::OpenLayout(OpenLayout { layout_generation: 2, close_older: true });
         self.propose(open).await;
     }
 

@@ -14,24 +14,12 @@ const TABLE_BUCKET_NAMES: [(Action, &str); 12] = [
     (Action::DeleteWarehouse, "s3tables:DeleteTableBucket"),
     (Action::GetWarehouse, "s3tables:GetTableBucket"),
     (Action::ListWarehouses, "s3tables:ListTableBuckets"),
-    (
-        Action::PutWarehouseEncryption,
-        "s3tables:PutTableBucketEncryption",
-    ),
-    (
-        Action::GetWarehouseEncryption,
-        "s3tables:GetTableBucketEncryption",
-    ),
-    (
-        Action::DeleteWarehouseEncryption,
-        "s3tables:DeleteTableBucketEncryption",
-    ),
+    (Action::PutWarehouseEncryption, "s3tables:PutTableBucketEncryption"),
+    (Action::GetWarehouseEncryption, "s3tables:GetTableBucketEncryption"),
+    (Action::DeleteWarehouseEncryption, "s3tables:DeleteTableBucketEncryption"),
     (Action::PutWarehousePolicy, "s3tables:PutTableBucketPolicy"),
     (Action::GetWarehousePolicy, "s3tables:GetTableBucketPolicy"),
-    (
-        Action::DeleteWarehousePolicy,
-        "s3tables:DeleteTableBucketPolicy",
-    ),
+    (Action::DeleteWarehousePolicy, "s3tables:DeleteTableBucketPolicy"),
     (
         Action::PutWarehouseMaintenanceConfiguration,
         "s3tables:PutTableBucketMaintenanceConfiguration",
@@ -74,10 +62,7 @@ impl Action {
 
     /// Whether it can put rights into hands that keep them: by a new key, a policy or a group.
     pub fn hands_out_rights(self) -> bool {
-        matches!(
-            self,
-            Self::CreateAccessKey | Self::AttachPolicy | Self::AddUserToGroup
-        )
+        matches!(self, Self::CreateAccessKey | Self::AttachPolicy | Self::AddUserToGroup)
     }
 }
 
@@ -99,10 +84,7 @@ impl<'a> Names<'a> {
         let known = TABLE_BUCKET_NAMES.iter();
         let mut known = known.filter(|_| name.starts_with("s3tables:"));
         let other = known.find(|(action, _)| action.as_str() == name);
-        Self {
-            name,
-            other: other.map(|(_, other)| *other),
-        }
+        Self { name, other: other.map(|(_, other)| *other) }
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = &'a str> {
@@ -117,9 +99,7 @@ mod tests {
 
     #[test]
     fn names_are_distinct_and_lead_back() {
-        let names = Action::ALL
-            .iter()
-            .flat_map(|a| Names::of(a.as_str()).iter());
+        let names = Action::ALL.iter().flat_map(|a| Names::of(a.as_str()).iter());
         let names: BTreeSet<_> = names.collect();
         assert_eq!(names.len(), Action::ALL.len() + TABLE_BUCKET_NAMES.len());
         for &action in Action::ALL {
@@ -136,10 +116,7 @@ mod tests {
         }
         let on_tables = Action::ALL.iter().map(|a| a.as_str());
         let on_tables = on_tables.filter(|name| name.starts_with("s3tables:"));
-        assert_eq!(
-            on_tables.flat_map(|name| Names::of(name).iter()).count(),
-            75
-        );
+        assert_eq!(on_tables.flat_map(|name| Names::of(name).iter()).count(), 75);
     }
 
     #[test]

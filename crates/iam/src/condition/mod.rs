@@ -77,14 +77,9 @@ pub(crate) fn is_condition_key(key: &str) -> bool {
 /// Whether a key may be a policy variable. What a client chooses freely may not, and neither may a tag.
 pub(crate) fn is_variable(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    let is_of_request = [
-        "aws:referer",
-        "aws:useragent",
-        "s3:x-amz-",
-        "s3:object-lock-",
-    ]
-    .iter()
-    .any(|start| key.starts_with(start));
+    let is_of_request = ["aws:referer", "aws:useragent", "s3:x-amz-", "s3:object-lock-"]
+        .iter()
+        .any(|start| key.starts_with(start));
     is_condition_key(&key) && !is_of_request && !key.contains("objecttag")
 }
 

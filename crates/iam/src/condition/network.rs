@@ -32,10 +32,7 @@ impl Network {
             }
             Some(bits) => bits.parse().ok().filter(|b| *b <= width)?,
         };
-        Some(Self {
-            address,
-            prefix_bits,
-        })
+        Some(Self { address, prefix_bits })
     }
 
     /// Whether an address is in it. An IPv4 address mapped into IPv6 is the IPv4 address.

@@ -20,17 +20,11 @@ pub(super) enum Order {
 /// What is compared, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Comparison {
-    Text {
-        negated: bool,
-        wildcards: bool,
-        ignore_case: bool,
-    },
+    Text { negated: bool, wildcards: bool, ignore_case: bool },
     Number(Order),
     Date(Order),
     Bool,
-    Address {
-        negated: bool,
-    },
+    Address { negated: bool },
     Null,
 }
 
@@ -58,11 +52,7 @@ impl Operator {
         if comparison == Comparison::Null && (if_exists || quantifier != Quantifier::None) {
             return Err(unknown(name));
         }
-        Ok(Self {
-            quantifier,
-            if_exists,
-            comparison,
-        })
+        Ok(Self { quantifier, if_exists, comparison })
     }
 }
 
@@ -74,11 +64,7 @@ fn comparison(name: &str) -> Option<Comparison> {
         return self::order(order).map(Comparison::Date);
     }
     let text = |negated, wildcards, ignore_case| {
-        Some(Comparison::Text {
-            negated,
-            wildcards,
-            ignore_case,
-        })
+        Some(Comparison::Text { negated, wildcards, ignore_case })
     };
     match name {
         "StringEquals" => text(false, false, false),

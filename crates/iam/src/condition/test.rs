@@ -29,18 +29,10 @@ pub(super) enum Test {
 impl Test {
     pub(super) fn parse(comparison: Comparison, values: &[String]) -> Result<Self, String> {
         match comparison {
-            Comparison::Text {
-                negated,
-                wildcards,
-                ignore_case,
-            } => {
-                let patterns = values
-                    .iter()
-                    .map(|v| Pattern::with_variables(v, wildcards, ignore_case));
-                Ok(Self::Text {
-                    negated,
-                    patterns: patterns.collect::<Result<_, _>>()?,
-                })
+            Comparison::Text { negated, wildcards, ignore_case } => {
+                let patterns =
+                    values.iter().map(|v| Pattern::with_variables(v, wildcards, ignore_case));
+                Ok(Self::Text { negated, patterns: patterns.collect::<Result<_, _>>()? })
             }
             Comparison::Number(order) => {
                 Ok(Self::Number(order, each(values, "a number", parse_number)?))
@@ -108,17 +100,13 @@ fn each<T>(
     what: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, String> {
-    let parsed = values
-        .iter()
-        .map(|v| parse(v).ok_or_else(|| format!("{v:?} is not {what}")));
+    let parsed = values.iter().map(|v| parse(v).ok_or_else(|| format!("{v:?} is not {what}")));
     parsed.collect()
 }
 
 fn parse_number(text: &str) -> Option<f64> {
     // Digits only: "inf", "NaN" and "1e999" are no numbers of a policy.
-    let digits = text
-        .bytes()
-        .all(|b| b.is_ascii_digit() || b"+-.".contains(&b));
+    let digits = text.bytes().all(|b| b.is_ascii_digit() || b"+-.".contains(&b));
     text.parse().ok().filter(|n: &f64| digits && n.is_finite())
 }
 

@@ -123,10 +123,7 @@ impl Selection {
     /// The actions that govern nothing here.
     pub(super) fn omitted(&self) -> impl Iterator<Item = String> {
         let is_unused = |name: &&String| {
-            let alone = Self {
-                included: vec![(*name).clone()],
-                excluded: Vec::new(),
-            };
+            let alone = Self { included: vec![(*name).clone()], excluded: Vec::new() };
             Action::from_name(name).is_none() && alone.translate(false, false).is_empty()
         };
         self.included.iter().filter(is_unused).cloned()

@@ -7,12 +7,7 @@ use super::{matches, texts};
 use serde_json::{Map, Value};
 
 /// Keys that every request has in MinIO, if only with an empty value.
-const ALWAYS_SET: [&str; 4] = [
-    "s3:versionid",
-    "aws:Referer",
-    "aws:UserAgent",
-    "aws:username",
-];
+const ALWAYS_SET: [&str; 4] = ["s3:versionid", "aws:Referer", "aws:UserAgent", "aws:username"];
 
 /// Actions for which MinIO does not read the tags of the stored object.
 const WITHOUT_STORED_TAGS: [&str; 3] = ["s3:PutObject", "s3:PutObjectTagging", "s3:DeleteObject"];
@@ -25,11 +20,7 @@ pub(super) fn translate(
     let mut translated = Value::Null;
     for (operator, keys) in conditions.into_iter().flatten() {
         for (key, values) in keys.as_object().ok_or("a condition must be an object")? {
-            let key = if key == "aws:userid" {
-                "aws:username"
-            } else {
-                key
-            };
+            let key = if key == "aws:userid" { "aws:username" } else { key };
             let values = texts(values);
             if key.starts_with(crate::EXISTING_OBJECT_TAG)
                 && let Some(action) = WITHOUT_STORED_TAGS.iter().find(|a| actions.matches(a))

@@ -63,10 +63,7 @@ pub fn translate(document: &Value, bucket: Option<&str>) -> Result<Translation, 
         .map(|()| document)
     };
     for (at, source) in items(&document["Statement"]).iter().enumerate() {
-        let failed = |reason| Error::Statement {
-            statement: at + 1,
-            reason,
-        };
+        let failed = |reason| Error::Statement { statement: at + 1, reason };
         let source = Statement::deserialize(source).map_err(|e| failed(e.to_string()))?;
         let translated = source.translate(bucket.is_some(), &mut translation);
         for statement in translated.map_err(failed)? {
@@ -195,9 +192,8 @@ pub fn named_paths(document: &Value) -> BTreeSet<String> {
     let mut paths = BTreeSet::new();
     for statement in items(&document["Statement"]) {
         let conditions = statement["Condition"].as_object().into_iter().flatten();
-        let prefixes: Vec<String> = conditions
-            .flat_map(|(_, keys)| texts(&keys["s3:prefix"]))
-            .collect();
+        let prefixes: Vec<String> =
+            conditions.flat_map(|(_, keys)| texts(&keys["s3:prefix"])).collect();
         let resources = ["Resource", "NotResource"].map(|name| texts(&statement[name]));
         for path in resources.iter().flatten().flat_map(|r| r.strip_prefix(ARN)) {
             let bucket = path.split('/').next().unwrap_or(path);

@@ -58,9 +58,7 @@ impl Resources {
             false => vec![(&[Scope::Bucket], buckets), (&[Scope::Object], objects)],
         };
         let parts = parts.into_iter();
-        Ok(parts
-            .filter_map(|(scopes, paths)| Some((scopes, self.element(&paths)?)))
-            .collect())
+        Ok(parts.filter_map(|(scopes, paths)| Some((scopes, self.element(&paths)?))).collect())
     }
 
     fn element(&self, paths: &BTreeSet<String>) -> Option<Element> {
@@ -78,8 +76,7 @@ fn path(arn: &str) -> Result<&str, String> {
     // MinIO does not know these escapes.
     let has_escape = ["${*}", "${?}", "${$}"].iter().any(|e| arn.contains(e));
     let path = arn.strip_prefix(ARN).or((arn == "*").then_some(arn));
-    path.filter(|_| !has_escape)
-        .ok_or_else(|| format!("the resource {arn:?} can't be translated"))
+    path.filter(|_| !has_escape).ok_or_else(|| format!("the resource {arn:?} can't be translated"))
 }
 
 fn is_literal(path: &str) -> bool {

@@ -33,10 +33,8 @@ impl BucketPolicy {
         for (at, mut raw) in read(document)?.statements.into_iter().enumerate() {
             let named = raw.principal.iter().flat_map(|named| &named.0);
             principals.extend(named.filter(|name| *name != "*").cloned());
-            raw.sid = raw
-                .sid
-                .filter(|sid| !sid.is_empty())
-                .or_else(|| Some(format!("#{}", at + 1)));
+            raw.sid =
+                raw.sid.filter(|sid| !sid.is_empty()).or_else(|| Some(format!("#{}", at + 1)));
             let (named, statement) =
                 statement(raw, bucket).map_err(|reason| in_statement(at, reason))?;
             match named {
@@ -57,10 +55,7 @@ impl BucketPolicy {
         let policy = |statements| Arc::new(Policy { statements });
         Ok(Self {
             everybody: policy(everybody),
-            users: users
-                .into_iter()
-                .map(|(name, statements)| (name, policy(statements)))
-                .collect(),
+            users: users.into_iter().map(|(name, statements)| (name, policy(statements))).collect(),
             principals,
         })
     }
@@ -105,10 +100,7 @@ impl BucketPolicy {
 
     /// Whether it allows everybody something, under any condition.
     pub fn allows_everybody(&self) -> bool {
-        self.everybody
-            .statements
-            .iter()
-            .any(|s| s.effect == Effect::Allow)
+        self.everybody.statements.iter().any(|s| s.effect == Effect::Allow)
     }
 }
 
@@ -120,51 +112,26 @@ fn statement(
     mut raw: RawStatement,
     bucket: &str,
 ) -> Result<(Option<Vec<String>>, Statement), String> {
-    let named = raw
-        .principal
-        .take()
-        .ok_or("a bucket policy must have a Principal")?
-        .0;
+    let named = raw.principal.take().ok_or("a bucket policy must have a Principal")?.0;
     if named.is_empty() {
         return Err("the list of principals is empty".to_owned());
     }
     if named.len() > NAMED_USERS_MAX {
-        return Err(format!(
-            "it names more than {NAMED_USERS_MAX} users; use a group's policy"
-        ));
+        return Err(format!("it names more than {NAMED_USERS_MAX} users; use a group's policy"));
     }
     let users = match named.iter().any(|name| name == "*") {
         true => None,
-        false => Some(
-            named
-                .iter()
-                .map(|name| user_name(name))
-                .collect::<Result<_, _>>()?,
-        ),
+        false => Some(named.iter().map(|name| user_name(name)).collect::<Result<_, _>>()?),
     };
-    let resources = raw
-        .resource
-        .as_ref()
-        .or(raw.not_resource.as_ref())
-        .ok_or("Resource is missing")?;
-    if let Some(other) = resources
-        .0
-        .iter()
-        .find(|resource| !is_in_bucket(resource, bucket))
-    {
+    let resources =
+        raw.resource.as_ref().or(raw.not_resource.as_ref()).ok_or("Resource is missing")?;
+    if let Some(other) = resources.0.iter().find(|resource| !is_in_bucket(resource, bucket)) {
         return Err(format!("{other:?} is not in bucket {bucket}"));
     }
     let is_s3 = |action: &str| {
-        action == "*"
-            || action
-                .get(..3)
-                .is_some_and(|start| start.eq_ignore_ascii_case("s3:"))
+        action == "*" || action.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("s3:"))
     };
-    if let Some(other) = raw
-        .action
-        .iter()
-        .flat_map(|texts| &texts.0)
-        .find(|action| !is_s3(action))
+    if let Some(other) = raw.action.iter().flat_map(|texts| &texts.0).find(|action| !is_s3(action))
     {
         return Err(format!("{other:?} is not an S3 action"));
     }
@@ -185,11 +152,8 @@ fn user_name(principal: &str) -> Result<String, String> {
         Some(rest) => rest.rsplit_once(":user/").map(|(_, name)| name),
     };
     let shaped = |n: &&str| {
-        !n.is_empty()
-            && n.chars()
-                .all(|c| c.is_ascii_alphanumeric() || "._@+-=".contains(c))
+        !n.is_empty() && n.chars().all(|c| c.is_ascii_alphanumeric() || "._@+-=".contains(c))
     };
     let name = name.filter(shaped);
-    name.map(str::to_owned)
-        .ok_or_else(|| format!("{principal:?} is not a user name or user ARN"))
+    name.map(str::to_owned).ok_or_else(|| format!("{principal:?} is not a user name or user ARN"))
 }

@@ -65,10 +65,7 @@ impl Policy {
 
     /// Whether it has a condition on the tags of a stored object.
     pub fn needs_object_tags(&self) -> bool {
-        let mut conditions = self
-            .statements
-            .iter()
-            .flat_map(|statement| &statement.conditions);
+        let mut conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
         conditions.any(Condition::is_on_existing_tag)
     }
 }
@@ -86,30 +83,20 @@ fn check_actions(document: &str) -> Result<(), Error> {
 
 fn read(document: &str) -> Result<RawPolicy, Error> {
     if document.len() > POLICY_BYTES_MAX {
-        return Err(Error::TooLarge {
-            bytes: document.len(),
-            max: POLICY_BYTES_MAX,
-        });
+        return Err(Error::TooLarge { bytes: document.len(), max: POLICY_BYTES_MAX });
     }
-    let raw: RawPolicy = serde_json::from_str(document).map_err(|e| Error::Malformed {
-        reason: e.to_string(),
-    })?;
+    let raw: RawPolicy =
+        serde_json::from_str(document).map_err(|e| Error::Malformed { reason: e.to_string() })?;
     if let Some(found) = raw.version.clone().filter(|v| v != VERSION) {
         return Err(Error::Version { found });
     }
     let found = raw.statements.len();
     if !(1..=STATEMENTS_MAX).contains(&found) {
-        return Err(Error::Statements {
-            found,
-            max: STATEMENTS_MAX,
-        });
+        return Err(Error::Statements { found, max: STATEMENTS_MAX });
     }
     Ok(raw)
 }
 
 fn in_statement(at: usize, reason: String) -> Error {
-    Error::Statement {
-        statement: at + 1,
-        reason,
-    }
+    Error::Statement { statement: at + 1, reason }
 }

@@ -125,9 +125,7 @@ impl<'de> Deserialize<'de> for Scalars {
             serde_json::Value::String(text) => Ok(text),
             serde_json::Value::Bool(b) => Ok(b.to_string()),
             serde_json::Value::Number(n) => Ok(n.to_string()),
-            _ => Err(D::Error::custom(
-                "a condition's values must be strings, numbers or booleans",
-            )),
+            _ => Err(D::Error::custom("a condition's values must be strings, numbers or booleans")),
         });
         texts.collect::<Result<_, _>>().map(Scalars)
     }

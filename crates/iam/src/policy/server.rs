@@ -66,10 +66,7 @@ mod tests {
             ),
             (when(r#""StringNotEquals":{"aws:username":"etl"}"#), false),
             (when(r#""Bool":{"aws:SecureTransport":"false"}"#), false),
-            (
-                when(r#""NotIpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#),
-                false,
-            ),
+            (when(r#""NotIpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#), false),
         ] {
             let policy = policy(&rest);
             let denial =

@@ -264,9 +264,7 @@ pub(super) fn action_pattern(text: &str) -> Result<Pattern, String> {
     let name = text.split_once(':').map_or("", |(_, name)| name);
     let shaped = !name.is_empty()
         && text.len() <= ACTION_CHARS_MAX
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "*?".contains(c));
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "*?".contains(c));
     if !shaped || !service(text).is_some_and(known) {
         return Err(format!("{text:?} is not a valid action"));
     }
@@ -280,9 +278,7 @@ pub(super) fn action_pattern(text: &str) -> Result<Pattern, String> {
 fn resource_pattern(text: &str) -> Result<Pattern, String> {
     if text.len() > RESOURCE_BYTES_MAX {
         let len = text.len();
-        return Err(format!(
-            "a resource has {len} bytes; the limit is {RESOURCE_BYTES_MAX}"
-        ));
+        return Err(format!("a resource has {len} bytes; the limit is {RESOURCE_BYTES_MAX}"));
     }
     if text != "*" && !RESOURCE_PREFIXES.iter().any(|p| text.starts_with(p)) {
         return Err(format!(

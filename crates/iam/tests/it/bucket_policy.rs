@@ -62,12 +62,7 @@ fn refusals() {
     }
     let about = |resource: &str| policy(r#""*""#, "Allow").replace("arn:aws:s3:::lake/*", resource);
     assert!(!refused(&about("arn:aws:s3:::lake")));
-    for resource in [
-        "*",
-        "arn:aws:s3:::*s/x",
-        "arn:aws:s3:::lakes/x",
-        "arn:aws:s3:::other/*",
-    ] {
+    for resource in ["*", "arn:aws:s3:::*s/x", "arn:aws:s3:::lakes/x", "arn:aws:s3:::other/*"] {
         assert!(refused(&about(resource)), "{resource}");
     }
     let without = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow",
@@ -78,20 +73,15 @@ fn refusals() {
 }
 
 fn with_condition(condition: &str) -> BucketPolicy {
-    let document = policy(r#""*""#, "Allow").replace(
-        r#""Action""#,
-        &format!(r#""Condition":{condition},"Action""#),
-    );
+    let document = policy(r#""*""#, "Allow")
+        .replace(r#""Action""#, &format!(r#""Condition":{condition},"Action""#));
     BucketPolicy::parse(&document, "lake").unwrap()
 }
 
 #[test]
 fn only_narrow_networks_make_a_policy_private() {
     let is_public = |operator: &str, network: &str| {
-        with_condition(&format!(
-            r#"{{"{operator}":{{"aws:SourceIp":"{network}"}}}}"#
-        ))
-        .is_public()
+        with_condition(&format!(r#"{{"{operator}":{{"aws:SourceIp":"{network}"}}}}"#)).is_public()
     };
     assert!(!is_public("IpAddress", "10.0.0.0/8"));
     assert!(is_public("IpAddress", "0.0.0.0/1"));
@@ -106,16 +96,8 @@ fn the_names_of_tags_keep_their_case() {
         let policies = policy.about(None).map(AsRef::as_ref);
         evaluate(policies, "s3:GetObject", "arn:aws:s3:::lake/k", context).is_allowed()
     };
-    assert!(allows(EvalContext::new().set_tag(
-        EXISTING_OBJECT_TAG,
-        "Level",
-        "open"
-    )));
-    assert!(!allows(EvalContext::new().set_tag(
-        EXISTING_OBJECT_TAG,
-        "level",
-        "open"
-    )));
+    assert!(allows(EvalContext::new().set_tag(EXISTING_OBJECT_TAG, "Level", "open")));
+    assert!(!allows(EvalContext::new().set_tag(EXISTING_OBJECT_TAG, "level", "open")));
     assert!(!allows(
         EvalContext::new()
             .set_tag(EXISTING_OBJECT_TAG, "Level", "open")

@@ -71,11 +71,7 @@ fn dates() {
         // 2026-01-25T23:52:59Z.
         let mut context = EvalContext::new();
         context.set_time(TimestampMs(1_769_385_179_000));
-        assert_eq!(
-            allows(&condition, &context),
-            expected,
-            "{operator} {policy}"
-        );
+        assert_eq!(allows(&condition, &context), expected, "{operator} {policy}");
     };
     check("DateEquals", "2026-01-25T23:52:59Z", true);
     check("DateEquals", "2026-01-26T00:52:59+01:00", true);
@@ -95,32 +91,17 @@ fn dates() {
 #[test]
 fn truth_and_addresses() {
     let secure = context(&[("aws:SecureTransport", &["true"])]);
-    assert!(allows(
-        r#"{"Bool":{"aws:SecureTransport":"true"}}"#,
-        &secure
-    ));
+    assert!(allows(r#"{"Bool":{"aws:SecureTransport":"true"}}"#, &secure));
     assert!(allows(r#"{"Bool":{"aws:securetransport":true}}"#, &secure));
-    assert!(!allows(
-        r#"{"Bool":{"aws:SecureTransport":"false"}}"#,
-        &secure
-    ));
+    assert!(!allows(r#"{"Bool":{"aws:SecureTransport":"false"}}"#, &secure));
     let check = |operator: &str, networks: &str, address: &str, expected| {
         let condition = format!(r#"{{"{operator}":{{"aws:SourceIp":{networks}}}}}"#);
         let context = context(&[("aws:SourceIp", &[address])]);
-        assert_eq!(
-            allows(&condition, &context),
-            expected,
-            "{operator} {networks} {address}"
-        );
+        assert_eq!(allows(&condition, &context), expected, "{operator} {networks} {address}");
     };
     check("IpAddress", r#"["10.0.0.0/8","::1"]"#, "10.1.2.3", true);
     check("IpAddress", r#"["10.0.0.0/8","::1"]"#, "::1", true);
-    check(
-        "IpAddress",
-        r#"["10.0.0.0/8","::1"]"#,
-        "::ffff:10.1.2.3",
-        true,
-    );
+    check("IpAddress", r#"["10.0.0.0/8","::1"]"#, "::ffff:10.1.2.3", true);
     check("IpAddress", r#"["10.0.0.0/8","::1"]"#, "192.0.2.1", false);
     check("NotIpAddress", r#"["10.0.0.0/8","::1"]"#, "10.1.2.3", false);
     check("NotIpAddress", r#"["10.0.0.0/8","::1"]"#, "192.0.2.1", true);
@@ -131,11 +112,7 @@ fn keys_that_are_not_there() {
     let missing = |operator: &str, expected: bool| {
         check(operator, r#""1""#, &[], expected);
         let condition = format!(r#"{{"{operator}":{{"s3:prefix":"1"}}}}"#);
-        assert_eq!(
-            allows(&condition, &EvalContext::new()),
-            expected,
-            "{operator}"
-        );
+        assert_eq!(allows(&condition, &EvalContext::new()), expected, "{operator}");
     };
     missing("StringEquals", false);
     missing("StringLike", false);

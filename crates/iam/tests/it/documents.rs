@@ -4,10 +4,7 @@ use lakeport_iam::{Action, Decision, EvalContext, Policy, built_in_policy, evalu
 
 /// `+` allowed, `-` denied by a statement, ` ` allowed by none.
 fn check(documents: &[&str], cases: &[(char, Action, &str)]) {
-    let policies: Vec<_> = documents
-        .iter()
-        .map(|d| Policy::parse(d).unwrap())
-        .collect();
+    let policies: Vec<_> = documents.iter().map(|d| Policy::parse(d).unwrap()).collect();
     let mut context = EvalContext::new();
     context.set("aws:username", "anna");
     for &(expected, action, resource) in cases {
@@ -30,13 +27,7 @@ const SHARE: &str = "arn:lakeport:sharing:::c74c939b-d17a-4b8d-9270-7600ad53a71c
 
 #[test]
 fn nothing_is_allowed_by_nothing() {
-    check(
-        &[],
-        &[
-            (' ', Action::GetObject, KEY),
-            (' ', Action::ServerInfo, SERVER),
-        ],
-    );
+    check(&[], &[(' ', Action::GetObject, KEY), (' ', Action::ServerInfo, SERVER)]);
 }
 
 #[test]
@@ -62,10 +53,7 @@ fn built_in_policies() {
             (' ', Action::PutObject, KEY),
         ],
     );
-    check(
-        &[of("writeonly")],
-        &[('+', Action::PutObject, KEY), (' ', Action::GetObject, KEY)],
-    );
+    check(&[of("writeonly")], &[('+', Action::PutObject, KEY), (' ', Action::GetObject, KEY)]);
     check(
         &[of("diagnostics")],
         &[
@@ -79,10 +67,7 @@ fn built_in_policies() {
         true => ('+', *action, WAREHOUSES),
         false => ('+', *action, SERVER),
     };
-    check(
-        &[of("consoleAdmin")],
-        &Action::ALL.iter().map(everywhere).collect::<Vec<_>>(),
-    );
+    check(&[of("consoleAdmin")], &Action::ALL.iter().map(everywhere).collect::<Vec<_>>());
 }
 
 #[test]
@@ -158,17 +143,9 @@ fn tables_by_their_ids() {
         &[document],
         &[
             ('+', Action::GetTable, TABLE),
-            (
-                ' ',
-                Action::GetTable,
-                "arn:aws:s3tables:::bucket/lake/table/other",
-            ),
+            (' ', Action::GetTable, "arn:aws:s3tables:::bucket/lake/table/other"),
             (' ', Action::GetTable, WAREHOUSE),
-            (
-                '+',
-                Action::GetView,
-                "arn:aws:s3tables:::bucket/lake/view/any",
-            ),
+            ('+', Action::GetView, "arn:aws:s3tables:::bucket/lake/view/any"),
             (' ', Action::GetView, TABLE),
         ],
     );
@@ -198,19 +175,12 @@ fn the_deciding_statement_is_named() {
         {"Sid":"no-keys","Effect":"Deny","Action":"s3:GetObject","Resource":"*/keys/*"}]}"#;
     let document = document.replace("*/keys/*", "arn:aws:s3:::*/keys/*");
     let policy = Policy::parse(&document).unwrap();
-    let decision = evaluate(
-        [&policy],
-        "s3:GetObject",
-        "arn:aws:s3:::a/keys/b",
-        &EvalContext::new(),
-    );
+    let decision =
+        evaluate([&policy], "s3:GetObject", "arn:aws:s3:::a/keys/b", &EvalContext::new());
     let Decision::ExplicitDeny { by } = decision else {
         panic!("{decision:?}");
     };
-    assert_eq!(
-        (by.policy, by.statement, by.sid.as_deref()),
-        (0, 1, Some("no-keys"))
-    );
+    assert_eq!((by.policy, by.statement, by.sid.as_deref()), (0, 1, Some("no-keys")));
 }
 
 #[test]
@@ -256,11 +226,7 @@ fn variables() {
         &[
             ('+', Action::PutObject, "arn:aws:s3:::home/anna/x"),
             (' ', Action::PutObject, "arn:aws:s3:::home/bob/x"),
-            (
-                ' ',
-                Action::PutObject,
-                "arn:aws:s3:::home/${aws:username}/x",
-            ),
+            (' ', Action::PutObject, "arn:aws:s3:::home/${aws:username}/x"),
         ],
     );
 }
@@ -285,21 +251,12 @@ fn what_cannot_be_judged_is_not_allowed_and_is_denied() {
     let (home, open) = ("arn:aws:s3:::home/anna/x", "arn:aws:s3:::open/x");
     assert!(!decide("Allow", other_homes, home).is_allowed());
     assert!(!decide("Allow", own_home, home).is_allowed());
-    assert!(matches!(
-        decide("Deny", own_home, home),
-        Decision::ExplicitDeny { .. }
-    ));
-    assert!(matches!(
-        decide("Deny", other_homes, home),
-        Decision::ExplicitDeny { .. }
-    ));
+    assert!(matches!(decide("Deny", own_home, home), Decision::ExplicitDeny { .. }));
+    assert!(matches!(decide("Deny", other_homes, home), Decision::ExplicitDeny { .. }));
     // Elsewhere the variable makes no difference.
     assert!(decide("Deny", own_home, open).is_allowed());
     assert!(decide("Allow", other_homes, open).is_allowed());
-    assert!(matches!(
-        decide("Deny", of_prefix, open),
-        Decision::ExplicitDeny { .. }
-    ));
+    assert!(matches!(decide("Deny", of_prefix, open), Decision::ExplicitDeny { .. }));
 }
 
 #[test]
@@ -325,11 +282,7 @@ fn administrative_actions_need_no_resource() {
         &[&one_share],
         &[
             ('+', Action::DeltaSharingCreateToken, SHARE),
-            (
-                ' ',
-                Action::DeltaSharingCreateToken,
-                "arn:lakeport:sharing:::other",
-            ),
+            (' ', Action::DeltaSharingCreateToken, "arn:lakeport:sharing:::other"),
         ],
     );
 }

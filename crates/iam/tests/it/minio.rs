@@ -19,16 +19,13 @@ fn resources_select_what_they_do_in_minio() {
         for pair in patterns.iter().flat_map(|a| patterns.map(|b| [*a, b])) {
             let arns = pair.map(|pattern| format!("arn:aws:s3:::{pattern}"));
             let policy = translated(&json!({ "Effect": "Allow", "Action": "s3:*", element: arns }));
-            for path in [
-                "a", "ab", "abc", "cb", "ab/b", "ab/b/", "ab/c", "c/b", "c/ab",
-            ] {
+            for path in ["a", "ab", "abc", "cb", "ab/b", "ab/b/", "ab/c", "c/b", "c/ab"] {
                 let (action, seen) = match path.contains('/') {
                     true => ("s3:GetObject", path.to_owned()),
                     false => ("s3:ListBucket", format!("{path}/")),
                 };
-                let is_named = pair
-                    .iter()
-                    .any(|p| matches(p, &seen) || *p == seen.trim_end_matches('/'));
+                let is_named =
+                    pair.iter().any(|p| matches(p, &seen) || *p == seen.trim_end_matches('/'));
                 let found = evaluate(
                     [&policy],
                     action,
@@ -71,14 +68,8 @@ fn what_has_no_equivalent_is_an_error() {
         ("Resource", json!("arn:aws:s3:::home/${jwt:email}/*")),
         ("Action", json!("s3tables:GetTable")),
         ("NotPrincipal", json!("*")),
-        (
-            "Condition",
-            json!({ "StringEquals": { "jwt:groups": "a" } }),
-        ),
-        (
-            "Condition",
-            json!({ "StringEquals": { "s3:ExistingObjectTag/a": "1" } }),
-        ),
+        ("Condition", json!({ "StringEquals": { "jwt:groups": "a" } })),
+        ("Condition", json!({ "StringEquals": { "s3:ExistingObjectTag/a": "1" } })),
     ] {
         let mut statement = json!({ "Effect": "Deny", "Action": "s3:*", "Resource": "*" });
         statement[element] = value;
@@ -92,12 +83,7 @@ fn an_excluded_action_is_excluded_for_versions_too() {
     let policy = translated(
         &json!({ "Effect": "Allow", "NotAction": "s3:GetObject", "Resource": "arn:aws:s3:::b/*" }),
     );
-    let actions = [
-        "s3:PutObject",
-        "s3:GetObject",
-        "s3:GetObjectVersion",
-        "admin:CreateUser",
-    ];
+    let actions = ["s3:PutObject", "s3:GetObject", "s3:GetObjectVersion", "admin:CreateUser"];
     let allows =
         |action| evaluate([&policy], action, "arn:aws:s3:::b/k", &EvalContext::new()).is_allowed();
     assert_eq!(actions.map(allows), [true, false, false, false]);

@@ -35,10 +35,7 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn context(&self) -> EvalContext {
         let mut context = EvalContext::new();
-        for (key, values) in [
-            ("s3:prefix", &self.prefix),
-            ("s3:delimiter", &self.delimiter),
-        ] {
+        for (key, values) in [("s3:prefix", &self.prefix), ("s3:delimiter", &self.delimiter)] {
             if let Some(values) = values {
                 context.set_all(key, values.iter().map(|v| (*v).to_owned()));
             }
@@ -83,50 +80,31 @@ fn cond() -> impl Strategy<Value = Cond> {
                 };
             }
             let numeric = operator.starts_with("Numeric");
-            let values = values
-                .into_iter()
-                .map(|v| if numeric && v == "1*" { "3" } else { v });
-            Cond {
-                quantifier,
-                operator,
-                if_exists,
-                key,
-                values: values.collect(),
-            }
+            let values = values.into_iter().map(|v| if numeric && v == "1*" { "3" } else { v });
+            Cond { quantifier, operator, if_exists, key, values: values.collect() }
         })
 }
 
 pub(crate) fn rule() -> impl Strategy<Value = Rule> {
     (
         any::<bool>(),
-        some_of(
-            &["s3:GetObject", "s3:Get*", "s3:PutObject", "s3:*", "*"],
-            1..=2,
-        ),
+        some_of(&["s3:GetObject", "s3:Get*", "s3:PutObject", "s3:*", "*"], 1..=2),
         prop::bool::weighted(0.2),
         some_of(
-            &[
-                "*",
-                "arn:aws:s3:::a",
-                "arn:aws:s3:::a/*",
-                "arn:aws:s3:::?/x",
-                "arn:aws:s3:::b*",
-            ],
+            &["*", "arn:aws:s3:::a", "arn:aws:s3:::a/*", "arn:aws:s3:::?/x", "arn:aws:s3:::b*"],
             1..=2,
         ),
         prop::bool::weighted(0.2),
         prop::collection::vec(cond(), 0..=2),
     )
-        .prop_map(
-            |(allow, actions, not_action, resources, not_resource, conditions)| Rule {
-                allow,
-                actions,
-                not_action,
-                resources,
-                not_resource,
-                conditions,
-            },
-        )
+        .prop_map(|(allow, actions, not_action, resources, not_resource, conditions)| Rule {
+            allow,
+            actions,
+            not_action,
+            resources,
+            not_resource,
+            conditions,
+        })
 }
 
 pub(crate) fn request() -> impl Strategy<Value = Request> {
@@ -154,16 +132,8 @@ pub(crate) fn document(rules: &[Rule]) -> String {
             let entry = block.entry(operator).or_insert_with(|| json!({}));
             entry[c.key] = json!(c.values);
         }
-        let action = if rule.not_action {
-            "NotAction"
-        } else {
-            "Action"
-        };
-        let resource = if rule.not_resource {
-            "NotResource"
-        } else {
-            "Resource"
-        };
+        let action = if rule.not_action { "NotAction" } else { "Action" };
+        let resource = if rule.not_resource { "NotResource" } else { "Resource" };
         json!({
             "Effect": if rule.allow { "Allow" } else { "Deny" },
             action: rule.actions, resource: rule.resources, "Condition": Value::Object(block),
@@ -206,9 +176,7 @@ fn fulfils(c: &Cond, request: &Request) -> bool {
         _ => request.delimiter.clone().unwrap_or_default(),
     };
     if c.operator == "Null" {
-        return c
-            .values
-            .contains(&if values.is_empty() { "true" } else { "false" });
+        return c.values.contains(&if values.is_empty() { "true" } else { "false" });
     }
     let negated = c.operator.contains("Not");
     if values.is_empty() {
@@ -232,9 +200,7 @@ fn about(rule: &Rule, request: &Request) -> bool {
     let resource = rule.resources.iter().any(|r| matches(r, request.resource));
     action != rule.not_action
         && resource != rule.not_resource
-        && last_of_each(&rule.conditions)
-            .iter()
-            .all(|c| fulfils(c, request))
+        && last_of_each(&rule.conditions).iter().all(|c| fulfils(c, request))
 }
 
 /// Of two conditions with one operator and key, the document has only the latter.

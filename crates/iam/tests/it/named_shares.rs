@@ -17,10 +17,7 @@ fn check(statements: &[(&str, &str, &str)], expected: [bool; 3]) {
     let context = EvalContext::new();
     let one = |name| evaluate([&policy], ACTION, &format!("{SHARES}{name}"), &context);
     let some = evaluate_some([&policy], ACTION, SHARES, &context);
-    assert_eq!(
-        [one("sales"), one("hr"), some].map(|d| d.is_allowed()),
-        expected
-    );
+    assert_eq!([one("sales"), one("hr"), some].map(|d| d.is_allowed()), expected);
 }
 
 #[test]
@@ -29,10 +26,7 @@ fn names_are_matched_without_case() {
     check(&[("Allow", "Resource", "@SAL*")], [true, false, true]);
     check(&[("Allow", "NotResource", "@Hr")], [true, false, true]);
     check(&[all, ("Deny", "Resource", "@HR")], [true, false, true]);
-    check(
-        &[all, ("Deny", "NotResource", "@sales")],
-        [true, false, true],
-    );
+    check(&[all, ("Deny", "NotResource", "@sales")], [true, false, true]);
     check(&[all, ("Deny", "Resource", "@*")], [false; 3]);
 }
 

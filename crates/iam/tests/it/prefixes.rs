@@ -75,15 +75,9 @@ fn any_overlapping_deny_wins() {
     for (deny, wins) in [
         (unless("s3:Put*"), true),
         (unless("s3:Get*"), false),
-        (
-            when(json!({"Bool": {"aws:SecureTransport": "false"}})),
-            false,
-        ),
+        (when(json!({"Bool": {"aws:SecureTransport": "false"}})), false),
         (when(json!({"Bool": {"aws:SecureTransport": "true"}})), true),
-        (
-            when(json!({"StringEquals": {"aws:username": "${jwt:sub}"}})),
-            true,
-        ),
+        (when(json!({"StringEquals": {"aws:username": "${jwt:sub}"}})), true),
     ] {
         assert_eq!(allows(&[all.clone(), deny.clone()], "a/"), !wins, "{deny}");
     }
@@ -94,9 +88,7 @@ fn suffixes() -> Vec<String> {
     let mut all = vec![String::new()];
     let mut from = 0;
     for _ in 0..4 {
-        let longer = all[from..]
-            .iter()
-            .flat_map(|s| ['a', '/', 'z'].map(|c| format!("{s}{c}")));
+        let longer = all[from..].iter().flat_map(|s| ['a', '/', 'z'].map(|c| format!("{s}{c}")));
         let longer: Vec<String> = longer.collect();
         from = all.len();
         all.extend(longer);

@@ -30,10 +30,7 @@ fn shapes() {
         &"[".repeat(10_000),
     ] {
         let refused = Policy::parse(bad);
-        assert!(
-            matches!(refused, Err(Error::Malformed { .. })),
-            "{bad}: {refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::Malformed { .. })), "{bad}: {refused:?}");
     }
     let old = with(GOOD).replace("2012-10-17", "2008-10-17");
     assert!(matches!(Policy::parse(&old), Err(Error::Version { .. })));
@@ -46,20 +43,14 @@ fn sizes() {
     let many = |n| with(&vec![GOOD; n].join(","));
     assert!(Policy::parse(&many(STATEMENTS_MAX)).is_ok());
     for n in [0, STATEMENTS_MAX + 1] {
-        assert!(
-            matches!(Policy::parse(&many(n)), Err(Error::Statements { .. })),
-            "{n}"
-        );
+        assert!(matches!(Policy::parse(&many(n)), Err(Error::Statements { .. })), "{n}");
     }
 }
 
 #[test]
 fn statements() {
     let condition = |condition: &str| {
-        GOOD.replace(
-            r#""Resource":"*""#,
-            &format!(r#""Resource":"*","Condition":{condition}"#),
-        )
+        GOOD.replace(r#""Resource":"*""#, &format!(r#""Resource":"*","Condition":{condition}"#))
     };
     for bad in [
         r#"{"Action":"s3:GetObject","Resource":"*"}"#,
@@ -146,10 +137,7 @@ fn a_new_policy_names_actions_that_there_are() {
         assert!(Policy::parse(&document).is_ok(), "{unknown}");
         for document in [&document, &document.replace("Action", "NotAction")] {
             let refused = Policy::parse_new(document).unwrap_err().to_string();
-            assert!(
-                refused.contains(unknown) && refused.contains(hint),
-                "{refused}"
-            );
+            assert!(refused.contains(unknown) && refused.contains(hint), "{refused}");
         }
     }
 }

@@ -60,13 +60,7 @@ impl<R: Read> Container<R> {
                 return Err(FileError::Unsupported { what });
             }
         };
-        Ok(Self {
-            input,
-            codec,
-            sync,
-            schema,
-            metadata,
-        })
+        Ok(Self { input, codec, sync, schema, metadata })
     }
 
     /// The next block; `None` at the end of the file.
@@ -110,9 +104,7 @@ impl Codec {
                     data.map_err(|_| FileError::invalid("an Avro block can't be decompressed"))?;
                 let found = crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, &data);
                 if found != u64::from(u32::from_be_bytes(*expected)) {
-                    return Err(FileError::invalid(
-                        "an Avro block does not match its checksum",
-                    ));
+                    return Err(FileError::invalid("an Avro block does not match its checksum"));
                 }
                 Ok(data)
             }

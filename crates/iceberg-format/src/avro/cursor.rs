@@ -23,9 +23,7 @@ fn truncated() -> FileError {
 }
 
 fn unexpected(wanted: &str) -> FileError {
-    FileError::invalid(format!(
-        "its Avro schema has a different type where {wanted} is expected"
-    ))
+    FileError::invalid(format!("its Avro schema has a different type where {wanted} is expected"))
 }
 
 impl<'a> Cursor<'a> {
@@ -292,11 +290,7 @@ mod tests {
             cursor.finish().unwrap();
         }
         assert!(Cursor::new(&schema, &[0x80]).long(schema.root()).is_err());
-        assert!(
-            Cursor::new(&schema, &[0x80; 11])
-                .long(schema.root())
-                .is_err()
-        );
+        assert!(Cursor::new(&schema, &[0x80; 11]).long(schema.root()).is_err());
     }
 
     #[test]
@@ -317,11 +311,7 @@ mod tests {
         assert_eq!(cursor.raw(schema.root()).unwrap(), whole);
         cursor.finish().unwrap();
         for len in 0..whole.len() {
-            assert!(
-                Cursor::new(&schema, &whole[..len])
-                    .skip(schema.root())
-                    .is_err()
-            );
+            assert!(Cursor::new(&schema, &whole[..len]).skip(schema.root()).is_err());
         }
     }
 
@@ -363,10 +353,7 @@ mod tests {
         };
         same((r#""int""#, &[6]), (r#"["null", "long"]"#, &[2, 6]));
         let half = 0.5_f64.to_le_bytes();
-        same(
-            (r#""float""#, &0.5_f32.to_le_bytes()),
-            (r#""double""#, &half),
-        );
+        same((r#""float""#, &0.5_f32.to_le_bytes()), (r#""double""#, &half));
         let short = r#"{"type": "fixed", "size": 2, "name": "d", "logicalType": "decimal"}"#;
         let long = r#"{"type": "fixed", "size": 4, "name": "d", "logicalType": "decimal"}"#;
         same((short, &[0, 200]), (long, &[0, 0, 0, 200]));

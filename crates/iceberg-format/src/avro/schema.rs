@@ -50,10 +50,7 @@ impl Schema {
         let json = Json::parse(text)?;
         let mut parser = Parser::default();
         let root = parser.node(&json, "")?;
-        Ok(Self {
-            nodes: parser.nodes,
-            root,
-        })
+        Ok(Self { nodes: parser.nodes, root })
     }
 
     pub(crate) fn root(&self) -> NodeId {
@@ -184,10 +181,7 @@ impl Parser {
         let kind = object
             .get("type")
             .ok_or_else(|| Error::invalid("type", "missing: expected an Avro type"))?;
-        Ok(Field {
-            id: object.find("field-id")?,
-            node: self.node(kind, namespace)?,
-        })
+        Ok(Field { id: object.find("field-id")?, node: self.node(kind, namespace)? })
     }
 
     /// Registers a named type before its fields are parsed, because they may refer to it. Returns their namespace.

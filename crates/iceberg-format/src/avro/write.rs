@@ -28,12 +28,7 @@ impl ContainerWriter {
         }
         out.push(0);
         out.extend_from_slice(&sync);
-        Self {
-            out,
-            block: Vec::new(),
-            n_values: 0,
-            sync,
-        }
+        Self { out, block: Vec::new(), n_values: 0, sync }
     }
 
     /// Adds a record, which `write` encodes into the buffer that it is given.

@@ -128,16 +128,10 @@ fn after(ids: impl Iterator<Item = i32>) -> i32 {
 pub(super) fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
     match list.len() {
         0..VERSIONS_MAX => Ok(()),
-        _ => refused(
-            action,
-            format!("the table has reached the limit of {VERSIONS_MAX}"),
-        ),
+        _ => refused(action, format!("the table has reached the limit of {VERSIONS_MAX}")),
     }
 }
 
 pub(super) fn refused<T>(action: &'static str, reason: impl Into<String>) -> Result<T, Error> {
-    Err(Error::Refused {
-        action,
-        reason: reason.into(),
-    })
+    Err(Error::Refused { action, reason: reason.into() })
 }

@@ -94,9 +94,7 @@ impl Draft<'_> {
             let removed = &self.removed_snapshots;
             let is_left = |id: i64| !removed.contains(&id) || is_there(id);
             table.statistics.retain(|s| is_left(s.snapshot_id));
-            table
-                .partition_statistics
-                .retain(|s| is_left(s.snapshot_id));
+            table.partition_statistics.retain(|s| is_left(s.snapshot_id));
             let log = &mut table.snapshot_log;
             if let Some(gap) = log.iter().rposition(|e| !is_there(e.snapshot_id)) {
                 log.drain(..=gap);

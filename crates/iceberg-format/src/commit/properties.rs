@@ -59,10 +59,9 @@ impl Draft<'_> {
 
     fn check_key_stays(&self, action: &'static str, key: Option<&String>) -> Result<(), Error> {
         match self.base {
-            Some(base) if base.properties.get(KEY_ID) != key => refused(
-                action,
-                format!("{KEY_ID} can only be set when the table is created"),
-            ),
+            Some(base) if base.properties.get(KEY_ID) != key => {
+                refused(action, format!("{KEY_ID} can only be set when the table is created"))
+            }
             _ => Ok(()),
         }
     }

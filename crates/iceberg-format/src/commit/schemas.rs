@@ -126,10 +126,7 @@ impl Draft<'_> {
 
     pub(super) fn remove_partition_specs(&mut self, ids: &[i32]) -> Result<(), Error> {
         if ids.contains(&self.table.default_spec_id) {
-            return refused(
-                "remove-partition-specs",
-                "the default spec can't be removed",
-            );
+            return refused("remove-partition-specs", "the default spec can't be removed");
         }
         self.table.specs.retain(|s| !ids.contains(&s.id()));
         Ok(())
@@ -179,17 +176,12 @@ fn check_field_ids(
             }
             continue;
         }
-        let mut namesakes = others
-            .iter()
-            .flat_map(|s| s.fields())
-            .filter(|f| f.id == field.id);
+        let mut namesakes = others.iter().flat_map(|s| s.fields()).filter(|f| f.id == field.id);
         let is_void = &*field.transform == "void";
         let is_taken = namesakes.clone().next().is_some();
         if is_taken && !is_void && !namesakes.any(|f| f.is_equivalent(field)) {
-            let reason = format!(
-                "partition field id {} is already used for a different field",
-                field.id
-            );
+            let reason =
+                format!("partition field id {} is already used for a different field", field.id);
             return refused("add-spec", reason);
         }
     }
@@ -204,10 +196,9 @@ fn take(next: &mut i32) -> i32 {
 
 fn resolve(id: i32, last_added: Option<i32>, action: &'static str) -> Result<i32, Error> {
     match (id, last_added) {
-        (-1, None) => refused(
-            action,
-            "-1 refers to the last one added in this commit, but none was added",
-        ),
+        (-1, None) => {
+            refused(action, "-1 refers to the last one added in this commit, but none was added")
+        }
         (-1, Some(last)) => Ok(last),
         (id, _) => Ok(id),
     }

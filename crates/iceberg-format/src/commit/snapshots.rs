@@ -19,10 +19,7 @@ impl Draft<'_> {
             return refused(ADD, format!("snapshot {} already exists", snapshot.id));
         }
         if self.snapshot_positions.len() >= SNAPSHOTS_MAX {
-            return refused(
-                ADD,
-                format!("the table has {SNAPSHOTS_MAX} snapshots: expire some"),
-            );
+            return refused(ADD, format!("the table has {SNAPSHOTS_MAX} snapshots: expire some"));
         }
         if snapshot.timestamp_ms > self.now_ms.saturating_add(CLOCK_SKEW_MS) {
             let reason = "its time is more than a minute ahead: check the writer's clock";
@@ -40,8 +37,7 @@ impl Draft<'_> {
         if self.table.format_version >= 3 {
             self.advance_next_row_id(&snapshot)?;
         }
-        self.snapshot_positions
-            .insert(snapshot.id, self.table.snapshots.len());
+        self.snapshot_positions.insert(snapshot.id, self.table.snapshots.len());
         self.added_snapshots.insert(snapshot.id);
         self.table.snapshots.push(snapshot);
         Ok(())
@@ -50,10 +46,9 @@ impl Draft<'_> {
     /// The parent snapshot must exist. If it has expired meanwhile, the writer must refresh.
     fn check_parent(&self, snapshot: &Snapshot) -> Result<(), Error> {
         match snapshot.parent_id {
-            Some(parent) if !self.snapshot_positions.contains_key(&parent) => stale(
-                ADD,
-                format!("its parent, snapshot {parent}, does not exist"),
-            ),
+            Some(parent) if !self.snapshot_positions.contains_key(&parent) => {
+                stale(ADD, format!("its parent, snapshot {parent}, does not exist"))
+            }
             _ => Ok(()),
         }
     }
@@ -64,10 +59,7 @@ impl Draft<'_> {
     /// replacement can't know of concurrent writes, and needs no order between its files and theirs.
     fn advance_sequence_number(&mut self, snapshot: &Snapshot) -> Result<Snapshot, Error> {
         if snapshot.manifest_list().is_none() || snapshot.operation().is_none() {
-            return refused(
-                ADD,
-                "it needs a manifest-list and a summary with an operation",
-            );
+            return refused(ADD, "it needs a manifest-list and a summary with an operation");
         }
         let (number, last) = (snapshot.sequence_number, self.table.last_sequence_number);
         if number < 1 {
@@ -107,16 +99,10 @@ impl Draft<'_> {
     pub(super) fn set_ref(&mut self, name: &str, target: &SnapshotRef) -> Result<(), Error> {
         const ACTION: &str = "set-snapshot-ref";
         let Some(&position) = self.snapshot_positions.get(&target.snapshot_id) else {
-            return refused(
-                ACTION,
-                format!("snapshot {} does not exist", target.snapshot_id),
-            );
+            return refused(ACTION, format!("snapshot {} does not exist", target.snapshot_id));
         };
         if name.is_empty() || (name == MAIN && target.is_tag) {
-            return refused(
-                ACTION,
-                "main must be a branch, and a branch or tag must have a name",
-            );
+            return refused(ACTION, "main must be a branch, and a branch or tag must have a name");
         }
         if self.table.refs.len() >= REFS_MAX && !self.table.refs.contains_key(name) {
             return refused(

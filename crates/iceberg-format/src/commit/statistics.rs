@@ -12,9 +12,7 @@ impl Draft<'_> {
     }
 
     pub(super) fn remove_statistics(&mut self, snapshot_id: i64) -> Result<(), Error> {
-        self.table
-            .statistics
-            .retain(|f| f.snapshot_id != snapshot_id);
+        self.table.statistics.retain(|f| f.snapshot_id != snapshot_id);
         Ok(())
     }
 
@@ -35,10 +33,7 @@ impl Draft<'_> {
         if self.snapshot_positions.contains_key(&file.snapshot_id) {
             return Ok(());
         }
-        refused(
-            action,
-            format!("snapshot {} does not exist", file.snapshot_id),
-        )
+        refused(action, format!("snapshot {} does not exist", file.snapshot_id))
     }
 
     pub(super) fn add_encryption_key(&mut self, key: &EncryptionKey) -> Result<(), Error> {
@@ -68,10 +63,7 @@ impl Draft<'_> {
 }
 
 fn replace(files: &mut Vec<StatisticsFile>, file: &StatisticsFile) {
-    let is_there = files
-        .iter()
-        .filter(|f| f.snapshot_id == file.snapshot_id)
-        .eq([file]);
+    let is_there = files.iter().filter(|f| f.snapshot_id == file.snapshot_id).eq([file]);
     if !is_there {
         files.retain(|f| f.snapshot_id != file.snapshot_id);
         files.push(file.clone());

@@ -54,11 +54,7 @@ fn read_all<O, T>(
     read: impl Fn(O) -> Result<T, Error>,
 ) -> Result<Vec<T>, Error> {
     if objects.len() > max {
-        return Err(Error::TooMany {
-            path: name.to_owned(),
-            found: objects.len(),
-            max,
-        });
+        return Err(Error::TooMany { path: name.to_owned(), found: objects.len(), max });
     }
     let read_one = |(at, object): (usize, Option<O>)| {
         let read = match object {

@@ -26,9 +26,7 @@ impl Object {
             return Ok(None);
         };
         let value = T::from_json(value);
-        value
-            .map(Some)
-            .ok_or_else(|| Error::invalid(name, format!("expected {}", T::KIND)))
+        value.map(Some).ok_or_else(|| Error::invalid(name, format!("expected {}", T::KIND)))
     }
 
     /// A required field.
@@ -161,9 +159,6 @@ impl<'a> FromJson<'a> for &'a [Json] {
 impl<'a, T: FromJson<'a>> FromJson<'a> for Vec<T> {
     const KIND: &'static str = "an array of values of one type";
     fn from_json(json: &'a Json) -> Option<Self> {
-        <&[Json]>::from_json(json)?
-            .iter()
-            .map(T::from_json)
-            .collect()
+        <&[Json]>::from_json(json)?.iter().map(T::from_json).collect()
     }
 }

@@ -18,11 +18,7 @@ impl Json {
             Ok(text) => text,
             Err(e) => return fault(e.valid_up_to(), "not UTF-8"),
         };
-        let mut reader = Reader {
-            text,
-            at: 0,
-            depth: 0,
-        };
+        let mut reader = Reader { text, at: 0, depth: 0 };
         let value = reader.value()?;
         match reader.peek() {
             None => Ok(value),
@@ -34,10 +30,7 @@ impl Json {
     pub(crate) fn parse_request(body: &[u8]) -> Result<Object, Error> {
         if body.len() > REQUEST_BYTES_MAX {
             let at = REQUEST_BYTES_MAX;
-            return Err(Error::Json {
-                at,
-                reason: "too long",
-            });
+            return Err(Error::Json { at, reason: "too long" });
         }
         Self::parse_object(body)
     }
@@ -46,10 +39,7 @@ impl Json {
     pub(crate) fn parse_object(text: &[u8]) -> Result<Object, Error> {
         match Self::parse(text)? {
             Self::Object(object) => Ok(object),
-            _ => Err(Error::Json {
-                at: 0,
-                reason: "expected an object",
-            }),
+            _ => Err(Error::Json { at: 0, reason: "expected an object" }),
         }
     }
 }
@@ -168,10 +158,7 @@ impl Reader<'_> {
         }
         match serde_json::from_str::<String>(&self.text[start..=at]) {
             Ok(text) => Ok(text.into()),
-            Err(_) => Err(Error::Json {
-                at: start,
-                reason: "invalid escape in a string",
-            }),
+            Err(_) => Err(Error::Json { at: start, reason: "invalid escape in a string" }),
         }
     }
 
@@ -180,11 +167,7 @@ impl Reader<'_> {
         let start = self.at;
         self.step(b"-");
         let leads_with_zero = self.step(b"0");
-        let is_whole = if leads_with_zero {
-            self.digits() == 0
-        } else {
-            self.digits() > 0
-        };
+        let is_whole = if leads_with_zero { self.digits() == 0 } else { self.digits() > 0 };
         let has_fraction = !self.step(b".") || self.digits() > 0;
         let has_exponent = !self.step(b"eE") || {
             self.step(b"+-");
@@ -213,11 +196,8 @@ impl Reader<'_> {
     }
 
     fn word(&mut self) -> Result<Json, Error> {
-        let words = [
-            ("null", Json::Null),
-            ("true", Json::Bool(true)),
-            ("false", Json::Bool(false)),
-        ];
+        let words =
+            [("null", Json::Null), ("true", Json::Bool(true)), ("false", Json::Bool(false))];
         let rest = &self.text.as_bytes()[self.at..];
         for (word, value) in words {
             if rest.starts_with(word.as_bytes()) {
@@ -229,10 +209,7 @@ impl Reader<'_> {
     }
 
     fn fault<T>(&self, reason: &'static str) -> Result<T, Error> {
-        Err(Error::Json {
-            at: self.at,
-            reason,
-        })
+        Err(Error::Json { at: self.at, reason })
     }
 }
 

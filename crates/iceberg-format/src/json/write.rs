@@ -86,10 +86,7 @@ pub(crate) struct ObjectWriter<'a> {
 impl<'a> ObjectWriter<'a> {
     pub(crate) fn new(out: &'a mut String) -> Self {
         out.push('{');
-        Self {
-            out,
-            is_first: true,
-        }
+        Self { out, is_first: true }
     }
 
     /// Begins a field. The caller writes its value into the returned buffer.

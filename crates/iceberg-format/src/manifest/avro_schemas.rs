@@ -117,10 +117,7 @@ pub(super) fn manifest_file(format_version: u8) -> String {
     ];
     if format_version == 1 {
         manifest.retain(|field| {
-            !is_one_of(
-                field,
-                &["content", "sequence_number", "min_sequence_number"],
-            )
+            !is_one_of(field, &["content", "sequence_number", "min_sequence_number"])
         });
     }
     if format_version >= 3 {

@@ -122,11 +122,7 @@ impl<'a> DataFile<'a> {
     /// # Errors
     /// A value is not of a primitive type.
     pub fn partition(&self) -> Result<PartitionKey, FileError> {
-        let RawPartition {
-            schema,
-            fields,
-            bytes,
-        } = self.partition;
+        let RawPartition { schema, fields, bytes } = self.partition;
         let mut cursor = Cursor::new(schema, bytes);
         let mut values = Vec::with_capacity(fields.len());
         for field in fields {
@@ -298,11 +294,7 @@ impl<'a> DataFile<'a> {
             first_row_id: None,
             referenced_data_file: None,
             vector: None,
-            partition: RawPartition {
-                schema,
-                fields: &[],
-                bytes: &[],
-            },
+            partition: RawPartition { schema, fields: &[], bytes: &[] },
         }
     }
 }
@@ -363,9 +355,7 @@ fn by_column<'a>(
 ) -> Result<(), FileError> {
     cursor.items(node, |cursor, item| {
         let Some([key, value]) = schema.fields(item) else {
-            return Err(FileError::invalid(
-                "a map entry has fields other than key and value",
-            ));
+            return Err(FileError::invalid("a map entry has fields other than key and value"));
         };
         let column = cursor.int(key.node)?;
         let column = column.ok_or_else(|| FileError::invalid("a map has a null key"))?;

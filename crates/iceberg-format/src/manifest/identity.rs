@@ -33,9 +33,7 @@ impl IdentityField {
             ))
         });
         let written = written.collect::<Option<Vec<_>>>()?.join(",");
-        Some(format!(
-            r#"{{"type":"record","name":"r102","fields":[{written}]}}"#
-        ))
+        Some(format!(r#"{{"type":"record","name":"r102","fields":[{written}]}}"#))
     }
 
     /// Encodes a partition tuple, with one value for each field, as [`crate::ManifestWriter::add`] takes it. `None` if
@@ -143,11 +141,7 @@ mod tests {
     use crate::{ManifestFile, ManifestHead, ManifestReader, ManifestWriter, NewDataFile};
 
     fn field(id: i32, name: &str, kind: &str) -> IdentityField {
-        IdentityField {
-            id,
-            name: name.to_owned(),
-            kind: SimpleType::parse(kind),
-        }
+        IdentityField { id, name: name.to_owned(), kind: SimpleType::parse(kind) }
     }
 
     #[test]
@@ -206,10 +200,8 @@ mod tests {
             snapshot_id: 7,
         };
         let mut writer = ManifestWriter::new(&head, [1; 16]).unwrap();
-        let file = NewDataFile {
-            path: "s3://lake/t/1.parquet".to_owned(),
-            ..NewDataFile::default()
-        };
+        let file =
+            NewDataFile { path: "s3://lake/t/1.parquet".to_owned(), ..NewDataFile::default() };
         writer.add(&file, &partition, None);
         let (bytes, listed) = writer.finish("m".to_owned(), 1);
         let manifest: &ManifestFile = &listed.manifest;
@@ -226,25 +218,15 @@ mod tests {
 
     #[test]
     fn what_is_no_partition() {
-        assert_eq!(
-            IdentityField::partition_type(&[field(1000, "b", "binary")]),
-            None
-        );
+        assert_eq!(IdentityField::partition_type(&[field(1000, "b", "binary")]), None);
         for (kind, value) in [
             ("int", SingleValue::Number(1 << 40)),
             ("int", SingleValue::Text("1")),
             ("decimal(3, 0)", SingleValue::Decimal(1_000)),
         ] {
             let field = field(1000, "n", kind);
-            assert_eq!(
-                IdentityField::partition(&[field], &[Some(value)]),
-                None,
-                "{kind}"
-            );
+            assert_eq!(IdentityField::partition(&[field], &[Some(value)]), None, "{kind}");
         }
-        assert_eq!(
-            IdentityField::partition(&[field(1000, "n", "int")], &[]),
-            None
-        );
+        assert_eq!(IdentityField::partition(&[field(1000, "n", "int")], &[]), None);
     }
 }

@@ -76,10 +76,7 @@ pub struct ManifestList {
 impl ManifestFile {
     /// A manifest of a version 1 snapshot that has `manifests` instead of a manifest list.
     pub fn without_list(path: impl Into<String>) -> Self {
-        Self {
-            path: path.into(),
-            ..Self::default()
-        }
+        Self { path: path.into(), ..Self::default() }
     }
 
     /// Whether no file in it is live.
@@ -173,10 +170,7 @@ fn read_manifest(
         manifest.n_live_files = n_live.and_then(|n| u64::try_from(n).ok());
     }
     if let ([Some(a), Some(b), Some(c)], [Some(d), Some(e), Some(f)]) = (files, rows) {
-        listed.counts = Some(ManifestCounts {
-            files: [a, b, c],
-            rows: [d, e, f],
-        });
+        listed.counts = Some(ManifestCounts { files: [a, b, c], rows: [d, e, f] });
     }
     Ok(listed)
 }
@@ -218,9 +212,7 @@ impl ListedManifest {
             let counts = listed.counts.ok_or_else(|| uncounted(&listed.manifest))?;
             let [added, existing, _] = counts.rows;
             listed.manifest.first_row_id = Some(next);
-            let end = next
-                .checked_add(added)
-                .and_then(|end| end.checked_add(existing));
+            let end = next.checked_add(added).and_then(|end| end.checked_add(existing));
             next = end.ok_or_else(|| FileError::invalid("row ids overflow"))?;
         }
         Ok(next)
@@ -228,10 +220,7 @@ impl ListedManifest {
 }
 
 fn uncounted(manifest: &ManifestFile) -> FileError {
-    FileError::invalid(format!(
-        "the manifest list has no file counts for {}",
-        manifest.path
-    ))
+    FileError::invalid(format!("the manifest list has no file counts for {}", manifest.path))
 }
 
 impl ManifestList {
@@ -247,10 +236,7 @@ impl ManifestList {
         let parent = self.parent_id.map(|id| id.to_string());
         let metadata = [
             ("snapshot-id", self.snapshot_id.to_string()),
-            (
-                "parent-snapshot-id",
-                parent.unwrap_or_else(|| "null".to_owned()),
-            ),
+            ("parent-snapshot-id", parent.unwrap_or_else(|| "null".to_owned())),
             ("sequence-number", self.sequence_number.to_string()),
             ("format-version", self.format_version.to_string()),
         ];

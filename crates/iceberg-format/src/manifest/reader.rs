@@ -41,20 +41,16 @@ impl<R: Read> ManifestReader<R> {
             Some(spec_id) => spec_id,
             None => match file.metadata.get("partition-spec-id") {
                 None => 0,
-                Some(text) => std::str::from_utf8(text)
-                    .ok()
-                    .and_then(|text| text.parse().ok())
-                    .ok_or_else(|| {
-                        FileError::invalid("its partition spec id is missing or invalid")
-                    })?,
+                Some(text) => {
+                    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or_else(
+                        || FileError::invalid("its partition spec id is missing or invalid"),
+                    )?
+                }
             },
         };
         Ok(Self {
             file,
-            block: Block {
-                n_values: 0,
-                bytes: Vec::new(),
-            },
+            block: Block { n_values: 0, bytes: Vec::new() },
             inherited: Inherited {
                 snapshot_id: manifest.added_snapshot_id,
                 sequence_number: manifest.sequence_number,
@@ -145,9 +141,7 @@ impl Inherited {
             None if status == EntryStatus::Added || self.sequence_number == 0 => {
                 Ok(self.sequence_number)
             }
-            None => Err(FileError::invalid(
-                "an existing file has no sequence number",
-            )),
+            None => Err(FileError::invalid("an existing file has no sequence number")),
         }
     }
 

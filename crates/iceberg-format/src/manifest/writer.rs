@@ -103,8 +103,7 @@ impl ManifestWriter {
         };
         self.count(head, &entry.file);
         let version = self.format_version;
-        self.container
-            .add(|out| write_entry(out, version, head, &entry.file));
+        self.container.add(|out| write_entry(out, version, head, &entry.file));
     }
 
     /// Writes an entry with status `DELETED`.
@@ -132,8 +131,7 @@ impl ManifestWriter {
         };
         let file = DataFile::of_new(file, &self.partitions, partition);
         let version = self.format_version;
-        self.container
-            .add(|out| write_entry(out, version, head, &file));
+        self.container.add(|out| write_entry(out, version, head, &file));
         let n_rows = number(file.n_records);
         self.count_one(head, n_rows);
     }
@@ -208,11 +206,7 @@ fn write_entry(out: &mut Vec<u8>, format_version: u8, head: EntryFields, file: &
     if format_version == 1 {
         write_long(out, head.snapshot_id.unwrap_or_default());
     } else {
-        for number in [
-            head.snapshot_id,
-            head.sequence_number,
-            head.file_sequence_number,
-        ] {
+        for number in [head.snapshot_id, head.sequence_number, head.file_sequence_number] {
             write_optional(out, number, write_long);
         }
     }
@@ -231,12 +225,7 @@ fn write_file(out: &mut Vec<u8>, format_version: u8, file: &DataFile<'_>) {
     if format_version == 1 {
         write_long(out, V1_BLOCK_BYTES);
     }
-    for numbers in [
-        &file.column_sizes,
-        &file.value_counts,
-        &file.null_counts,
-        &file.nan_counts,
-    ] {
+    for numbers in [&file.column_sizes, &file.value_counts, &file.null_counts, &file.nan_counts] {
         write_by_column(out, numbers, |out, number| write_long(out, *number));
     }
     for bounds in [&file.lower_bounds, &file.upper_bounds] {
@@ -251,14 +240,10 @@ fn write_file(out: &mut Vec<u8>, format_version: u8, file: &DataFile<'_>) {
     let columns = (!file.equality_ids.is_empty()).then_some(&file.equality_ids);
     if format_version >= 2 {
         write_optional(out, columns, |out, columns| {
-            write_items(out, columns, |out, column| {
-                write_long(out, (*column).into())
-            });
+            write_items(out, columns, |out, column| write_long(out, (*column).into()));
         });
     }
-    write_optional(out, file.sort_order_id, |out, id| {
-        write_long(out, id.into())
-    });
+    write_optional(out, file.sort_order_id, |out, id| write_long(out, id.into()));
     let referenced = file.referenced_data_file.map(str::as_bytes);
     if format_version >= 2 {
         write_optional(out, referenced, write_bytes);
@@ -323,20 +308,13 @@ mod tests {
         let mut found = Vec::new();
         while let Some(entries) = reader.next_block().unwrap() {
             for entry in entries {
-                let Entry {
-                    status,
-                    snapshot_id,
-                    sequence_number,
-                    file_sequence_number,
-                    file,
-                } = entry.unwrap();
+                let Entry { status, snapshot_id, sequence_number, file_sequence_number, file } =
+                    entry.unwrap();
                 let numbers = (snapshot_id, sequence_number, file_sequence_number);
                 let partition = file.partition().unwrap();
                 let rest = (&file.split_offsets, file.sort_order_id, file.first_row_id);
                 let path = file.path;
-                found.push(format!(
-                    "{path} {status:?} {numbers:?} {partition:?} {rest:?}"
-                ));
+                found.push(format!("{path} {status:?} {numbers:?} {partition:?} {rest:?}"));
             }
         }
         found
@@ -354,15 +332,9 @@ mod tests {
         let before = read(&first, &listed);
         assert_eq!(before.len(), 3);
         assert!(before[2].contains("c Added (Some(7), 4, 5)"), "{before:?}");
-        assert!(
-            before[2].ends_with("([4, 50], Some(1), Some(1030))"),
-            "{before:?}"
-        );
+        assert!(before[2].ends_with("([4, 50], Some(1), Some(1030))"), "{before:?}");
 
-        let second = ManifestHead {
-            snapshot_id: 8,
-            ..head(3)
-        };
+        let second = ManifestHead { snapshot_id: 8, ..head(3) };
         let mut reader = ManifestReader::open(&first[..], &listed.manifest).unwrap();
         assert_eq!(reader.partition_type().unwrap(), PARTITIONS);
         let mut writer = ManifestWriter::new(&second, [2; 16]).unwrap();
@@ -383,19 +355,10 @@ mod tests {
         assert_eq!(after[..2], [same(1), same(2)]);
         assert!(after[2].starts_with("d Added (Some(8), 4, 6)"), "{after:?}");
         assert!(after[2].ends_with("Some(2000))"), "{after:?}");
-        assert!(
-            after[3].starts_with("a Deleted (Some(8), 4, 5)"),
-            "{after:?}"
-        );
-        let counts = ManifestCounts {
-            files: [1, 2, 1],
-            rows: [5, 50, 10],
-        };
+        assert!(after[3].starts_with("a Deleted (Some(8), 4, 5)"), "{after:?}");
+        let counts = ManifestCounts { files: [1, 2, 1], rows: [5, 50, 10] };
         assert_eq!(listed.counts, Some(counts));
-        assert_eq!(
-            (listed.min_sequence_number, listed.manifest.spec_id),
-            (4, Some(3))
-        );
+        assert_eq!((listed.min_sequence_number, listed.manifest.spec_id), (4, Some(3)));
     }
 
     #[test]
@@ -413,10 +376,7 @@ mod tests {
             sequence_number: 6,
         };
         let mut manifests = made.to_vec();
-        assert_eq!(
-            ListedManifest::give_row_ids(&mut manifests, 100).unwrap(),
-            120
-        );
+        assert_eq!(ListedManifest::give_row_ids(&mut manifests, 100).unwrap(), 120);
         let bytes = list.write(&manifests, [3; 16]).unwrap();
         let read = read_listed_manifests(&bytes[..], 9).unwrap();
         assert_eq!(read, manifests);

@@ -34,9 +34,7 @@ impl FreshIds {
 
     fn replace_all(&self, object: &mut Object, name: &str) -> Result<(), Error> {
         if let Some(old) = object.find::<Vec<i32>>(name)? {
-            let new = old
-                .into_iter()
-                .map(|id| self.new_id(id, name).map(Json::int));
+            let new = old.into_iter().map(|id| self.new_id(id, name).map(Json::int));
             object.set(name, Json::Array(new.collect::<Result<_, _>>()?));
         }
         Ok(())

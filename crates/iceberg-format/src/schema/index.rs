@@ -16,9 +16,7 @@ impl<'a> ColumnIndex<'a> {
         let names = columns.iter().enumerate();
         Self {
             by_id: positions.map(|(at, c)| (c.id, at)).collect(),
-            by_name: names
-                .map(|(at, c)| (full_name(&columns, at), c.id))
-                .collect(),
+            by_name: names.map(|(at, c)| (full_name(&columns, at), c.id)).collect(),
             columns,
         }
     }

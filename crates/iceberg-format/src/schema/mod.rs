@@ -94,11 +94,7 @@ impl Schema {
     pub(crate) fn with_id(&self, id: i32) -> Self {
         let mut json = Object::clone(&self.json);
         json.set("schema-id", Json::int(id));
-        Self {
-            id,
-            column_id_max: self.column_id_max,
-            json: Arc::new(json),
-        }
+        Self { id, column_id_max: self.column_id_max, json: Arc::new(json) }
     }
 
     /// Whether both are equivalent, apart from their `schema-id`.

@@ -129,16 +129,9 @@ fn is_promotion(from: &str, to: &str, format_version: u8) -> bool {
         (T::String, T::Binary) | (T::Binary, T::String) => true,
         (T::Fixed, T::Uuid) => plain(from) == "fixed[16]",
         (T::Date, T::Timestamp | T::TimestampNs) => format_version >= 3,
-        (
-            T::Decimal {
-                precision: from,
-                scale,
-            },
-            T::Decimal {
-                precision: to,
-                scale: new_scale,
-            },
-        ) => scale == new_scale && from <= to,
+        (T::Decimal { precision: from, scale }, T::Decimal { precision: to, scale: new_scale }) => {
+            scale == new_scale && from <= to
+        }
         (T::Fixed, T::Fixed) => plain(from) == plain(to),
         // Parameters may be omitted when they have their default, which is not known here.
         (T::Other, T::Other) => {

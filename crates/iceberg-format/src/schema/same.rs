@@ -5,8 +5,7 @@ pub(super) fn is_same(a: &Json, b: &Json) -> bool {
     match (a, b) {
         (Json::Object(a), Json::Object(b)) => {
             let has_all = |a: &crate::json::Object, b: &crate::json::Object| {
-                a.iter()
-                    .all(|(name, _)| a.get(name).is_none() == b.get(name).is_none())
+                a.iter().all(|(name, _)| a.get(name).is_none() == b.get(name).is_none())
             };
             has_all(a, b)
                 && has_all(b, a)

@@ -91,10 +91,7 @@ impl SimpleType {
         let [precision, scale] = digits[..] else {
             return None;
         };
-        Some(Self::Decimal {
-            precision: precision.try_into().ok()?,
-            scale: scale.try_into().ok()?,
-        })
+        Some(Self::Decimal { precision: precision.try_into().ok()?, scale: scale.try_into().ok()? })
     }
 
     /// Reads a single value of a column that has this type now. It may have been written before a type promotion.
@@ -185,18 +182,10 @@ mod tests {
         };
         check("int", &[0xfe, 255, 255, 255], Some(SingleValue::Number(-2)));
         check("long", &[2, 0, 0, 0], Some(SingleValue::Number(2)));
-        check(
-            "long",
-            &i64::MIN.to_le_bytes(),
-            Some(SingleValue::Number(i64::MIN)),
-        );
+        check("long", &i64::MIN.to_le_bytes(), Some(SingleValue::Number(i64::MIN)));
         check("int", &[0; 8], None);
         check("timestamp", &[0; 4], None);
-        check(
-            "double",
-            &0.5_f32.to_le_bytes(),
-            Some(SingleValue::Double(0.5)),
-        );
+        check("double", &0.5_f32.to_le_bytes(), Some(SingleValue::Double(0.5)));
         check("float", &0.5_f64.to_le_bytes(), None);
         check("decimal(9, 2)", &[0xff], Some(SingleValue::Decimal(-1)));
         check("decimal(9, 2)", &[4, 210], Some(SingleValue::Decimal(1234)));

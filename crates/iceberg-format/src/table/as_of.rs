@@ -13,54 +13,30 @@ impl TableMetadata {
             None => None,
         };
         let mut table = self.clone();
-        table.refs = snapshot
-            .iter()
-            .map(|s| (MAIN.to_owned(), SnapshotRef::branch(s.id)))
-            .collect();
-        table
-            .snapshot_log
-            .retain(|entry| Some(entry.snapshot_id) == snapshot_id);
+        table.refs =
+            snapshot.iter().map(|s| (MAIN.to_owned(), SnapshotRef::branch(s.id))).collect();
+        table.snapshot_log.retain(|entry| Some(entry.snapshot_id) == snapshot_id);
         table.last_sequence_number = snapshot.map_or(0, |s| s.sequence_number);
         let logged = table.snapshot_log.last().map(|entry| entry.timestamp_ms);
-        table.last_updated_ms = logged
-            .or(snapshot.map(|s| s.timestamp_ms))
-            .unwrap_or(self.last_updated_ms);
+        table.last_updated_ms =
+            logged.or(snapshot.map(|s| s.timestamp_ms)).unwrap_or(self.last_updated_ms);
         if schema_id == self.current_schema_id {
             return Some(table);
         }
-        let current: HashSet<i32> = self
-            .schema(schema_id)?
-            .columns()
-            .iter()
-            .map(|c| c.id)
-            .collect();
-        let last_schema = snapshot
-            .and_then(|s| s.schema_id)
-            .unwrap_or(0)
-            .max(schema_id);
+        let current: HashSet<i32> =
+            self.schema(schema_id)?.columns().iter().map(|c| c.id).collect();
+        let last_schema = snapshot.and_then(|s| s.schema_id).unwrap_or(0).max(schema_id);
         table.schemas.retain(|schema| schema.id() <= last_schema);
         table.current_schema_id = schema_id;
-        table.last_column_id = table
-            .schemas
-            .iter()
-            .flat_map(|s| s.columns())
-            .map(|c| c.id)
-            .max()
-            .unwrap_or(0);
+        table.last_column_id =
+            table.schemas.iter().flat_map(|s| s.columns()).map(|c| c.id).max().unwrap_or(0);
         // Engines bind specs and the sort order to the schema, even to read.
         let sources = |spec: &PartitionSpec| -> Vec<i32> {
-            spec.fields()
-                .iter()
-                .flat_map(|f| f.source_ids.iter().copied())
-                .collect()
+            spec.fields().iter().flat_map(|f| f.source_ids.iter().copied()).collect()
         };
-        table
-            .specs
-            .retain(|spec| sources(spec).iter().all(|id| *id <= table.last_column_id));
-        let fitting = table
-            .specs
-            .iter()
-            .rfind(|spec| sources(spec).iter().all(|id| current.contains(id)));
+        table.specs.retain(|spec| sources(spec).iter().all(|id| *id <= table.last_column_id));
+        let fitting =
+            table.specs.iter().rfind(|spec| sources(spec).iter().all(|id| current.contains(id)));
         table.default_spec_id = fitting.or(table.specs.last())?.id();
         (table.sort_orders, table.default_sort_order_id) = (vec![SortOrder::unsorted()], 0);
         Some(table)

@@ -15,10 +15,7 @@ impl TableMetadata {
         resolves("default-spec-id", &ids, self.default_spec_id)?;
         let ids = unique("sort-orders", self.sort_orders.iter().map(|s| s.id()))?;
         resolves("default-sort-order-id", &ids, self.default_sort_order_id)?;
-        unique(
-            "encryption-keys",
-            self.encryption_keys.iter().map(|k| &k.id),
-        )?;
+        unique("encryption-keys", self.encryption_keys.iter().map(|k| &k.id))?;
 
         let snapshots = unique("snapshots", self.snapshots.iter().map(|s| s.id))?;
         for (name, target) in &self.refs {

@@ -20,9 +20,7 @@ impl TableMetadata {
         for snapshot in &mut table.snapshots {
             *snapshot = snapshot.for_readers();
         }
-        table
-            .statistics
-            .retain(|s| rendered.contains(&s.snapshot_id));
+        table.statistics.retain(|s| rendered.contains(&s.snapshot_id));
         let partitions = &mut table.partition_statistics;
         partitions.retain(|s| rendered.contains(&s.snapshot_id));
         if !history {
@@ -30,9 +28,7 @@ impl TableMetadata {
             let n_earlier = table.snapshot_log.len().saturating_sub(1);
             table.snapshot_log.drain(..n_earlier);
         }
-        table
-            .snapshot_log
-            .retain(|e| rendered.contains(&e.snapshot_id));
+        table.snapshot_log.retain(|e| rendered.contains(&e.snapshot_id));
         let current = self.current_snapshot_id().into_iter();
         let current = current.map(|id| (MAIN.to_owned(), SnapshotRef::branch(id)));
         table.refs = current.collect();

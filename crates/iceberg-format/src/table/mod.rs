@@ -246,28 +246,15 @@ impl TableMetadata {
 
 impl SnapshotLogEntry {
     pub(crate) fn new(timestamp_ms: i64, snapshot_id: i64) -> Self {
-        let json = [
-            ("timestamp-ms", Json::int(timestamp_ms)),
-            ("snapshot-id", Json::int(snapshot_id)),
-        ];
-        Self {
-            timestamp_ms,
-            snapshot_id,
-            json: Arc::new(json.into()),
-        }
+        let json =
+            [("timestamp-ms", Json::int(timestamp_ms)), ("snapshot-id", Json::int(snapshot_id))];
+        Self { timestamp_ms, snapshot_id, json: Arc::new(json.into()) }
     }
 }
 
 impl MetadataLogEntry {
     pub(crate) fn new(timestamp_ms: i64, file: &str) -> Self {
-        let json = [
-            ("timestamp-ms", Json::int(timestamp_ms)),
-            ("metadata-file", Json::text(file)),
-        ];
-        Self {
-            timestamp_ms,
-            file: file.into(),
-            json: Arc::new(json.into()),
-        }
+        let json = [("timestamp-ms", Json::int(timestamp_ms)), ("metadata-file", Json::text(file))];
+        Self { timestamp_ms, file: file.into(), json: Arc::new(json.into()) }
     }
 }

@@ -45,9 +45,7 @@ impl TableMetadata {
         let rendered: HashSet<i64> = self.refs.values().map(|r| r.snapshot_id).collect();
         let mut table = self.clone();
         table.snapshots.retain(|s| rendered.contains(&s.id));
-        table
-            .statistics
-            .retain(|s| rendered.contains(&s.snapshot_id));
+        table.statistics.retain(|s| rendered.contains(&s.snapshot_id));
         let partitions = &mut table.partition_statistics;
         partitions.retain(|s| rendered.contains(&s.snapshot_id));
         table

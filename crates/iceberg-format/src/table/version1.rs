@@ -16,15 +16,10 @@ pub(super) fn complete(json: &mut Object) -> Result<(), Error> {
     }
     if !has_items(json, "partition-specs") {
         let fields = json.get("partition-spec").cloned();
-        let spec = [
-            ("spec-id", Json::int(0)),
-            ("fields", fields.unwrap_or(Json::Array(Vec::new()))),
-        ];
+        let spec =
+            [("spec-id", Json::int(0)), ("fields", fields.unwrap_or(Json::Array(Vec::new())))];
         json.set("default-spec-id", Json::int(0));
-        json.set(
-            "partition-specs",
-            Json::Array(vec![Json::Object(spec.into())]),
-        );
+        json.set("partition-specs", Json::Array(vec![Json::Object(spec.into())]));
     }
     // Without partition field ids, those of each spec are sequential from 1000.
     for spec in json.objects_mut("partition-specs") {

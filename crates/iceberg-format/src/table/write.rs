@@ -62,10 +62,7 @@ impl TableMetadata {
             writer.number("next-row-id", self.next_row_id);
         }
         if !self.encryption_keys.is_empty() {
-            writer.objects(
-                "encryption-keys",
-                self.encryption_keys.iter().map(|k| k.json()),
-            );
+            writer.objects("encryption-keys", self.encryption_keys.iter().map(|k| k.json()));
         }
         let mut refs = ObjectWriter::new(writer.field("refs"));
         for (name, target) in &self.refs {

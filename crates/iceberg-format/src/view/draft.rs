@@ -50,8 +50,7 @@ impl<'a> Draft<'a> {
                 self.view.properties.retain(|name, _| !names.contains(name));
             }
             ViewUpdate::AddVersion(version) => {
-                self.add_version(version)
-                    .map_err(|e| e.within("view-version"))?;
+                self.add_version(version).map_err(|e| e.within("view-version"))?;
             }
             ViewUpdate::SetCurrentVersion(id) => self.set_current_version(*id)?,
         }
@@ -91,11 +90,7 @@ impl<'a> Draft<'a> {
             };
             version.set("schema-id", Json::int(last));
         }
-        let same = self
-            .view
-            .versions
-            .iter()
-            .find(|v| is_same(&v.json, &version));
+        let same = self.view.versions.iter().find(|v| is_same(&v.json, &version));
         if let Some(same) = same {
             self.last_version = Some(same.id);
             return Ok(());
@@ -148,15 +143,9 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let dialects = |view: &ViewMetadata| -> BTreeSet<String> {
-            let current = view
-                .versions
-                .iter()
-                .find(|v| v.id == view.current_version_id);
+            let current = view.versions.iter().find(|v| v.id == view.current_version_id);
             let queries = current.map(ViewVersion::queries).unwrap_or_default();
-            queries
-                .into_iter()
-                .map(|(dialect, _)| dialect.to_lowercase())
-                .collect()
+            queries.into_iter().map(|(dialect, _)| dialect.to_lowercase()).collect()
         };
         let (old, new) = (dialects(self.base), dialects(&self.view));
         if old.is_subset(&new) {
@@ -175,9 +164,7 @@ impl<'a> Draft<'a> {
     fn expire_versions(&mut self) {
         let view = &mut self.view;
         let kept = view.properties.get("version.history.num-entries");
-        let kept = kept
-            .and_then(|n| n.parse().ok())
-            .unwrap_or(VERSIONS_KEPT_DEFAULT);
+        let kept = kept.and_then(|n| n.parse().ok()).unwrap_or(VERSIONS_KEPT_DEFAULT);
         let current = view.current_version_id;
         let must_stay = |id: i32| id == current || self.added_versions.contains(&id);
         let mut ids: Vec<i32> = view.versions.iter().map(|v| v.id).collect();
@@ -195,10 +182,7 @@ impl<'a> Draft<'a> {
 fn check_room<T>(action: &'static str, list: &[T]) -> Result<(), Error> {
     match list.len() {
         0..VERSIONS_MAX => Ok(()),
-        _ => refused(
-            action,
-            format!("the view has reached the limit of {VERSIONS_MAX}"),
-        ),
+        _ => refused(action, format!("the view has reached the limit of {VERSIONS_MAX}")),
     }
 }
 
@@ -214,8 +198,5 @@ fn is_same(a: &Object, b: &Object) -> bool {
 }
 
 fn refused<T>(action: &'static str, reason: impl Into<String>) -> Result<T, Error> {
-    Err(Error::Refused {
-        action,
-        reason: reason.into(),
-    })
+    Err(Error::Refused { action, reason: reason.into() })
 }

@@ -76,10 +76,7 @@ impl ViewMetadata {
 
     /// The current version.
     pub fn current_version(&self) -> &ViewVersion {
-        let current = self
-            .versions
-            .iter()
-            .find(|v| v.id == self.current_version_id);
+        let current = self.versions.iter().find(|v| v.id == self.current_version_id);
         current.expect("the current version is checked when metadata is made")
     }
 
@@ -111,15 +108,9 @@ impl ViewVersion {
 
 impl VersionLogEntry {
     pub(crate) fn new(timestamp_ms: i64, version_id: i32) -> Self {
-        let json = [
-            ("timestamp-ms", Json::int(timestamp_ms)),
-            ("version-id", Json::int(version_id)),
-        ];
-        Self {
-            timestamp_ms,
-            version_id,
-            json: Arc::new(json.into()),
-        }
+        let json =
+            [("timestamp-ms", Json::int(timestamp_ms)), ("version-id", Json::int(version_id))];
+        Self { timestamp_ms, version_id, json: Arc::new(json.into()) }
     }
 }
 

@@ -62,10 +62,7 @@ impl ViewMetadata {
             let reason = if !versions.insert(version.id) {
                 format!("duplicate id {}", version.id)
             } else if !schemas.contains(&version.schema_id) {
-                format!(
-                    "version {}: schema {} does not exist",
-                    version.id, version.schema_id
-                )
+                format!("version {}: schema {} does not exist", version.id, version.schema_id)
             } else {
                 continue;
             };
@@ -151,10 +148,7 @@ pub(super) fn check_queries(version: &Object) -> Result<(), Error> {
     let found = version.list(NAME, VERSIONS_MAX, is_query)?;
     match found.contains(&true) {
         true => Ok(()),
-        false => Err(Error::invalid(
-            NAME,
-            "a view needs a query: one of type \"sql\"",
-        )),
+        false => Err(Error::invalid(NAME, "a view needs a query: one of type \"sql\"")),
     }
 }
 
@@ -176,13 +170,7 @@ fn log_entry(json: Object) -> Result<VersionLogEntry, Error> {
 }
 
 fn without_known(mut json: Object) -> Object {
-    for name in [
-        "view-uuid",
-        "format-version",
-        "location",
-        "current-version-id",
-        "properties",
-    ] {
+    for name in ["view-uuid", "format-version", "location", "current-version-id", "properties"] {
         json.take(name);
     }
     json

@@ -72,10 +72,7 @@ fn plain_tables() {
         "partition-spec": null, "write-order": null,
         "schema": {"type": "struct", "fields": []}});
     let parsed = CreateTable::parse(request.to_string().as_bytes()).unwrap();
-    assert_eq!(
-        (parsed.is_staged, parsed.location.as_deref()),
-        (true, Some("s3://lake/x"))
-    );
+    assert_eq!((parsed.is_staged, parsed.location.as_deref()), (true, Some("s3://lake/x")));
     let expected = json!({
         "format-version": 2, "last-column-id": 0, "last-partition-id": 999,
         "partition-specs": [{"spec-id": 0, "fields": []}], "default-sort-order-id": 0,
@@ -95,76 +92,20 @@ fn check(at: &str, to: Value, complaint: &str) {
 
 #[test]
 fn what_does_not_fit_is_refused() {
-    check(
-        "/properties/format-version",
-        json!("4"),
-        "properties.format-version",
-    );
-    check(
-        "/properties/format-version",
-        json!("new"),
-        "properties.format-version",
-    );
-    check(
-        "/schema/fields/2/name",
-        json!("names"),
-        "column \"names\": the name is a duplicate",
-    );
-    check(
-        "/schema/fields/2/required",
-        json!(false),
-        "column 3 can be null",
-    );
-    check(
-        "/schema/fields/2/type",
-        json!("double"),
-        "column 3 is of a floating-point type",
-    );
-    check(
-        "/schema/fields/2/id",
-        json!(93),
-        "column id 93 is a duplicate",
-    );
-    check(
-        "/schema/identifier-field-ids/0",
-        json!(81),
-        "column 7 can be null",
-    );
-    check(
-        "/partition-spec/fields/0/source-id",
-        json!(5),
-        "the schema has no column 5",
-    );
-    check(
-        "/partition-spec/fields/0/source-id",
-        json!(80),
-        "column 2 is not of a primitive type",
-    );
-    check(
-        "/partition-spec/fields/0/source-id",
-        json!(81),
-        "column 7 is inside a list or map",
-    );
-    check(
-        "/partition-spec/fields/0/transform",
-        json!("day"),
-        "day can't be applied to long",
-    );
-    check(
-        "/partition-spec/fields/0/transform",
-        json!("bucket[0]"),
-        "expected bucket[NUMBER]",
-    );
-    check(
-        "/partition-spec/fields/0/name",
-        json!("names"),
-        "another column has this name",
-    );
-    check(
-        "/write-order/fields/0/source-id",
-        json!(5),
-        "write-order.fields[0].source-id",
-    );
+    check("/properties/format-version", json!("4"), "properties.format-version");
+    check("/properties/format-version", json!("new"), "properties.format-version");
+    check("/schema/fields/2/name", json!("names"), "column \"names\": the name is a duplicate");
+    check("/schema/fields/2/required", json!(false), "column 3 can be null");
+    check("/schema/fields/2/type", json!("double"), "column 3 is of a floating-point type");
+    check("/schema/fields/2/id", json!(93), "column id 93 is a duplicate");
+    check("/schema/identifier-field-ids/0", json!(81), "column 7 can be null");
+    check("/partition-spec/fields/0/source-id", json!(5), "the schema has no column 5");
+    check("/partition-spec/fields/0/source-id", json!(80), "column 2 is not of a primitive type");
+    check("/partition-spec/fields/0/source-id", json!(81), "column 7 is inside a list or map");
+    check("/partition-spec/fields/0/transform", json!("day"), "day can't be applied to long");
+    check("/partition-spec/fields/0/transform", json!("bucket[0]"), "expected bucket[NUMBER]");
+    check("/partition-spec/fields/0/name", json!("names"), "another column has this name");
+    check("/write-order/fields/0/source-id", json!(5), "write-order.fields[0].source-id");
     check("/name", json!(null), "name: missing");
 }
 
@@ -188,13 +129,7 @@ fn check_type(name: &str, since: u8, more: Value) {
 #[test]
 fn types_of_each_version() {
     let none = || json!({});
-    for name in [
-        "boolean",
-        "timestamptz",
-        "fixed[16]",
-        "decimal(38, 10)",
-        "uuid",
-    ] {
+    for name in ["boolean", "timestamptz", "fixed[16]", "decimal(38, 10)", "uuid"] {
         check_type(name, 1, none());
     }
     for name in [
@@ -266,15 +201,9 @@ fn a_create_commit_makes_the_table_from_nothing() {
     assert!(contains(&found, &expected), "{found:#}");
     let again = try_commit(Some(&change.metadata), &assert_create, &create_updates());
     assert_eq!(again, Err(Error::AlreadyExists));
-    assert_eq!(
-        try_commit(None, &json!([]), &json!([])),
-        Err(Error::NotFound)
-    );
+    assert_eq!(try_commit(None, &json!([]), &json!([])), Err(Error::NotFound));
     let mixed = json!([{"type": "assert-create"}, {"type": "assert-current-schema-id", "current-schema-id": 0}]);
-    assert!(matches!(
-        try_commit(None, &mixed, &create_updates()),
-        Err(Error::Invalid { .. })
-    ));
+    assert!(matches!(try_commit(None, &mixed, &create_updates()), Err(Error::Invalid { .. })));
 }
 
 #[test]
@@ -307,10 +236,7 @@ fn defaults_pass_through_a_request_unharmed() {
         location: "s3://lake/t",
         now: lakeport_types::TimestampMs(1),
     };
-    let table = CreateTable::parse(body.as_bytes())
-        .unwrap()
-        .metadata(&new)
-        .unwrap();
+    let table = CreateTable::parse(body.as_bytes()).unwrap().metadata(&new).unwrap();
     let column = r#"{"id":1,"name":"w","required":false,"type":"double","initial-default":0.30000000000000004,"write-default":1.50}"#;
     assert_eq!(column, compact(column.as_bytes()));
     assert!(table.to_json().contains(column));

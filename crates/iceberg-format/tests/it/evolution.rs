@@ -32,11 +32,7 @@ fn written(version: u8, fields: &[Value]) -> TableMetadata {
 fn check_refused(base: &TableMetadata, updates: &Value, complaint: &str) {
     let error = try_commit(Some(base), &json!([]), updates).unwrap_err();
     assert!(error.to_string().contains(complaint), "{updates}: {error}");
-    assert_eq!(
-        error.class(),
-        ErrorClass::InvalidInput,
-        "{updates}: {error}"
-    );
+    assert_eq!(error.class(), ErrorClass::InvalidInput, "{updates}: {error}");
 }
 
 #[test]
@@ -53,12 +49,7 @@ fn types_go_where_readers_can_follow() {
     for version in 1..=3 {
         check(version, json!("int"), json!("long"), true);
         check(version, json!("float"), json!("double"), true);
-        check(
-            version,
-            json!("decimal(9,2)"),
-            json!("decimal(18, 2)"),
-            true,
-        );
+        check(version, json!("decimal(9,2)"), json!("decimal(18, 2)"), true);
         check(version, json!("long"), json!("int"), false);
         check(version, json!("long"), json!("string"), false);
         // PyIceberg's own list has these too.
@@ -161,10 +152,7 @@ fn rows_of_the_commit_itself() {
     rows["schema-id"] = json!(1);
     changed(&changed_since, &json!([add(&rows), set_ref("main", 1)]));
     // On another branch than main readers choose the schema themselves.
-    changed(
-        &changed_since,
-        &json!([add(&snapshot(&table, 1)), set_ref("audit", 1)]),
-    );
+    changed(&changed_since, &json!([add(&snapshot(&table, 1)), set_ref("audit", 1)]));
 }
 
 #[test]
@@ -178,11 +166,8 @@ fn the_way_back() {
     let since = with_snapshots(dropped, &[2]);
     check_refused(&since, &back, "column \"r\": a required column");
     // So does a type, and one that was a mistake can be repaired, until there is a value of it.
-    let mistaken = [
-        field(3, "n", json!("long")),
-        narrow[1].clone(),
-        field(5, "new", json!("string")),
-    ];
+    let mistaken =
+        [field(3, "n", json!("long")), narrow[1].clone(), field(5, "new", json!("string"))];
     let mistaken = changed(&table, &evolve(&mistaken));
     changed(&mistaken, &back);
     let repaired = [&narrow[..], &[field(5, "new", json!("int"))]].concat();
@@ -221,10 +206,7 @@ fn a_damaged_table_can_be_used_and_mended() {
     json["schemas"][0]["fields"] = json!([field(3, "n", json!("string"))]);
     json["current-schema-id"] = json!(0);
     let damaged = TableMetadata::parse(json.to_string().as_bytes()).unwrap();
-    let more = evolve(&[
-        field(3, "n", json!("string")),
-        field(4, "more", json!("int")),
-    ]);
+    let more = evolve(&[field(3, "n", json!("string")), field(4, "more", json!("int"))]);
     changed(&damaged, &more);
     with_snapshots(damaged.clone(), &[2]);
     let repair = json!([{"action": "set-current-schema", "schema-id": 1}]);
@@ -245,10 +227,7 @@ fn partitions_of_dates() {
     // Files that are older than the field have no value of it.
     changed(&table, &joined(&[times.clone(), partition("hour")]));
     let later = changed(&changed(&table, &times), &partition("identity"));
-    let more = [
-        field(3, "at", json!("timestamp")),
-        field(4, "more", json!("int")),
-    ];
+    let more = [field(3, "at", json!("timestamp")), field(4, "more", json!("int"))];
     changed(&later, &evolve(&more));
     let by_value = changed(&table, &partition("identity"));
     check_refused(&by_value, &times, "partition field \"p\" applies");

@@ -69,10 +69,7 @@ fn reference(name: &str, id: i64, more: &Value) -> Value {
 fn old_and_beyond_the_newest() {
     let table = aged(&[50, 40, 30, 9, 1]);
     check(&table, &ten_hours(), &[4, 5], &["main"]);
-    let four = Retention {
-        min_to_keep: 4,
-        ..ten_hours()
-    };
+    let four = Retention { min_to_keep: 4, ..ten_hours() };
     check(&table, &four, &[2, 3, 4, 5], &["main"]);
     check(&aged(&[50, 40]), &ten_hours(), &[2], &["main"]);
     check(&aged(&[9, 8]), &ten_hours(), &[1, 2], &["main"]);
@@ -83,10 +80,7 @@ fn old_and_beyond_the_newest() {
 #[test]
 fn what_was_read_a_moment_ago_stays() {
     let table = aged(&[900, 800, 1]);
-    let two_hours_ago = Retention {
-        read_since_ms: NOW_MS - 2 * HOUR_MS,
-        ..ten_hours()
-    };
+    let two_hours_ago = Retention { read_since_ms: NOW_MS - 2 * HOUR_MS, ..ten_hours() };
     check(&table, &two_hours_ago, &[2, 3], &["main"]);
     check(&table, &ten_hours(), &[3], &["main"]);
 }
@@ -96,33 +90,17 @@ fn branches_and_tags_keep_what_they_say() {
     let table = aged(&[50, 40, 30, 20, 1]);
     let refs = json!([
         reference("tagged", 1, &json!({"type": "tag"})),
-        reference(
-            "short",
-            2,
-            &json!({"type": "tag", "max-ref-age-ms": HOUR_MS})
-        ),
+        reference("short", 2, &json!({"type": "tag", "max-ref-age-ms": HOUR_MS})),
         reference("work", 4, &json!({"min-snapshots-to-keep": 2})),
     ]);
     let table = changed(&table, &refs);
     let expected = ["main", "tagged", "work"];
     check(&table, &ten_hours(), &[1, 3, 4, 5], &expected);
-    let all_refs_are_old = Retention {
-        max_ref_age_ms: HOUR_MS,
-        ..ten_hours()
-    };
+    let all_refs_are_old = Retention { max_ref_age_ms: HOUR_MS, ..ten_hours() };
     check(&table, &all_refs_are_old, &[5], &["main"]);
-    let long = json!([reference(
-        "main",
-        5,
-        &json!({"max-snapshot-age-ms": 35 * HOUR_MS})
-    )]);
+    let long = json!([reference("main", 5, &json!({"max-snapshot-age-ms": 35 * HOUR_MS}))]);
     let expected_snapshots = [1, 3, 4, 5];
-    check(
-        &changed(&table, &long),
-        &ten_hours(),
-        &expected_snapshots,
-        &expected,
-    );
+    check(&changed(&table, &long), &ten_hours(), &expected_snapshots, &expected);
 }
 
 /// Writers add a snapshot first and publish it later.

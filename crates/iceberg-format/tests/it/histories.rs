@@ -59,12 +59,7 @@ fn updates(table: &TableMetadata, step: &Step, number: i64) -> Value {
             json!([add(&new), set_ref(BRANCHES[*branch], number)])
         }
         Step::AddColumn(kind) => {
-            let mut schema = value(table)["schemas"]
-                .as_array()
-                .unwrap()
-                .last()
-                .unwrap()
-                .clone();
+            let mut schema = value(table)["schemas"].as_array().unwrap().last().unwrap().clone();
             let id = table.last_column_id() + 1;
             schema["fields"].as_array_mut().unwrap().push(
                 json!({"id": id, "name": format!("c{id}"), "required": false, "type": kind, "unit": number}),
@@ -75,11 +70,7 @@ fn updates(table: &TableMetadata, step: &Step, number: i64) -> Value {
             let id = table.current_schema().id();
             let schemas = value(table);
             let schemas = schemas["schemas"].as_array().unwrap();
-            let mut schema = schemas
-                .iter()
-                .find(|s| s["schema-id"] == id)
-                .unwrap()
-                .clone();
+            let mut schema = schemas.iter().find(|s| s["schema-id"] == id).unwrap().clone();
             schema["fields"].as_array_mut().unwrap().pop();
             json!([{"action": "add-schema", "schema": schema}, {"action": "set-current-schema", "schema-id": -1}])
         }
@@ -108,9 +99,7 @@ fn updates(table: &TableMetadata, step: &Step, number: i64) -> Value {
         }
         Step::DropOldVersions => {
             let ids = table.schemas().iter().map(|s| s.id());
-            let ids: Vec<_> = ids
-                .filter(|id| *id != table.current_schema().id())
-                .collect();
+            let ids: Vec<_> = ids.filter(|id| *id != table.current_schema().id()).collect();
             json!([{"action": "remove-schemas", "schema-ids": ids}])
         }
         Step::SetProperty(to) => {
@@ -146,30 +135,15 @@ fn check_goes_on(old: &TableMetadata, new: &TableMetadata) {
 fn check_sound(table: &TableMetadata) {
     let ids: HashSet<i64> = table.snapshots().iter().map(|s| s.id).collect();
     assert!(table.refs().values().all(|r| ids.contains(&r.snapshot_id)));
-    assert!(
-        table
-            .snapshot_log()
-            .iter()
-            .all(|e| ids.contains(&e.snapshot_id))
-    );
+    assert!(table.snapshot_log().iter().all(|e| ids.contains(&e.snapshot_id)));
     if let Some(current) = table.current_snapshot_id() {
-        assert_eq!(
-            table.snapshot_log().last().map(|e| e.snapshot_id),
-            Some(current)
-        );
+        assert_eq!(table.snapshot_log().last().map(|e| e.snapshot_id), Some(current));
     }
     if table.format_version() == 3 {
-        let taken = table
-            .snapshots()
-            .iter()
-            .filter_map(|s| Some(s.first_row_id? + s.added_rows?));
+        let taken = table.snapshots().iter().filter_map(|s| Some(s.first_row_id? + s.added_rows?));
         assert!(taken.max().unwrap_or(0) <= table.next_row_id());
     }
-    let columns = table
-        .schemas()
-        .iter()
-        .flat_map(|s| s.columns())
-        .map(|c| c.id);
+    let columns = table.schemas().iter().flat_map(|s| s.columns()).map(|c| c.id);
     assert!(columns.max().unwrap_or(0) <= table.last_column_id());
 }
 

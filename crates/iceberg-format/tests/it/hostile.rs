@@ -10,13 +10,8 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::time::Instant;
 
-const FILES: [&str; 5] = [
-    "v1/old.json",
-    "v1/empty.json",
-    "v2/orders.json",
-    "v3/strange.json",
-    "v1/view.json",
-];
+const FILES: [&str; 5] =
+    ["v1/old.json", "v1/empty.json", "v2/orders.json", "v3/strange.json", "v1/view.json"];
 
 /// Values that fit nowhere, or nearly.
 fn odd() -> impl Strategy<Value = Value> {
@@ -43,15 +38,10 @@ fn odd() -> impl Strategy<Value = Value> {
 fn places(value: &Value, at: &str, found: &mut Vec<String>) {
     found.push(at.to_owned());
     let fields: Vec<(String, &Value)> = match value {
-        Value::Object(object) => object
-            .iter()
-            .map(|(n, v)| (n.replace('~', "~0").replace('/', "~1"), v))
-            .collect(),
-        Value::Array(items) => items
-            .iter()
-            .enumerate()
-            .map(|(n, v)| (n.to_string(), v))
-            .collect(),
+        Value::Object(object) => {
+            object.iter().map(|(n, v)| (n.replace('~', "~0").replace('/', "~1"), v)).collect()
+        }
+        Value::Array(items) => items.iter().enumerate().map(|(n, v)| (n.to_string(), v)).collect(),
         _ => Vec::new(),
     };
     for (name, value) in fields {
@@ -76,10 +66,7 @@ fn damaged(mut value: Value, damage: &[(usize, Value)]) -> Value {
 fn feed(text: &[u8]) {
     let now = TimestampMs(1);
     if let Ok(view) = ViewMetadata::parse(text) {
-        assert_eq!(
-            ViewMetadata::parse(view.to_json().as_bytes()).as_ref(),
-            Ok(&view)
-        );
+        assert_eq!(ViewMetadata::parse(view.to_json().as_bytes()).as_ref(), Ok(&view));
     }
     if let Ok(view) = CreateView::parse(text) {
         let _ = view.metadata(context().new_uuid, "s3://lake/v", now);
@@ -91,20 +78,12 @@ fn feed(text: &[u8]) {
         assert_eq!(TableMetadata::parse(text), Ok(table));
     }
     if let Ok(request) = CreateTable::parse(text) {
-        let new = NewTable {
-            uuid: context().new_uuid,
-            location: "s3://lake/t",
-            now,
-        };
+        let new = NewTable { uuid: context().new_uuid, location: "s3://lake/t", now };
         let _ = request.metadata(&new);
     }
     if let Ok(table) = TableMetadata::parse(text) {
         let text = table.to_json();
-        assert_eq!(
-            TableMetadata::parse(text.as_bytes()).as_ref(),
-            Ok(&table),
-            "{text}"
-        );
+        assert_eq!(TableMetadata::parse(text.as_bytes()).as_ref(), Ok(&table), "{text}");
         let _ = table.current_schema().columns();
         let _ = (table.default_partition_spec(), table.default_sort_order());
         let body = requests().pop().unwrap().to_string();
@@ -178,18 +157,11 @@ proptest! {
 #[test]
 fn the_undamaged_requests_are_good() {
     let requests = requests();
-    let new = NewTable {
-        uuid: context().new_uuid,
-        location: "s3://lake/t",
-        now: TimestampMs(1),
-    };
+    let new = NewTable { uuid: context().new_uuid, location: "s3://lake/t", now: TimestampMs(1) };
     let text = |at: usize| requests[at].to_string().into_bytes();
     assert!(CreateTable::parse(&text(0)).unwrap().metadata(&new).is_ok());
     assert!(
-        CreateView::parse(&text(1))
-            .unwrap()
-            .metadata(new.uuid, "s3://lake/v", new.now)
-            .is_ok()
+        CreateView::parse(&text(1)).unwrap().metadata(new.uuid, "s3://lake/v", new.now).is_ok()
     );
     assert_eq!(TableCommit::parse_transaction(&text(2)).unwrap().len(), 1);
     for (at, base) in [(3, None), (4, Some(&small_table(2)))] {
@@ -207,18 +179,10 @@ fn transactions_name_each_table_once() {
         TableCommit::parse_transaction(json!({"table-changes": changes}).to_string().as_bytes())
     };
     assert_eq!(parse(json!([change("t"), change("T")])).unwrap().len(), 2);
-    let error = parse(json!([change("t"), change("t")]))
-        .unwrap_err()
-        .to_string();
-    assert_eq!(
-        error,
-        "table-changes[1].identifier: this table is listed twice"
-    );
+    let error = parse(json!([change("t"), change("t")])).unwrap_err().to_string();
+    assert_eq!(error, "table-changes[1].identifier: this table is listed twice");
     let error = parse(json!([{"updates": []}])).unwrap_err().to_string();
-    assert!(
-        error.contains("every table change needs an identifier"),
-        "{error}"
-    );
+    assert!(error.contains("every table change needs an identifier"), "{error}");
     assert!(TableCommit::parse_transaction(b"{}").is_err());
 }
 
@@ -254,10 +218,6 @@ fn too_many_columns() {
     let request =
         json!({"name": "t", "schema": {"type": "struct", "fields": fields.collect::<Value>()}});
     let error = CreateTable::parse(request.to_string().as_bytes()).unwrap_err();
-    let expected = Error::TooMany {
-        path: "schema.fields".into(),
-        found: 69_999,
-        max: 65_536,
-    };
+    let expected = Error::TooMany { path: "schema.fields".into(), found: 69_999, max: 65_536 };
     assert_eq!(error, expected);
 }

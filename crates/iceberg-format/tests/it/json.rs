@@ -45,15 +45,9 @@ proptest! {
 
 #[test]
 fn numbers_keep_their_text() {
-    for text in [
-        "0.1",
-        "1.50",
-        "-0",
-        "1E+2",
-        "0.30000000000000004",
-        "18446744073709551616",
-        "1e999",
-    ] {
+    for text in
+        ["0.1", "1.50", "-0", "1E+2", "0.30000000000000004", "18446744073709551616", "1e999"]
+    {
         assert_eq!(Json::parse(text.as_bytes()).unwrap().to_string(), text);
     }
 }
@@ -62,10 +56,8 @@ fn numbers_keep_their_text() {
 fn refusals() {
     let deep = |n: usize| "[".repeat(n) + &"]".repeat(n);
     assert!(Json::parse(deep(JSON_DEPTH_MAX).as_bytes()).is_ok());
-    let many = format!(
-        "{{{}\"a7\":0}}",
-        (0..40).map(|n| format!("\"a{n}\":0,")).collect::<String>()
-    );
+    let many =
+        format!("{{{}\"a7\":0}}", (0..40).map(|n| format!("\"a{n}\":0,")).collect::<String>());
     for (text, reason) in [
         (deep(JSON_DEPTH_MAX + 1), "nested too deeply"),
         ("[".repeat(1_000_000), "nested too deeply"),

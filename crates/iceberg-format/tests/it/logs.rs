@@ -21,10 +21,7 @@ fn main_is_logged_when_it_moves() {
     let mut kept = set_ref("main", 2);
     kept["min-snapshots-to-keep"] = 5.into();
     assert_eq!(history(&changed(&table, &json!([kept]))), [1, 2]);
-    assert_eq!(
-        history(&changed(&table, &json!([set_ref("audit", 1)]))),
-        [1, 2]
-    );
+    assert_eq!(history(&changed(&table, &json!([set_ref("audit", 1)]))), [1, 2]);
 }
 
 // A transaction of several statements moves main at each of them. Nobody ever saw the states in
@@ -36,12 +33,7 @@ fn states_within_a_commit_are_no_history() {
     let mut second = snapshot(&table, 3);
     second["sequence-number"] = 3.into();
     second["parent-snapshot-id"] = 2.into();
-    let updates = json!([
-        add(&first),
-        set_ref("main", 2),
-        add(&second),
-        set_ref("main", 3)
-    ]);
+    let updates = json!([add(&first), set_ref("main", 2), add(&second), set_ref("main", 3)]);
     assert_eq!(history(&changed(&table, &updates)), [1, 3]);
     let and_back = json!([add(&first), set_ref("main", 2), set_ref("main", 1)]);
     assert_eq!(history(&changed(&table, &and_back)), [1, 1]);
@@ -51,10 +43,7 @@ fn states_within_a_commit_are_no_history() {
 #[test]
 fn history_has_no_gaps() {
     let table = with_snapshots(small_table(2), &[1, 2, 3]);
-    let expired = changed(
-        &table,
-        &json!([{"action": "remove-snapshots", "snapshot-ids": [2]}]),
-    );
+    let expired = changed(&table, &json!([{"action": "remove-snapshots", "snapshot-ids": [2]}]));
     assert_eq!(history(&expired), [3]);
 }
 
@@ -64,11 +53,7 @@ fn clocks_may_differ_by_a_minute() {
     let at = |ms: i64| {
         let mut snapshot = snapshot(&table, 2);
         snapshot["timestamp-ms"] = ms.into();
-        try_commit(
-            Some(&table),
-            &json!([]),
-            &json!([add(&snapshot), set_ref("main", 2)]),
-        )
+        try_commit(Some(&table), &json!([]), &json!([add(&snapshot), set_ref("main", 2)]))
     };
     assert!(at(NOW_MS - 60_000).is_ok() && at(NOW_MS + 60_000).is_ok());
     for ms in [NOW_MS - 60_001, NOW_MS + 60_001] {
@@ -97,31 +82,17 @@ fn earlier_metadata_files() {
         table = changed(&table, &set("n", &n.to_string()));
     }
     let log = table.metadata_log();
-    assert_eq!(
-        (log.len(), &*log[0].file, log[0].timestamp_ms),
-        (100, FILE, NOW_MS)
-    );
+    assert_eq!((log.len(), &*log[0].file, log[0].timestamp_ms), (100, FILE, NOW_MS));
 
     let mut old = serde_json::to_value(&table).unwrap();
-    for (n, entry) in old["metadata-log"]
-        .as_array_mut()
-        .unwrap()
-        .iter_mut()
-        .enumerate()
-    {
+    for (n, entry) in old["metadata-log"].as_array_mut().unwrap().iter_mut().enumerate() {
         entry["metadata-file"] = format!("f{n}").into();
     }
     let table = TableMetadata::parse(old.to_string().as_bytes()).unwrap();
     let shorter = change(&table, &set("write.metadata.previous-versions-max", "3"));
     assert_eq!(shorter.metadata.metadata_log().len(), 3);
-    assert!(
-        shorter.expired_metadata_files.is_empty(),
-        "nobody asked for that"
-    );
-    let table = changed(
-        &table,
-        &set("write.metadata.delete-after-commit.enabled", "true"),
-    );
+    assert!(shorter.expired_metadata_files.is_empty(), "nobody asked for that");
+    let table = changed(&table, &set("write.metadata.delete-after-commit.enabled", "true"));
     let shorter = change(&table, &set("write.metadata.previous-versions-max", "0"));
     assert_eq!(shorter.metadata.metadata_log().len(), 1);
     let gone = shorter.expired_metadata_files;

@@ -21,10 +21,7 @@ fn maybe(kind: &Value) -> Value {
 
 /// A map from column ids.
 fn by_column(id: i32, kind: &str) -> Value {
-    let entry = record(
-        &format!("e{id}"),
-        &[(id, json!("int")), (id + 1, json!(kind))],
-    );
+    let entry = record(&format!("e{id}"), &[(id, json!("int")), (id + 1, json!(kind))]);
     maybe(&json!({"type": "array", "logicalType": "map", "items": entry}))
 }
 
@@ -34,16 +31,7 @@ fn entry_schema(version: u8) -> String {
     let mut file = vec![
         (100, json!("string")),
         (101, json!("string")),
-        (
-            102,
-            record(
-                "r102",
-                &[
-                    (1000, maybe(&json!("int"))),
-                    (1001, maybe(&json!("string"))),
-                ],
-            ),
-        ),
+        (102, record("r102", &[(1000, maybe(&json!("int"))), (1001, maybe(&json!("string")))])),
         (103, long.clone()),
         (104, long.clone()),
         (110, by_column(121, "long")),
@@ -120,44 +108,25 @@ fn manifest() -> ManifestFile {
 
 #[test]
 fn files_of_version_1_are_the_oldest() {
-    let manifest = ManifestFile {
-        sequence_number: 0,
-        first_row_id: None,
-        ..manifest()
-    };
+    let manifest = ManifestFile { sequence_number: 0, first_row_id: None, ..manifest() };
     let entry = |status, path| V::Record(vec![V::Int(status), V::Null, data_file(1, path, vec![])]);
     let found = inherited(1, &manifest, vec![entry(0, "old"), entry(1, "new")]);
-    assert_eq!(
-        found,
-        [("old".to_owned(), 0, None), ("new".to_owned(), 0, None)]
-    );
+    assert_eq!(found, [("old".to_owned(), 0, None), ("new".to_owned(), 0, None)]);
 }
 
 #[test]
 fn added_entries_inherit_the_sequence_number_of_their_manifest() {
     let own = || some(V::Int(3));
     let entry = |status, own, path| {
-        V::Record(vec![
-            V::Int(status),
-            V::Null,
-            own,
-            some(V::Int(1)),
-            data_file(2, path, vec![]),
-        ])
+        V::Record(vec![V::Int(status), V::Null, own, some(V::Int(1)), data_file(2, path, vec![])])
     };
     let entries = vec![
         entry(1, V::Null, "new"),
         entry(0, own(), "old"),
         entry(1, own(), "new with old rows"),
     ];
-    let manifest = ManifestFile {
-        first_row_id: None,
-        ..manifest()
-    };
-    let ages: Vec<i64> = inherited(2, &manifest, entries)
-        .iter()
-        .map(|f| f.1)
-        .collect();
+    let manifest = ManifestFile { first_row_id: None, ..manifest() };
+    let ages: Vec<i64> = inherited(2, &manifest, entries).iter().map(|f| f.1).collect();
     assert_eq!(ages, [9, 3, 3]);
     // Without a sequence number, it is unknown which deletes apply to an existing file.
     let bytes = file(&entry_schema(2), "null", &[entry(0, V::Null, "old")]);
@@ -169,13 +138,8 @@ fn added_entries_inherit_the_sequence_number_of_their_manifest() {
 /// Old writers recorded only the data sequence number.
 #[test]
 fn entries_without_a_file_sequence_number() {
-    let entry = V::Record(vec![
-        V::Int(0),
-        V::Null,
-        some(V::Int(3)),
-        V::Null,
-        data_file(2, "old", vec![]),
-    ]);
+    let entry =
+        V::Record(vec![V::Int(0), V::Null, some(V::Int(3)), V::Null, data_file(2, "old", vec![])]);
     let bytes = file(&entry_schema(2), "null", &[entry]);
     let mut reader = ManifestReader::open(&bytes[..], &manifest()).unwrap();
     let mut entries = reader.next_block().unwrap().unwrap();
@@ -187,13 +151,7 @@ fn entries_without_a_file_sequence_number() {
 fn rows_are_numbered_through_a_manifest() {
     let entry = |status, first_row: V<'static>, path| {
         let more = vec![first_row, V::Null, V::Null, V::Null];
-        V::Record(vec![
-            V::Int(status),
-            V::Null,
-            some(V::Int(3)),
-            V::Null,
-            data_file(3, path, more),
-        ])
+        V::Record(vec![V::Int(status), V::Null, some(V::Int(3)), V::Null, data_file(3, path, more)])
     };
     let with_own = {
         let more = vec![some(V::Int(40)), V::Null, V::Null, V::Null];
@@ -212,10 +170,7 @@ fn rows_are_numbered_through_a_manifest() {
         // One that came from version 2 has none either.
         entry(1, V::Null, "d"),
     ];
-    let rows: Vec<_> = inherited(3, &manifest(), entries)
-        .iter()
-        .map(|f| f.2)
-        .collect();
+    let rows: Vec<_> = inherited(3, &manifest(), entries).iter().map(|f| f.2).collect();
     assert_eq!(rows, [Some(1_000), Some(40), Some(1_100), Some(1_200)]);
 }
 
@@ -257,10 +212,7 @@ fn all_that_is_known_of_a_file() {
         assert!(!entry.is_live() && entries.next().is_none());
         let file = entry.file;
         assert_eq!(file.content, FileContent::PositionDeletes);
-        assert_eq!(
-            (file.n_records, file.size, file.first_row_id),
-            (3, 99, None)
-        );
+        assert_eq!((file.n_records, file.size, file.first_row_id), (3, 99, None));
         assert_eq!(file.null_counts, [(1, 2)]);
         assert_eq!(file.lower_bounds, [(1, &[1, 0, 0, 0][..])]);
         assert_eq!(file.equality_ids, [1, 4]);

@@ -22,10 +22,7 @@ fn what_is_complete_comes_back_byte_for_byte() {
 #[test]
 fn what_version_1_left_out_is_filled_in() {
     let table = table("v1/old.json");
-    assert_eq!(
-        table.to_json(),
-        compact(&data("v1/old.as-written-now.json"))
-    );
+    assert_eq!(table.to_json(), compact(&data("v1/old.as-written-now.json")));
     assert_eq!(table.current_snapshot().unwrap().manifests().len(), 2);
     assert_eq!(table.current_snapshot().unwrap().manifest_list(), None);
     assert_eq!(table.uuid(), None);
@@ -41,32 +38,17 @@ fn typed_views() {
     let nested = columns.iter().find(|c| c.name == "price").unwrap();
     assert_eq!(nested.kind, ColumnType::Simple("decimal(12,2)"));
     let element = &columns[nested.parent.unwrap()];
-    assert_eq!(
-        (element.name, element.id, element.required),
-        ("element", 4, true)
-    );
+    assert_eq!((element.name, element.id, element.required), ("element", 4, true));
     assert_eq!(table.current_schema().identifier_field_ids(), [1]);
     assert_eq!(table.default_partition_spec().fields()[0].source_ids, [2]);
     assert!(table.default_sort_order().fields()[1].is_descending);
-    assert_eq!(
-        table.current_snapshot().unwrap().operation(),
-        Some("delete")
-    );
+    assert_eq!(table.current_snapshot().unwrap().operation(), Some("delete"));
     assert_eq!(table.refs()["q1"].snapshot_id, 101);
     assert_eq!(table.metadata_log()[1].timestamp_ms, 1_700_000_100_000);
-    assert_eq!(
-        table.statistics()[0].path(),
-        "s3://lake/sales/orders/metadata/101.puffin"
-    );
+    assert_eq!(table.statistics()[0].path(), "s3://lake/sales/orders/metadata/101.puffin");
     let summary = table.summary();
-    assert_eq!(
-        (summary.format_version, summary.last_sequence_number),
-        (2, 34)
-    );
-    assert_eq!(
-        (summary.current_snapshot_id, summary.current_schema_id),
-        (Some(102), 1)
-    );
+    assert_eq!((summary.format_version, summary.last_sequence_number), (2, 34));
+    assert_eq!((summary.current_snapshot_id, summary.current_schema_id), (Some(102), 1));
 }
 
 #[test]
@@ -78,14 +60,8 @@ fn defaults_keep_every_digit() {
     assert_eq!(text(weight.initial_default), "0.30000000000000004");
     assert_eq!(text(weight.write_default), "1.50");
     assert_eq!(table.next_row_id(), 375);
-    assert_eq!(
-        table.encryption_keys()[0].encrypted_by.as_deref(),
-        Some("kek")
-    );
-    assert_eq!(
-        table.default_partition_spec().fields()[0].source_ids,
-        [1, 6]
-    );
+    assert_eq!(table.encryption_keys()[0].encrypted_by.as_deref(), Some("kek"));
+    assert_eq!(table.default_partition_spec().fields()[0].source_ids, [1, 6]);
 }
 
 #[test]
@@ -99,13 +75,7 @@ fn only_referenced_snapshots() {
     let rendered = rendered.with_referenced_snapshots();
     let ids: Vec<_> = rendered.snapshots().iter().map(|s| s.id).collect();
     assert_eq!(ids, [102, 103]);
-    assert_eq!(
-        (
-            rendered.statistics().len(),
-            rendered.partition_statistics().len()
-        ),
-        (0, 1)
-    );
+    assert_eq!((rendered.statistics().len(), rendered.partition_statistics().len()), (0, 1));
     assert_eq!(rendered.snapshot_log().len(), 2);
 }
 
@@ -129,9 +99,7 @@ fn readers_outside_learn_what_they_need() {
         let rendered = whole.for_readers(history);
         let text = rendered.to_json();
         assert_eq!(TableMetadata::parse(text.as_bytes()).unwrap(), rendered);
-        for hidden in [
-            "grace", "password", "of ours", "q1", "audit", "103.avro", "00001-b",
-        ] {
+        for hidden in ["grace", "password", "of ours", "q1", "audit", "103.avro", "00001-b"] {
             assert!(!text.contains(hidden), "{hidden}: {text}");
         }
         let ids: Vec<_> = rendered.snapshots().iter().map(|s| s.id).collect();
@@ -169,56 +137,20 @@ fn check(at: &str, to: Value, complaint: &str) {
 #[test]
 fn what_has_another_shape_is_refused() {
     for (at, to, complaint) in [
-        (
-            "/format-version",
-            json!(4),
-            "4 is not supported: expected 1 to 3",
-        ),
+        ("/format-version", json!(4), "4 is not supported: expected 1 to 3"),
         ("/table-uuid", json!("none"), "table-uuid: expected a UUID"),
         ("/table-uuid", json!(null), "table-uuid: missing"),
         ("/location", json!(3), "location: expected a string"),
         ("/next-row-id", json!(null), "next-row-id: missing"),
-        (
-            "/snapshots/1/timestamp-ms",
-            json!("x"),
-            "snapshots[1].timestamp-ms: expected",
-        ),
-        (
-            "/snapshots/1/summary/operation",
-            json!(1),
-            "snapshots[1].summary.operation",
-        ),
-        (
-            "/snapshots/1/manifest-list",
-            json!(null),
-            "snapshots[1].manifest-list: missing",
-        ),
-        (
-            "/schemas/0/fields/9/type/key-id",
-            json!([]),
-            "schemas[0].fields[9].type.key-id",
-        ),
-        (
-            "/schemas/0/type",
-            json!("list"),
-            "a schema must be a struct",
-        ),
+        ("/snapshots/1/timestamp-ms", json!("x"), "snapshots[1].timestamp-ms: expected"),
+        ("/snapshots/1/summary/operation", json!(1), "snapshots[1].summary.operation"),
+        ("/snapshots/1/manifest-list", json!(null), "snapshots[1].manifest-list: missing"),
+        ("/schemas/0/fields/9/type/key-id", json!([]), "schemas[0].fields[9].type.key-id"),
+        ("/schemas/0/type", json!("list"), "a schema must be a struct"),
         ("/schemas", json!({}), "schemas: expected an array"),
-        (
-            "/sort-orders/0/fields/0/direction",
-            json!("up"),
-            "expected \"asc\" or \"desc\"",
-        ),
-        (
-            "/properties",
-            json!({"a": 1}),
-            "properties.a: expected a string",
-        ),
-        (
-            "/metadata-log",
-            json!([1]),
-            "metadata-log[0]: expected an object",
-        ),
+        ("/sort-orders/0/fields/0/direction", json!("up"), "expected \"asc\" or \"desc\""),
+        ("/properties", json!({"a": 1}), "properties.a: expected a string"),
+        ("/metadata-log", json!([1]), "metadata-log[0]: expected an object"),
     ] {
         check(at, to, complaint);
     }
@@ -227,62 +159,18 @@ fn what_has_another_shape_is_refused() {
 #[test]
 fn what_contradicts_itself_is_refused() {
     for (at, to, complaint) in [
-        (
-            "/last-sequence-number",
-            json!(1),
-            "snapshot 5001 has sequence number 2",
-        ),
-        (
-            "/current-schema-id",
-            json!(9),
-            "current-schema-id: 9 does not exist",
-        ),
-        (
-            "/schemas",
-            json!(null),
-            "current-schema-id: 0 does not exist",
-        ),
-        (
-            "/default-spec-id",
-            json!(9),
-            "default-spec-id: 9 does not exist",
-        ),
-        (
-            "/default-sort-order-id",
-            json!(9),
-            "default-sort-order-id: 9 does not exist",
-        ),
-        (
-            "/current-snapshot-id",
-            json!(5000),
-            "is not the snapshot of branch main",
-        ),
-        (
-            "/refs",
-            json!({"x": {"type": "tag", "snapshot-id": 1}}),
-            "refs.x: 1 does not exist",
-        ),
+        ("/last-sequence-number", json!(1), "snapshot 5001 has sequence number 2"),
+        ("/current-schema-id", json!(9), "current-schema-id: 9 does not exist"),
+        ("/schemas", json!(null), "current-schema-id: 0 does not exist"),
+        ("/default-spec-id", json!(9), "default-spec-id: 9 does not exist"),
+        ("/default-sort-order-id", json!(9), "default-sort-order-id: 9 does not exist"),
+        ("/current-snapshot-id", json!(5000), "is not the snapshot of branch main"),
+        ("/refs", json!({"x": {"type": "tag", "snapshot-id": 1}}), "refs.x: 1 does not exist"),
         ("/refs/main/type", json!("tag"), "refs.main: is a tag"),
-        (
-            "/snapshots/1/snapshot-id",
-            json!(5000),
-            "snapshots: duplicate id 5000",
-        ),
-        (
-            "/schemas/0/fields/1/id",
-            json!(1),
-            "schemas[0].fields: column id 1 is a duplicate",
-        ),
-        (
-            "/schemas/0/fields/0/id",
-            json!(2_147_483_540),
-            "is out of range",
-        ),
-        (
-            "/partition-specs/0/fields/1/field-id",
-            json!(1000),
-            "duplicate partition field id 1000",
-        ),
+        ("/snapshots/1/snapshot-id", json!(5000), "snapshots: duplicate id 5000"),
+        ("/schemas/0/fields/1/id", json!(1), "schemas[0].fields: column id 1 is a duplicate"),
+        ("/schemas/0/fields/0/id", json!(2_147_483_540), "is out of range"),
+        ("/partition-specs/0/fields/1/field-id", json!(1000), "duplicate partition field id 1000"),
         ("/encryption-keys/1/key-id", json!("k1"), "duplicate id k1"),
     ] {
         check(at, to, complaint);

@@ -26,30 +26,10 @@ fn each_holds_or_tells_what_it_found() {
     let table = table("v2/orders.json");
     let number = |kind: &str, name: &str, id: i64| json!({"type": kind, name: id});
     let cases = [
-        (
-            "assert-current-schema-id",
-            "current-schema-id",
-            1,
-            "current schema",
-        ),
-        (
-            "assert-default-spec-id",
-            "default-spec-id",
-            1,
-            "default partition spec",
-        ),
-        (
-            "assert-default-sort-order-id",
-            "default-sort-order-id",
-            3,
-            "default sort order",
-        ),
-        (
-            "assert-last-assigned-field-id",
-            "last-assigned-field-id",
-            8,
-            "last assigned field id",
-        ),
+        ("assert-current-schema-id", "current-schema-id", 1, "current schema"),
+        ("assert-default-spec-id", "default-spec-id", 1, "default partition spec"),
+        ("assert-default-sort-order-id", "default-sort-order-id", 3, "default sort order"),
+        ("assert-last-assigned-field-id", "last-assigned-field-id", 8, "last assigned field id"),
         (
             "assert-last-assigned-partition-id",
             "last-assigned-partition-id",
@@ -76,38 +56,18 @@ fn references() {
     let reference = |name: &str, id: Value| json!({"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": id});
     check(&table, reference("main", json!(102)), "");
     check(&table, reference("none", json!(null)), "");
-    check(
-        &table,
-        reference("main", json!(101)),
-        "branch main has changed: expected id 101 != 102",
-    );
-    check(
-        &table,
-        reference("q1", json!(null)),
-        "tag q1 was created concurrently",
-    );
-    check(
-        &table,
-        reference("none", json!(5)),
-        "branch or tag none is missing, expected 5",
-    );
+    check(&table, reference("main", json!(101)), "branch main has changed: expected id 101 != 102");
+    check(&table, reference("q1", json!(null)), "tag q1 was created concurrently");
+    check(&table, reference("none", json!(5)), "branch or tag none is missing, expected 5");
 }
 
 #[test]
 fn what_is_not_known_is_named() {
     let table = table("v2/orders.json");
-    let unknown = try_commit(
-        Some(&table),
-        &json!([{"type": "assert-weather"}]),
-        &json!([]),
-    );
+    let unknown = try_commit(Some(&table), &json!([{"type": "assert-weather"}]), &json!([]));
     let kind = "assert-weather".to_owned();
     assert_eq!(unknown, Err(Error::UnknownRequirement { kind }));
-    let unknown = try_commit(
-        Some(&table),
-        &json!([]),
-        &json!([{"action": "add-view-version"}]),
-    );
+    let unknown = try_commit(Some(&table), &json!([]), &json!([{"action": "add-view-version"}]));
     let action = "add-view-version".to_owned();
     assert_eq!(unknown, Err(Error::UnknownAction { action }));
 }

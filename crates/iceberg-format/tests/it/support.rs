@@ -42,11 +42,7 @@ pub(crate) fn context() -> CommitContext<'static> {
 
 /// Makes a new table as `POST …/tables` does.
 pub(crate) fn create(request: &Value) -> Result<TableMetadata, Error> {
-    let new = NewTable {
-        uuid: UUID,
-        location: "s3://lake/t/",
-        now: context().now,
-    };
+    let new = NewTable { uuid: UUID, location: "s3://lake/t/", now: context().now };
     CreateTable::parse(request.to_string().as_bytes())?.metadata(&new)
 }
 
@@ -131,9 +127,9 @@ pub(crate) fn with_snapshots(mut table: TableMetadata, ids: &[i64]) -> TableMeta
 /// Whether `found` has everything that `expected` has. Arrays are compared item by item.
 pub(crate) fn contains(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
-        (Value::Object(found), Value::Object(expected)) => expected
-            .iter()
-            .all(|(name, value)| found.get(name).is_some_and(|f| contains(f, value))),
+        (Value::Object(found), Value::Object(expected)) => {
+            expected.iter().all(|(name, value)| found.get(name).is_some_and(|f| contains(f, value)))
+        }
         (Value::Array(found), Value::Array(expected)) => {
             found.len() == expected.len() && found.iter().zip(expected).all(|(f, e)| contains(f, e))
         }

@@ -21,10 +21,7 @@ fn try_commit(base: &ViewMetadata, updates: &Value) -> Result<CommittedView, Err
 fn changed(base: &ViewMetadata, updates: &Value) -> ViewMetadata {
     match try_commit(base, updates) {
         Ok(CommittedView::Changed(view)) => {
-            assert_eq!(
-                ViewMetadata::parse(view.to_json().as_bytes()).as_ref(),
-                Ok(&*view)
-            );
+            assert_eq!(ViewMetadata::parse(view.to_json().as_bytes()).as_ref(), Ok(&*view));
             *view
         }
         other => panic!("{updates}: {other:?}"),
@@ -83,18 +80,11 @@ fn replaced() {
     });
     check(replace("SELECT 2", "spark"), expected);
     let once = changed(&view(), &replace("SELECT 2", "spark"));
+    assert_eq!(try_commit(&once, &replace("SELECT 2", "spark")), Ok(CommittedView::Unchanged));
+    let back =
+        changed(&once, &json!([{"action": "set-current-view-version", "view-version-id": 1}]));
     assert_eq!(
-        try_commit(&once, &replace("SELECT 2", "spark")),
-        Ok(CommittedView::Unchanged)
-    );
-    let back = changed(
-        &once,
-        &json!([{"action": "set-current-view-version", "view-version-id": 1}]),
-    );
-    assert_eq!(
-        back.version_log()
-            .last()
-            .map(|e| (e.version_id, e.timestamp_ms)),
+        back.version_log().last().map(|e| (e.version_id, e.timestamp_ms)),
         Some((1, NOW_MS))
     );
 }
@@ -103,10 +93,7 @@ fn replaced() {
 fn other_updates() {
     let set =
         |name: &str, value: &str| json!({"action": "set-properties", "updates": {name: value}});
-    check(
-        json!([set("a", "b")]),
-        json!({"properties": {"a": "b", "comment": "orders per day"}}),
-    );
+    check(json!([set("a", "b")]), json!({"properties": {"a": "b", "comment": "orders per day"}}));
     check(
         json!([{"action": "remove-properties", "removals": ["comment"]}]),
         json!({"properties": {}}),
@@ -138,10 +125,7 @@ fn refusals() {
         json!([{"action": "set-current-view-version", "view-version-id": 9}]),
         "9 does not exist",
     );
-    check_refused(
-        json!([{"action": "add-snapshot"}]),
-        "unknown update action \"add-snapshot\"",
-    );
+    check_refused(json!([{"action": "add-snapshot"}]), "unknown update action \"add-snapshot\"");
     let mut without_query = version("x", "spark");
     without_query["representations"] = json!([]);
     check_refused(
@@ -189,10 +173,7 @@ fn requirements() {
         commit_view(base, &request.requirements, &request.updates, NOW)
     };
     let view = view();
-    assert_eq!(
-        commit(Some(&view), &view.uuid().to_string()),
-        Ok(CommittedView::Unchanged)
-    );
+    assert_eq!(commit(Some(&view), &view.uuid().to_string()), Ok(CommittedView::Unchanged));
     let failed = commit(Some(&view), &UUID.to_string()).unwrap_err();
     assert_eq!(failed.class(), ErrorClass::PreconditionFailed);
     assert_eq!(commit(None, &UUID.to_string()), Err(Error::NotFound));

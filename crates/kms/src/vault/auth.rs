@@ -33,13 +33,11 @@ impl Credential {
     async fn read(&self) -> Result<Secret<String>, Failure> {
         let text = match self {
             Self::Fixed(secret) => secret.expose().clone(),
-            Self::File(path) => tokio::fs::read_to_string(path)
-                .await
-                .map_err(|error| Failure {
-                    place: path.display().to_string(),
-                    message: error.to_string(),
-                    ..Failure::default()
-                })?,
+            Self::File(path) => tokio::fs::read_to_string(path).await.map_err(|error| Failure {
+                place: path.display().to_string(),
+                message: error.to_string(),
+                ..Failure::default()
+            })?,
         };
         let text = text.trim_start_matches('\u{feff}').trim();
         Ok(Secret::new(text.to_owned()))
@@ -115,11 +113,7 @@ impl Lease {
 
 impl Auth {
     pub(super) fn new(credential: Credential, app_role: Option<AppRole>) -> Self {
-        Self {
-            credential,
-            app_role,
-            state: Mutex::default(),
-        }
+        Self { credential, app_role, state: Mutex::default() }
     }
 
     /// The token for a request. With a role, it logs in if there is none.
@@ -155,9 +149,7 @@ impl Auth {
         let lease = state.lease.get_or_insert_with(|| Lease::new(token));
         if Instant::now() >= lease.renew_at {
             let (path, body) = ("auth/token/renew-self", json!({}));
-            let renewed = transport
-                .send(Method::POST, path, Some(&lease.token), Some(&body))
-                .await;
+            let renewed = transport.send(Method::POST, path, Some(&lease.token), Some(&body)).await;
             let obstacle = match renewed {
                 Ok(response) if lease.extend(&response) => None,
                 Ok(_) => Some("it is near its maximum lifetime".to_owned()),
@@ -180,9 +172,7 @@ impl Auth {
             }
         }
         let next = state.lease.as_ref().map(|lease| lease.renew_at);
-        Ok(next.map_or(RENEW_AFTER_MIN, |at| {
-            at.saturating_duration_since(Instant::now())
-        }))
+        Ok(next.map_or(RENEW_AFTER_MIN, |at| at.saturating_duration_since(Instant::now())))
     }
 
     async fn log_in(
@@ -192,16 +182,12 @@ impl Auth {
         state: &mut State,
     ) -> Result<Secret<String>, Failure> {
         let secret_id = self.credential.read().await?;
-        state
-            .failed_login
-            .take_if(|last| last.secret_id != secret_id);
+        state.failed_login.take_if(|last| last.secret_id != secret_id);
         let last = state.failed_login.as_ref();
         if let Some(last) = last.filter(|last| last.at.elapsed() < last.pause) {
             return Err(last.failure.clone());
         }
-        let longer = last.map_or(LOGIN_PAUSE_MIN, |last| {
-            (last.pause * 4).min(LOGIN_PAUSE_MAX)
-        });
+        let longer = last.map_or(LOGIN_PAUSE_MIN, |last| (last.pause * 4).min(LOGIN_PAUSE_MAX));
         let path = format!("{}/login", role.path.trim_matches('/'));
         let body = json!({ "role_id": role.role_id.expose(), "secret_id": secret_id.expose() });
         match transport.send(Method::POST, &path, None, Some(&body)).await {
@@ -221,11 +207,7 @@ impl Auth {
             Err(failure) => {
                 state.failed_login = Some(FailedLogin {
                     secret_id,
-                    pause: if failure.is_refusal() {
-                        longer
-                    } else {
-                        LOGIN_PAUSE_MIN
-                    },
+                    pause: if failure.is_refusal() { longer } else { LOGIN_PAUSE_MIN },
                     failure: failure.clone(),
                     at: Instant::now(),
                 });

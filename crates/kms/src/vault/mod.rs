@@ -20,13 +20,8 @@ use transport::{Failure, Transport};
 const TEST_EVERY: Duration = Duration::from_secs(10);
 
 /// How the transit engine says that it has no such key or version, or a different one.
-const MISSING_KEY_ERRORS: [&str; 5] = [
-    "key not found",
-    "too old",
-    "too new",
-    "invalid key version",
-    "authentication failed",
-];
+const MISSING_KEY_ERRORS: [&str; 5] =
+    ["key not found", "too old", "too new", "invalid key version", "authentication failed"];
 
 /// Where Vault is.
 #[derive(Clone, Debug)]
@@ -68,11 +63,7 @@ impl Vault {
         let until_renewal = self.auth.renew(&self.transport).await?;
         let token = self.auth.token(&self.transport).await?;
         let path = "auth/token/lookup-self";
-        match self
-            .transport
-            .send(Method::GET, path, Some(&token), None)
-            .await
-        {
+        match self.transport.send(Method::GET, path, Some(&token), None).await {
             Ok(found) => {
                 let ttl = found["data"]["ttl"].as_f64().filter(|ttl| *ttl > 0.0);
                 metrics::gauge!("lakeport_kms_token_ttl_seconds").set(ttl.unwrap_or(f64::INFINITY));
@@ -92,10 +83,7 @@ impl Vault {
         self.version(name).await?;
         let body = json!({ "plaintext": STANDARD.encode(key.expose()) });
         let data = self.post(&format!("encrypt/{name}"), &body).await?;
-        data["ciphertext"]
-            .as_str()
-            .map(str::to_owned)
-            .ok_or_else(unexpected)
+        data["ciphertext"].as_str().map(str::to_owned).ok_or_else(unexpected)
     }
 
     pub(crate) async fn unwrap(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
@@ -113,9 +101,8 @@ impl Vault {
             }
         })?;
         let data = data.ok_or_else(unexpected)?;
-        let key = data["plaintext"]
-            .as_str()
-            .and_then(|text| STANDARD.decode(text).ok()?.try_into().ok());
+        let key =
+            data["plaintext"].as_str().and_then(|text| STANDARD.decode(text).ok()?.try_into().ok());
         key.map(Secret::new).ok_or_else(unexpected)
     }
 
@@ -132,25 +119,14 @@ impl Vault {
 
     pub(crate) async fn rotate(&self, name: &str) -> Result<(), Error> {
         self.version(name).await?;
-        self.post(&format!("keys/{name}/rotate"), &json!({}))
-            .await
-            .map(drop)
+        self.post(&format!("keys/{name}/rotate"), &json!({})).await.map(drop)
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<KeyInfo>, Error> {
-        let data = self
-            .send(Method::GET, "keys?list=true", None)
-            .await?
-            .unwrap_or_default();
-        let names = data["keys"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str);
-        let names: Vec<String> = names
-            .filter(|name| check_name(name).is_ok())
-            .map(str::to_owned)
-            .collect();
+        let data = self.send(Method::GET, "keys?list=true", None).await?.unwrap_or_default();
+        let names = data["keys"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let names: Vec<String> =
+            names.filter(|name| check_name(name).is_ok()).map(str::to_owned).collect();
         let mut keys = Vec::new();
         for name in names {
             let version = self.version(&name).await?;
@@ -160,17 +136,13 @@ impl Vault {
     }
 
     pub(crate) async fn version(&self, name: &str) -> Result<u64, Error> {
-        let data = self
-            .send(Method::GET, &format!("keys/{name}"), None)
-            .await?;
+        let data = self.send(Method::GET, &format!("keys/{name}"), None).await?;
         let data = data.ok_or_else(|| Error::NoSuchKey(name.to_owned()))?;
         data["latest_version"].as_u64().ok_or_else(unexpected)
     }
 
     async fn post(&self, path: &str, body: &Value) -> Result<Value, Error> {
-        self.send(Method::POST, path, Some(body))
-            .await?
-            .ok_or_else(unexpected)
+        self.send(Method::POST, path, Some(body)).await?.ok_or_else(unexpected)
     }
 
     /// The `data` of the response; `None` if the engine has nothing at this path.
@@ -182,9 +154,7 @@ impl Vault {
     ) -> Result<Option<Value>, Failure> {
         let (path, transport) = (format!("{}/{path}", self.mount), &self.transport);
         let token = self.auth.token(transport).await?;
-        let mut response = transport
-            .send(method.clone(), &path, Some(&token), body)
-            .await;
+        let mut response = transport.send(method.clone(), &path, Some(&token), body).await;
         let is_denied =
             matches!(&response, Err(failure) if failure.status == Some(StatusCode::FORBIDDEN));
         if is_denied && self.auth.discard(&token).await {
@@ -192,12 +162,9 @@ impl Vault {
             response = transport.send(method, &path, Some(&token), body).await;
         }
         match response {
-            Ok(mut document) => Ok(Some(
-                document
-                    .get_mut("data")
-                    .map(Value::take)
-                    .unwrap_or_default(),
-            )),
+            Ok(mut document) => {
+                Ok(Some(document.get_mut("data").map(Value::take).unwrap_or_default()))
+            }
             Err(failure) if failure.is_absence => Ok(None),
             Err(failure) => Err(failure),
         }

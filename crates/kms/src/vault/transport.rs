@@ -29,10 +29,7 @@ pub(super) struct Failure {
 impl Failure {
     /// Whether Vault has refused the request, so that repeating it is of no use.
     pub(super) fn is_refusal(&self) -> bool {
-        matches!(
-            self.status,
-            Some(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
-        )
+        matches!(self.status, Some(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN))
     }
 }
 
@@ -58,10 +55,8 @@ impl Transport {
         });
         let url = url.ok_or("the URL of Vault must be https://HOST:PORT, without credentials")?;
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let mut builder = Client::builder()
-            .redirect(redirect::Policy::none())
-            .no_proxy()
-            .timeout(TIMEOUT);
+        let mut builder =
+            Client::builder().redirect(redirect::Policy::none()).no_proxy().timeout(TIMEOUT);
         if let Some(path) = ca_file {
             let failed = |why: &dyn std::error::Error| format!("{}: {why}", path.display());
             let pem = std::fs::read(path).map_err(|error| failed(&error))?;
@@ -84,11 +79,8 @@ impl Transport {
         body: Option<&Value>,
     ) -> Result<Value, Failure> {
         let url = format!("{}/{path}", self.base);
-        let failed = |message: String| Failure {
-            place: url.clone(),
-            message,
-            ..Failure::default()
-        };
+        let failed =
+            |message: String| Failure { place: url.clone(), message, ..Failure::default() };
         let mut request = self.client.request(method, &url);
         if let Some(token) = token {
             let mut token = HeaderValue::from_str(token.expose())
@@ -99,16 +91,9 @@ impl Transport {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let mut response = request
-            .send()
-            .await
-            .map_err(|error| failed(cause(&error)))?;
+        let mut response = request.send().await.map_err(|error| failed(cause(&error)))?;
         let mut bytes = Vec::new();
-        while let Some(chunk) = response
-            .chunk()
-            .await
-            .map_err(|error| failed(cause(&error)))?
-        {
+        while let Some(chunk) = response.chunk().await.map_err(|error| failed(cause(&error)))? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > RESPONSE_BYTES_MAX {
                 return Err(failed("the response is too large".to_owned()));

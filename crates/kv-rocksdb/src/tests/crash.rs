@@ -33,12 +33,7 @@ fn run(dir: &Path, kv: &RocksKv) -> Running {
     let written = fs::read(&log).unwrap();
     let image = image(dir);
     drop_old_logs(image.path());
-    Running {
-        image,
-        log: log.strip_prefix(dir).unwrap().to_owned(),
-        flushed,
-        written,
-    }
+    Running { image, log: log.strip_prefix(dir).unwrap().to_owned(), flushed, written }
 }
 
 /// Logs that wait to be recycled are large and of no use to recovery.
@@ -106,9 +101,8 @@ fn sectors_of_a_recycled_log_written_in_any_order() {
 /// The file is longer than what can have been written since it got its name.
 fn newest_is_recycled(dir: &Path) -> bool {
     let len = fs::metadata(newest_log(dir)).unwrap().len();
-    let others = files(dir)
-        .into_iter()
-        .filter(|path| path.extension().is_some_and(|ext| ext == "log"));
+    let others =
+        files(dir).into_iter().filter(|path| path.extension().is_some_and(|ext| ext == "log"));
     len > 8 << 20 && others.count() > 1 && {
         // The number of the log in a recyclable record's header stays behind in the old part.
         let bytes = fs::read(newest_log(dir)).unwrap();
@@ -127,9 +121,7 @@ fn check_sector_mixes(running: &Running) {
     assert!(changed.len() > 4);
     let mut seed = 1_u64;
     for round in 0..40 {
-        seed = seed
-            .wrapping_mul(6364136223846793005)
-            .wrapping_add(1442695040888963407);
+        seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         let mut log = old.clone();
         for (n, s) in changed.iter().enumerate() {
             if seed >> (n % 64) & 1 == 1 {
@@ -161,10 +153,7 @@ fn damage_under_the_flush_is_refused_and_stays_refused() {
         for _ in 0..2 {
             match open(left.path()) {
                 Err(error) => {
-                    assert!(
-                        matches!(error, lakeport_kv::Error::Corrupt { .. }),
-                        "{error}"
-                    );
+                    assert!(matches!(error, lakeport_kv::Error::Corrupt { .. }), "{error}");
                     refusals += 1;
                 }
                 // The bit may lie in the last flushed record.

@@ -41,10 +41,7 @@ fn a_damaged_file_gives_the_right_state_or_a_refusal() {
     }
     // The test would prove little if nothing were found.
     for part in ["store.lp", "MANIFEST", "CURRENT", ".log", ".sst"] {
-        let n = refused_because_of
-            .iter()
-            .filter(|name| name.contains(part))
-            .count();
+        let n = refused_because_of.iter().filter(|name| name.contains(part)).count();
         assert!(n > 10, "{part}: {n} refusals");
     }
 }

@@ -9,11 +9,7 @@ fn pointer() -> Pointer {
         active: 3,
         building: 4,
         reach: 0x0102_0304_0506,
-        manifest: ManifestSeal {
-            number: 23,
-            len: 758,
-            hash: [0xab; 32],
-        },
+        manifest: ManifestSeal { number: 23, len: 758, hash: [0xab; 32] },
     }
 }
 

@@ -61,10 +61,7 @@ fn passes_the_durability_suite_when_killed() {
 fn is_made_once_and_found_again() {
     let dir = tempfile::tempdir().unwrap();
     let sub = dir.path().join("made by open");
-    let strict = RocksOptions {
-        create_if_missing: false,
-        ..options()
-    };
+    let strict = RocksOptions { create_if_missing: false, ..options() };
     let refused = RocksKv::open(&sub, &[F, G], strict.clone());
     assert!(matches!(refused, Err(Error::Open { .. })));
     assert!(!sub.exists());
@@ -82,10 +79,7 @@ fn is_made_once_and_found_again() {
 fn rows_in_memory_do_not_come_from_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     // A cache that no other test fills up.
-    let own = RocksOptions {
-        memory: RocksMemory::new(8 << 20, 8 << 20),
-        ..options()
-    };
+    let own = RocksOptions { memory: RocksMemory::new(8 << 20, 8 << 20), ..options() };
     let open = || RocksKv::open(dir.path(), &[F, G], own.clone()).unwrap();
     let key = 0_u32.to_be_bytes();
     let kv = open();
@@ -173,10 +167,7 @@ fn a_replaced_store_goes_and_its_successor_stays() {
 #[test]
 fn writes_are_refused_under_the_floor_and_go_on_above_it() {
     let dir = tempfile::tempdir().unwrap();
-    let no_room = RocksOptions {
-        free_floor_bytes: Some(u64::MAX),
-        ..options()
-    };
+    let no_room = RocksOptions { free_floor_bytes: Some(u64::MAX), ..options() };
     let kv = RocksKv::open(dir.path(), &[F, G], no_room).unwrap();
     let mut batch = WriteBatch::new();
     batch.put(F, "k", "v");
@@ -233,8 +224,7 @@ fn logs_are_recycled() {
     kv.flush().unwrap();
     assert_ne!(newest_log(dir.path()), first, "several logs were written");
     let text = files(dir.path()).into_iter().find(|path| {
-        path.file_name()
-            .is_some_and(|name| name.to_string_lossy().starts_with("OPTIONS"))
+        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("OPTIONS"))
     });
     let text = fs::read_to_string(text.unwrap()).unwrap();
     for line in [

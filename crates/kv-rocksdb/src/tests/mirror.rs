@@ -24,9 +24,7 @@ fn options() -> RocksMirrorOptions {
     static MEMORY: OnceLock<RocksMemory> = OnceLock::new();
     RocksMirrorOptions {
         rocks: RocksOptions {
-            memory: MEMORY
-                .get_or_init(|| RocksMemory::new(8 << 20, 64 << 20))
-                .clone(),
+            memory: MEMORY.get_or_init(|| RocksMemory::new(8 << 20, 64 << 20)).clone(),
             free_floor_bytes: Some(0),
             ..RocksOptions::default()
         },
@@ -88,13 +86,7 @@ fn check(kv: &dyn Kv, n: u32) {
     let expected: Vec<_> = (0..n).map(|n| n.to_be_bytes().to_vec()).collect();
     assert_eq!(keys, expected);
     let number = kv.rows(G).get(b"number").unwrap();
-    assert_eq!(
-        number.as_deref(),
-        n.checked_sub(1)
-            .map(u32::to_be_bytes)
-            .as_ref()
-            .map(|n| &n[..])
-    );
+    assert_eq!(number.as_deref(), n.checked_sub(1).map(u32::to_be_bytes).as_ref().map(|n| &n[..]));
 }
 
 fn wait_for_live(kv: &MirroredKv, n_live: usize) {
@@ -106,11 +98,7 @@ fn wait_for_live(kv: &MirroredKv, n_live: usize) {
 }
 
 fn states(report: &MirrorReport) -> Vec<CopyState> {
-    report
-        .copies
-        .iter()
-        .map(|copy| copy.state.clone())
-        .collect()
+    report.copies.iter().map(|copy| copy.state.clone()).collect()
 }
 
 #[test]
@@ -158,10 +146,7 @@ fn passes_the_durability_suite_when_killed() {
 fn bootstrap_is_requested_for() {
     let drives = Drives::new(2);
     let not_requested = RocksMirrorOptions {
-        mirror: MirrorOptions {
-            initialize_if_blank: false,
-            ..options().mirror
-        },
+        mirror: MirrorOptions { initialize_if_blank: false, ..options().mirror },
         ..options()
     };
     let refused = open_mirror(drives.dirs.clone(), &[F, G], not_requested.clone());
@@ -186,11 +171,7 @@ fn drives_replaced_one_after_the_other() {
     let mut n = 0;
     for round in 0..4 {
         let (kv, report) = open(&drives.dirs).unwrap();
-        assert_eq!(
-            report.n_live(),
-            if round == 0 { 3 } else { 2 },
-            "{report:?}"
-        );
+        assert_eq!(report.n_live(), if round == 0 { 3 } else { 2 }, "{report:?}");
         check(&kv, n);
         wait_for_live(&kv, 3);
         for _ in 0..10 {
@@ -331,10 +312,7 @@ fn damage_each_file(left: &Drives, hurt: usize, n: u32) {
     for file in files(dir) {
         let name = file.strip_prefix(left.root.path()).unwrap();
         let part = name.to_string_lossy();
-        if ["LOG", "OPTIONS", "IDENTITY", "LOCK"]
-            .iter()
-            .any(|skip| part.contains(skip))
-        {
+        if ["LOG", "OPTIONS", "IDENTITY", "LOCK"].iter().any(|skip| part.contains(skip)) {
             continue;
         }
         let len = fs::metadata(&file).unwrap().len();
@@ -393,10 +371,7 @@ fn missing_copies() {
     let drives = Drives::new(3);
     let (copies, witness) = (&drives.dirs[..2], &drives.dirs[2]);
     let with = |missing| RocksMirrorOptions {
-        mirror: MirrorOptions {
-            missing,
-            ..options().mirror
-        },
+        mirror: MirrorOptions { missing, ..options().mirror },
         witness_dirs: vec![witness.clone()],
         ..options()
     };
@@ -408,10 +383,7 @@ fn missing_copies() {
     let hide = |dir: &Path| fs::rename(dir, dir.with_extension("away")).unwrap();
     hide(&copies[0]);
     let refused = open(copies, Missing::Refuse);
-    assert!(matches!(
-        refused,
-        Err(Error::CurrentCopyMissing { generation: 1, .. })
-    ));
+    assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 1, .. })));
     let kv = open(copies, Missing::AssumeLost).unwrap().0;
     write(&kv, 1);
     drop(kv);
@@ -419,10 +391,7 @@ fn missing_copies() {
     fs::create_dir(&copies[0]).unwrap();
     copy_tree(old.path(), &copies[0]);
     let refused = open(copies, Missing::AssumeLost);
-    assert!(matches!(
-        refused,
-        Err(Error::CurrentCopyMissing { generation: 2, .. })
-    ));
+    assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 2, .. })));
 }
 
 /// An unmounted drive leaves an empty directory behind, and files that are open go on taking writes
@@ -461,10 +430,7 @@ fn opens_where_space_is_short() {
     drop(kv);
     fs::remove_dir_all(&drives.dirs[0]).unwrap();
     let short = RocksMirrorOptions {
-        rocks: RocksOptions {
-            free_floor_bytes: Some(u64::MAX),
-            ..options().rocks
-        },
+        rocks: RocksOptions { free_floor_bytes: Some(u64::MAX), ..options().rocks },
         ..options()
     };
     let (kv, report) = open_mirror(drives.dirs.clone(), &[F, G], short).unwrap();

@@ -14,10 +14,7 @@ use std::time::{Duration, Instant};
 const ROW_BYTES: usize = 16_000;
 
 fn small() -> RocksOptions {
-    RocksOptions {
-        memory: RocksMemory::new(8 << 20, 1 << 20),
-        ..options()
-    }
+    RocksOptions { memory: RocksMemory::new(8 << 20, 1 << 20), ..options() }
 }
 
 fn put(kv: &dyn Kv, n: u32) -> Result<(), Error> {
@@ -32,8 +29,7 @@ fn put(kv: &dyn Kv, n: u32) -> Result<(), Error> {
 fn keys(kv: &dyn Kv, direction: Direction) -> Vec<u32> {
     let rows = kv.rows(F);
     let scan = rows.scan(Bound::Unbounded, Bound::Unbounded, direction);
-    scan.map(|row| u32::from_be_bytes(row.unwrap().0[..].try_into().unwrap()))
-        .collect()
+    scan.map(|row| u32::from_be_bytes(row.unwrap().0[..].try_into().unwrap())).collect()
 }
 
 fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
@@ -95,9 +91,7 @@ fn a_flush_that_hangs_does_not_stall_another_store() {
     // A reader lets the flush go on, and fail.
     wait_for("the flush ends", || {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK;
-        pipes
-            .iter()
-            .for_each(|pipe| drop(rustix::fs::open(pipe, flags, Mode::empty())));
+        pipes.iter().for_each(|pipe| drop(rustix::fs::open(pipe, flags, Mode::empty())));
         flushes() == 0
     });
 }
@@ -105,10 +99,7 @@ fn a_flush_that_hangs_does_not_stall_another_store() {
 fn mirror(dirs: &[PathBuf]) -> lakeport_kv::MirroredKv {
     let options = RocksMirrorOptions {
         rocks: small(),
-        mirror: MirrorOptions {
-            initialize_if_blank: true,
-            ..MirrorOptions::default()
-        },
+        mirror: MirrorOptions { initialize_if_blank: true, ..MirrorOptions::default() },
         witness_dirs: Vec::new(),
     };
     open_mirror(dirs.to_vec(), &[F, G], options).unwrap().0
@@ -154,14 +145,9 @@ fn a_store_resumes_after_enospc() {
     // A little more than one memtable. The flush may fail before the last rows are written.
     let written = (0..40).take_while(|n| put(&kv, *n).is_ok()).count();
     let n = u32::try_from(written).unwrap();
-    wait_for("the flush fails", || {
-        kv.store_property("rocksdb.background-errors") > 0
-    });
+    wait_for("the flush fails", || kv.store_property("rocksdb.background-errors") > 0);
     let refused = put(&kv, 1000);
-    assert!(
-        matches!(refused, Err(Error::OutOfSpace { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(Error::OutOfSpace { .. })), "{refused:?}");
     assert!(kv.check_room_to_grow().is_err());
     assert_eq!(keys(&kv, Direction::Forward), Vec::from_iter(0..n));
 

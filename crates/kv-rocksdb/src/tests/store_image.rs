@@ -13,9 +13,7 @@ pub(super) const G: Family = Family("g");
 pub(super) fn options() -> RocksOptions {
     static MEMORY: OnceLock<RocksMemory> = OnceLock::new();
     RocksOptions {
-        memory: MEMORY
-            .get_or_init(|| RocksMemory::new(8 << 20, 64 << 20))
-            .clone(),
+        memory: MEMORY.get_or_init(|| RocksMemory::new(8 << 20, 64 << 20)).clone(),
         free_floor_bytes: Some(0),
         ..RocksOptions::default()
     }
@@ -40,11 +38,7 @@ pub(super) fn batches_found(kv: &RocksKv) -> Result<u32, Error> {
     let n = mark.map_or(0, |m| u32::from_be_bytes(m[..].try_into().unwrap()) + 1);
     let count = |family| -> Result<u32, Error> {
         let rows = kv.rows(family);
-        let scan = rows.scan(
-            Bound::Unbounded,
-            Bound::Excluded(b"mark"),
-            Direction::Forward,
-        );
+        let scan = rows.scan(Bound::Unbounded, Bound::Excluded(b"mark"), Direction::Forward);
         let mut next = 0;
         for row in scan {
             let (key, value) = row?;

@@ -73,20 +73,14 @@ impl MemKv {
 
     fn from_durable(durable: Versions) -> Self {
         let mut log = CrashLog::default();
-        let mut state = State {
-            versions: Versions::default(),
-            crash_log: None,
-            failed: None,
-        };
+        let mut state = State { versions: Versions::default(), crash_log: None, failed: None };
         let rows = durable.into_batch();
         state.versions.apply(&rows);
         log.buffer(&rows);
         log.sync();
         state.crash_log = Some(log);
         let state = Mutex::new(state);
-        Self {
-            shared: Arc::new(Shared { state }),
-        }
+        Self { shared: Arc::new(Shared { state }) }
     }
 }
 
@@ -107,10 +101,7 @@ impl State {
     fn check(&self) -> Result<(), Error> {
         match self.failed {
             None => Ok(()),
-            Some(reason) => Err(Error::Failed {
-                store: "memory".into(),
-                reason: reason.into(),
-            }),
+            Some(reason) => Err(Error::Failed { store: "memory".into(), reason: reason.into() }),
         }
     }
 }

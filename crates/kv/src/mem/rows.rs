@@ -55,8 +55,7 @@ impl SnapshotRows {
 
 impl Rows for LiveRows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.shared
-            .with(|versions| versions.get(self.family, key, versions.sequence()))
+        self.shared.with(|versions| versions.get(self.family, key, versions.sequence()))
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
@@ -69,9 +68,7 @@ impl Rows for LiveRows {
 
 impl Rows for SnapshotRows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.pin
-            .shared
-            .with(|versions| versions.get(self.family, key, self.pin.sequence))
+        self.pin.shared.with(|versions| versions.get(self.family, key, self.pin.sequence))
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
@@ -93,26 +90,13 @@ struct Scan<P> {
 impl<P: std::borrow::Borrow<Pin>> Scan<P> {
     fn new(pin: P, family: Family, range: OwnedRange, direction: Direction) -> Self {
         let page = Vec::new().into_iter();
-        Self {
-            pin,
-            family,
-            rest: range,
-            direction,
-            page,
-            ended: false,
-        }
+        Self { pin, family, rest: range, direction, page, ended: false }
     }
 
     fn slot(&mut self) -> Result<(), Error> {
         let pin = self.pin.borrow();
         let (page, ended) = pin.shared.with(|versions| {
-            versions.page(
-                self.family,
-                &self.rest,
-                self.direction,
-                pin.sequence,
-                PAGE_ROWS,
-            )
+            versions.page(self.family, &self.rest, self.direction, pin.sequence, PAGE_ROWS)
         })?;
         self.ended = ended;
         if let Some((last, _)) = page.last() {

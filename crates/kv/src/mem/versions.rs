@@ -129,8 +129,7 @@ impl Versions {
                 return;
             }
         }
-        self.superseded
-            .push_back((self.sequence, family, key.clone()));
+        self.superseded.push_back((self.sequence, family, key.clone()));
     }
 
     fn clear(&mut self, family: Family, from: &Bytes, to: &Bytes) {

@@ -61,17 +61,12 @@ pub(super) fn choose(
     let Some(newest) = newest.max() else {
         return choose_without_copies(seats, witnesses, initialize_if_blank);
     };
-    let missing_copy = |reason: String| Error::CurrentCopyMissing {
-        generation: newest,
-        reason,
-    };
+    let missing_copy = |reason: String| Error::CurrentCopyMissing { generation: newest, reason };
     let winner = copies(seats)
         .filter(|(_, rows)| rows.members.generation().number == newest && is_live(rows))
         .max_by_key(|(index, rows)| (rows.sequence, std::cmp::Reverse(*index)));
     let Some((winner, current)) = winner else {
-        return Err(missing_copy(
-            "the available copies were dropped in that generation".into(),
-        ));
+        return Err(missing_copy("the available copies were dropped in that generation".into()));
     };
     check_one_history(seats, witnesses, winner, &current.members)?;
     let keeps = |rows: &CopyRows| {
@@ -89,9 +84,7 @@ pub(super) fn choose(
     };
     let never_joined = |id: &Id| {
         let witnesses = seats.iter().filter_map(|seat| seat.witness.as_ref());
-        witnesses
-            .filter_map(|w| w.joining)
-            .any(|joining| joining == *id)
+        witnesses.filter_map(|w| w.joining).any(|joining| joining == *id)
     };
     let lost: Vec<Id> = (current.members.live.iter().copied())
         .filter(|id| !there(id) && !never_joined(id))
@@ -103,11 +96,7 @@ pub(super) fn choose(
             current.members.live.len()
         )));
     }
-    Ok(Plan::Join(Join {
-        winner,
-        keepers,
-        lost,
-    }))
+    Ok(Plan::Join(Join { winner, keepers, lost }))
 }
 
 fn copies(seats: &[Seat]) -> impl Iterator<Item = (usize, &CopyRows)> {
@@ -127,9 +116,7 @@ fn all_witnesses<'a>(
     seats: &'a [Seat],
     witnesses: &'a [(String, Witness)],
 ) -> impl Iterator<Item = (&'a String, &'a Witness)> {
-    let beside = seats
-        .iter()
-        .filter_map(|s| Some((&s.name, s.witness.as_ref()?)));
+    let beside = seats.iter().filter_map(|s| Some((&s.name, s.witness.as_ref()?)));
     beside.chain(witnesses.iter().map(|(name, witness)| (name, witness)))
 }
 
@@ -228,7 +215,5 @@ fn choose_without_copies(
         return Ok(Plan::Found);
     }
     let names: Vec<&str> = seats.iter().map(|s| s.name.as_str()).collect();
-    Err(Error::NotFormatted {
-        places: names.join(", "),
-    })
+    Err(Error::NotFormatted { places: names.join(", ") })
 }

@@ -136,10 +136,7 @@ impl Shared {
         if commit.live.is_empty() {
             let reason = lost.pop().map_or_else(String::new, |(_, reason)| reason);
             commit.failed = Some(reason.clone());
-            return Err(Error::WriteUnknown {
-                store: "mirror".into(),
-                reason,
-            });
+            return Err(Error::WriteUnknown { store: "mirror".into(), reason });
         }
         drop(lost);
         self.bear_witness(commit);
@@ -174,11 +171,7 @@ impl Shared {
         commit.members = commit.members.next(self.options.random.next_u64(), live);
         let failed = self.write_members(commit);
         let generation = commit.members.generation().number;
-        tracing::info!(
-            generation,
-            n_live = commit.live.len(),
-            "raised the metadata generation"
-        );
+        tracing::info!(generation, n_live = commit.live.len(), "raised the metadata generation");
         failed
     }
 
@@ -212,20 +205,13 @@ impl Commit {
     pub(super) fn check(&self) -> Result<(), Error> {
         match &self.failed {
             None => Ok(()),
-            Some(reason) => Err(Error::Failed {
-                store: "mirror".into(),
-                reason: reason.clone(),
-            }),
+            Some(reason) => Err(Error::Failed { store: "mirror".into(), reason: reason.clone() }),
         }
     }
 
     /// Returns what witness files say now.
     pub(super) fn witness(&self) -> Witness {
-        Witness {
-            set: self.set,
-            generation: self.members.generation(),
-            joining: None,
-        }
+        Witness { set: self.set, generation: self.members.generation(), joining: None }
     }
 
     /// Adds the row of touched keys, and returns whether it also removes old ones.

@@ -49,9 +49,7 @@ impl Member {
 
 impl Reader {
     pub(super) fn rows(&self, family: Family) -> Result<&Arc<dyn Rows>, Error> {
-        self.rows
-            .get(&family)
-            .ok_or(Error::UnknownFamily { family: family.0 })
+        self.rows.get(&family).ok_or(Error::UnknownFamily { family: family.0 })
     }
 
     pub(super) fn is_suspect(&self) -> bool {
@@ -101,7 +99,5 @@ pub(super) fn on_all(members: &[Member], work: &Work, limit: Duration) -> Vec<Re
         }
     }
     let answers = results.into_iter();
-    answers
-        .map(|result| result.unwrap_or_else(|| Err(no_answer(lag_limit))))
-        .collect()
+    answers.map(|result| result.unwrap_or_else(|| Err(no_answer(lag_limit)))).collect()
 }

@@ -82,18 +82,13 @@ impl CopyRef {
 
     fn is_live(&self) -> bool {
         let readers = self.shared.readers.read();
-        readers
-            .iter()
-            .any(|r| Arc::ptr_eq(&r.flag(), &self.suspect))
+        readers.iter().any(|r| Arc::ptr_eq(&r.flag(), &self.suspect))
     }
 
     fn survives_flush(&self) -> bool {
         let commit = |group: &mut _| self.shared.commit_group(group);
         // What matters is which copies are left.
-        let _ = self
-            .shared
-            .queue
-            .submit(WriteBatch::new(), Durability::Synced, commit);
+        let _ = self.shared.queue.submit(WriteBatch::new(), Durability::Synced, commit);
         self.is_live()
     }
 
@@ -124,10 +119,7 @@ impl CopyRef {
             cached: cached.map(|rows| OwnedScan::new(rows, |rows| rows.scan(from, to, direction))),
             copy: self.clone(),
             snapshot,
-            rest: (
-                from.map(Bytes::copy_from_slice),
-                to.map(Bytes::copy_from_slice),
-            ),
+            rest: (from.map(Bytes::copy_from_slice), to.map(Bytes::copy_from_slice)),
             direction,
             page: Vec::new().into_iter(),
             page_bytes: Some(FIRST_PAGE_BYTES),

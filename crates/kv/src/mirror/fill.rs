@@ -74,10 +74,7 @@ impl Shared {
             }
         }
         // The snapshots go: they hold on to old versions.
-        let source = Source {
-            families: Vec::new(),
-            ..source
-        };
+        let source = Source { families: Vec::new(), ..source };
         let mut at = source.sequence;
         for _ in 0..MAX_ROUNDS {
             let through = self.commit.lock().sequence;
@@ -96,9 +93,7 @@ impl Shared {
         let mut commit = self.commit.lock();
         commit.check()?;
         let good = commit.live.iter().find(|member| !member.is_suspect());
-        let member = good
-            .or(commit.live.first())
-            .expect("checked: a copy is live");
+        let member = good.or(commit.live.first()).expect("checked: a copy is live");
         let families = self.families.iter().map(|family| {
             let rows = member.kv.snapshot(*family)?;
             Ok((*family, rows))
@@ -134,9 +129,8 @@ impl Shared {
                 reason: format!("change records after {at} are missing"),
             })?;
             let mut target_failed = false;
-            let done = touched.changes(&*source.kv, |op| {
-                step.add(op).inspect_err(|_| target_failed = true)
-            });
+            let done = touched
+                .changes(&*source.kv, |op| step.add(op).inspect_err(|_| target_failed = true));
             if done.is_err() && !target_failed {
                 self.blame(source);
             }
@@ -199,10 +193,7 @@ impl Shared {
 
     /// Writes to the place's witness file which copy is about to go live there.
     fn announce(&self, index: usize, copy: Id) -> Result<(), Error> {
-        let witness = Witness {
-            joining: Some(copy),
-            ..self.commit.lock().witness()
-        };
+        let witness = Witness { joining: Some(copy), ..self.commit.lock().witness() };
         self.places[index].place.write_witness(&witness.encode())
     }
 }
@@ -225,12 +216,7 @@ struct Step<'a> {
 
 impl<'a> Step<'a> {
     fn new(shared: &'a Shared, name: &str, target: &'a Arc<dyn Kv>) -> Result<Self, Error> {
-        Ok(Self {
-            shared,
-            target,
-            lane: shared.new_lane(name)?,
-            batch: WriteBatch::new(),
-        })
+        Ok(Self { shared, target, lane: shared.new_lane(name)?, batch: WriteBatch::new() })
     }
 
     fn add(&mut self, op: Op) -> Result<(), FillError> {

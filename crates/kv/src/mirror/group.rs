@@ -89,9 +89,7 @@ impl GroupQueue {
                 break;
             }
             let ticket = state.waiting.pop_front().expect("front was there");
-            group
-                .batch
-                .append(std::mem::take(&mut *ticket.batch.lock()));
+            group.batch.append(std::mem::take(&mut *ticket.batch.lock()));
             if ticket.durability == Durability::Synced {
                 group.durability = Durability::Synced;
             }

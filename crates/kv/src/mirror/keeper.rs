@@ -269,9 +269,7 @@ impl Shared {
             }
             Look::Damaged { reason } => return Judgement::Leave(CopyState::Damaged { reason }),
             Look::Store(kv) => match read_copy(&place.place.name(), &*kv) {
-                Ok(Some(CopyRows {
-                    record, members, ..
-                })) => (record, members.generation()),
+                Ok(Some(CopyRows { record, members, .. })) => (record, members.generation()),
                 Err(error) if ours => {
                     let reason = error.to_string();
                     return Judgement::Fill(CopyState::Damaged { reason });

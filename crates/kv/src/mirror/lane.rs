@@ -78,12 +78,7 @@ impl Lane {
         reply: &Sender<(usize, Result<(), Error>)>,
     ) {
         let reply = reply.clone();
-        let job = Job {
-            kv,
-            work,
-            index,
-            reply,
-        };
+        let job = Job { kv, work, index, reply };
         // A thread that panicked has dropped its queue; the missing reply tells.
         let _ = self.jobs.send(job);
     }

@@ -37,12 +37,7 @@ impl MirroredKv {
         families: &[Family],
         options: MirrorOptions,
     ) -> Result<(Self, MirrorReport), Error> {
-        let shared = open(Parts {
-            places,
-            witnesses,
-            families: families.to_vec(),
-            options,
-        })?;
+        let shared = open(Parts { places, witnesses, families: families.to_vec(), options })?;
         let report = shared.report();
         if !report.bootstrapped {
             tracing::info!(copies = report.copies.len(), "metadata store is open");
@@ -140,13 +135,11 @@ impl Kv for MirroredKv {
     }
 
     fn check_space(&self) -> Result<(), Error> {
-        self.shared
-            .check_headroom(Headroom::Reserve, |kv| kv.check_space())
+        self.shared.check_headroom(Headroom::Reserve, |kv| kv.check_space())
     }
 
     fn check_room_to_grow(&self) -> Result<(), Error> {
-        self.shared
-            .check_headroom(Headroom::Enough, |kv| kv.check_room_to_grow())
+        self.shared.check_headroom(Headroom::Enough, |kv| kv.check_room_to_grow())
     }
 
     fn headroom(&self) -> Headroom {

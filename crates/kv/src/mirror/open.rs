@@ -59,17 +59,10 @@ pub(super) fn open(parts: Parts) -> Result<Arc<Shared>, Error> {
     }
     let looked = look_at_all(&parts)?;
     let witnesses = read_witnesses(&parts);
-    let (seats, rest): (Vec<Seat>, Vec<_>) = looked
-        .into_iter()
-        .map(|l| (l.seat, (l.kv, l.state)))
-        .unzip();
+    let (seats, rest): (Vec<Seat>, Vec<_>) =
+        looked.into_iter().map(|l| (l.seat, (l.kv, l.state))).unzip();
     let options = &parts.options;
-    let plan = choose(
-        &seats,
-        &witnesses,
-        options.missing,
-        options.initialize_if_blank,
-    )?;
+    let plan = choose(&seats, &witnesses, options.missing, options.initialize_if_blank)?;
     let shared = match plan {
         Plan::Found => initialize(parts)?,
         Plan::Join(join) => rejoin(parts, &seats, rest, &join)?,
@@ -148,11 +141,7 @@ fn read_witnesses(parts: &Parts) -> Vec<(String, Witness)> {
 impl Looked {
     fn silent(name: String, reason: String) -> Self {
         Self {
-            seat: Seat {
-                name,
-                seen: Seen::Absent,
-                witness: None,
-            },
+            seat: Seat { name, seen: Seen::Absent, witness: None },
             kv: None,
             state: CopyState::Absent { reason },
         }
@@ -183,11 +172,7 @@ fn look_at(place: &dyn CopyPlace) -> Result<Looked, Error> {
             }
         },
     };
-    let seat = Seat {
-        name,
-        seen,
-        witness,
-    };
+    let seat = Seat { name, seen, witness };
     Ok(Looked { seat, kv, state })
 }
 
@@ -310,10 +295,7 @@ fn catch_up(
     if behind.sequence == current.sequence && behind.members == current.members {
         return target.flush();
     }
-    let too_far = || Error::Corrupt {
-        store: "copy".into(),
-        reason: "too far behind".into(),
-    };
+    let too_far = || Error::Corrupt { store: "copy".into(), reason: "too far behind".into() };
     let mut batch = WriteBatch::new();
     let span = (behind.sequence, current.sequence);
     if span.0 < span.1 {

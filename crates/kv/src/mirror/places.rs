@@ -27,11 +27,7 @@ impl Places {
         let len = places.len();
         let mut slots: Vec<_> = places.into_iter().map(|p| Box::new(p).into()).collect();
         slots.resize_with(MAX_PLACES.max(len), OnceLock::new);
-        Self {
-            slots: slots.into(),
-            len: AtomicUsize::new(len),
-            adding: Mutex::new(()),
-        }
+        Self { slots: slots.into(), len: AtomicUsize::new(len), adding: Mutex::new(()) }
     }
 
     pub(super) fn len(&self) -> usize {

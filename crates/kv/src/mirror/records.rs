@@ -178,10 +178,7 @@ pub(super) fn read_rows(store: &str, rows: &dyn Rows) -> Result<Option<CopyRows>
 
 fn decode_copy(value: &Bytes) -> Option<CopyRecord> {
     let mut body = open(value)?;
-    let record = CopyRecord {
-        set: Id(take(&mut body)?),
-        copy: Id(take(&mut body)?),
-    };
+    let record = CopyRecord { set: Id(take(&mut body)?), copy: Id(take(&mut body)?) };
     body.is_empty().then_some(record)
 }
 
@@ -217,20 +214,14 @@ mod tests {
     use crate::{Durability, Kv, MemKv};
 
     fn generation(number: u64) -> Generation {
-        Generation {
-            number,
-            mark: number * 1000,
-        }
+        Generation { number, mark: number * 1000 }
     }
 
     #[test]
     fn rows_come_back_and_damage_is_found() {
         let kv = MemKv::new();
         assert_eq!(read_rows("x", &*kv.rows(MIRROR)), Ok(None));
-        let record = CopyRecord {
-            set: Id([1; 16]),
-            copy: Id([2; 16]),
-        };
+        let record = CopyRecord { set: Id([1; 16]), copy: Id([2; 16]) };
         let members = Members::new(generation(7), vec![Id([2; 16]), Id([1; 16])]);
         let mut batch = WriteBatch::new();
         put_copy(&mut batch, record);

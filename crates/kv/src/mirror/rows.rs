@@ -33,9 +33,7 @@ impl MirrorRows {
 
     /// What a copy has in memory, unless it is read directly.
     fn in_memory<'a>(&self, reader: &'a Reader) -> Option<&'a dyn Rows> {
-        reader
-            .in_memory(self.family)
-            .filter(|_| self.shared.has_spare())
+        reader.in_memory(self.family).filter(|_| self.shared.has_spare())
     }
 }
 
@@ -65,10 +63,7 @@ impl Shared {
     ) -> Option<u64> {
         let readers = self.readers.read().clone();
         let reader = readers.first()?;
-        let (kv, range) = (
-            reader.kv.clone(),
-            range.map(|(a, b)| (a.to_vec(), b.to_vec())),
-        );
+        let (kv, range) = (reader.kv.clone(), range.map(|(a, b)| (a.to_vec(), b.to_vec())));
         let ask =
             move || Ok(kv.stored_bytes(family, range.as_ref().map(|(a, b)| (&a[..], &b[..]))));
         CopyRef::of(self, reader).on_disk(ask).ok()?
@@ -107,10 +102,7 @@ impl Shared {
 
 impl CopyRef {
     fn of(shared: &Arc<Shared>, reader: &Reader) -> Self {
-        Self {
-            shared: shared.clone(),
-            suspect: reader.flag(),
-        }
+        Self { shared: shared.clone(), suspect: reader.flag() }
     }
 
     /// Notes a copy's error and turns it into one that says what the caller may do: ask again, if
@@ -128,10 +120,7 @@ impl CopyRef {
         if readers.iter().all(Reader::is_suspect) {
             return error;
         }
-        Error::ReadFailed {
-            store: "copy".into(),
-            reason: error.to_string(),
-        }
+        Error::ReadFailed { store: "copy".into(), reason: error.to_string() }
     }
 }
 

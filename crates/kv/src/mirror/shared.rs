@@ -93,11 +93,8 @@ impl Shared {
 
     /// Lets readers see the copies that are live now.
     pub(super) fn publish(&self, commit: &Commit) {
-        let readers: Vec<Reader> = commit
-            .live
-            .iter()
-            .map(|member| member.reader(&self.families))
-            .collect();
+        let readers: Vec<Reader> =
+            commit.live.iter().map(|member| member.reader(&self.families)).collect();
         *self.readers.write() = readers.into();
         #[expect(clippy::cast_precision_loss, reason = "at most 16")]
         gauge!("lakeport_kv_mirror_live_copies").set(commit.live.len() as f64);

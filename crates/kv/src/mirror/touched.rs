@@ -51,11 +51,7 @@ pub(super) fn trim_touched(batch: &mut WriteBatch, first: u64, end: u64) {
 /// Returns the sequence number of the oldest row kept.
 pub(super) fn first_kept(rows: &dyn Rows) -> Result<Option<u64>, Error> {
     let (from, to) = (row_key(0), row_key(u64::MAX));
-    let mut scan = rows.scan(
-        Bound::Included(&from),
-        Bound::Included(&to),
-        Direction::Forward,
-    );
+    let mut scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Forward);
     let first = scan.next().transpose()?;
     Ok(first.and_then(|(key, _)| sequence_of(&key)))
 }
@@ -73,10 +69,7 @@ impl Touched {
         let (from, to) = (row_key(after), row_key(through));
         let bounds = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
         let mut last = after;
-        for row in source
-            .rows(MIRROR)
-            .scan(bounds.0, bounds.1, Direction::Forward)
-        {
+        for row in source.rows(MIRROR).scan(bounds.0, bounds.1, Direction::Forward) {
             let (key, value) = row?;
             if sequence_of(&key) != Some(last + 1) {
                 return Ok(None);

@@ -56,10 +56,8 @@ pub(super) fn deletes_ranges(kv: &dyn Kv) {
     batch.delete_range(A, "b", "d");
     batch.delete_range(A, "z", "a");
     kv.write(batch, Durability::Synced).expect("delete");
-    let left: Vec<bool> = ["a", "b", "ba", "c", "d"]
-        .iter()
-        .map(|key| get(kv, key).is_some())
-        .collect();
+    let left: Vec<bool> =
+        ["a", "b", "ba", "c", "d"].iter().map(|key| get(kv, key).is_some()).collect();
     assert_eq!(left, [true, false, false, false, true]);
     assert!(kv.rows(B).get(b"c").expect("get").is_some());
 }
@@ -77,8 +75,7 @@ pub(super) fn refuses_oversized_batches_whole(kv: &dyn Kv) {
 }
 
 pub(super) fn takes_empty_keys_values_and_batches(kv: &dyn Kv) {
-    kv.write(WriteBatch::new(), Durability::Synced)
-        .expect("empty batch");
+    kv.write(WriteBatch::new(), Durability::Synced).expect("empty batch");
     kv.flush().expect("flush of nothing");
     let mut batch = WriteBatch::new();
     batch.put(A, "", "under the empty key");

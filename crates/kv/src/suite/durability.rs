@@ -92,11 +92,7 @@ fn write(kv: &dyn Kv, n: u32, durability: Durability) {
 fn last(kv: &dyn Kv) -> Option<u32> {
     let rows = |family| {
         let rows = kv.rows(family);
-        let scan = rows.scan(
-            Bound::Included(b"row"),
-            Bound::Excluded(b"rox"),
-            Direction::Forward,
-        );
+        let scan = rows.scan(Bound::Included(b"row"), Bound::Excluded(b"rox"), Direction::Forward);
         let keys: Vec<Vec<u8>> = scan.map(|row| row.expect("row").0[3..].to_vec()).collect();
         keys
     };

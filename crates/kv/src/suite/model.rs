@@ -91,8 +91,6 @@ impl Numbers {
     /// Few different keys, so that they meet.
     fn key(&mut self) -> Vec<u8> {
         let len = 1 + self.below(2);
-        (0..len)
-            .map(|_| b'a' + u8::try_from(self.below(6)).expect("small"))
-            .collect()
+        (0..len).map(|_| b'a' + u8::try_from(self.below(6)).expect("small")).collect()
     }
 }

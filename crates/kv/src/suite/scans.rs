@@ -14,17 +14,13 @@ pub(super) fn scans_all_bounds_both_ways(kv: &dyn Kv) {
     let snapshot = kv.snapshot(A).expect("snapshot");
     let marks: [&[u8]; 8] = [b"", b"a", b"aa", b"b", b"bb", b"c", b"\xff", b"\xff\xff"];
     let bounds = || {
-        let ends = marks
-            .iter()
-            .flat_map(|m| [Bound::Included(*m), Bound::Excluded(*m)]);
+        let ends = marks.iter().flat_map(|m| [Bound::Included(*m), Bound::Excluded(*m)]);
         ends.chain([Bound::Unbounded])
     };
     for from in bounds() {
         for to in bounds() {
-            let mut expected: Vec<&[u8]> = keys
-                .into_iter()
-                .filter(|key| within(key, from, to))
-                .collect();
+            let mut expected: Vec<&[u8]> =
+                keys.into_iter().filter(|key| within(key, from, to)).collect();
             assert_eq!(scan(&*rows, from, to, Direction::Forward), expected);
             assert_eq!(scan(&*snapshot, from, to, Direction::Forward), expected);
             expected.reverse();
@@ -62,10 +58,7 @@ pub(super) fn scans_many_rows(kv: &dyn Kv) {
     }
     kv.write(batch, Durability::Synced).expect("delete");
     let rows = kv.rows(A);
-    let left: Vec<Vec<u8>> = (0..N)
-        .step_by(3)
-        .map(|n| n.to_be_bytes().to_vec())
-        .collect();
+    let left: Vec<Vec<u8>> = (0..N).step_by(3).map(|n| n.to_be_bytes().to_vec()).collect();
     let all = (Bound::Unbounded, Bound::Unbounded);
     assert_eq!(scan(&*rows, all.0, all.1, Direction::Forward), left);
     let mut reversed = scan(&*rows, all.0, all.1, Direction::Reverse);
@@ -102,9 +95,7 @@ fn within(key: &[u8], from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
 }
 
 fn scan(rows: &dyn Rows, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> Vec<Vec<u8>> {
-    rows.scan(from, to, dir)
-        .map(|row| row.expect("row").0.to_vec())
-        .collect()
+    rows.scan(from, to, dir).map(|row| row.expect("row").0.to_vec()).collect()
 }
 
 fn put(kv: &dyn Kv, key: impl AsRef<[u8]>) {

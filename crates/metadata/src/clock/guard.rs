@@ -87,11 +87,7 @@ impl ClockGuard {
             is_synced: false,
             is_resuming: true,
             disputed: None,
-            jump: Jump {
-                offset_ms: difference(wall_ms, trusted_ms),
-                wall_ms,
-                at,
-            },
+            jump: Jump { offset_ms: difference(wall_ms, trusted_ms), wall_ms, at },
         };
         let state = Mutex::new(state);
         Arc::new(Self { clock, state })
@@ -214,10 +210,7 @@ impl ClockGuard {
                 }
                 _ => return None,
             };
-            Some(ClockRow {
-                downtime: gap(before_ms, wall_ms, delay_ms),
-                ..state.decision()
-            })
+            Some(ClockRow { downtime: gap(before_ms, wall_ms, delay_ms), ..state.decision() })
         })
     }
 
@@ -276,11 +269,7 @@ impl State {
     fn note_jump(&mut self) {
         let offset_ms = self.offset_ms();
         if offset_ms.abs_diff(self.jump.offset_ms) > JITTER_MS {
-            self.jump = Jump {
-                offset_ms,
-                wall_ms: self.wall_ms,
-                at: self.at,
-            };
+            self.jump = Jump { offset_ms, wall_ms: self.wall_ms, at: self.at };
         }
     }
 
@@ -381,10 +370,7 @@ impl State {
 }
 
 fn gap(before_ms: u64, now_ms: u64, delay_ms: u64) -> Option<ClockGap> {
-    (delay_ms > 0).then_some(ClockGap {
-        before_ms,
-        until_ms: now_ms.saturating_add(delay_ms),
-    })
+    (delay_ms > 0).then_some(ClockGap { before_ms, until_ms: now_ms.saturating_add(delay_ms) })
 }
 
 fn difference(a_ms: u64, b_ms: u64) -> i64 {

@@ -25,12 +25,7 @@ impl Node {
         let guard = ClockGuard::new(clock.clone(), TimestampMs(0));
         let row = guard.checkpoint();
         guard.observe(Some(row));
-        Self {
-            clock,
-            guard,
-            row,
-            true_ms: START,
-        }
+        Self { clock, guard, row, true_ms: START }
     }
 
     fn record(&mut self, row: ClockRow) {
@@ -57,8 +52,7 @@ impl Node {
 
     /// Sets the clock so much ahead of the true time.
     fn set(&mut self, ahead_ms: u64, behind_ms: u64) {
-        self.clock
-            .set_wall(TimestampMs(self.true_ms + ahead_ms - behind_ms));
+        self.clock.set_wall(TimestampMs(self.true_ms + ahead_ms - behind_ms));
         self.watch();
     }
 
@@ -82,23 +76,14 @@ impl Node {
     }
 
     fn holds(&self, mode: RetentionMode, modified_ms: u64, retain_until_ms: u64) -> bool {
-        let lock = ObjectLock {
-            mode: mode.into(),
-            retain_until_ms,
-            legal_hold: 0,
-        };
+        let lock = ObjectLock { mode: mode.into(), retain_until_ms, legal_hold: 0 };
         self.guard.is_locked(&lock, modified_ms)
     }
 }
 
 #[test]
 fn a_jump_pauses_until_the_clock_returns() {
-    for (ahead, behind) in [
-        (400 * DAY, 0),
-        (6 * MINUTE, 0),
-        (0, 400 * DAY),
-        (0, 6 * MINUTE),
-    ] {
+    for (ahead, behind) in [(400 * DAY, 0), (6 * MINUTE, 0), (0, 400 * DAY), (0, 6 * MINUTE)] {
         let mut node = Node::new();
         node.set(ahead, behind);
         node.run(3 * DAY);
@@ -135,10 +120,7 @@ fn only_a_long_downtime_needs_a_confirmation() {
     node.restart(20 * HOUR, 0);
     assert!(node.is_right());
     node.restart(90 * DAY, 0);
-    assert_eq!(
-        node.guard.now(),
-        Err(ClockPaused::Ahead(Duration::from_millis(90 * DAY)))
-    );
+    assert_eq!(node.guard.now(), Err(ClockPaused::Ahead(Duration::from_millis(90 * DAY))));
     assert_eq!(node.guard.stamp_bounds().unwrap().min, node.clock.wall());
     node.confirm();
     assert!(node.is_right());

@@ -121,10 +121,7 @@ pub(crate) fn table(share: Uuid, schema: &str, table: &str) -> Vec<u8> {
 
 /// What the keys of all tables of a schema begin with.
 pub(crate) fn tables_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
-    join(
-        TABLE,
-        &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]],
-    )
+    join(TABLE, &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]])
 }
 
 pub(crate) fn volume(share: Uuid, schema: &str, volume: &str) -> Vec<u8> {
@@ -135,10 +132,7 @@ pub(crate) fn volume(share: Uuid, schema: &str, volume: &str) -> Vec<u8> {
 
 /// The key prefix of all volumes of a schema.
 pub(crate) fn volumes_of_schema(share: Uuid, schema: &str) -> Vec<u8> {
-    join(
-        VOLUME,
-        &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]],
-    )
+    join(VOLUME, &[share.as_bytes(), fold_name(schema).as_bytes(), &[0]])
 }
 
 pub(crate) fn token_of_issuer(issuer: &str, token: Uuid) -> Vec<u8> {
@@ -245,10 +239,7 @@ pub(crate) fn added_at(warehouse: Uuid, location: &str) -> Vec<u8> {
 /// The key prefix of the rows of all added locations at or inside this one.
 pub(crate) fn added_within(warehouse: Uuid, location: &str) -> Vec<u8> {
     let location = location.strip_suffix('/').unwrap_or(location);
-    join(
-        ADDED_LOCATION,
-        &[warehouse.as_bytes(), location.as_bytes(), b"/"],
-    )
+    join(ADDED_LOCATION, &[warehouse.as_bytes(), location.as_bytes(), b"/"])
 }
 
 /// The key prefix of the rows of all retained tables that have exactly this location. Their UUIDs follow.
@@ -286,10 +277,7 @@ pub(crate) fn last_number(key: &[u8]) -> Option<u64> {
 }
 
 pub(crate) fn once(warehouse: Uuid, principal: &str, key: Uuid) -> Vec<u8> {
-    join(
-        ONCE,
-        &[warehouse.as_bytes(), key.as_bytes(), principal.as_bytes()],
-    )
+    join(ONCE, &[warehouse.as_bytes(), key.as_bytes(), principal.as_bytes()])
 }
 
 /// Orders the ONCE rows by age.

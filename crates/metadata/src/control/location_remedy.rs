@@ -34,10 +34,7 @@ pub fn location_remedy_for(table: &str, uri: &str) -> String {
 /// The file's folder without Hive partition folders; the file itself if it is in none. `None` if no location can hold it.
 fn location_for(key: &str) -> Option<String> {
     let segments: Vec<&str> = key.split('/').collect();
-    if segments
-        .iter()
-        .any(|segment| matches!(*segment, "." | ".."))
-    {
+    if segments.iter().any(|segment| matches!(*segment, "." | "..")) {
         return None;
     }
     let is_valid = |segment: &&str| {

@@ -43,9 +43,7 @@ pub fn fold_name(name: &str) -> String {
 
 /// Checks the name of a share or recipient.
 pub fn check_share_name(name: &str) -> Result<(), NameProblem> {
-    check(name, 1, SHARE_NAME_CHARS_MAX, |c| {
-        !(c == ' ' || c == '/' || c.is_control())
-    })
+    check(name, 1, SHARE_NAME_CHARS_MAX, |c| !(c == ' ' || c == '/' || c.is_control()))
 }
 
 /// Checks the name of a shared schema or table: a share's rules, and no dot.
@@ -65,17 +63,13 @@ pub fn check_catalog_name(name: &str) -> Result<(), NameProblem> {
 
 /// Checks the name of a user, group or policy.
 pub fn check_identity_name(name: &str) -> Result<(), NameProblem> {
-    check(name, 1, IDENTITY_NAME_CHARS_MAX, |c| {
-        c.is_ascii_alphanumeric() || "._@+-=".contains(c)
-    })
+    check(name, 1, IDENTITY_NAME_CHARS_MAX, |c| c.is_ascii_alphanumeric() || "._@+-=".contains(c))
 }
 
 /// Checks an access key id: what fits the credential scope of a signature unescaped, and is no
 /// URL signing key's.
 pub fn check_access_key_id(id: &str) -> Result<(), NameProblem> {
-    check(id, 3, ACCESS_KEY_ID_CHARS_MAX, |c| {
-        c.is_ascii_alphanumeric() || "._@+-".contains(c)
-    })?;
+    check(id, 3, ACCESS_KEY_ID_CHARS_MAX, |c| c.is_ascii_alphanumeric() || "._@+-".contains(c))?;
     if id.starts_with(SIGNING_KEY_PREFIX) {
         return Err(NameProblem::Reserved);
     }
@@ -84,9 +78,7 @@ pub fn check_access_key_id(id: &str) -> Result<(), NameProblem> {
 
 /// Checks the key of a setting or the name of a sealed secret.
 pub fn check_setting_key(key: &str) -> Result<(), NameProblem> {
-    check(key, 1, SETTING_KEY_CHARS_MAX, |c| {
-        c.is_ascii_alphanumeric() || "._-/".contains(c)
-    })
+    check(key, 1, SETTING_KEY_CHARS_MAX, |c| c.is_ascii_alphanumeric() || "._-/".contains(c))
 }
 
 /// Access key id of the URL signing key with this number.
@@ -129,29 +121,14 @@ mod tests {
 
     #[test]
     fn share_names() {
-        for good in [
-            "a",
-            "Größe",
-            "a.b",
-            "日本",
-            &"x".repeat(255),
-            &"é".repeat(255),
-        ] {
+        for good in ["a", "Größe", "a.b", "日本", &"x".repeat(255), &"é".repeat(255)] {
             assert_eq!(check_share_name(good), Ok(()), "{good}");
         }
-        for (bad, c) in [
-            ("a b", ' '),
-            ("a/b", '/'),
-            ("a\nb", '\n'),
-            ("a\u{7f}", '\u{7f}'),
-        ] {
+        for (bad, c) in [("a b", ' '), ("a/b", '/'), ("a\nb", '\n'), ("a\u{7f}", '\u{7f}')] {
             assert_eq!(check_share_name(bad), Err(NameProblem::Character(c)));
         }
         assert_eq!(check_share_name(""), Err(NameProblem::TooShort { min: 1 }));
-        assert_eq!(
-            check_share_name(&"x".repeat(256)),
-            Err(NameProblem::TooLong { max: 255 })
-        );
+        assert_eq!(check_share_name(&"x".repeat(256)), Err(NameProblem::TooLong { max: 255 }));
         assert_eq!(check_shared_name("a.b"), Err(NameProblem::Character('.')));
     }
 

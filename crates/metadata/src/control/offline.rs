@@ -22,10 +22,7 @@ pub struct OfflineControl {
 
 impl Default for OfflineControl {
     fn default() -> Self {
-        Self {
-            kv: MemKv::new(),
-            changes: BTreeMap::new(),
-        }
+        Self { kv: MemKv::new(), changes: BTreeMap::new() }
     }
 }
 
@@ -54,11 +51,7 @@ impl OfflineControl {
     /// # Errors
     /// The rows are corrupt.
     pub fn apply(&mut self, command: command::Kind) -> Result<Option<Refused>, ApplyError> {
-        let context = ApplyContext {
-            index: 0,
-            term: 0,
-            stamp: self.view()?.committed_time(),
-        };
+        let context = ApplyContext { index: 0, term: 0, stamp: self.view()?.committed_time() };
         let rows = self.kv.rows(ROWS);
         let mut overlay = Overlay::new(&*rows);
         let outcome =

@@ -40,18 +40,11 @@ impl From<ReadError> for MetadataError {
     fn from(e: ReadError) -> Self {
         let plane = Plane::Control;
         match e {
-            ReadError::Corrupt { what, .. } => Self::Corrupt {
-                plane,
-                what: what.to_owned(),
-            },
-            ReadError::Kv(e) if e.class() == ErrorClass::Corruption => Self::Corrupt {
-                plane,
-                what: e.to_string(),
-            },
-            ReadError::Kv(e) => Self::Fatal {
-                plane,
-                reason: e.to_string(),
-            },
+            ReadError::Corrupt { what, .. } => Self::Corrupt { plane, what: what.to_owned() },
+            ReadError::Kv(e) if e.class() == ErrorClass::Corruption => {
+                Self::Corrupt { plane, what: e.to_string() }
+            }
+            ReadError::Kv(e) => Self::Fatal { plane, reason: e.to_string() },
         }
     }
 }

@@ -21,19 +21,10 @@ pub const MASK_KEY: &str = "mask-key";
 pub const PROMOTION_GAP: u64 = 1 << 32;
 
 /// Settings about the data. The others are about a site's hardware, addresses and operation.
-const SETTINGS: [&str; 6] = [
-    "delta_sharing.",
-    "iceberg.",
-    "lifecycle.",
-    "multipart.",
-    "encryption.",
-    "s3.",
-];
-const SITE_SETTINGS: [&str; 3] = [
-    "delta_sharing.endpoint",
-    "delta_sharing.urls",
-    "delta_sharing.rewrite_cache_size",
-];
+const SETTINGS: [&str; 6] =
+    ["delta_sharing.", "iceberg.", "lifecycle.", "multipart.", "encryption.", "s3."];
+const SITE_SETTINGS: [&str; 3] =
+    ["delta_sharing.endpoint", "delta_sharing.urls", "delta_sharing.rewrite_cache_size"];
 
 /// The lane in which a row is replicated; `None` if each site has its own.
 pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
@@ -42,10 +33,9 @@ pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
     match *tag {
         key::SETTING => (SETTINGS.iter().any(begins) && !SITE_SETTINGS.iter().any(begins))
             .then_some(Lane::Access),
-        key::SEALED_SECRET => [EVENT_TARGET_PREFIX, MASK_KEY]
-            .iter()
-            .any(begins)
-            .then_some(Lane::Access),
+        key::SEALED_SECRET => {
+            [EVENT_TARGET_PREFIX, MASK_KEY].iter().any(begins).then_some(Lane::Access)
+        }
         key::SIGNING_KEY
         | key::USER..=key::IDENTITY_PROVIDER
         | key::BUCKET_ACCESS
@@ -73,9 +63,7 @@ pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
     let text = |from: usize| std::str::from_utf8(rest.get(from..)?).ok();
     match *tag {
         key::ACCESS_KEY => text(0).map(Owner::AccessKey),
-        key::KEY_OF_USER => text(0)?
-            .split_once('\0')
-            .map(|(_, id)| Owner::AccessKey(id)),
+        key::KEY_OF_USER => text(0)?.split_once('\0').map(|(_, id)| Owner::AccessKey(id)),
         key::BUCKET_ACCESS | key::WAREHOUSE_NAME => text(0).map(Owner::Bucket),
         key::DROPPED_TABLE => text(16).map(Owner::Bucket),
         key::DROP_ORDER => text(24).map(Owner::Bucket),
@@ -140,23 +128,17 @@ pub fn shift_bucket_ids(row_key: &[u8], value: Bytes, offset: u64) -> Result<Byt
         Ok(row.encode_to_vec().into())
     }
     match row_key.first() {
-        Some(&key::WAREHOUSE) => edit(row_key, value, offset, |row: &mut WarehouseRow| {
-            vec![&mut row.bucket_id]
-        }),
-        Some(&key::VOLUME) => edit(row_key, value, offset, |row: &mut VolumeRow| {
-            vec![&mut row.bucket_id]
-        }),
+        Some(&key::WAREHOUSE) => {
+            edit(row_key, value, offset, |row: &mut WarehouseRow| vec![&mut row.bucket_id])
+        }
+        Some(&key::VOLUME) => {
+            edit(row_key, value, offset, |row: &mut VolumeRow| vec![&mut row.bucket_id])
+        }
         Some(&key::SCHEMA) => edit(row_key, value, offset, |row: &mut SchemaRow| {
-            row.source
-                .iter_mut()
-                .map(|source| &mut source.bucket_id)
-                .collect()
+            row.source.iter_mut().map(|source| &mut source.bucket_id).collect()
         }),
         Some(&key::TABLE) => edit(row_key, value, offset, |row: &mut TableRow| {
-            row.buckets
-                .iter_mut()
-                .map(|bound| &mut bound.bucket_id)
-                .collect()
+            row.buckets.iter_mut().map(|bound| &mut bound.bucket_id).collect()
         }),
         _ => Ok(value),
     }

@@ -80,22 +80,15 @@ impl ClusterRows {
             rows: &'a BTreeMap<K, M>,
             key: impl Fn(&K) -> Vec<u8> + 'a,
         ) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + 'a {
-            rows.iter()
-                .map(move |(id, row)| (key(id), row.encode_to_vec()))
+            rows.iter().map(move |(id, row)| (key(id), row.encode_to_vec()))
         }
         let mut rows = vec![(key::single(key::COUNTERS), self.counters.encode_to_vec())];
         rows.extend(all(&self.nodes, |id| key::number64(key::NODE, *id)));
         rows.extend(all(&self.drives, |id| key::uuid(key::DRIVE, *id)));
-        rows.extend(all(&self.placement_groups, |id| {
-            key::number32(key::PLACEMENT_GROUP, *id)
-        }));
-        rows.extend(all(&self.index_groups, |id| {
-            key::number32(key::INDEX_GROUP, *id)
-        }));
+        rows.extend(all(&self.placement_groups, |id| key::number32(key::PLACEMENT_GROUP, *id)));
+        rows.extend(all(&self.index_groups, |id| key::number32(key::INDEX_GROUP, *id)));
         rows.extend(all(&self.settings, |name| key::name(key::SETTING, name)));
-        rows.extend(all(&self.sealed_secrets, |name| {
-            key::name(key::SEALED_SECRET, name)
-        }));
+        rows.extend(all(&self.sealed_secrets, |name| key::name(key::SEALED_SECRET, name)));
         let sealing_key = self.sealing_key.iter();
         rows.extend(sealing_key.map(|row| (key::single(key::SEALING_KEY), row.encode_to_vec())));
         rows

@@ -102,10 +102,7 @@ pub(crate) fn rest_as_text(
 }
 
 pub(crate) fn corrupt(what: &'static str, key: &[u8]) -> ReadError {
-    ReadError::Corrupt {
-        what,
-        key: key.to_vec(),
-    }
+    ReadError::Corrupt { what, key: key.to_vec() }
 }
 
 /// The first key behind all keys that begin with `prefix`; `None` when there can be none.

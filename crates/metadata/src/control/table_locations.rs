@@ -68,10 +68,8 @@ impl TableLocations {
 
     /// Only a current location, such as `s3://lake/orders`.
     pub fn single(location: &str) -> Self {
-        let locations = Self {
-            bucket: split_uri(location).unwrap_or_default().0.to_owned(),
-            all: Vec::new(),
-        };
+        let locations =
+            Self { bucket: split_uri(location).unwrap_or_default().0.to_owned(), all: Vec::new() };
         locations.with(location, LocationKind::Current)
     }
 

@@ -7,11 +7,7 @@ use lakeport_kv::Rows;
 use lakeport_proto::index::{HostedRanges, KeySpan, Transfer, TransferPhase};
 
 pub(super) fn read(rows: &dyn Rows, bucket_id: u64) -> Result<Option<HostedRanges>, ApplyError> {
-    read_message(
-        rows,
-        &keys::of_bucket(table::HOSTED, bucket_id),
-        "hosted ranges",
-    )
+    read_message(rows, &keys::of_bucket(table::HOSTED, bucket_id), "hosted ranges")
 }
 
 /// Whether this group answers for a key.
@@ -25,12 +21,8 @@ pub(super) fn contains(span: &KeySpan, key: &[u8]) -> bool {
 
 /// The owned span that contains a key.
 pub(super) fn span_of<'h>(hosted: &'h HostedRanges, key: &[u8]) -> Option<&'h KeySpan> {
-    let after = hosted
-        .owned
-        .partition_point(|span| span.start.as_bytes() <= key);
-    hosted.owned[..after]
-        .last()
-        .filter(|span| contains(span, key))
+    let after = hosted.owned.partition_point(|span| span.start.as_bytes() <= key);
+    hosted.owned[..after].last().filter(|span| contains(span, key))
 }
 
 /// Whether all keys from `start` up to `end` are owned. An empty `end` is no bound.
@@ -58,9 +50,7 @@ pub(super) fn is_moving(hosted: &HostedRanges, phase: TransferPhase, key: &[u8])
 
 /// Adds a span of which no key is owned.
 pub(super) fn add(hosted: &mut HostedRanges, span: KeySpan) {
-    let at = hosted
-        .owned
-        .partition_point(|owned| owned.start < span.start);
+    let at = hosted.owned.partition_point(|owned| owned.start < span.start);
     hosted.owned.insert(at, span);
     hosted.owned.dedup_by(|next, before| {
         let touches = before.end == next.start;
@@ -73,10 +63,7 @@ pub(super) fn add(hosted: &mut HostedRanges, span: KeySpan) {
 
 /// Removes a span that is covered.
 pub(super) fn remove(hosted: &mut HostedRanges, span: &KeySpan) {
-    let Some(at) = hosted
-        .owned
-        .iter()
-        .position(|owned| contains(owned, span.start.as_bytes()))
+    let Some(at) = hosted.owned.iter().position(|owned| contains(owned, span.start.as_bytes()))
     else {
         return;
     };

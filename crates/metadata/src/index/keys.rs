@@ -67,14 +67,7 @@ pub(super) fn change(number: u64) -> Vec<u8> {
 }
 
 pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
-    build(
-        table::RETAINED,
-        &[
-            &bucket_id.to_be_bytes(),
-            &commit_order.to_be_bytes(),
-            key.as_bytes(),
-        ],
-    )
+    build(table::RETAINED, &[&bucket_id.to_be_bytes(), &commit_order.to_be_bytes(), key.as_bytes()])
 }
 
 pub(super) fn incarnation(incarnation: u64) -> Vec<u8> {
@@ -96,10 +89,7 @@ pub(super) fn current(bucket_id: u64, key: &str) -> Vec<u8> {
 
 /// Head of all older versions of a key.
 pub(super) fn older_of(bucket_id: u64, key: &str) -> Vec<u8> {
-    build(
-        table::OLDER,
-        &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0]],
-    )
+    build(table::OLDER, &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0]])
 }
 
 /// Newest first: the commit order is inverted.
@@ -117,17 +107,11 @@ pub(super) fn parse_older(rest: &[u8]) -> Option<(&[u8], u64)> {
 }
 
 pub(super) fn null_among_older(bucket_id: u64, key: &str) -> Vec<u8> {
-    build(
-        table::NULL_AMONG_OLDER,
-        &[&bucket_id.to_be_bytes(), key.as_bytes()],
-    )
+    build(table::NULL_AMONG_OLDER, &[&bucket_id.to_be_bytes(), key.as_bytes()])
 }
 
 pub(super) fn upload(bucket_id: u64, key: &str, id: &UploadId) -> Vec<u8> {
-    build(
-        table::UPLOAD,
-        &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0], id],
-    )
+    build(table::UPLOAD, &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0], id])
 }
 
 /// Object key and upload id of an upload's row, from what follows table and bucket.
@@ -154,10 +138,7 @@ pub(super) fn adopted_of(id: &UploadId) -> Vec<u8> {
 /// Where the part that holds byte `end - 1` is found by one seek. The number tells an empty last
 /// part from the one before it.
 pub(super) fn adopted(id: &UploadId, end: u64, number: u16) -> Vec<u8> {
-    build(
-        table::ADOPTED,
-        &[id, &end.to_be_bytes(), &number.to_be_bytes()],
-    )
+    build(table::ADOPTED, &[id, &end.to_be_bytes(), &number.to_be_bytes()])
 }
 
 /// End offset and number of an adopted part's row.
@@ -220,10 +201,7 @@ pub(super) fn at_risk(write: &lakeport_proto::index::Striped) -> Vec<u8> {
 
 /// A place in the garbage queue.
 pub(super) fn garbage(queued_ms: u64, write: &WriteId) -> Vec<u8> {
-    build(
-        table::GARBAGE,
-        &[&queued_ms.to_be_bytes(), &write.to_bytes()],
-    )
+    build(table::GARBAGE, &[&queued_ms.to_be_bytes(), &write.to_bytes()])
 }
 
 /// Time and write of a place in the garbage queue.
@@ -239,10 +217,7 @@ pub(super) fn dirty(bucket_id: u64, row: &[u8]) -> Vec<u8> {
 
 /// Another group's hold on a write or part set of this one.
 pub(super) fn hold(holder: u32, hold_id: u64, id: &[u8]) -> Vec<u8> {
-    build(
-        table::HOLD,
-        &[&holder.to_be_bytes(), &hold_id.to_be_bytes(), id],
-    )
+    build(table::HOLD, &[&holder.to_be_bytes(), &hold_id.to_be_bytes(), id])
 }
 
 /// This group's holders of a write or part set of another one.

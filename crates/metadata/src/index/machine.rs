@@ -30,11 +30,7 @@ impl IndexMachine {
 
     /// As [`Self::encode_command`], with the cluster time. Nodes below feature level 11 would ignore it.
     pub fn encode_timed(command: index::command::Kind, time: Option<ClusterTime>) -> Vec<u8> {
-        let command = Command {
-            version: COMMAND_VERSION,
-            kind: Some(command),
-            time,
-        };
+        let command = Command { version: COMMAND_VERSION, kind: Some(command), time };
         command.encode_to_vec()
     }
 
@@ -127,25 +123,18 @@ impl StateMachine for IndexMachine {
         let kind = match (command.version, command.kind) {
             (COMMAND_VERSION, Some(kind)) => kind,
             (version, _) => {
-                return Err(ApplyError::UnknownCommand {
-                    machine: NAME,
-                    version,
-                });
+                return Err(ApplyError::UnknownCommand { machine: NAME, version });
             }
         };
         let outcome = self.apply_timed(rows, ctx, kind, command.time)?;
-        let outcome = Outcome {
-            kind: Some(outcome),
-        };
+        let outcome = Outcome { kind: Some(outcome) };
         Ok(outcome.encode_to_vec())
     }
 
     fn query(&self, rows: &dyn Rows, query: &[u8]) -> Result<Vec<u8>, ApplyError> {
         let query = Query::read(Bytes::copy_from_slice(query))
             .map_err(|_| ApplyError::corrupt_message("index query"))?;
-        let kind = query
-            .kind
-            .ok_or(ApplyError::UnknownQuery { machine: NAME })?;
+        let kind = query.kind.ok_or(ApplyError::UnknownQuery { machine: NAME })?;
         query::run(rows, self.group, kind)
     }
 

@@ -15,13 +15,8 @@ use prost::Message;
 use std::ops::Bound;
 
 /// Their tables, in key order. All but the last are ordered by bucket and object key.
-pub(super) const TABLES: [u8; 5] = [
-    table::CURRENT,
-    table::OLDER,
-    table::NULL_AMONG_OLDER,
-    table::UPLOAD,
-    table::REMEMBERED,
-];
+pub(super) const TABLES: [u8; 5] =
+    [table::CURRENT, table::OLDER, table::NULL_AMONG_OLDER, table::UPLOAD, table::REMEMBERED];
 
 /// What a row is, by the key under which it moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,10 +72,7 @@ pub(super) fn part_key(upload: &[u8], number: u16) -> Vec<u8> {
 
 fn object_of(key: &[u8]) -> Option<(u64, &[u8])> {
     let (bucket, rest) = key.get(1..)?.split_first_chunk::<8>()?;
-    Some((
-        u64::from_be_bytes(*bucket),
-        rest.split(|byte| *byte == 0).next()?,
-    ))
+    Some((u64::from_be_bytes(*bucket), rest.split(|byte| *byte == 0).next()?))
 }
 
 /// The bucket and object key of a row. A remembered outcome has them in its value, from feature level 11 on; else bucket 0.
@@ -123,26 +115,14 @@ pub(super) fn of_span<'r>(
         Some(RowKind::Part(upload, ..)) => upload,
         _ => from,
     };
-    let stored = TABLES
-        .into_iter()
-        .filter(|table| *table != table::REMEMBERED)
-        .flat_map(move |table| {
+    let stored =
+        TABLES.into_iter().filter(|table| *table != table::REMEMBERED).flat_map(move |table| {
             let head = keys::of_bucket(table, bucket_id);
-            let first = [&head[..], span.start.as_bytes()]
-                .concat()
-                .max(seek.to_vec());
+            let first = [&head[..], span.start.as_bytes()].concat().max(seek.to_vec());
             // No UTF-8 text has the byte 0xff.
-            let end: &[u8] = if span.end.is_empty() {
-                &[0xff]
-            } else {
-                span.end.as_bytes()
-            };
+            let end: &[u8] = if span.end.is_empty() { &[0xff] } else { span.end.as_bytes() };
             let end = [&head[..], end].concat();
-            rows.scan(
-                Bound::Included(&first[..]),
-                Bound::Excluded(&end[..]),
-                Direction::Forward,
-            )
+            rows.scan(Bound::Included(&first[..]), Bound::Excluded(&end[..]), Direction::Forward)
         });
     let all = stored.flat_map(move |row| -> FoundRows<'r> {
         match row {
@@ -173,9 +153,7 @@ pub(crate) fn held_by_row(row: &MovedRow, group: IndexGroupId) -> Result<Option<
     };
     Ok(match RowKind::of(&row.key)? {
         RowKind::Version => {
-            let body = VersionRow::parse(value, &row.key)?
-                .body()?
-                .and_then(|body| body.kind);
+            let body = VersionRow::parse(value, &row.key)?.body()?.and_then(|body| body.kind);
             body.and_then(|body| held_by_body(&body, group))
         }
         RowKind::Part(..) => held_by_part(&Part::decode(value).map_err(|_| corrupt(&row.key))?),
@@ -188,10 +166,9 @@ pub(crate) fn held_by_body(body: &body::Kind, group: IndexGroupId) -> Option<Hel
     match body {
         body::Kind::Inline(_) => None,
         body::Kind::Striped(write) => held_write(write),
-        body::Kind::Multipart(set) => Some(Held {
-            id: set.upload_id.clone(),
-            home: set.home.unwrap_or(group.0),
-        }),
+        body::Kind::Multipart(set) => {
+            Some(Held { id: set.upload_id.clone(), home: set.home.unwrap_or(group.0) })
+        }
     }
 }
 
@@ -204,8 +181,5 @@ pub(crate) fn held_by_part(part: &Part) -> Option<Held> {
 }
 
 fn held_write(write: &Striped) -> Option<Held> {
-    Some(Held {
-        id: write.write_id.clone(),
-        home: WriteId::from_bytes(&write.write_id)?.group.0,
-    })
+    Some(Held { id: write.write_id.clone(), home: WriteId::from_bytes(&write.write_id)?.group.0 })
 }

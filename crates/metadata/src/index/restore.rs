@@ -29,9 +29,7 @@ pub fn restore_changes(
     group.last_order = skip(group.last_order);
     let ended = incarnation_rows(rows)?.into_iter();
     let ended = ended.map(|incarnation| (keys::incarnation(incarnation.incarnation), None));
-    Ok(ended
-        .chain([(keys::group(), Some(group.encode_to_vec()))])
-        .collect())
+    Ok(ended.chain([(keys::group(), Some(group.encode_to_vec()))]).collect())
 }
 
 /// A row of a backup that Object Lock concerns.

@@ -66,11 +66,7 @@ pub(super) fn whole_bucket(rows: &dyn Rows, mut head: BucketRow) -> Result<Bucke
             ..details
         });
     }
-    if head
-        .settings
-        .as_ref()
-        .is_some_and(BucketSettings::has_usage)
-    {
+    if head.settings.as_ref().is_some_and(BucketSettings::has_usage) {
         head.usage = Some(usage(rows, head.bucket_id)?);
     }
     Ok(head)
@@ -101,9 +97,7 @@ pub(super) fn current(
 }
 
 fn version_at(rows: &dyn Rows, row_key: &[u8]) -> Result<Option<VersionRow>, ApplyError> {
-    rows.get(row_key)?
-        .map(|raw| VersionRow::parse(raw, row_key))
-        .transpose()
+    rows.get(row_key)?.map(|raw| VersionRow::parse(raw, row_key)).transpose()
 }
 
 /// An older version of a key.

@@ -38,10 +38,7 @@ impl VersionId {
         let half = |range| u64::from_str_radix(&text[range], 16).ok();
         match (half(0..16)?, half(16..32)?) {
             (0, _) => None,
-            (sequence, nonce) => Some(Self::Sequence {
-                sequence,
-                nonce: nonce.to_be_bytes(),
-            }),
+            (sequence, nonce) => Some(Self::Sequence { sequence, nonce: nonce.to_be_bytes() }),
         }
     }
 
@@ -81,14 +78,8 @@ mod tests {
         for id in [
             VersionId::Null,
             VersionId::Imported(uuid::Uuid::from_u128(0xab)),
-            VersionId::Sequence {
-                sequence: 1,
-                nonce: [0; 8],
-            },
-            VersionId::Sequence {
-                sequence: u64::MAX,
-                nonce: [1, 2, 3, 4, 5, 6, 7, 0xff],
-            },
+            VersionId::Sequence { sequence: 1, nonce: [0; 8] },
+            VersionId::Sequence { sequence: u64::MAX, nonce: [1, 2, 3, 4, 5, 6, 7, 0xff] },
         ] {
             assert_eq!(VersionId::parse(&id.to_string()), Some(id));
         }

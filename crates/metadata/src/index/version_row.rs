@@ -133,20 +133,12 @@ mod tests {
             etag: "e".into(),
             modified_ms: 9,
             commit_order: 3,
-            headers: vec![Header {
-                name: "content-type".into(),
-                value: "text/plain".into(),
-            }],
-            tags: vec![Tag {
-                key: "a".into(),
-                value: "b".into(),
-            }],
+            headers: vec![Header { name: "content-type".into(), value: "text/plain".into() }],
+            tags: vec![Tag { key: "a".into(), value: "b".into() }],
             crc64nvme: 7,
             has_crc64nvme: true,
             owner: "alice".into(),
-            body: Some(Body {
-                kind: Some(body::Kind::Inline(Bytes::from_static(b"hello"))),
-            }),
+            body: Some(Body { kind: Some(body::Kind::Inline(Bytes::from_static(b"hello"))) }),
             ..ObjectVersion::default()
         }
     }
@@ -156,10 +148,7 @@ mod tests {
         let row = VersionRow::parse(VersionRow::encode(version()), b"k").unwrap();
         assert_eq!(row.full().unwrap(), version());
         let summary = row.summary().unwrap();
-        assert_eq!(
-            (summary.size, summary.owner.as_str(), summary.body),
-            (5, "alice", None)
-        );
+        assert_eq!((summary.size, summary.owner.as_str(), summary.body), (5, "alice", None));
         let rest = row.rest().unwrap();
         assert_eq!((rest.body, rest.etag.as_str()), (version().body, ""));
         assert_eq!(row.body().unwrap(), version().body);

@@ -35,12 +35,8 @@ pub async fn refresh_flushed(
     let Some(home) = home.filter(|home| is_degraded && *home != answered_by) else {
         return Ok(());
     };
-    let answer::Kind::References(page) = call::ask(
-        client,
-        home,
-        range_query::Kind::Write(write.write_id.clone()),
-    )
-    .await?
+    let answer::Kind::References(page) =
+        call::ask(client, home, range_query::Kind::Write(write.write_id.clone())).await?
     else {
         return Err(unexpected(home));
     };
@@ -60,13 +56,11 @@ pub async fn list_bodies(
     mut list: ListBodies,
 ) -> Result<answer::Kind, MetadataError> {
     loop {
-        let mut page = match client
-            .query_index(group, query::Kind::ListBodies(list.clone()))
-            .await?
-        {
-            answer::Kind::Bodies(page) => page,
-            other => return Ok(other),
-        };
+        let mut page =
+            match client.query_index(group, query::Kind::ListBodies(list.clone())).await? {
+                answer::Kind::Bodies(page) => page,
+                other => return Ok(other),
+            };
         // Each set may have 10,000 parts.
         if page.foreign_sets.len() > SETS_MAX as usize && list.max > SETS_MAX {
             list.max = SETS_MAX;
@@ -104,11 +98,7 @@ async fn add_parts(
         else {
             return Ok(());
         };
-        start = page
-            .parts
-            .last()
-            .filter(|_| page.truncated)
-            .map(|last| last.start + last.size);
+        start = page.parts.last().filter(|_| page.truncated).map(|last| last.start + last.size);
         for part in page.parts {
             if let Some(part::Body::Striped(write)) = part.body
                 && list.placement_groups.contains(&write.placement_group)

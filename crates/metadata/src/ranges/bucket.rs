@@ -13,9 +13,7 @@ use lakeport_proto::index::{
 use lakeport_types::IndexGroupId;
 
 pub(super) fn has_level(view: &ControlView) -> Result<bool, ReadError> {
-    Ok(view
-        .cluster()?
-        .is_some_and(|cluster| cluster.feature_level >= PROTECTION))
+    Ok(view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION))
 }
 
 /// A group's row of the bucket.
@@ -25,10 +23,7 @@ async fn row_in(
     group: IndexGroupId,
 ) -> Result<Option<BucketRow>, MetadataError> {
     let bucket_id = map.bucket_id.0;
-    match client
-        .query_index(group, query::Kind::GetBucket(GetBucket { bucket_id }))
-        .await?
-    {
+    match client.query_index(group, query::Kind::GetBucket(GetBucket { bucket_id })).await? {
         answer::Kind::Bucket(row) => Ok(Some(row)),
         answer::Kind::Missing(_) => Ok(None),
         _ => Err(unexpected(group)),
@@ -48,11 +43,8 @@ pub(super) async fn sync_to(
     map: &RangeMap,
     groups: &[IndexGroupId],
 ) -> Result<(), RangeError> {
-    let copies: Vec<IndexGroupId> = groups
-        .iter()
-        .copied()
-        .filter(|group| *group != map.home)
-        .collect();
+    let copies: Vec<IndexGroupId> =
+        groups.iter().copied().filter(|group| *group != map.home).collect();
     if copies.is_empty() {
         return Ok(());
     }
@@ -74,10 +66,7 @@ async fn sync_one(
     group: IndexGroupId,
     row: &BucketRow,
 ) -> Result<(), RangeError> {
-    if row_in(client, map, group)
-        .await?
-        .is_some_and(|copy| copy.revision >= row.revision)
-    {
+    if row_in(client, map, group).await?.is_some_and(|copy| copy.revision >= row.revision) {
         return Ok(());
     }
     call::run(client, group, Kind::SyncBucket(row.clone())).await
@@ -99,9 +88,7 @@ pub(super) async fn prepare_target(
 }
 
 fn count_usage(map: &RangeMap) -> command::Kind {
-    command::Kind::CountUsage(CountUsage {
-        bucket_id: map.bucket_id.0,
-    })
+    command::Kind::CountUsage(CountUsage { bucket_id: map.bucket_id.0 })
 }
 
 /// The settings and each host's usage, in the order of the hosts; `None` if no usage is kept.
@@ -186,20 +173,12 @@ pub async fn prepare_quota(
             false => bytes = bytes.saturating_add(usage.bytes.max(usage.bytes_before)),
         }
     }
-    let at_most = own
-        .bytes
-        .saturating_add(size)
-        .saturating_add(bytes.max(own.bytes_elsewhere));
+    let at_most = own.bytes.saturating_add(size).saturating_add(bytes.max(own.bytes_elsewhere));
     if bytes == own.bytes_elsewhere || at_most <= settings.quota_bytes {
         return Ok(());
     }
     let bucket_id = map.bucket_id.0;
-    call::run(
-        client,
-        group,
-        Kind::Usage(SetUsageElsewhere { bucket_id, bytes }),
-    )
-    .await
+    call::run(client, group, Kind::Usage(SetUsageElsewhere { bucket_id, bytes })).await
 }
 
 /// Seals a bucket with ranges in all its groups or in none. `attempt` is the revision that began this deletion. Returns
@@ -215,11 +194,7 @@ pub async fn close_bucket(
     let bucket_id = map.bucket_id.0;
     // The home is last: its seal is the decision.
     for group in map.hosts().iter().rev() {
-        let close = CloseRanges {
-            bucket_id,
-            attempt,
-            reopen: false,
-        };
+        let close = CloseRanges { bucket_id, attempt, reopen: false };
         match call::propose(client, *group, Kind::Close(close)).await? {
             Err(refusal) if refusal.reason() == Reason::BucketNotEmpty => {
                 return Ok(!reopen_bucket(client, map, attempt).await?);
@@ -230,12 +205,7 @@ pub async fn close_bucket(
             _ => {}
         }
     }
-    tell_copies(
-        client,
-        map,
-        command::Kind::CloseBucket(CloseBucket { bucket_id }),
-    )
-    .await?;
+    tell_copies(client, map, command::Kind::CloseBucket(CloseBucket { bucket_id })).await?;
     Ok(true)
 }
 
@@ -250,11 +220,7 @@ pub async fn reopen_bucket(
     attempt: u64,
 ) -> Result<bool, RangeError> {
     let bucket_id = map.bucket_id.0;
-    let reopen = Kind::Close(CloseRanges {
-        bucket_id,
-        attempt,
-        reopen: true,
-    });
+    let reopen = Kind::Close(CloseRanges { bucket_id, attempt, reopen: true });
     let (is_open, command) = match call::propose(client, map.home, reopen.clone()).await? {
         Ok(_) => (true, call::wrap(reopen)),
         Err(refusal) if refusal.reason() == Reason::NoSuchBucket => {
@@ -301,10 +267,7 @@ pub struct BackupStamp {
 pub async fn backup_stamp(client: &dyn MetadataClient) -> Result<BackupStamp, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
     let mut stamp = BackupStamp::default();
-    let Some(map) = view
-        .map()?
-        .filter(|map| map.cluster.feature_level >= PROTECTION)
-    else {
+    let Some(map) = view.map()?.filter(|map| map.cluster.feature_level >= PROTECTION) else {
         return Ok(stamp);
     };
     stamp.epochs = view.ranged_buckets()?.iter().map(|map| map.epoch).collect();

@@ -80,10 +80,7 @@ pub(super) async fn run(
 
 pub(super) fn refused(group: IndexGroupId, refusal: &Refused) -> RangeError {
     let reason = refusal.reason().as_str_name();
-    RangeError::Step(format!(
-        "index group {group} refused a step ({reason}): {}",
-        refusal.detail
-    ))
+    RangeError::Step(format!("index group {group} refused a step ({reason}): {}", refusal.detail))
 }
 
 pub(super) async fn ask(

@@ -49,10 +49,7 @@ pub async fn begin_move(
                 .to_owned(),
         });
     }
-    let source = view
-        .bucket(bucket)?
-        .map(|bucket| view.range_map(&bucket))
-        .transpose()?;
+    let source = view.bucket(bucket)?.map(|bucket| view.range_map(&bucket)).transpose()?;
     let wanted = RangeMoveRow {
         start: start.to_owned(),
         end: end.to_owned(),
@@ -62,17 +59,15 @@ pub async fn begin_move(
     let id = change(client, bucket, Change::Begin(wanted)).await?;
     let moving = map_of(client, bucket).await?.and_then(|map| map.moving);
     // Another driver may have finished it already.
-    Ok(moving
-        .filter(|moving| moving.id == id)
-        .unwrap_or_else(|| RangeMove {
-            id,
-            start: start.to_owned(),
-            end: end.to_owned(),
-            source: source.map_or(target, |map| map.group_of(start)),
-            target,
-            phase: MovePhase::Copying,
-            started: view.committed_time(),
-        }))
+    Ok(moving.filter(|moving| moving.id == id).unwrap_or_else(|| RangeMove {
+        id,
+        start: start.to_owned(),
+        end: end.to_owned(),
+        source: source.map_or(target, |map| map.group_of(start)),
+        target,
+        phase: MovePhase::Copying,
+        started: view.committed_time(),
+    }))
 }
 
 /// Calls a move off. [`advance`] lifts its freeze and removes what was copied.
@@ -84,9 +79,7 @@ pub async fn abort_move(
     bucket: &str,
     move_id: u64,
 ) -> Result<(), RangeError> {
-    change(client, bucket, Change::Abort(move_id))
-        .await
-        .map(drop)
+    change(client, bucket, Change::Abort(move_id)).await.map(drop)
 }
 
 /// Takes the next step of a bucket's move: one page of rows, or all steps during which the range takes no writes.
@@ -101,11 +94,7 @@ pub async fn advance(client: &dyn MetadataClient, bucket: &str) -> Result<Progre
         let Some(moving) = &map.moving else {
             return Ok(Progress::Idle);
         };
-        let driver = Driver {
-            client,
-            map: &map,
-            moving,
-        };
+        let driver = Driver { client, map: &map, moving };
         // Boxed, so that the futures of the callers stay small.
         let is_blocking = match moving.phase {
             MovePhase::Copying => Box::pin(driver.copy()).await?,
@@ -127,28 +116,17 @@ pub async fn is_catching_up(
     client: &dyn MetadataClient,
     map: &RangeMap,
 ) -> Result<bool, RangeError> {
-    let Some(moving) = map
-        .moving
-        .as_ref()
-        .filter(|m| m.phase == MovePhase::Copying)
-    else {
+    let Some(moving) = map.moving.as_ref().filter(|m| m.phase == MovePhase::Copying) else {
         return Ok(false);
     };
-    let driver = Driver {
-        client,
-        map,
-        moving,
-    };
+    let driver = Driver { client, map, moving };
     let transfer = driver.side(moving.target).await?.transfer;
     Ok(transfer.is_some_and(|transfer| transfer.is_scanned))
 }
 
 async fn map_of(client: &dyn MetadataClient, bucket: &str) -> Result<Option<RangeMap>, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
-    Ok(view
-        .bucket(bucket)?
-        .map(|bucket| view.range_map(&bucket))
-        .transpose()?)
+    Ok(view.bucket(bucket)?.map(|bucket| view.range_map(&bucket)).transpose()?)
 }
 
 async fn change(
@@ -162,10 +140,9 @@ async fn change(
     });
     match client.propose_control(command).await? {
         control::outcome::Kind::Done(done) => Ok(done.revision),
-        control::outcome::Kind::Refused(refusal) => Err(RangeError::Refused {
-            reason: refusal.reason(),
-            detail: refusal.detail,
-        }),
+        control::outcome::Kind::Refused(refusal) => {
+            Err(RangeError::Refused { reason: refusal.reason(), detail: refusal.detail })
+        }
         _ => Err(RangeError::Step(
             "the control plane's response does not match the request".to_owned(),
         )),
@@ -199,9 +176,7 @@ impl Driver<'_> {
         let hosted = state.hosted.take().unwrap_or_default();
         Ok(Side {
             has_begun: hosted.last_move_id >= self.moving.id,
-            transfer: hosted
-                .transfer
-                .filter(|_| hosted.last_move_id == self.moving.id),
+            transfer: hosted.transfer.filter(|_| hosted.last_move_id == self.moving.id),
             state,
         })
     }
@@ -211,10 +186,7 @@ impl Driver<'_> {
             bucket_id: self.map.bucket_id.0,
             move_id: self.moving.id,
             kind: kind.into(),
-            span: Some(KeySpan {
-                start: self.moving.start.clone(),
-                end: self.moving.end.clone(),
-            }),
+            span: Some(KeySpan { start: self.moving.start.clone(), end: self.moving.end.clone() }),
             ..MoveStep::default()
         }
     }
@@ -235,19 +207,13 @@ impl Driver<'_> {
     /// Changes the move in the control plane, unless somebody else has.
     async fn decide(&self, decision: Change) -> Result<(), RangeError> {
         match change(self.client, &self.map.bucket, decision).await {
-            Ok(_)
-            | Err(RangeError::Refused {
-                reason: control::Reason::WrongState,
-                ..
-            }) => Ok(()),
+            Ok(_) | Err(RangeError::Refused { reason: control::Reason::WrongState, .. }) => Ok(()),
             Err(e) => Err(e),
         }
     }
 
     async fn copy(&self) -> Result<bool, RangeError> {
-        let RangeMove {
-            id, source, target, ..
-        } = *self.moving;
+        let RangeMove { id, source, target, .. } = *self.moving;
         let side = self.side(target).await?;
         if !side.has_begun {
             self.take(source, MoveStepKind::BeginExport).await?;
@@ -255,9 +221,8 @@ impl Driver<'_> {
             self.take(target, MoveStepKind::BeginImport).await?;
             return Ok(false);
         }
-        let Some(transfer) = side
-            .transfer
-            .filter(|transfer| transfer.phase() == TransferPhase::Importing)
+        let Some(transfer) =
+            side.transfer.filter(|transfer| transfer.phase() == TransferPhase::Importing)
         else {
             return Ok(false);
         };
@@ -289,23 +254,17 @@ impl Driver<'_> {
 
     /// Imports a page and clears its marks. Returns whether all of it arrived.
     async fn import(&self, transfer: &Transfer, page: ExportedRows) -> Result<bool, RangeError> {
-        let RangeMove {
-            id, source, target, ..
-        } = *self.moving;
+        let RangeMove { id, source, target, .. } = *self.moving;
         let mut rows = Vec::with_capacity(page.rows.len());
         for row in page.rows {
-            rows.push((
-                held_by_row(&row, source).map_err(|_| unexpected(source))?,
-                row,
-            ));
+            rows.push((held_by_row(&row, source).map_err(|_| unexpected(source))?, row));
         }
         let held = rows.iter().filter_map(|(held, _)| held.clone()).collect();
         let acquired = holds::acquire(self.client, target, held, None).await?;
         let acquired = acquired.map_err(|refusal| call::refused(target, &refusal))?;
         // A row whose bytes are gone has changed since. Its mark makes sure that the move does not end without it.
         let (gone, rows): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(held, _)| {
-            held.as_ref()
-                .is_some_and(|held| acquired.gone.contains(&held.id))
+            held.as_ref().is_some_and(|held| acquired.gone.contains(&held.id))
         });
         let marks = |clean, dirty| {
             Kind::Mark(MarkRows {
@@ -331,11 +290,7 @@ impl Driver<'_> {
             batch: transfer.n_batches,
             hold_id: acquired.hold_id,
             rows: rows.into_iter().map(|(_, row)| row).collect(),
-            next: if transfer.is_scanned {
-                Bytes::new()
-            } else {
-                page.next
-            },
+            next: if transfer.is_scanned { Bytes::new() } else { page.next },
         });
         let imported = self.propose(target, import).await;
         if imported != Ok(true) {
@@ -349,9 +304,7 @@ impl Driver<'_> {
     }
 
     async fn hand_over(&self) -> Result<bool, RangeError> {
-        let RangeMove {
-            id, source, target, ..
-        } = *self.moving;
+        let RangeMove { id, source, target, .. } = *self.moving;
         if let Some(transfer) = self.side(target).await?.transfer {
             let cede = MoveStep {
                 bytes: transfer.bytes,

@@ -80,10 +80,7 @@ pub(super) async fn cancel(client: &dyn MetadataClient, holder: IndexGroupId, ho
     if hold_id == 0 {
         return;
     }
-    let command = Kind::Settle(SettleReleases {
-        delivered: Vec::new(),
-        cancel: vec![hold_id],
-    });
+    let command = Kind::Settle(SettleReleases { delivered: Vec::new(), cancel: vec![hold_id] });
     if let Err(error) = call::run(client, holder, command).await {
         tracing::debug!(%error, "a reservation of holds is left to expire");
     }
@@ -155,10 +152,8 @@ fn shared(
     };
     match command {
         command::Kind::CommitVersion(mut commit) => {
-            let body = commit
-                .object
-                .as_mut()
-                .and_then(|object| object.body.as_mut()?.kind.as_mut());
+            let body =
+                commit.object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut());
             let held = body.as_deref().and_then(|body| held_by_body(body, source));
             let write = match body {
                 Some(body::Kind::Striped(write)) => Some(write.clone()),
@@ -204,23 +199,14 @@ pub async fn deliver_releases(
     else {
         return Err(unexpected(group).into());
     };
-    let homes: BTreeSet<u32> = page
-        .due
-        .iter()
-        .flat_map(|row| &row.held)
-        .map(|held| held.home)
-        .collect();
+    let homes: BTreeSet<u32> =
+        page.due.iter().flat_map(|row| &row.held).map(|held| held.home).collect();
     let names = |row: &HoldRelease, home: u32| row.held.iter().any(|held| held.home == home);
     let mut failed = BTreeMap::new();
     for home in homes {
         let command = Kind::Release(ReleaseHolds {
             holder: group.0,
-            releases: page
-                .due
-                .iter()
-                .filter(|row| names(row, home))
-                .cloned()
-                .collect(),
+            releases: page.due.iter().filter(|row| names(row, home)).cloned().collect(),
         });
         if let Err(e) = call::run(client, IndexGroupId(home), command).await {
             failed.insert(home, e);
@@ -235,12 +221,7 @@ pub async fn deliver_releases(
     let n_rows = delivered.len() + page.expired.len();
     if n_rows > 0 {
         let cancel = page.expired;
-        call::run(
-            client,
-            group,
-            Kind::Settle(SettleReleases { delivered, cancel }),
-        )
-        .await?;
+        call::run(client, group, Kind::Settle(SettleReleases { delivered, cancel })).await?;
     }
     failed.into_values().next().map_or(Ok(n_rows), Err)
 }

@@ -37,10 +37,8 @@ pub async fn list(
         // A full page asks for one more item, to learn whether it is the last.
         set_max(&mut listing, if max == 0 { 0 } else { room.max(1) });
         let group = map.group_of(&from);
-        let ask = range_query::Kind::List(ListRange {
-            from: from.into(),
-            kind: Some(listing.clone()),
-        });
+        let ask =
+            range_query::Kind::List(ListRange { from: from.into(), kind: Some(listing.clone()) });
         let (next, end) = match call::ask(client, group, ask).await? {
             Answer::RangePage(found) => (
                 IndexMachine::decode_answer(found.answer).map_err(|_| unexpected(group))?,
@@ -85,11 +83,7 @@ fn bounds(listing: &Listing) -> (Vec<u8>, Vec<u8>, usize) {
         Listing::Versions(q) => (&q.prefix, &q.key_marker, at_most(q.max_keys, MAX_PAGE)),
         Listing::Uploads(q) => (&q.prefix, &q.key_marker, at_most(q.max_uploads, MAX_PAGE)),
     };
-    let from = if marker.starts_with(prefix.as_str()) {
-        marker
-    } else {
-        prefix
-    };
+    let from = if marker.starts_with(prefix.as_str()) { marker } else { prefix };
     (prefix.clone().into_bytes(), from.clone().into_bytes(), max)
 }
 

@@ -96,19 +96,13 @@ impl RangeMap {
     }
 
     fn position(&self, key: &[u8]) -> usize {
-        self.starts
-            .partition_point(|(start, _)| start.as_bytes() <= key)
-            - 1
+        self.starts.partition_point(|(start, _)| start.as_bytes() <= key) - 1
     }
 
     fn range_at(&self, at: usize) -> Range {
         let (start, group) = self.starts[at].clone();
         let end = self.starts.get(at + 1).map(|(next, _)| next.clone());
-        Range {
-            start,
-            end: end.unwrap_or_default(),
-            group,
-        }
+        Range { start, end: end.unwrap_or_default(), group }
     }
 
     pub(crate) fn add_host(&mut self, group: IndexGroupId) {
@@ -131,10 +125,10 @@ impl RangeMap {
     }
 
     pub(crate) fn to_row(&self) -> BucketRangesRow {
-        let ranges = self.starts.iter().map(|(start, group)| RangeStart {
-            start: start.clone(),
-            index_group: group.0,
-        });
+        let ranges = self
+            .starts
+            .iter()
+            .map(|(start, group)| RangeStart { start: start.clone(), index_group: group.0 });
         BucketRangesRow {
             name: self.bucket.clone(),
             bucket_id: self.bucket_id.0,
@@ -158,22 +152,15 @@ impl TryFrom<BucketRangesRow> for RangeMap {
     type Error = RowShapeError;
 
     fn try_from(row: BucketRangesRow) -> Result<Self, Self::Error> {
-        let is_whole = row
-            .ranges
-            .first()
-            .is_some_and(|first| first.start.is_empty())
+        let is_whole = row.ranges.first().is_some_and(|first| first.start.is_empty())
             && row.ranges.is_sorted_by(|a, b| a.start < b.start);
         let home = row.hosts.first().copied().filter(|_| is_whole);
-        let starts = row
-            .ranges
-            .into_iter()
-            .map(|range| (range.start, IndexGroupId(range.index_group)));
+        let starts =
+            row.ranges.into_iter().map(|range| (range.start, IndexGroupId(range.index_group)));
         Ok(Self {
             bucket: row.name,
             bucket_id: BucketId(row.bucket_id),
-            home: IndexGroupId(home.ok_or(RowShapeError {
-                what: "bucket ranges",
-            })?),
+            home: IndexGroupId(home.ok_or(RowShapeError { what: "bucket ranges" })?),
             epoch: row.epoch,
             moving: row.moving.map(|moving| RangeMove {
                 id: moving.id,

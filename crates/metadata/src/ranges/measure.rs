@@ -37,17 +37,12 @@ pub async fn measure(
     for _ in 0..max_pages {
         let ask = range_query::Kind::Measure(MeasureRange {
             bucket_id: map.bucket_id.0,
-            span: Some(KeySpan {
-                start,
-                end: range.end.clone(),
-            }),
+            span: Some(KeySpan { start, end: range.end.clone() }),
         });
         let page = match call::ask(client, range.group, ask).await? {
             answer::Kind::RangeSize(page) => page,
             answer::Kind::Missing(_) => {
-                return Err(RangeError::Step(
-                    "the range is moving; try again".to_owned(),
-                ));
+                return Err(RangeError::Step("the range is moving; try again".to_owned()));
             }
             _ => return Err(unexpected(range.group).into()),
         };
@@ -66,11 +61,7 @@ pub async fn measure(
     let n_keys = measured.n_keys;
     let rank = |point: &SplitPoint| {
         let off_centre = (2 * point.n_before).abs_diff(n_keys);
-        let depth = if off_centre <= n_keys / 2 {
-            point.depth
-        } else {
-            u32::MAX
-        };
+        let depth = if off_centre <= n_keys / 2 { point.depth } else { u32::MAX };
         (depth, off_centre)
     };
     measured.split_key = points.into_iter().min_by_key(rank).map(|point| point.key);

@@ -18,18 +18,11 @@ pub(crate) fn shared(number: u128, name: &str, table_uuid: Bytes) -> NewTable {
         table_uuid,
         ..UniformSource::default()
     };
-    NewTable {
-        source: Some(new_table::Source::Uniform(source)),
-        ..delta_table(number, "s", name)
-    }
+    NewTable { source: Some(new_table::Source::Uniform(source)), ..delta_table(number, "s", name) }
 }
 
 pub(crate) fn add(tables: Vec<NewTable>) -> Kind {
-    Kind::UpdateShare(UpdateShare {
-        share_id: id(1),
-        add_tables: tables,
-        ..UpdateShare::default()
-    })
+    Kind::UpdateShare(UpdateShare { share_id: id(1), add_tables: tables, ..UpdateShare::default() })
 }
 
 pub(crate) fn row(world: &World, name: &str) -> SharedTable {
@@ -94,10 +87,7 @@ fn tables_that_were_shared_by_name_are_bound_once() {
     let generation = row(&world, "t").generation;
     let mut world = raised(world);
     assert_eq!(row(&world, "t").generation, generation, "URLs stay good");
-    world.entries(vec![
-        table("a.t", rename("b.t")),
-        table("a.missing", new(3, "m")),
-    ]);
+    world.entries(vec![table("a.t", rename("b.t")), table("a.missing", new(3, "m"))]);
     assert_eq!(behind(&world, "t"), Some(id(2)));
     assert_eq!(behind(&world, "missing"), None);
 
@@ -116,10 +106,7 @@ fn many_tables_are_bound_by_more_than_one_command() {
     const AT_ONCE: usize = 15;
     let n_tables = BOUND_BYTES_MAX / DESCRIPTION_BYTES_MAX + AT_ONCE;
     let mut world = lake();
-    world.entries(vec![
-        table("a.t000", new(1, "t")),
-        table("a.z", new(2, "z")),
-    ]);
+    world.entries(vec![table("a.t000", new(1, "t")), table("a.z", new(2, "z"))]);
     let z = shared(9, "z", Bytes::new());
     world.share(create_share(1, "test", vec![z]));
     for first in (0..n_tables).step_by(AT_ONCE) {
@@ -134,10 +121,7 @@ fn many_tables_are_bound_by_more_than_one_command() {
     assert_eq!(level, SHARED_BY_UUID, "no older node comes back now");
     assert!(world.view().has_unbound_tables().unwrap());
     // The first is bound, and the last goes by its name.
-    world.entries(vec![
-        table("a.t000", rename("b.t")),
-        table("a.z", rename("b.z")),
-    ]);
+    world.entries(vec![table("a.t000", rename("b.t")), table("a.z", rename("b.z"))]);
     world.entries(vec![table("a.z", new(3, "other"))]);
     assert_eq!(behind(&world, "t000"), Some(id(1)));
     assert_eq!(behind(&world, "z"), Some(id(3)));

@@ -55,20 +55,13 @@ fn pending(world: &World) -> Vec<String> {
 fn a_bucket_comes_and_goes() {
     let mut world = World::bootstrapped();
     let row = world.bucket(begin_create("lake", "anna"));
-    assert_eq!(
-        (row.bucket_id, row.state()),
-        (1, BucketState::BucketCreating)
-    );
+    assert_eq!((row.bucket_id, row.state()), (1, BucketState::BucketCreating));
     assert_eq!(pending(&world), ["lake"]);
     let bucket = world.view().bucket("lake").unwrap().unwrap();
     assert!(!bucket.is_visible());
     assert_eq!(&bucket.settings[..], b"settings");
 
-    assert_eq!(
-        world.bucket(begin_create("lake", "anna")),
-        row,
-        "the same intent again"
-    );
+    assert_eq!(world.bucket(begin_create("lake", "anna")), row, "the same intent again");
     world.refused(begin_create("lake", "bob"), Reason::BucketExists);
     world.refused(begin_delete("lake", 1), Reason::BucketBusy);
     world.refused(finish_create("lake", 2), Reason::NoSuchBucket);
@@ -77,11 +70,7 @@ fn a_bucket_comes_and_goes() {
     let ready = world.bucket(finish_create("lake", 1));
     assert_eq!(ready.state(), BucketState::BucketReady);
     assert!(ready.settings.is_empty());
-    assert_eq!(
-        world.bucket(finish_create("lake", 1)),
-        ready,
-        "done is done"
-    );
+    assert_eq!(world.bucket(finish_create("lake", 1)), ready, "done is done");
     assert_eq!(pending(&world), Vec::<String>::new());
     world.refused(begin_create("lake", "anna"), Reason::BucketExists);
 

@@ -27,11 +27,8 @@ fn start(node_id: u64, feature_level: u32) -> Kind {
 
 /// Commands of feature level 3, and what brings the cluster there.
 pub(crate) fn commands() -> Vec<Kind> {
-    let bucket = BeginCreateBucket {
-        name: text("warehouse"),
-        owner: text("anna"),
-        settings: Bytes::new(),
-    };
+    let bucket =
+        BeginCreateBucket { name: text("warehouse"), owner: text("anna"), settings: Bytes::new() };
     let namespace = |namespace: &str| {
         Kind::CreateNamespace(CreateNamespace {
             warehouse_id: id(LAKE),
@@ -50,10 +47,7 @@ pub(crate) fn commands() -> Vec<Kind> {
         start(2, 3),
         Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: 3 }),
         Kind::BeginCreateBucket(bucket),
-        Kind::FinishCreateBucket(FinishCreateBucket {
-            name: text("warehouse"),
-            bucket_id: 4,
-        }),
+        Kind::FinishCreateBucket(FinishCreateBucket { name: text("warehouse"), bucket_id: 4 }),
         create_warehouse(LAKE, "warehouse"),
         Kind::UpdateWarehouse(UpdateWarehouse {
             warehouse_id: id(LAKE),
@@ -85,10 +79,7 @@ pub(crate) fn commands() -> Vec<Kind> {
         Kind::ChangeEntries(committed.clone()),
         // Once more: answered, not done.
         Kind::ChangeEntries(committed),
-        change(vec![
-            view(rename("sales.open")),
-            table("sales.eu.former", remove()),
-        ]),
+        change(vec![view(rename("sales.open")), table("sales.eu.former", remove())]),
         create_warehouse(2, "lake"),
         Kind::RemoveWarehouse(RemoveWarehouse {
             warehouse_id: id(LAKE),

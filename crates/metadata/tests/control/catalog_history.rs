@@ -68,10 +68,7 @@ fn entry() -> impl Strategy<Value = EntryChange> {
 fn bucket_command() -> impl Strategy<Value = Kind> {
     let name = || "lake".to_owned();
     prop_oneof![
-        Just(Kind::BeginDeleteBucket(BeginDeleteBucket {
-            name: name(),
-            bucket_id: 1,
-        })),
+        Just(Kind::BeginDeleteBucket(BeginDeleteBucket { name: name(), bucket_id: 1 })),
         (1..60u64).prop_map(move |attempt_revision| {
             Kind::CancelDeleteBucket(CancelDeleteBucket {
                 name: name(),
@@ -79,10 +76,7 @@ fn bucket_command() -> impl Strategy<Value = Kind> {
                 attempt_revision,
             })
         }),
-        Just(Kind::FinishDeleteBucket(FinishDeleteBucket {
-            name: name(),
-            bucket_id: 1,
-        })),
+        Just(Kind::FinishDeleteBucket(FinishDeleteBucket { name: name(), bucket_id: 1 })),
     ]
 }
 

@@ -32,9 +32,7 @@ fn warehouses(world: &World, counters: &Counters) {
     let namespaces = rows::<NamespaceRow>(world, 0x72);
     let entries = rows::<EntryRow>(world, 0x73);
     assert_eq!(counters.n_warehouses, len(&warehouses));
-    let by_name = warehouses
-        .values()
-        .map(|w| (w.name.as_bytes().to_vec(), w.warehouse_id.clone()));
+    let by_name = warehouses.values().map(|w| (w.name.as_bytes().to_vec(), w.warehouse_id.clone()));
     assert_eq!(by_name.collect::<Rows<_>>(), raw(world, 0x71));
     for (id, warehouse) in &warehouses {
         assert_eq!(*id, warehouse.warehouse_id);
@@ -64,9 +62,7 @@ fn namespaces(world: &World, counters: &Counters) {
             .iter()
             .filter(|(k, n)| is_here(k) && n.levels[..n.levels.len() - 1] == row.levels);
         assert_eq!(row.n_namespaces, inside.count() as u64);
-        let inside = entries
-            .iter()
-            .filter(|(k, e)| is_here(k) && e.levels == row.levels);
+        let inside = entries.iter().filter(|(k, e)| is_here(k) && e.levels == row.levels);
         assert_eq!(row.n_entries, inside.count() as u64);
     }
 }
@@ -83,10 +79,7 @@ fn entries(world: &World, counters: &Counters) {
         let warehouse = &key[..16];
         let kind = [u8::try_from(row.kind).unwrap()];
         let path = path(row.levels.len(), &row.levels);
-        assert_eq!(
-            *key,
-            joined(&[warehouse, &path, &kind, row.name.as_bytes()])
-        );
+        assert_eq!(*key, joined(&[warehouse, &path, &kind, row.name.as_bytes()]));
         assert!(
             names.insert((warehouse, &row.levels, &row.name)),
             "a table and a view have one name"
@@ -99,14 +92,9 @@ fn entries(world: &World, counters: &Counters) {
             (row.locations.iter()).partition(|l| l.kind() == TableLocationKind::LocationPrevious);
         let previous = previous.iter().map(|l| &l.location);
         let owned = previous.chain([&row.facts.as_ref().unwrap().location]);
-        let owned: Vec<_> = owned
-            .map(|l| joined(&[warehouse, l.as_bytes(), b"/"]))
-            .collect();
+        let owned: Vec<_> = owned.map(|l| joined(&[warehouse, l.as_bytes(), b"/"])).collect();
         for location in &owned {
-            if !owned
-                .iter()
-                .any(|outer| outer != location && location.starts_with(outer))
-            {
+            if !owned.iter().any(|outer| outer != location && location.starts_with(outer)) {
                 let other = by_location.insert(location.clone(), row.uuid.clone());
                 assert_eq!(other, None, "two entries at one place");
             }
@@ -146,10 +134,7 @@ fn versions(world: &World, counters: &Counters) {
 fn answers(world: &World, counters: &Counters) {
     let answers = rows::<OnceRow>(world, 0x77);
     let by_age = answers.iter().map(|(key, row)| {
-        assert!(
-            row.done_ms >= counters.once_from_ms,
-            "it is never forgotten"
-        );
+        assert!(row.done_ms >= counters.once_from_ms, "it is never forgotten");
         joined(&[&row.done_ms.to_be_bytes(), key])
     });
     assert_eq!(by_age.collect::<BTreeSet<_>>(), keys(&raw(world, 0x78)));

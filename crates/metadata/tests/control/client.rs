@@ -31,10 +31,7 @@ fn metadata_in_memory_serve_the_catalog() {
             owner: "anna".to_owned(),
             ..BeginCreateBucket::default()
         }),
-        Kind::FinishCreateBucket(FinishCreateBucket {
-            name: "lake".to_owned(),
-            bucket_id: 1,
-        }),
+        Kind::FinishCreateBucket(FinishCreateBucket { name: "lake".to_owned(), bucket_id: 1 }),
         create_warehouse(LAKE, "lake"),
         create_namespace("a"),
         change(vec![table("a.t", new(1, "t")), table("a.u", new(2, "u"))]),
@@ -60,9 +57,7 @@ fn metadata_in_memory_serve_the_catalog() {
     let view = view(&metadata);
     let tables = view.entries(lake_id(), &levels("a"), EntryKind::EntryTable, None, 10);
     assert_eq!(tables.unwrap().len(), 2);
-    let at = view
-        .entry_at(lake_id(), "s3://lake/t/data/0.parquet")
-        .unwrap();
+    let at = view.entry_at(lake_id(), "s3://lake/t/data/0.parquet").unwrap();
     assert_eq!(at.unwrap().facts, Some(facts("t", 1)));
     assert_eq!(view.entry_at(lake_id(), "s3://lake/tt").unwrap(), None);
     let versions = view.delta_versions(lake_id(), uuid(1), 0, 10).unwrap();

@@ -13,22 +13,14 @@ use lakeport_types::{DriveId, NodeId};
 use std::sync::Arc;
 
 fn node_at(address: u16) -> NodeRow {
-    NodeRow {
-        feature_level: NODES_REJOIN,
-        ..join(address, &[]).node.unwrap()
-    }
+    NodeRow { feature_level: NODES_REJOIN, ..join(address, &[]).node.unwrap() }
 }
 
 /// Node 1 has drives 1 and 2, node 2 has drives 3 and 4; a group has two positions on each.
 fn pair() -> World {
     let mut command = initialize();
     command.feature_level = NODES_REJOIN;
-    command.nodes = [1, 2]
-        .map(|n: u16| NodeRow {
-            node_id: n.into(),
-            ..node_at(n)
-        })
-        .into();
+    command.nodes = [1, 2].map(|n: u16| NodeRow { node_id: n.into(), ..node_at(n) }).into();
     command.drives[2..].iter_mut().for_each(|d| d.node_id = 2);
     for group in &mut command.placement_groups {
         group.most_per_node = 2;
@@ -43,11 +35,7 @@ fn map(world: &World) -> Arc<ClusterMap> {
 }
 
 fn down(node_id: u64) -> Kind {
-    Kind::SetNodeState(SetNodeState {
-        node_id,
-        state: NodeState::NodeDown.into(),
-        based_on: None,
-    })
+    Kind::SetNodeState(SetNodeState { node_id, state: NodeState::NodeDown.into(), based_on: None })
 }
 
 fn rejoin(address: u16, drives: &[u128]) -> Kind {
@@ -108,26 +96,14 @@ fn a_group_with_attached_drives_can_be_healed_but_gathers_no_further() {
     world.done(down(1));
     world.done(attach);
     assert_eq!(owner_and_state(&world, 1), (2, DriveState::DriveDown));
-    let on_second = |n| {
-        Some(DriveRow {
-            node_id: 2,
-            ..drive(n)
-        })
-    };
+    let on_second = |n| Some(DriveRow { node_id: 2, ..drive(n) });
     world.done(Kind::ReplaceDrive(ReplaceDrive {
         old_drive_id: id(3),
         new_drive: on_second(5),
         based_on: None,
     }));
-    world.done(Kind::AddDrive(AddDrive {
-        drive: on_second(6),
-    }));
-    let group = map(&world)
-        .placement_groups
-        .values()
-        .next()
-        .cloned()
-        .unwrap();
+    world.done(Kind::AddDrive(AddDrive { drive: on_second(6) }));
+    let group = map(&world).placement_groups.values().next().cloned().unwrap();
     let gather = Kind::MovePosition(MovePosition {
         placement_group: group.id.0,
         based_on_epoch: group.epoch,
@@ -140,16 +116,11 @@ fn a_group_with_attached_drives_can_be_healed_but_gathers_no_further() {
 #[test]
 fn reported_copies_protect_their_last_drive_and_end_with_a_restart() {
     let mut world = pair();
-    world.done(Kind::AddDrive(AddDrive {
-        drive: Some(drive(5)),
-    }));
+    world.done(Kind::AddDrive(AddDrive { drive: Some(drive(5)) }));
     let report = Kind::SetMetadataCopies(SetMetadataCopies {
         node_id: 1,
         incarnation: 0,
-        copies: Some(MetadataCopies {
-            drive_ids: vec![id(5)],
-            ..MetadataCopies::default()
-        }),
+        copies: Some(MetadataCopies { drive_ids: vec![id(5)], ..MetadataCopies::default() }),
     });
     let remove = Kind::SetDriveState(SetDriveState {
         drive_id: id(5),
@@ -170,10 +141,7 @@ fn reported_copies_protect_their_last_drive_and_end_with_a_restart() {
 /// With the rows of nodes, drives and placement groups.
 #[test]
 fn released_commands_still_give_the_released_rows() {
-    let copies = MetadataCopies {
-        drive_ids: vec![id(3), id(4)],
-        ..MetadataCopies::default()
-    };
+    let copies = MetadataCopies { drive_ids: vec![id(3), id(4)], ..MetadataCopies::default() };
     let commands = vec![
         Kind::SetMetadataCopies(SetMetadataCopies {
             node_id: 2,

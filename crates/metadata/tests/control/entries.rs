@@ -18,9 +18,7 @@ fn view(name: &str, change: Change) -> EntryChange {
 }
 
 fn listed(world: &World, namespace: &str, kind: EntryKind, after: Option<&str>) -> Vec<String> {
-    let found = world
-        .view()
-        .entries(lake_id(), &levels(namespace), kind, after, 100);
+    let found = world.view().entries(lake_id(), &levels(namespace), kind, after, 100);
     found.unwrap().into_iter().map(|e| e.name).collect()
 }
 
@@ -38,11 +36,7 @@ fn tables_and_views_share_names_and_are_listed_apart() {
     assert_eq!(listed(&world, "a", EntryKind::EntryView, None), ["v"]);
     assert_eq!(world.entry("a.v").unwrap().uuid, id(2));
     assert_eq!(world.entry("a.T"), None, "case counts");
-    for taken in [
-        view("a.t", new(5, "5")),
-        table("a.v", new(5, "5")),
-        table("a.x", new(1, "5")),
-    ] {
+    for taken in [view("a.t", new(5, "5")), table("a.v", new(5, "5")), table("a.x", new(1, "5"))] {
         world.refused(change(vec![taken]), Reason::EntryExists);
     }
     let missing = vec![table("none.t", new(5, "5"))];
@@ -57,9 +51,7 @@ fn tables_and_views_share_names_and_are_listed_apart() {
 fn a_commit_moves_the_pointer_from_where_it_was_judged() {
     let mut world = lake();
     world.entries(vec![table("a.t", new(1, "t"))]);
-    let row = world
-        .entries(vec![table("a.t", commit(1, "t", 1))])
-        .remove(0);
+    let row = world.entries(vec![table("a.t", commit(1, "t", 1))]).remove(0);
     assert_eq!(row.facts, Some(facts("t", 1)));
     assert_eq!(world.entry("a.t"), Some(row));
     // The same commit again, and one to a table that had the name before.
@@ -88,12 +80,7 @@ fn one_stale_pointer_stops_them_all() {
     let mut world = lake();
     world.entries(vec![table("a.t", new(1, "t")), table("b.u", new(2, "u"))]);
     world.entries(vec![table("b.u", commit(2, "u", 1))]);
-    let both = |n| {
-        change(vec![
-            table("a.t", commit(1, "t", 1)),
-            table("b.u", commit(2, "u", n)),
-        ])
-    };
+    let both = |n| change(vec![table("a.t", commit(1, "t", 1)), table("b.u", commit(2, "u", n))]);
     world.refused(both(1), Reason::PointerMoved);
     assert_eq!(world.entry("a.t").unwrap().facts, Some(facts("t", 0)));
     world.done(both(2));
@@ -105,10 +92,7 @@ fn a_name_is_named_once_in_a_command() {
     let mut world = lake();
     world.entries(vec![table("a.t", new(1, "t")), table("a.u", new(2, "u"))]);
     for twice in [
-        vec![
-            table("a.t", commit(1, "t", 1)),
-            table("a.t", commit(1, "t", 2)),
-        ],
+        vec![table("a.t", commit(1, "t", 1)), table("a.t", commit(1, "t", 2))],
         vec![table("a.t", remove()), view("a.t", new(3, "v"))],
         vec![table("a.t", rename("a.x")), table("a.u", rename("a.x"))],
         vec![table("a.t", rename("a.u")), table("a.u", remove())],
@@ -116,10 +100,7 @@ fn a_name_is_named_once_in_a_command() {
     ] {
         world.refused(change(twice), Reason::InvalidCommand);
     }
-    let nothing = EntryChange {
-        change: None,
-        ..table("a.t", remove())
-    };
+    let nothing = EntryChange { change: None, ..table("a.t", remove()) };
     world.refused(change(vec![nothing]), Reason::InvalidCommand);
     let neither = requested(EntryKind::Unspecified, "a.t", remove());
     world.refused(change(vec![neither]), Reason::InvalidCommand);
@@ -141,14 +122,8 @@ fn a_table_keeps_what_it_is_when_its_name_changes() {
     let mut world = lake();
     world.entries(vec![table("a.t", new(1, "t")), view("b.v", new(2, "v"))]);
     world.entries(vec![table("a.t", commit(1, "t", 1))]);
-    world.refused(
-        change(vec![table("a.t", rename("b.v"))]),
-        Reason::EntryExists,
-    );
-    world.refused(
-        change(vec![table("a.t", rename("a.t"))]),
-        Reason::EntryExists,
-    );
+    world.refused(change(vec![table("a.t", rename("b.v"))]), Reason::EntryExists);
+    world.refused(change(vec![table("a.t", rename("a.t"))]), Reason::EntryExists);
     let nowhere = change(vec![table("a.t", rename("none.t"))]);
     world.refused(nowhere, Reason::NoSuchNamespace);
     let of_another = Change::Rename(RenameEntry {
@@ -168,10 +143,7 @@ fn a_table_keeps_what_it_is_when_its_name_changes() {
     assert_eq!(by_uuid, Some(moved.clone()));
     let at = view.entry_at(lake_id(), "s3://lake/t/data/x.parquet");
     assert_eq!(at.unwrap(), Some(moved));
-    assert_eq!(
-        view.delta_versions(lake_id(), uuid(1), 0, 9).unwrap().len(),
-        2
-    );
+    assert_eq!(view.delta_versions(lake_id(), uuid(1), 0, 9).unwrap().len(), 2);
     invariants::check(&world);
 }
 
@@ -180,16 +152,10 @@ fn what_is_removed_leaves_nothing() {
     let mut world = lake();
     let empty = world.rows.clone();
     world.entries(vec![table("a.t", new(1, "t"))]);
-    let row = world
-        .entries(vec![table("a.t", commit(1, "t", 1))])
-        .remove(0);
+    let row = world.entries(vec![table("a.t", commit(1, "t", 1))]).remove(0);
     let drop = |uuid: Bytes, n: u32| {
         let expected_metadata_location = pointer("t", n);
-        let remove = RemoveEntry {
-            uuid,
-            expected_metadata_location,
-            undrop: None,
-        };
+        let remove = RemoveEntry { uuid, expected_metadata_location, undrop: None };
         change(vec![table("a.t", Change::Remove(remove))])
     };
     world.refused(drop(id(1), 0), Reason::PointerMoved);
@@ -199,10 +165,7 @@ fn what_is_removed_leaves_nothing() {
         rows.0.remove(&vec![0x02]);
         rows
     };
-    assert_eq!(
-        without_counters(world.rows.clone()),
-        without_counters(empty)
-    );
+    assert_eq!(without_counters(world.rows.clone()), without_counters(empty));
     invariants::check(&world);
     // Name, uuid and place are free again.
     world.entries(vec![table("a.t", new(1, "t"))]);
@@ -211,10 +174,7 @@ fn what_is_removed_leaves_nothing() {
 #[test]
 fn no_table_lies_in_another() {
     let mut world = lake();
-    world.entries(vec![
-        table("a.t", new(1, "x/t")),
-        table("a.u", new(2, "x/t-1")),
-    ]);
+    world.entries(vec![table("a.t", new(1, "x/t")), table("a.u", new(2, "x/t-1"))]);
     for taken in ["x/t", "x/t/data", "x"] {
         let new = change(vec![table("a.n", new(3, taken))]);
         world.refused(new, Reason::LocationTaken);
@@ -281,11 +241,8 @@ proptest! {
 #[test]
 fn a_command_names_its_warehouse() {
     let mut world = lake();
-    let mut command = ChangeEntries {
-        warehouse_id: id(2),
-        changes: vec![table("a.t", new(1, "t"))],
-        once: None,
-    };
+    let mut command =
+        ChangeEntries { warehouse_id: id(2), changes: vec![table("a.t", new(1, "t"))], once: None };
     let kind = lakeport_proto::control::command::Kind::ChangeEntries;
     world.refused(kind(command.clone()), Reason::NoSuchWarehouse);
     command.warehouse_id = Bytes::new();

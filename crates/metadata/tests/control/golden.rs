@@ -46,9 +46,7 @@ fn map_commands() -> Vec<Kind> {
             state: NodeState::NodeDown.into(),
             based_on: None,
         }),
-        Kind::AddDrive(AddDrive {
-            drive: Some(drive(5)),
-        }),
+        Kind::AddDrive(AddDrive { drive: Some(drive(5)) }),
         Kind::SetDriveState(SetDriveState {
             drive_id: id(3),
             state: DriveState::DriveFailed.into(),
@@ -96,10 +94,7 @@ fn growth_commands() -> Vec<Kind> {
             voters: vec![2],
             based_on: None,
         }),
-        Kind::ReleaseFormerVoters(ReleaseFormerVoters {
-            index_group: 1,
-            based_on: None,
-        }),
+        Kind::ReleaseFormerVoters(ReleaseFormerVoters { index_group: 1, based_on: None }),
         Kind::AddNode(join(3, &[30])),
         Kind::SetNodeLeaving(SetNodeLeaving {
             node_id: 3,
@@ -112,13 +107,8 @@ fn growth_commands() -> Vec<Kind> {
             state: NodeState::NodeRemoved.into(),
             based_on: None,
         }),
-        Kind::AddPlacementGroups(AddPlacementGroups {
-            groups: vec![moved],
-        }),
-        Kind::OpenLayout(OpenLayout {
-            layout_generation: 2,
-            close_older: true,
-        }),
+        Kind::AddPlacementGroups(AddPlacementGroups { groups: vec![moved] }),
+        Kind::OpenLayout(OpenLayout { layout_generation: 2, close_older: true }),
         Kind::SetDriveState(SetDriveState {
             drive_id: id(5),
             state: DriveState::DriveRemoved.into(),
@@ -130,14 +120,8 @@ fn growth_commands() -> Vec<Kind> {
 
 /// Commands of feature level 7.
 fn index_group_commands() -> Vec<Kind> {
-    let group = IndexGroupRow {
-        index_group: 9,
-        voters: vec![2],
-        ..IndexGroupRow::default()
-    };
-    vec![Kind::AddIndexGroups(AddIndexGroups {
-        groups: vec![group],
-    })]
+    let group = IndexGroupRow { index_group: 9, voters: vec![2], ..IndexGroupRow::default() };
+    vec![Kind::AddIndexGroups(AddIndexGroups { groups: vec![group] })]
 }
 
 fn key_commands() -> Vec<Kind> {
@@ -153,23 +137,14 @@ fn key_commands() -> Vec<Kind> {
     vec![
         setting("http://localhost:9000"),
         setting("https://lake.example.net"),
-        Kind::AddSigningKey(AddSigningKey {
-            number: 2,
-            secret: sealed("second"),
-        }),
+        Kind::AddSigningKey(AddSigningKey { number: 2, secret: sealed("second") }),
         Kind::SetSigningKeyState(SetSigningKeyState {
             number: 2,
             state: SigningKeyState::SigningKeySigning.into(),
             based_on: None,
         }),
-        Kind::AddSigningKey(AddSigningKey {
-            number: 3,
-            secret: sealed("third"),
-        }),
-        Kind::RemoveSigningKey(RemoveSigningKey {
-            number: 3,
-            based_on: None,
-        }),
+        Kind::AddSigningKey(AddSigningKey { number: 3, secret: sealed("third") }),
+        Kind::RemoveSigningKey(RemoveSigningKey { number: 3, based_on: None }),
         Kind::PutSealedSecret(PutSealedSecret {
             name: text("token-hash"),
             secret: sealed("hmac"),
@@ -208,11 +183,7 @@ fn identity_commands() -> Vec<Kind> {
     };
     let policy = |name: &str| {
         let name = text(name);
-        Kind::PutPolicy(PutPolicy {
-            name,
-            document: text("{}"),
-            based_on: None,
-        })
+        Kind::PutPolicy(PutPolicy { name, document: text("{}"), based_on: None })
     };
     let group = |name: &str| {
         let group = GroupRow {
@@ -221,24 +192,15 @@ fn identity_commands() -> Vec<Kind> {
             policies: vec![text("lake")],
             ..GroupRow::default()
         };
-        Kind::PutGroup(PutGroup {
-            group: Some(group),
-            based_on: None,
-        })
+        Kind::PutGroup(PutGroup { group: Some(group), based_on: None })
     };
     vec![
         policy("lake"),
         policy("gone"),
-        Kind::DeletePolicy(DeletePolicy {
-            name: text("gone"),
-            based_on: None,
-        }),
+        Kind::DeletePolicy(DeletePolicy { name: text("gone"), based_on: None }),
         group("team"),
         group("former"),
-        Kind::DeleteGroup(DeleteGroup {
-            name: text("former"),
-            based_on: None,
-        }),
+        Kind::DeleteGroup(DeleteGroup { name: text("former"), based_on: None }),
         user("anna", &["lake", "readwrite"], &["team"]),
         user("bob", &[], &[]),
         key("KEY1", "anna"),
@@ -249,19 +211,10 @@ fn identity_commands() -> Vec<Kind> {
             enabled: false,
             based_on: None,
         }),
-        Kind::DeleteAccessKey(DeleteAccessKey {
-            access_key_id: text("KEY2"),
-            based_on: None,
-        }),
-        Kind::DeleteUser(DeleteUser {
-            name: text("bob"),
-            based_on: None,
-        }),
+        Kind::DeleteAccessKey(DeleteAccessKey { access_key_id: text("KEY2"), based_on: None }),
+        Kind::DeleteUser(DeleteUser { name: text("bob"), based_on: None }),
         Kind::SetRootKey(SetRootKey {
-            key: Some(RootKey {
-                access_key_id: text("root1"),
-                secret: sealed("root"),
-            }),
+            key: Some(RootKey { access_key_id: text("root1"), secret: sealed("root") }),
         }),
     ]
 }
@@ -275,16 +228,10 @@ fn bucket_commands() -> Vec<Kind> {
         })
     };
     let finish = |name: &str, bucket_id| {
-        Kind::FinishCreateBucket(FinishCreateBucket {
-            name: text(name),
-            bucket_id,
-        })
+        Kind::FinishCreateBucket(FinishCreateBucket { name: text(name), bucket_id })
     };
     let delete = |name: &str, bucket_id| {
-        Kind::BeginDeleteBucket(BeginDeleteBucket {
-            name: text(name),
-            bucket_id,
-        })
+        Kind::BeginDeleteBucket(BeginDeleteBucket { name: text(name), bucket_id })
     };
     vec![
         begin("lake"),
@@ -293,10 +240,7 @@ fn bucket_commands() -> Vec<Kind> {
         begin("former"),
         finish("former", 3),
         delete("former", 3),
-        Kind::FinishDeleteBucket(FinishDeleteBucket {
-            name: text("former"),
-            bucket_id: 3,
-        }),
+        Kind::FinishDeleteBucket(FinishDeleteBucket { name: text("former"), bucket_id: 3 }),
         delete("lake", 1),
         // Not the attempt: refused.
         Kind::CancelDeleteBucket(CancelDeleteBucket {
@@ -325,12 +269,7 @@ fn sharing_commands() -> Vec<Kind> {
             description: text("who reads"),
         })
     };
-    let grant = |share| {
-        Kind::GrantShare(GrantShare {
-            recipient_id: id(50),
-            share_id: id(share),
-        })
-    };
+    let grant = |share| Kind::GrantShare(GrantShare { recipient_id: id(50), share_id: id(share) });
     vec![
         create_share(1, "Test", vec![delta_table(10, "tpch", "orders"), uniform]),
         create_share(2, "former", vec![]),
@@ -338,14 +277,8 @@ fn sharing_commands() -> Vec<Kind> {
             share_id: id(1),
             set_description: true,
             description: text("what it is"),
-            remove_tables: vec![TableName {
-                schema: text("tpch"),
-                table: text("customer"),
-            }],
-            add_schemas: vec![NewSchema {
-                name: text("HR"),
-                description: text("people"),
-            }],
+            remove_tables: vec![TableName { schema: text("tpch"), table: text("customer") }],
+            add_schemas: vec![NewSchema { name: text("HR"), description: text("people") }],
             add_tables: vec![delta_table(12, "hr", "sales")],
             alter_tables: vec![AlterTable {
                 schema: text("tpch"),
@@ -359,25 +292,16 @@ fn sharing_commands() -> Vec<Kind> {
         }),
         recipient(50, "Acme"),
         recipient(51, "former"),
-        Kind::RemoveRecipient(RemoveRecipient {
-            recipient_id: id(51),
-            based_on: None,
-        }),
+        Kind::RemoveRecipient(RemoveRecipient { recipient_id: id(51), based_on: None }),
         grant(1),
         grant(2),
-        Kind::RevokeShare(RevokeShare {
-            recipient_id: id(50),
-            share_id: id(2),
-        }),
+        Kind::RevokeShare(RevokeShare { recipient_id: id(50), share_id: id(2) }),
         Kind::CreateToken(create_token(20, 1)),
         Kind::CreateToken(of_recipient),
         Kind::CreateToken(create_token(22, 1)),
         Kind::RemoveToken(RemoveToken { token_id: id(22) }),
         Kind::CreateToken(create_token(23, 2)),
-        Kind::RemoveShare(RemoveShare {
-            share_id: id(2),
-            based_on: None,
-        }),
+        Kind::RemoveShare(RemoveShare { share_id: id(2), based_on: None }),
     ]
 }
 
@@ -446,14 +370,8 @@ fn released_commands_still_give_the_released_rows() {
     let golden = std::fs::read_to_string(path()).unwrap();
     let (history, _) = golden.split_once("\n\n").unwrap();
     let released = history.lines().map(|line| line.split_once(' ').unwrap().0);
-    let released: Vec<_> = released
-        .map(|command| hex::decode(command).unwrap())
-        .collect();
-    assert_eq!(
-        render(&released),
-        golden,
-        "released commands are applied otherwise"
-    );
+    let released: Vec<_> = released.map(|command| hex::decode(command).unwrap()).collect();
+    assert_eq!(render(&released), golden, "released commands are applied otherwise");
     assert_eq!(today, released, "commands are encoded otherwise");
 }
 
@@ -470,12 +388,8 @@ fn zones_and_key_ranges_give_the_recorded_rows() {
         }
         world
     };
-    let change = |change| {
-        Kind::ChangeRanges(ChangeRanges {
-            name: text("lake"),
-            change: Some(change),
-        })
-    };
+    let change =
+        |change| Kind::ChangeRanges(ChangeRanges { name: text("lake"), change: Some(change) });
     let begin = change(Change::Begin(RangeMoveRow {
         start: text("m"),
         end: text("t"),
@@ -484,10 +398,7 @@ fn zones_and_key_ranges_give_the_recorded_rows() {
     }));
     let mut world = with_bucket();
     let switch = change(Change::Switch(world.done(begin.clone())));
-    let zone = Kind::SetNodeZone(SetNodeZone {
-        node_id: 1,
-        zone: text("rack-a"),
-    });
+    let zone = Kind::SetNodeZone(SetNodeZone { node_id: 1, zone: text("rack-a") });
     world.done(switch.clone());
     world.done(zone.clone());
     let path = "tests/data/v1/control-ranges.txt";

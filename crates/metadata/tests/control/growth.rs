@@ -21,20 +21,11 @@ fn start(node_id: u64) -> Kind {
 }
 
 fn leaving(node_id: u64, leaving: bool, lost: bool) -> Kind {
-    Kind::SetNodeLeaving(SetNodeLeaving {
-        node_id,
-        leaving,
-        lost,
-        based_on: None,
-    })
+    Kind::SetNodeLeaving(SetNodeLeaving { node_id, leaving, lost, based_on: None })
 }
 
 fn state(node_id: u64, state: NodeState) -> Kind {
-    Kind::SetNodeState(SetNodeState {
-        node_id,
-        state: state.into(),
-        based_on: None,
-    })
+    Kind::SetNodeState(SetNodeState { node_id, state: state.into(), based_on: None })
 }
 
 fn voters(index_group: u32, voters: &[u64]) -> Kind {
@@ -46,18 +37,13 @@ fn voters(index_group: u32, voters: &[u64]) -> Kind {
 }
 
 fn release(index_group: u32) -> Kind {
-    Kind::ReleaseFormerVoters(ReleaseFormerVoters {
-        index_group,
-        based_on: None,
-    })
+    Kind::ReleaseFormerVoters(ReleaseFormerVoters { index_group, based_on: None })
 }
 
 fn grown() -> World {
     let mut world = World::bootstrapped();
     world.done(start(1));
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
-        feature_level: 2,
-    }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: 2 }));
     world
 }
 
@@ -191,9 +177,7 @@ fn index_groups_are_added_and_begin_once() {
         feature_level: INDEX_GROUPS_ADDED,
         ..StartIncarnation::default()
     }));
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
-        feature_level: INDEX_GROUPS_ADDED,
-    }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: INDEX_GROUPS_ADDED }));
     world.refused(more(&[], &[1]), Reason::InvalidCommand);
     world.refused(more(&[7], &[9]), Reason::NoSuchNode);
     world.refused(more(&[7], &[]), Reason::InvalidCommand);
@@ -234,11 +218,7 @@ fn a_layout_is_used_when_it_is_whole() {
     let add = |groups| Kind::AddPlacementGroups(AddPlacementGroups { groups });
     world.refused(add(vec![]), Reason::InvalidCommand);
     let revision = world.done(add(vec![group.clone()]));
-    assert_eq!(
-        world.done(add(vec![group.clone()])),
-        revision,
-        "asked again"
-    );
+    assert_eq!(world.done(add(vec![group.clone()])), revision, "asked again");
     let open = |world: &World| {
         let map = world.view().map().unwrap().unwrap();
         let groups = map.placement_groups.values();
@@ -246,10 +226,7 @@ fn a_layout_is_used_when_it_is_whole() {
     };
     assert_eq!(open(&world), [true, true, false]);
     let layout = |layout_generation, close_older| {
-        Kind::OpenLayout(OpenLayout {
-            layout_generation,
-            close_older,
-        })
+        Kind::OpenLayout(OpenLayout { layout_generation, close_older })
     };
     world.refused(layout(3, true), Reason::NoSuchPlacementGroup);
     world.done(layout(2, false));
@@ -337,9 +314,7 @@ fn positions_of_closed_groups_may_stand_closer_to_empty_a_node() {
             ..StartIncarnation::default()
         }));
     }
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
-        feature_level: CLOSED_STAND_CLOSER,
-    }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: CLOSED_STAND_CLOSER }));
 
     // As many as the group can lose, and no more.
     world.done(go(3, 1, 3, 21));
@@ -354,10 +329,7 @@ fn positions_of_closed_groups_may_stand_closer_to_empty_a_node() {
 
     // What is written to has to bear the loss of a node with room to spare, and what is about to be.
     let open = |layout_generation, close_older| {
-        Kind::OpenLayout(OpenLayout {
-            layout_generation,
-            close_older,
-        })
+        Kind::OpenLayout(OpenLayout { layout_generation, close_older })
     };
     world.done(open(3, false));
     world.refused(go(3, 3, 1, 31), Reason::InvalidCommand);

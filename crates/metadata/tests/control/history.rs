@@ -173,10 +173,8 @@ fn key_command() -> BoxedStrategy<Kind> {
                 based_on: None,
             })
         }),
-        (1..=4u64).prop_map(|number| Kind::RemoveSigningKey(RemoveSigningKey {
-            number,
-            based_on: None,
-        })),
+        (1..=4u64)
+            .prop_map(|number| Kind::RemoveSigningKey(RemoveSigningKey { number, based_on: None })),
     ]
     .boxed()
 }
@@ -232,11 +230,7 @@ fn bucket_command() -> BoxedStrategy<Kind> {
             Kind::BeginDeleteBucket(BeginDeleteBucket { name, bucket_id })
         }),
         (lower(), 1..=5u64, 1..60u64).prop_map(|(name, bucket_id, attempt_revision)| {
-            Kind::CancelDeleteBucket(CancelDeleteBucket {
-                name,
-                bucket_id,
-                attempt_revision,
-            })
+            Kind::CancelDeleteBucket(CancelDeleteBucket { name, bucket_id, attempt_revision })
         }),
         (lower(), 1..=5u64).prop_map(|(name, bucket_id)| {
             Kind::FinishDeleteBucket(FinishDeleteBucket { name, bucket_id })
@@ -258,10 +252,7 @@ fn update_share() -> impl Strategy<Value = Kind> {
         history,
         ..Default::default()
     });
-    let schema = name().prop_map(|name| NewSchema {
-        name,
-        description: String::new(),
-    });
+    let schema = name().prop_map(|name| NewSchema { name, description: String::new() });
     (
         (small(), basis(), any::<bool>()),
         prop::collection::vec(named, 0..=1),

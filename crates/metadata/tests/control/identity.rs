@@ -41,11 +41,7 @@ fn put_group(name: &str, policies: &[&str], enabled: bool) -> Kind {
 }
 
 fn put_policy(name: &str) -> Kind {
-    Kind::PutPolicy(PutPolicy {
-        name: name.to_owned(),
-        document: "{}".to_owned(),
-        based_on: None,
-    })
+    Kind::PutPolicy(PutPolicy { name: name.to_owned(), document: "{}".to_owned(), based_on: None })
 }
 
 fn put_key(id: &str, user: &str) -> PutAccessKey {
@@ -62,24 +58,15 @@ fn put_key(id: &str, user: &str) -> PutAccessKey {
 }
 
 fn delete_policy(name: &str) -> Kind {
-    Kind::DeletePolicy(DeletePolicy {
-        name: name.to_owned(),
-        based_on: None,
-    })
+    Kind::DeletePolicy(DeletePolicy { name: name.to_owned(), based_on: None })
 }
 
 fn delete_user(name: &str) -> Kind {
-    Kind::DeleteUser(DeleteUser {
-        name: name.to_owned(),
-        based_on: None,
-    })
+    Kind::DeleteUser(DeleteUser { name: name.to_owned(), based_on: None })
 }
 
 fn delete_key(id: &str) -> Kind {
-    Kind::DeleteAccessKey(DeleteAccessKey {
-        access_key_id: id.to_owned(),
-        based_on: None,
-    })
+    Kind::DeleteAccessKey(DeleteAccessKey { access_key_id: id.to_owned(), based_on: None })
 }
 
 #[test]
@@ -105,10 +92,7 @@ fn two_administrators_do_not_overwrite_each_other() {
 fn names_of_users() {
     let mut world = World::bootstrapped();
     for reserved in ["root", "anonymous"] {
-        world.refused(
-            Kind::PutUser(put_user(reserved, &[], &[])),
-            Reason::ReservedName,
-        );
+        world.refused(Kind::PutUser(put_user(reserved, &[], &[])), Reason::ReservedName);
     }
     for bad in ["", "a b", "a/b", "a:b", &"x".repeat(129)] {
         world.refused(Kind::PutUser(put_user(bad, &[], &[])), Reason::InvalidName);
@@ -119,10 +103,7 @@ fn names_of_users() {
 #[test]
 fn policies_are_attached_while_they_exist() {
     let mut world = World::bootstrapped();
-    world.refused(
-        Kind::PutUser(put_user("anna", &["lake"], &[])),
-        Reason::NoSuchPolicy,
-    );
+    world.refused(Kind::PutUser(put_user("anna", &["lake"], &[])), Reason::NoSuchPolicy);
     world.done(put_policy("lake"));
     world.done(Kind::PutUser(put_user("anna", &["lake", "readwrite"], &[])));
     world.refused(delete_policy("lake"), Reason::InUse);
@@ -156,18 +137,9 @@ fn a_later_built_in_policy_waits_for_every_node() {
         feature_level: 3,
         ..StartIncarnation::default()
     }));
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
-        feature_level: 3,
-    }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: 3 }));
     world.done(attach("anna", "tablesReadOnly"));
-    assert!(
-        world
-            .view()
-            .policy("tablesReadOnly")
-            .unwrap()
-            .unwrap()
-            .built_in
-    );
+    assert!(world.view().policy("tablesReadOnly").unwrap().unwrap().built_in);
     world.refused(put_policy("tablesReadOnly"), Reason::ReservedName);
     // Whoever had the operator's policy has no other one now.
     let there = world.view().policy("tablesAdmin").unwrap().unwrap();
@@ -182,10 +154,7 @@ fn a_later_built_in_policy_waits_for_every_node() {
 fn groups() {
     let mut world = World::bootstrapped();
     world.done(put_policy("deny-all"));
-    world.refused(
-        Kind::PutUser(put_user("anna", &[], &["team"])),
-        Reason::NoSuchGroup,
-    );
+    world.refused(Kind::PutUser(put_user("anna", &[], &["team"])), Reason::NoSuchGroup);
     world.done(put_group("team", &["deny-all", "readonly"], true));
     world.done(Kind::PutUser(put_user("anna", &["readonly"], &["team"])));
     world.done(Kind::PutUser(put_user("bob", &[], &["team"])));
@@ -196,21 +165,12 @@ fn groups() {
         policies.into_iter().map(|p| p.name).collect::<Vec<_>>()
     };
     assert_eq!(names(&world, "anna"), ["deny-all", "readonly"]);
-    assert_eq!(
-        world.view().members("team", None, 10).unwrap(),
-        ["anna", "bob"]
-    );
-    assert_eq!(
-        world.view().members("team", Some("anna"), 10).unwrap(),
-        ["bob"]
-    );
+    assert_eq!(world.view().members("team", None, 10).unwrap(), ["anna", "bob"]);
+    assert_eq!(world.view().members("team", Some("anna"), 10).unwrap(), ["bob"]);
     world.done(put_group("team", &["deny-all", "readonly"], false));
     assert_eq!(names(&world, "anna"), ["readonly"]);
     assert_eq!(names(&world, "bob"), Vec::<String>::new());
-    let delete = Kind::DeleteGroup(DeleteGroup {
-        name: "team".to_owned(),
-        based_on: None,
-    });
+    let delete = Kind::DeleteGroup(DeleteGroup { name: "team".to_owned(), based_on: None });
     world.refused(delete.clone(), Reason::InUse);
     world.done(delete_user("bob"));
     world.done(Kind::PutUser(put_user("anna", &[], &[])));
@@ -228,10 +188,7 @@ fn a_deleted_user_leaves_no_key() {
     world.done(Kind::PutAccessKey(put_key("KEY2", "anna")));
     world.done(Kind::PutAccessKey(put_key("KEY3", "ann")));
     let of_anna = world.view().access_keys_of("anna").unwrap();
-    assert_eq!(
-        of_anna.iter().map(|k| &k.id[..]).collect::<Vec<_>>(),
-        ["KEY1", "KEY2"]
-    );
+    assert_eq!(of_anna.iter().map(|k| &k.id[..]).collect::<Vec<_>>(), ["KEY1", "KEY2"]);
     world.done(delete_user("anna"));
     assert_eq!(world.view().access_key("KEY1").unwrap(), None);
     assert_eq!(world.view().access_key("KEY2").unwrap(), None);
@@ -242,21 +199,12 @@ fn a_deleted_user_leaves_no_key() {
 #[test]
 fn access_keys() {
     let mut world = World::bootstrapped();
-    world.refused(
-        Kind::PutAccessKey(put_key("KEY1", "anna")),
-        Reason::NoSuchUser,
-    );
+    world.refused(Kind::PutAccessKey(put_key("KEY1", "anna")), Reason::NoSuchUser);
     world.refused(Kind::PutAccessKey(put_key("KEY1", "")), Reason::NoSuchUser);
     world.done(Kind::PutUser(put_user("anna", &[], &[])));
     world.done(Kind::PutUser(put_user("bob", &[], &[])));
-    world.refused(
-        Kind::PutAccessKey(put_key("LPSHARE9", "anna")),
-        Reason::ReservedName,
-    );
-    world.refused(
-        Kind::PutAccessKey(put_key("a/b", "anna")),
-        Reason::InvalidName,
-    );
+    world.refused(Kind::PutAccessKey(put_key("LPSHARE9", "anna")), Reason::ReservedName);
+    world.refused(Kind::PutAccessKey(put_key("a/b", "anna")), Reason::InvalidName);
     let mut put = put_key("KEY1", "anna");
     put.key.as_mut().unwrap().secret = sealed("");
     world.refused(Kind::PutAccessKey(put), Reason::InvalidCommand);
@@ -265,10 +213,7 @@ fn access_keys() {
     world.refused(Kind::PutAccessKey(put.clone()), Reason::ExpiresInPast);
     put.key.as_mut().unwrap().expires_ms = T0 + 1;
     world.done(Kind::PutAccessKey(put));
-    world.refused(
-        Kind::PutAccessKey(put_key("KEY1", "bob")),
-        Reason::AlreadyExists,
-    );
+    world.refused(Kind::PutAccessKey(put_key("KEY1", "bob")), Reason::AlreadyExists);
 
     let key = world.view().access_key("KEY1").unwrap().unwrap();
     assert!(key.is_valid(TimestampMs(T0)));
@@ -282,23 +227,13 @@ fn access_keys() {
     };
     world.done(status(false, key.revision));
     world.refused(status(true, key.revision), Reason::StaleRevision);
-    assert!(
-        !world
-            .view()
-            .access_key("KEY1")
-            .unwrap()
-            .unwrap()
-            .is_valid(TimestampMs(T0))
-    );
+    assert!(!world.view().access_key("KEY1").unwrap().unwrap().is_valid(TimestampMs(T0)));
     world.done(delete_key("KEY1"));
     world.refused(delete_key("KEY1"), Reason::NoSuchAccessKey);
     for n in 0..ACCESS_KEYS_PER_USER_MAX {
         world.done(Kind::PutAccessKey(put_key(&format!("KEY{n}"), "anna")));
     }
-    world.refused(
-        Kind::PutAccessKey(put_key("MORE", "anna")),
-        Reason::LimitReached,
-    );
+    world.refused(Kind::PutAccessKey(put_key("MORE", "anna")), Reason::LimitReached);
     world.done(Kind::PutAccessKey(put_key("KEY0", "anna")));
 }
 
@@ -307,10 +242,7 @@ fn the_root_key_is_no_users_key() {
     let mut world = World::bootstrapped();
     let set = |id: Option<&str>| {
         Kind::SetRootKey(SetRootKey {
-            key: id.map(|id| RootKey {
-                access_key_id: id.to_owned(),
-                secret: sealed("root"),
-            }),
+            key: id.map(|id| RootKey { access_key_id: id.to_owned(), secret: sealed("root") }),
         })
     };
     world.done(set(Some("minioadmin")));
@@ -319,10 +251,7 @@ fn the_root_key_is_no_users_key() {
     assert_eq!(world.view().root_key().unwrap().unwrap().id, "other");
     world.refused(delete_key("other"), Reason::NoSuchAccessKey);
     world.done(Kind::PutUser(put_user("anna", &[], &[])));
-    world.refused(
-        Kind::PutAccessKey(put_key("other", "anna")),
-        Reason::AlreadyExists,
-    );
+    world.refused(Kind::PutAccessKey(put_key("other", "anna")), Reason::AlreadyExists);
     world.done(Kind::PutAccessKey(put_key("KEY1", "anna")));
     world.refused(set(Some("KEY1")), Reason::AlreadyExists);
     assert_eq!(world.view().root_key().unwrap().unwrap().id, "other");

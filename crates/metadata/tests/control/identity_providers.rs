@@ -40,17 +40,11 @@ pub(crate) fn row_with_role(name: &str, policies: &[&str]) -> IdentityProviderRo
 }
 
 pub(crate) fn put(row: IdentityProviderRow) -> Kind {
-    Kind::PutIdentityProvider(PutIdentityProvider {
-        provider: Some(row),
-        based_on: None,
-    })
+    Kind::PutIdentityProvider(PutIdentityProvider { provider: Some(row), based_on: None })
 }
 
 pub(crate) fn delete(name: &str) -> Kind {
-    Kind::DeleteIdentityProvider(DeleteIdentityProvider {
-        name: name.to_owned(),
-        based_on: None,
-    })
+    Kind::DeleteIdentityProvider(DeleteIdentityProvider { name: name.to_owned(), based_on: None })
 }
 
 fn world() -> World {
@@ -61,24 +55,16 @@ fn world() -> World {
         feature_level: 3,
         ..StartIncarnation::default()
     }));
-    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel {
-        feature_level: 3,
-    }));
+    world.done(Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: 3 }));
     world
 }
 
 #[test]
 fn they_come_change_and_go() {
     let mut world = world();
-    let mut command = PutIdentityProvider {
-        provider: Some(row("sso")),
-        based_on: basis_absent(),
-    };
+    let mut command = PutIdentityProvider { provider: Some(row("sso")), based_on: basis_absent() };
     let first = world.done(Kind::PutIdentityProvider(command.clone()));
-    world.refused(
-        Kind::PutIdentityProvider(command.clone()),
-        Reason::AlreadyExists,
-    );
+    world.refused(Kind::PutIdentityProvider(command.clone()), Reason::AlreadyExists);
     let there = world.view().identity_provider("sso").unwrap().unwrap();
     assert_eq!((there.id, there.revision), (uuid(70), first));
     assert_eq!(there.policy_claim, "policy");
@@ -114,10 +100,8 @@ fn their_policies_stay_while_they_give_them() {
     check(&world);
     let there = world.view().identity_provider("ci").unwrap().unwrap();
     assert!(there.allows_subject("repo:acme/lake") && !there.allows_subject("repo:acme2/lake"));
-    let delete_policy = Kind::DeletePolicy(DeletePolicy {
-        name: "lake".to_owned(),
-        based_on: None,
-    });
+    let delete_policy =
+        Kind::DeletePolicy(DeletePolicy { name: "lake".to_owned(), based_on: None });
     world.refused(delete_policy.clone(), Reason::InUse);
     world.done(put(row_with_role("ci", &["readonly"])));
     world.done(delete_policy);
@@ -131,32 +115,12 @@ fn they_say_what_they_may_give_and_to_whom() {
     type Spoil = fn(&mut IdentityProviderRow);
     let (claim, role) = (row("sso"), row_with_role("sso", &["readonly"]));
     let cases: [(&IdentityProviderRow, Spoil, Reason); 6] = [
-        (
-            &claim,
-            |row| row.allowed_policies.clear(),
-            Reason::InvalidCommand,
-        ),
-        (
-            &claim,
-            |row| row.allowed_policies.push("a b*".to_owned()),
-            Reason::InvalidName,
-        ),
-        (
-            &claim,
-            |row| row.subjects.push(String::new()),
-            Reason::InvalidCommand,
-        ),
+        (&claim, |row| row.allowed_policies.clear(), Reason::InvalidCommand),
+        (&claim, |row| row.allowed_policies.push("a b*".to_owned()), Reason::InvalidName),
+        (&claim, |row| row.subjects.push(String::new()), Reason::InvalidCommand),
         (&role, |row| row.subjects.clear(), Reason::InvalidCommand),
-        (
-            &role,
-            |row| row.subjects.push("repo:acme/*".to_owned()),
-            Reason::InvalidCommand,
-        ),
-        (
-            &role,
-            |row| row.allowed_policies.push("*".to_owned()),
-            Reason::InvalidCommand,
-        ),
+        (&role, |row| row.subjects.push("repo:acme/*".to_owned()), Reason::InvalidCommand),
+        (&role, |row| row.allowed_policies.push("*".to_owned()), Reason::InvalidCommand),
     ];
     let mut world = world();
     for (good, spoil, reason) in cases {
@@ -182,15 +146,9 @@ fn refusals() {
         (|row| row.config_url.clear(), Reason::InvalidCommand),
         (|row| row.issuer.clear(), Reason::InvalidCommand),
         (|row| row.audiences.clear(), Reason::InvalidCommand),
-        (
-            |row| row.audiences.push(String::new()),
-            Reason::InvalidCommand,
-        ),
+        (|row| row.audiences.push(String::new()), Reason::InvalidCommand),
         (|row| row.policy_claim.clear(), Reason::InvalidCommand),
-        (
-            |row| row.role_policies = vec!["readonly".to_owned()],
-            Reason::InvalidCommand,
-        ),
+        (|row| row.role_policies = vec!["readonly".to_owned()], Reason::InvalidCommand),
         (
             |row| row.audiences = (0..=AUDIENCES_MAX).map(|n| n.to_string()).collect(),
             Reason::LimitReached,

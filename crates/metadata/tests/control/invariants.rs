@@ -79,19 +79,14 @@ fn placement_groups(world: &World) {
         let mut seen = BTreeSet::new();
         for position in &group.positions {
             assert!(drives.contains(&position.drive_id[..]));
-            assert!(
-                seen.insert(position.drive_id.clone()),
-                "a drive holds two positions"
-            );
+            assert!(seen.insert(position.drive_id.clone()), "a drive holds two positions");
         }
     }
 }
 
 fn signing_keys(world: &World, counters: &Counters) {
     let keys = rows::<SigningKeyRow>(world, 0x21);
-    let signing = keys
-        .values()
-        .filter(|k| k.state() == SigningKeyState::SigningKeySigning);
+    let signing = keys.values().filter(|k| k.state() == SigningKeyState::SigningKeySigning);
     assert!(signing.count() <= 1, "two keys sign");
     assert!(keys.values().all(|k| k.number <= counters.last_signing_key));
 }
@@ -150,18 +145,14 @@ fn identity(world: &World, counters: &Counters) {
 fn buckets(world: &World, counters: &Counters) {
     let buckets = rows::<BucketRow>(world, 0x40);
     assert_eq!(counters.n_buckets, len(&buckets));
-    let pending = buckets
-        .values()
-        .filter(|b| b.state() != BucketState::BucketReady);
+    let pending = buckets.values().filter(|b| b.state() != BucketState::BucketReady);
     let pending: BTreeSet<_> = pending.map(|b| b.name.as_bytes().to_vec()).collect();
     assert_eq!(pending, keys(&raw(world, 0x41)));
     let ids: BTreeSet<_> = buckets.values().map(|b| b.bucket_id).collect();
     assert_eq!(ids.len(), buckets.len(), "two names lead to one bucket");
     assert!(ids.iter().all(|id| *id <= counters.last_bucket_id));
     for group in rows::<IndexGroupRow>(world, 0x14).values() {
-        let here = buckets
-            .values()
-            .filter(|b| b.index_group == group.index_group);
+        let here = buckets.values().filter(|b| b.index_group == group.index_group);
         assert_eq!(group.n_buckets, here.count() as u64);
     }
 }
@@ -173,24 +164,12 @@ fn shares(world: &World, counters: &Counters) {
     assert_eq!(counters.n_shares, len(&shares));
     assert_eq!(counters.n_shared_tables, len(&tables));
 
-    let by_name = shares
-        .values()
-        .map(|s| (fold_name(&s.name).into_bytes(), s.share_id.clone()));
-    assert_eq!(
-        by_name.collect::<Rows<_>>(),
-        raw(world, 0x51),
-        "names without case"
-    );
+    let by_name = shares.values().map(|s| (fold_name(&s.name).into_bytes(), s.share_id.clone()));
+    assert_eq!(by_name.collect::<Rows<_>>(), raw(world, 0x51), "names without case");
     for (id, share) in &shares {
         let of_share = |key: &&Vec<u8>| key.starts_with(id);
-        assert_eq!(
-            share.n_schemas as usize,
-            schemas.keys().filter(of_share).count()
-        );
-        assert_eq!(
-            share.n_tables as usize,
-            tables.keys().filter(of_share).count()
-        );
+        assert_eq!(share.n_schemas as usize, schemas.keys().filter(of_share).count());
+        assert_eq!(share.n_tables as usize, tables.keys().filter(of_share).count());
     }
     for (key, schema) in &schemas {
         assert!(shares.contains_key(&key[..16]), "a schema of no share");
@@ -244,23 +223,11 @@ fn recipients(world: &World, counters: &Counters) {
         assert_eq!(recipient.n_grants as usize, n_grants);
         assert_eq!(recipient.n_tokens as usize, n_tokens);
         if recipient.name.is_empty() {
-            assert_eq!(
-                (n_grants, n_tokens),
-                (1, 1),
-                "a recipient outlived its token or share"
-            );
+            assert_eq!((n_grants, n_tokens), (1, 1), "a recipient outlived its token or share");
         }
     }
-    let hashes = tokens
-        .values()
-        .map(|t| (t.secret_hash.to_vec(), t.token_id.clone()));
-    assert_eq!(
-        hashes.collect::<Rows<_>>(),
-        raw(world, 0x65),
-        "hashes without tokens"
-    );
-    let owned = tokens
-        .values()
-        .map(|t| joined(&[&t.recipient_id, &t.token_id]));
+    let hashes = tokens.values().map(|t| (t.secret_hash.to_vec(), t.token_id.clone()));
+    assert_eq!(hashes.collect::<Rows<_>>(), raw(world, 0x65), "hashes without tokens");
+    let owned = tokens.values().map(|t| joined(&[&t.recipient_id, &t.token_id]));
     assert_eq!(owned.collect::<BTreeSet<_>>(), keys(&raw(world, 0x66)));
 }

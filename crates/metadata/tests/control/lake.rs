@@ -87,10 +87,7 @@ pub(crate) fn create_namespace(namespace: &str) -> Kind {
 }
 
 pub(crate) fn property(name: &str, value: &str) -> Property {
-    Property {
-        name: name.to_owned(),
-        value: value.to_owned(),
-    }
+    Property { name: name.to_owned(), value: value.to_owned() }
 }
 
 /// Where the n-th metadata file of a table lies.
@@ -162,11 +159,7 @@ pub(crate) fn change(changes: Vec<EntryChange>) -> Kind {
 }
 
 pub(crate) fn change_command(changes: Vec<EntryChange>) -> ChangeEntries {
-    ChangeEntries {
-        warehouse_id: id(LAKE),
-        changes,
-        once: None,
-    }
+    ChangeEntries { warehouse_id: id(LAKE), changes, once: None }
 }
 
 pub(crate) fn request(key: u128, digest: u8) -> Option<Once> {

@@ -41,25 +41,11 @@ fn a_full_share_is_removed_whole() {
     let full = TABLES_PER_SHARE_MAX;
     world.refused(add_tables(full..full + 1), Reason::LimitReached);
     world.refused(token(GRANTS_PER_SHARE_MAX), Reason::LimitReached);
-    assert_eq!(
-        world
-            .view()
-            .tables(uuid(1), None, usize::MAX)
-            .unwrap()
-            .len(),
-        10_000
-    );
+    assert_eq!(world.view().tables(uuid(1), None, usize::MAX).unwrap().len(), 10_000);
 
-    world.done(Kind::RemoveShare(RemoveShare {
-        share_id: id(1),
-        based_on: None,
-    }));
+    world.done(Kind::RemoveShare(RemoveShare { share_id: id(1), based_on: None }));
     invariants::check(&world);
     let counters = *world.view().counters();
-    let left = (
-        counters.n_tokens,
-        counters.n_recipients,
-        counters.n_shared_tables,
-    );
+    let left = (counters.n_tokens, counters.n_recipients, counters.n_shared_tables);
     assert_eq!(left, (0, 0, 0));
 }

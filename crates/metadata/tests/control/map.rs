@@ -40,10 +40,8 @@ fn nothing_comes_before_the_bootstrap_and_none_comes_twice() {
 fn the_bootstrap_brings_all_it_was_given() {
     let mut world = World::empty();
     let mut command = initialize();
-    command.root_key = Some(RootKey {
-        access_key_id: "minioadmin".to_owned(),
-        secret: sealed("root"),
-    });
+    command.root_key =
+        Some(RootKey { access_key_id: "minioadmin".to_owned(), secret: sealed("root") });
     command.sealed_secrets.push(SealedSecretRow {
         name: "token-hash".to_owned(),
         secret: sealed("hmac"),
@@ -63,14 +61,8 @@ fn the_bootstrap_brings_all_it_was_given() {
     let view = world.view();
     let root = view.root_key().unwrap().unwrap();
     assert_eq!((root.id.as_str(), root.user), ("minioadmin", None));
-    assert_eq!(
-        view.current_signing_key().unwrap().unwrap().access_key_id,
-        "LPSHARE1"
-    );
-    assert_eq!(
-        view.sealed_secret("token-hash").unwrap().unwrap().sealed_by,
-        "node"
-    );
+    assert_eq!(view.current_signing_key().unwrap().unwrap().access_key_id, "LPSHARE1");
+    assert_eq!(view.sealed_secret("token-hash").unwrap().unwrap().sealed_by, "node");
     let endpoint = view.setting_value("delta-sharing/endpoint").unwrap();
     assert_eq!(endpoint.as_deref(), Some("http://localhost:9000"));
     let map = view.map().unwrap().unwrap();
@@ -107,14 +99,8 @@ fn a_bootstrap_that_does_not_fit_together_is_refused() {
     check(&|f| f.placement_groups[0].data = 3, InvalidCommand);
     check(&|f| f.placement_groups[0].data = 300, InvalidCommand);
     check(&|f| f.placement_groups[0].most_per_node = 0, InvalidCommand);
-    check(
-        &|f| f.placement_groups[0].storage_class.clear(),
-        InvalidCommand,
-    );
-    check(
-        &|f| f.placement_groups[0].positions[0].drive_id = id(2),
-        InvalidCommand,
-    );
+    check(&|f| f.placement_groups[0].storage_class.clear(), InvalidCommand);
+    check(&|f| f.placement_groups[0].positions[0].drive_id = id(2), InvalidCommand);
     check(&|f| f.signing_key = sealed(""), InvalidCommand);
 }
 
@@ -131,10 +117,7 @@ fn every_life_of_a_node_has_its_own_number() {
     assert_eq!(seen, [1, 2, 3]);
     let node = world.view().node(NodeId(1)).unwrap().unwrap();
     assert_eq!((node.incarnation, node.started), (3, TimestampMs(T0)));
-    assert_eq!(
-        node.cluster_address, "127.0.0.1:9010",
-        "kept when none is given"
-    );
+    assert_eq!(node.cluster_address, "127.0.0.1:9010", "kept when none is given");
     world.refused(start(2, 1), Reason::NoSuchNode);
     world.refused(start(1, 0), Reason::WrongState);
 }
@@ -166,15 +149,8 @@ fn node_states() {
     let down = world.done(set(NodeState::NodeDown, revision));
     world.refused(set(NodeState::NodeUp, revision), Reason::StaleRevision);
     let map = world.view().map().unwrap().unwrap();
-    assert_eq!(
-        map.known_down(&map.placement_groups[&PlacementGroupId(1)]),
-        4
-    );
-    assert_eq!(
-        world.done(set(NodeState::NodeDown, 0)),
-        down,
-        "no change, no revision"
-    );
+    assert_eq!(map.known_down(&map.placement_groups[&PlacementGroupId(1)]), 4);
+    assert_eq!(world.done(set(NodeState::NodeDown, 0)), down, "no change, no revision");
     world.refused(set(NodeState::Unspecified, 0), Reason::InvalidCommand);
     world.refused(set(NodeState::NodeRemoved, 0), Reason::InUse);
     world.done(start(1, 1));
@@ -194,31 +170,17 @@ fn set_drive(n: u128, state: DriveState, revision: u64) -> Kind {
 #[test]
 fn drive_states() {
     let mut world = World::bootstrapped();
-    let revision = world
-        .view()
-        .drive(DriveId(uuid(2)))
-        .unwrap()
-        .unwrap()
-        .revision;
+    let revision = world.view().drive(DriveId(uuid(2))).unwrap().unwrap().revision;
     let failed = world.done(set_drive(2, DriveState::DriveFailed, revision));
-    world.refused(
-        set_drive(2, DriveState::DriveOk, revision),
-        Reason::StaleRevision,
-    );
+    world.refused(set_drive(2, DriveState::DriveOk, revision), Reason::StaleRevision);
     assert_eq!(world.done(set_drive(2, DriveState::DriveFailed, 0)), failed);
     let map = world.view().map().unwrap().unwrap();
     let group = &map.placement_groups[&PlacementGroupId(1)];
     assert_eq!((map.known_down(group), map.margin(group)), (1, 1));
     let sources = group.positions.iter().map(|p| map.source(p).is_some());
     assert_eq!(sources.filter(|has| !has).count(), 1, "what failed is lost");
-    assert!(
-        map.is_known_down(DriveId(uuid(99))),
-        "an unknown drive does not answer"
-    );
-    world.refused(
-        set_drive(2, DriveState::DriveReplaced, 0),
-        Reason::InvalidCommand,
-    );
+    assert!(map.is_known_down(DriveId(uuid(99))), "an unknown drive does not answer");
+    world.refused(set_drive(2, DriveState::DriveReplaced, 0), Reason::InvalidCommand);
     world.refused(set_drive(9, DriveState::DriveOk, 0), Reason::NoSuchDrive);
     world.done(set_drive(2, DriveState::DriveDraining, 0));
     let map = world.view().map().unwrap().unwrap();
@@ -277,9 +239,7 @@ fn positions_move_and_are_released() {
             position,
         })
     };
-    world.done(Kind::AddDrive(AddDrive {
-        drive: Some(drive(5)),
-    }));
+    world.done(Kind::AddDrive(AddDrive { drive: Some(drive(5)) }));
     world.refused(go(2, 0, 5), Reason::StaleRevision);
     world.refused(go(1, 4, 5), Reason::InvalidCommand);
     world.refused(go(1, 0, 2), Reason::InvalidCommand);
@@ -291,10 +251,7 @@ fn positions_move_and_are_released() {
     world.done(go(2, 0, 1));
     let map = world.view().map().unwrap().unwrap();
     let position = map.placement_groups[&PlacementGroupId(1)].positions[0];
-    assert_eq!(
-        (position.drive.0, position.previous),
-        (uuid(1), Some(DriveId(uuid(5))))
-    );
+    assert_eq!((position.drive.0, position.previous), (uuid(1), Some(DriveId(uuid(5)))));
     world.done(release(3, 0));
     let map = world.view().map().unwrap().unwrap();
     let group = &map.placement_groups[&PlacementGroupId(1)];
@@ -352,10 +309,7 @@ fn groups_open_and_close() {
     };
     world.done(placement(PlacementGroupState::PlacementGroupClosed));
     assert!(!world.view().map().unwrap().unwrap().placement_groups[&PlacementGroupId(1)].open);
-    world.refused(
-        placement(PlacementGroupState::Unspecified),
-        Reason::InvalidCommand,
-    );
+    world.refused(placement(PlacementGroupState::Unspecified), Reason::InvalidCommand);
     let index = |index_group, state: IndexGroupState| {
         Kind::SetIndexGroupState(SetIndexGroupState {
             index_group,
@@ -364,10 +318,7 @@ fn groups_open_and_close() {
         })
     };
     world.done(index(0, IndexGroupState::IndexGroupClosed));
-    world.refused(
-        index(7, IndexGroupState::IndexGroupOpen),
-        Reason::NoSuchIndexGroup,
-    );
+    world.refused(index(7, IndexGroupState::IndexGroupOpen), Reason::NoSuchIndexGroup);
     let open = world.view().map().unwrap().unwrap();
     let open: Vec<_> = open.index_groups.values().map(|g| g.open).collect();
     assert_eq!(open, [false, true]);
@@ -407,21 +358,14 @@ fn committed_time_never_falls() {
 #[test]
 fn what_a_newer_version_wrote_stops_the_node() {
     let world = World::bootstrapped();
-    let ctx = ApplyContext {
-        index: 9,
-        term: 1,
-        stamp: TimestampMs(T0),
-    };
+    let ctx = ApplyContext { index: 9, term: 1, stamp: TimestampMs(T0) };
     let apply = |command: &[u8]| {
         let mut overlay = Overlay::new(&world.rows);
         let result = ControlMachine.apply(&mut overlay, ctx, command);
         assert!(overlay.is_empty());
         result
     };
-    let newer = Command {
-        version: 2,
-        kind: Some(start(1, 1)),
-    };
+    let newer = Command { version: 2, kind: Some(start(1, 1)) };
     let unknown = |result| matches!(result, Err(ApplyError::UnknownCommand { .. }));
     assert!(unknown(apply(&newer.encode_to_vec())));
     // Version 1 and field 9,999, of length 0.

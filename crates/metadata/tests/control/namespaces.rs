@@ -26,9 +26,7 @@ fn create(levels: &[&str]) -> Kind {
 }
 
 fn listed(world: &World, parent: &str, after: Option<&str>, n_max: usize) -> Vec<String> {
-    let found = world
-        .view()
-        .namespaces(lake_id(), &levels(parent), after, n_max);
+    let found = world.view().namespaces(lake_id(), &levels(parent), after, n_max);
     let names = found.unwrap().into_iter().map(|n| n.levels.join("."));
     names.collect()
 }
@@ -107,10 +105,7 @@ fn properties_change_and_the_rest_stays() {
     assert_eq!(update("a", "anna"), first);
     let second = update("a", "bob");
     assert!(second.revision > first.revision);
-    assert_eq!(
-        world.view().namespace(lake_id(), &levels("a")).unwrap(),
-        Some(second)
-    );
+    assert_eq!(world.view().namespace(lake_id(), &levels("a")).unwrap(), Some(second));
     let missing = UpdateNamespace {
         warehouse_id: id(LAKE),
         levels: levels("none"),

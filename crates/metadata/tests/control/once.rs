@@ -59,10 +59,7 @@ fn a_key_belongs_to_one_request_of_one_principal() {
     let view = world.view();
     let answer = view.once(lake_id(), "anna", uuid(1)).unwrap().unwrap();
     assert_eq!(answer.digest, request(1, 1).unwrap().digest);
-    assert!(matches!(
-        answer.answer.unwrap().kind,
-        Some(Outcome::Entries(_))
-    ));
+    assert!(matches!(answer.answer.unwrap().kind, Some(Outcome::Entries(_))));
     assert_eq!(view.once(lake_id(), "anna", uuid(2)).unwrap(), None);
     assert_eq!(view.once(lake_id(), "carl", uuid(1)).unwrap(), None);
 
@@ -202,10 +199,7 @@ fn past_the_limit_requests_are_refused_until_old_answers_go() {
     let mut counters = *world.view().counters();
     let filler = ONCE_BYTES_MAX - counters.once_bytes / 4;
     counters.once_bytes += filler;
-    world
-        .rows
-        .0
-        .insert(vec![0x02], counters.encode_to_vec().into());
+    world.rows.0.insert(vec![0x02], counters.encode_to_vec().into());
     world.refused(create(31), Reason::LimitReached);
     assert!(changed(&mut world, create(1)).repeated_request);
     let unkeyed = keyed(vec![table("a.u", new(99, "u"))], None);

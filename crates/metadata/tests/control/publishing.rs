@@ -18,30 +18,19 @@ fn world() -> World {
         world.done(command);
     }
     world.entries(vec![table("a.t", new(1, "t"))]);
-    world.share(create_share(
-        1,
-        "test",
-        vec![shared(10, "t", id(1)), delta_table(11, "s", "d")],
-    ));
+    world.share(create_share(1, "test", vec![shared(10, "t", id(1)), delta_table(11, "s", "d")]));
     world
 }
 
 fn set(mode: &str) -> Kind {
     let publishing = Some(mode.parse::<Publishing>().unwrap().into());
-    Kind::UpdateShare(UpdateShare {
-        share_id: id(1),
-        publishing,
-        ..UpdateShare::default()
-    })
+    Kind::UpdateShare(UpdateShare { share_id: id(1), publishing, ..UpdateShare::default() })
 }
 
 fn publish(version: u64) -> Kind {
     let delta = [(
         uuid(11).simple().to_string(),
-        PublishedVersion {
-            version,
-            ..PublishedVersion::default()
-        },
+        PublishedVersion { version, ..PublishedVersion::default() },
     )]
     .into();
     Kind::UpdateShare(UpdateShare {
@@ -53,14 +42,8 @@ fn publish(version: u64) -> Kind {
 
 fn add_masked() -> Kind {
     let masks = [("card".to_owned(), "last:4".to_owned())].into();
-    let options = Some(TableOptions {
-        masks,
-        ..TableOptions::default()
-    });
-    add(vec![NewTable {
-        options,
-        ..shared(12, "masked", id(1))
-    }])
+    let options = Some(TableOptions { masks, ..TableOptions::default() });
+    add(vec![NewTable { options, ..shared(12, "masked", id(1)) }])
 }
 
 fn put_recipient(tenant: &str, based_on_revision: u64) -> Kind {
@@ -68,10 +51,7 @@ fn put_recipient(tenant: &str, based_on_revision: u64) -> Kind {
     Kind::PutRecipient(PutRecipient {
         recipient_id: id(50),
         name: if based_on_revision == 0 { "acme" } else { "" }.to_owned(),
-        settings: Some(RecipientSettings {
-            properties,
-            ..RecipientSettings::default()
-        }),
+        settings: Some(RecipientSettings { properties, ..RecipientSettings::default() }),
         based_on_revision,
         ..PutRecipient::default()
     })
@@ -87,10 +67,7 @@ fn only_publishing_moves_a_pinned_share() {
     let unpinned = row(&world, "t").generation;
     world.share(set("manual"));
     let pinned = row(&world, "t").generation;
-    assert_ne!(
-        pinned, unpinned,
-        "earlier credentials would open new commits"
-    );
+    assert_ne!(pinned, unpinned, "earlier credentials would open new commits");
     world.share(publish(4));
     world.entries(vec![table("a.t", commit(1, "t", 1))]);
     world.share(add_masked());
@@ -125,16 +102,7 @@ fn level_13_commands_leave_the_recorded_rows() {
         put_recipient("a", 0),
         publish(4),
     ];
-    assert!(
-        commands
-            .iter()
-            .all(|command| level_of(command) == SHARING_RULES)
-    );
+    assert!(commands.iter().all(|command| level_of(command) == SHARING_RULES));
     commands.extend([change(vec![table("a.t", commit(1, "t", 1))]), publish(6)]);
-    assert_history(
-        world(),
-        commands,
-        0x02..0xa3,
-        "tests/data/v1/control-level-13.txt",
-    );
+    assert_history(world(), commands, 0x02..0xa3, "tests/data/v1/control-level-13.txt");
 }

@@ -33,11 +33,7 @@ fn create(recipient: u128, name: &str) -> PutRecipient {
 }
 
 fn limits() -> RateLimits {
-    RateLimits {
-        requests_per_second: Some(0),
-        concurrency: None,
-        bytes_per_second: Some(5),
-    }
+    RateLimits { requests_per_second: Some(0), concurrency: None, bytes_per_second: Some(5) }
 }
 
 fn issue(token: u128, recipient: u128, settings: TokenSettings) -> IssueToken {
@@ -61,10 +57,7 @@ fn rotate(old: u128, new: u128, overlap_ms: u64) -> Kind {
 }
 
 fn with_link(token: u128) -> Kind {
-    let settings = TokenSettings {
-        link_expires_ms: T0 + 100,
-        ..TokenSettings::default()
-    };
+    let settings = TokenSettings { link_expires_ms: T0 + 100, ..TokenSettings::default() };
     Kind::IssueToken(issue(token, ACME, settings))
 }
 
@@ -92,10 +85,7 @@ fn activate(token: u128, secret: u128) -> Kind {
 
 fn used(token: u128, at_ms: u64) -> Kind {
     let address = "192.0.2.1".to_owned();
-    let uses = vec![TokenUse {
-        token_id: id(token),
-        last_use: Some(LastUse { at_ms, address }),
-    }];
+    let uses = vec![TokenUse { token_id: id(token), last_use: Some(LastUse { at_ms, address }) }];
     Kind::RecordTokenUses(RecordTokenUses { uses })
 }
 
@@ -164,10 +154,7 @@ fn a_federation_policy_has_one_recipient_and_goes_with_it() {
     world.done(Kind::PutRecipient(create(51, "other")));
     world.done(federate(20, ACME));
     world.refused(federate(21, 51), Reason::InvalidCommand);
-    world.done(Kind::RemoveRecipient(RemoveRecipient {
-        recipient_id: id(ACME),
-        based_on: None,
-    }));
+    world.done(Kind::RemoveRecipient(RemoveRecipient { recipient_id: id(ACME), based_on: None }));
     assert_eq!(world.view().tokens_of_issuer(ISSUER).unwrap(), []);
     world.done(federate(21, 51));
 }

@@ -34,9 +34,7 @@ fn create(token: u128) -> Kind {
 }
 
 fn remove(token: u128) -> Kind {
-    Kind::RemoveToken(RemoveToken {
-        token_id: id(token),
-    })
+    Kind::RemoveToken(RemoveToken { token_id: id(token) })
 }
 
 #[test]
@@ -44,10 +42,7 @@ fn a_removed_token_names_its_removed_recipient_from_level_11_on() {
     for (level, expected) in [(PROTECTION - 1, None), (PROTECTION, Some("acme"))] {
         let mut world = world_at(level);
         world.done(create(20));
-        world.done(Kind::RemoveRecipient(RemoveRecipient {
-            recipient_id: id(7),
-            based_on: None,
-        }));
+        world.done(Kind::RemoveRecipient(RemoveRecipient { recipient_id: id(7), based_on: None }));
         let view = world.view();
         assert_eq!(view.token_by_hash(&hash(20)).unwrap(), None);
         for known_by in [&hash(20)[..], uuid(20).as_bytes()] {

@@ -36,10 +36,7 @@ fn start(key_id: &str) -> ResealSecrets {
 fn put(key_id: &str) -> Kind {
     Kind::PutSealedSecret(PutSealedSecret {
         name: "x".to_owned(),
-        secret: Some(Sealed {
-            key_id: key_id.to_owned(),
-            ciphertext: Bytes::from_static(b"put"),
-        }),
+        secret: Some(Sealed { key_id: key_id.to_owned(), ciphertext: Bytes::from_static(b"put") }),
         based_on: None,
     })
 }
@@ -60,17 +57,11 @@ fn step(revision: u64, ciphertext: &'static str, is_last: bool) -> Kind {
 #[test]
 fn a_rotation_needs_every_node_and_excludes_others() {
     let mut world = at_level_9();
-    let without_nodes = ResealSecrets {
-        nodes: Vec::new(),
-        ..start("2")
-    };
+    let without_nodes = ResealSecrets { nodes: Vec::new(), ..start("2") };
     world.refused(Kind::ResealSecrets(without_nodes), Reason::WrongState);
     world.done(Kind::ResealSecrets(start("2")));
     world.refused(Kind::ResealSecrets(start("3")), Reason::StaleRevision);
-    let next = ResealSecrets {
-        former_key_id: "2".to_owned(),
-        ..start("3")
-    };
+    let next = ResealSecrets { former_key_id: "2".to_owned(), ..start("3") };
     world.refused(Kind::ResealSecrets(next), Reason::StaleRevision);
     world.refused(put("1"), Reason::StaleRevision);
     world.done(put("2"));

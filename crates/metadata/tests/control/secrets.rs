@@ -34,31 +34,17 @@ fn settings_remember_what_they_were() {
     let mut world = World::bootstrapped();
     let first = world.done(set("a/b", "0", basis_absent()));
     world.refused(set("a/b", "1", basis_absent()), Reason::AlreadyExists);
-    assert_eq!(
-        world.done(set("a/b", "0", None)),
-        first,
-        "the same value is no change"
-    );
+    assert_eq!(world.done(set("a/b", "0", None)), first, "the same value is no change");
     for n in 1..=SETTING_HISTORY + 3 {
         world.done(set("a/b", &n.to_string(), None));
     }
-    world.refused(
-        set("a/b", "x", basis_revision(first)),
-        Reason::StaleRevision,
-    );
+    world.refused(set("a/b", "x", basis_revision(first)), Reason::StaleRevision);
     world.done(unset("a/b"));
     let setting = world.view().setting("a/b").unwrap().unwrap();
     assert_eq!(setting.current.value, None);
     assert_eq!(world.view().setting_value("a/b").unwrap(), None);
-    let history: Vec<_> = setting
-        .history
-        .iter()
-        .map(|e| e.value.clone().unwrap())
-        .collect();
-    let expected: Vec<_> = (4..=SETTING_HISTORY + 3)
-        .rev()
-        .map(|n| n.to_string())
-        .collect();
+    let history: Vec<_> = setting.history.iter().map(|e| e.value.clone().unwrap()).collect();
+    let expected: Vec<_> = (4..=SETTING_HISTORY + 3).rev().map(|n| n.to_string()).collect();
     assert_eq!(history, expected);
     assert_eq!(setting.history[0].changed_by, "root");
     assert_eq!(world.view().settings().unwrap().len(), 1);
@@ -79,33 +65,20 @@ fn settings_are_checked() {
         ..SetSetting::default()
     });
     world.refused(both, Reason::InvalidCommand);
-    let both = Basis {
-        absent: true,
-        revision: 3,
-    };
+    let both = Basis { absent: true, revision: 3 };
     world.refused(set("a", "x", Some(both)), Reason::InvalidCommand);
 }
 
 fn add(number: u64, secret: &str) -> Kind {
-    Kind::AddSigningKey(AddSigningKey {
-        number,
-        secret: sealed(secret),
-    })
+    Kind::AddSigningKey(AddSigningKey { number, secret: sealed(secret) })
 }
 
 fn key_state(number: u64, state: SigningKeyState) -> Kind {
-    Kind::SetSigningKeyState(SetSigningKeyState {
-        number,
-        state: state.into(),
-        based_on: None,
-    })
+    Kind::SetSigningKeyState(SetSigningKeyState { number, state: state.into(), based_on: None })
 }
 
 fn remove(number: u64) -> Kind {
-    Kind::RemoveSigningKey(RemoveSigningKey {
-        number,
-        based_on: None,
-    })
+    Kind::RemoveSigningKey(RemoveSigningKey { number, based_on: None })
 }
 
 #[test]
@@ -117,13 +90,7 @@ fn one_key_signs_and_all_verify() {
     let added = world.done(add(2, "k"));
     assert_eq!(world.done(add(2, "k")), added, "a retry finds its key");
     world.refused(add(2, "other"), Reason::StaleRevision);
-    let current = |world: &World| {
-        world
-            .view()
-            .current_signing_key()
-            .unwrap()
-            .map(|k| k.number)
-    };
+    let current = |world: &World| world.view().current_signing_key().unwrap().map(|k| k.number);
     assert_eq!(current(&world), Some(1));
     world.refused(remove(1), Reason::InUse);
     world.done(key_state(2, SigningKeySigning));

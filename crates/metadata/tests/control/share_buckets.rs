@@ -26,23 +26,14 @@ fn create(world: &mut World, name: &str) {
     };
     let row = world.bucket(Kind::BeginCreateBucket(begin));
     let (name, bucket_id) = (row.name, row.bucket_id);
-    world.done(Kind::FinishCreateBucket(FinishCreateBucket {
-        name,
-        bucket_id,
-    }));
+    world.done(Kind::FinishCreateBucket(FinishCreateBucket { name, bucket_id }));
 }
 
 fn recreate(world: &mut World, name: &str) {
     let bucket_id = world.view().bucket(name).unwrap().unwrap().id.0;
-    let begin = BeginDeleteBucket {
-        name: name.to_owned(),
-        bucket_id,
-    };
+    let begin = BeginDeleteBucket { name: name.to_owned(), bucket_id };
     world.done(Kind::BeginDeleteBucket(begin));
-    world.done(Kind::FinishDeleteBucket(FinishDeleteBucket {
-        name: name.to_owned(),
-        bucket_id,
-    }));
+    world.done(Kind::FinishDeleteBucket(FinishDeleteBucket { name: name.to_owned(), bucket_id }));
     create(world, name);
 }
 
@@ -82,10 +73,7 @@ fn alter(options: TableOptions) -> Kind {
 }
 
 fn allowing(url: &str) -> Kind {
-    alter(TableOptions {
-        allowed_locations: vec![url.to_owned()],
-        ..TableOptions::default()
-    })
+    alter(TableOptions { allowed_locations: vec![url.to_owned()], ..TableOptions::default() })
 }
 
 /// Whether the grants of the table and of the volume hold.
@@ -143,20 +131,14 @@ fn the_bucket_of_an_allowed_location_is_bound_too() {
 
 #[test]
 fn sharing_by_name_needs_the_level() {
-    let by_name = alter(TableOptions {
-        by_name: true,
-        ..TableOptions::default()
-    });
+    let by_name = alter(TableOptions { by_name: true, ..TableOptions::default() });
     shared_at(BUCKET_GOVERNANCE).refused(by_name.clone(), Reason::WrongState);
     shared_at(PROTECTION).done(by_name);
 }
 
 #[test]
 fn self_contained_files_need_the_level() {
-    let command = alter(TableOptions {
-        self_contained: true,
-        ..TableOptions::default()
-    });
+    let command = alter(TableOptions { self_contained: true, ..TableOptions::default() });
     shared_at(BUCKET_GOVERNANCE).refused(command.clone(), Reason::WrongState);
     shared_at(PROTECTION).done(command);
 }
@@ -169,10 +151,7 @@ fn a_table_remembers_its_first_and_its_last_names() {
     assert!(rows[0].former_names.is_empty());
     raise(&mut world, PROTECTION);
     for n in 0..10 {
-        world.entries(vec![table(
-            &format!("a.t{n}"),
-            rename(&format!("a.t{}", n + 1)),
-        )]);
+        world.entries(vec![table(&format!("a.t{n}"), rename(&format!("a.t{}", n + 1)))]);
     }
     let names = world.entry("a.t10").unwrap().former_names;
     assert_eq!(names, ["t0", "t3", "t4", "t5", "t6", "t7", "t8", "t9"]);

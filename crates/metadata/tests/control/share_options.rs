@@ -29,10 +29,7 @@ fn world() -> World {
 }
 
 fn update(update: UpdateShare) -> Kind {
-    Kind::UpdateShare(UpdateShare {
-        share_id: id(1),
-        ..update
-    })
+    Kind::UpdateShare(UpdateShare { share_id: id(1), ..update })
 }
 
 fn table(world: &World) -> SharedTable {
@@ -58,17 +55,11 @@ fn the_golden_command_keeps_its_meaning() {
     let (view, table) = (world.view(), table(&world));
     assert_eq!((&table.options, table.discovered), (&options, true));
     let source = view.schema(uuid(1), "s").unwrap().unwrap().source.unwrap();
-    assert_eq!(
-        (&*source.prefix, &*source.exclude[0], source.bucket_id),
-        ("p", "tmp_*", 3)
-    );
+    assert_eq!((&*source.prefix, &*source.exclude[0], source.bucket_id), ("p", "tmp_*", 3));
     assert_eq!((source.history, source.options), (true, Some(options)));
     let volume = view.volume(uuid(1), "FILES", "Docs").unwrap().unwrap();
     assert_eq!((volume.id, &*volume.location), (uuid(20), "docs"));
-    assert_eq!(
-        view.volume_by_id(uuid(20)).unwrap().unwrap().generation,
-        volume.generation
-    );
+    assert_eq!(view.volume_by_id(uuid(20)).unwrap().unwrap().generation, volume.generation);
 }
 
 #[test]
@@ -88,41 +79,23 @@ fn the_generation_changes_with_what_recipients_can_read() {
             options: options.clone(),
             ..AlterTable::default()
         };
-        world.done(update(UpdateShare {
-            alter_tables: vec![alter],
-            ..UpdateShare::default()
-        }));
+        world.done(update(UpdateShare { alter_tables: vec![alter], ..UpdateShare::default() }));
         let after = table(&world);
         assert_eq!(after.options, options.unwrap_or(before.options));
         after.generation != before.generation
     };
-    assert!(!changes_generation(
-        false,
-        Some(|o| o.delete_protection = false)
-    ));
-    assert!(!changes_generation(
-        false,
-        Some(|o| o.maintenance_interval_secs = 0)
-    ));
+    assert!(!changes_generation(false, Some(|o| o.delete_protection = false)));
+    assert!(!changes_generation(false, Some(|o| o.maintenance_interval_secs = 0)));
     assert!(changes_generation(false, Some(|o| o.row_filter.clear())));
-    assert!(changes_generation(
-        false,
-        Some(|o| o.directory_access = false)
-    ));
+    assert!(changes_generation(false, Some(|o| o.directory_access = false)));
     assert!(changes_generation(true, Some(|_| ())));
     assert!(changes_generation(true, None));
 }
 
 #[test]
 fn volumes_and_sources_leave_nothing_behind() {
-    let name = |schema: &str, table: &str| TableName {
-        schema: schema.into(),
-        table: table.into(),
-    };
-    let clear = SetSchemaSource {
-        schema: "s".into(),
-        source: None,
-    };
+    let name = |schema: &str, table: &str| TableName { schema: schema.into(), table: table.into() };
+    let clear = SetSchemaSource { schema: "s".into(), source: None };
     for removal in [
         update(UpdateShare {
             remove_tables: vec![name("s", "t")],
@@ -134,10 +107,7 @@ fn volumes_and_sources_leave_nothing_behind() {
             remove_schemas: vec!["s".into(), "files".into()],
             ..UpdateShare::default()
         }),
-        Kind::RemoveShare(RemoveShare {
-            share_id: id(1),
-            based_on: None,
-        }),
+        Kind::RemoveShare(RemoveShare { share_id: id(1), based_on: None }),
     ] {
         let mut world = world();
         let clash = VolumeRow {
@@ -147,10 +117,7 @@ fn volumes_and_sources_leave_nothing_behind() {
             bucket: "lake".into(),
             ..VolumeRow::default()
         };
-        let add = UpdateShare {
-            add_volumes: vec![clash],
-            ..UpdateShare::default()
-        };
+        let add = UpdateShare { add_volumes: vec![clash], ..UpdateShare::default() };
         world.refused(update(add), Reason::TableExists);
         world.done(removal);
         invariants::check(&world);

@@ -10,31 +10,19 @@ use lakeport_proto::control::{
 };
 
 fn update(share: u128) -> UpdateShare {
-    UpdateShare {
-        share_id: id(share),
-        ..UpdateShare::default()
-    }
+    UpdateShare { share_id: id(share), ..UpdateShare::default() }
 }
 
 fn table_name(schema: &str, table: &str) -> TableName {
-    TableName {
-        schema: schema.to_owned(),
-        table: table.to_owned(),
-    }
+    TableName { schema: schema.to_owned(), table: table.to_owned() }
 }
 
 fn schema(name: &str, description: &str) -> NewSchema {
-    NewSchema {
-        name: name.to_owned(),
-        description: description.to_owned(),
-    }
+    NewSchema { name: name.to_owned(), description: description.to_owned() }
 }
 
 fn remove(share: u128, revision: u64) -> Kind {
-    Kind::RemoveShare(RemoveShare {
-        share_id: id(share),
-        based_on: basis_revision(revision),
-    })
+    Kind::RemoveShare(RemoveShare { share_id: id(share), based_on: basis_revision(revision) })
 }
 
 fn table(world: &World, schema: &str, name: &str) -> Option<SharedTable> {
@@ -42,10 +30,7 @@ fn table(world: &World, schema: &str, name: &str) -> Option<SharedTable> {
 }
 
 fn names(tables: &[SharedTable]) -> Vec<String> {
-    tables
-        .iter()
-        .map(|t| format!("{}.{}", t.schema, t.name))
-        .collect()
+    tables.iter().map(|t| format!("{}.{}", t.schema, t.name)).collect()
 }
 
 fn schema_names(world: &World) -> Vec<String> {
@@ -56,30 +41,15 @@ fn schema_names(world: &World) -> Vec<String> {
 #[test]
 fn a_share_is_found_by_its_name_in_any_case() {
     let mut world = World::bootstrapped();
-    let tables = vec![
-        delta_table(10, "tpch", "orders"),
-        delta_table(11, "tpch", "customer"),
-    ];
+    let tables = vec![delta_table(10, "tpch", "orders"), delta_table(11, "tpch", "customer")];
     let row = world.share(create_share(1, "Test", tables));
     assert_eq!((row.n_schemas, row.n_tables, &row.name[..]), (1, 2, "Test"));
     for name in ["Test", "test", "TEST"] {
-        assert_eq!(
-            world.view().share(name).unwrap().unwrap().id,
-            uuid(1),
-            "{name}"
-        );
+        assert_eq!(world.view().share(name).unwrap().unwrap().id, uuid(1), "{name}");
     }
     world.refused(create_share(2, "tEST", vec![]), Reason::AlreadyExists);
-    let found = world
-        .view()
-        .table(uuid(1), "TPCH", "Orders")
-        .unwrap()
-        .unwrap();
-    assert_eq!(
-        (&found.schema[..], &found.name[..]),
-        ("tpch", "orders"),
-        "as it was written"
-    );
+    let found = world.view().table(uuid(1), "TPCH", "Orders").unwrap().unwrap();
+    assert_eq!((&found.schema[..], &found.name[..]), ("tpch", "orders"), "as it was written");
     assert_eq!(found.id, uuid(10));
     let TableSource::Delta { bucket, location } = found.source else {
         panic!("{found:?}");
@@ -112,12 +82,10 @@ fn names_and_sources_are_checked() {
         world.refused(create_share(1, "test", vec![table]), reason);
     };
     let delta = |bucket: &str, location: &str| {
-        Some(new_table::Source::Delta(
-            lakeport_proto::control::DeltaSource {
-                bucket: bucket.to_owned(),
-                location: location.to_owned(),
-            },
-        ))
+        Some(new_table::Source::Delta(lakeport_proto::control::DeltaSource {
+            bucket: bucket.to_owned(),
+            location: location.to_owned(),
+        }))
     };
     let uniform = |warehouse: &str, levels: usize, table: &str| {
         Some(new_table::Source::Uniform(UniformSource {
@@ -135,16 +103,10 @@ fn names_and_sources_are_checked() {
     check(&|t| t.source = delta("No", "x"), Reason::InvalidName);
     check(&|t| t.source = delta("lake", "/x"), Reason::InvalidCommand);
     check(&|t| t.source = delta("lake", "x/"), Reason::InvalidCommand);
-    check(
-        &|t| t.source = delta("lake", &"x".repeat(1025)),
-        Reason::LimitReached,
-    );
+    check(&|t| t.source = delta("lake", &"x".repeat(1025)), Reason::LimitReached);
     check(&|t| t.source = uniform("", 1, "t"), Reason::InvalidCommand);
     check(&|t| t.source = uniform("w", 0, "t"), Reason::InvalidCommand);
-    check(
-        &|t| t.source = uniform("w", 33, "t"),
-        Reason::InvalidCommand,
-    );
+    check(&|t| t.source = uniform("w", 33, "t"), Reason::InvalidCommand);
     check(&|t| t.source = uniform("w", 1, ""), Reason::InvalidCommand);
     let long = "x".repeat(DESCRIPTION_BYTES_MAX + 1);
     check(&|t| t.description.clone_from(&long), Reason::LimitReached);
@@ -165,11 +127,7 @@ fn names_and_sources_are_checked() {
 #[test]
 fn an_update_is_all_or_nothing() {
     let mut world = World::bootstrapped();
-    let first = world.share(create_share(
-        1,
-        "test",
-        vec![delta_table(10, "hr", "sales")],
-    ));
+    let first = world.share(create_share(1, "test", vec![delta_table(10, "hr", "sales")]));
     let mut change = update(1);
     change.add_tables = vec![delta_table(11, "hr", "more")];
     change.remove_tables = vec![table_name("hr", "absent")];
@@ -185,20 +143,13 @@ fn an_update_is_all_or_nothing() {
     world.refused(Kind::UpdateShare(change.clone()), Reason::TableExists);
     change.based_on = basis_absent();
     world.refused(Kind::UpdateShare(change), Reason::AlreadyExists);
-    assert_eq!(
-        world.share(Kind::UpdateShare(update(1))),
-        second,
-        "nothing asked, nothing done"
-    );
+    assert_eq!(world.share(Kind::UpdateShare(update(1))), second, "nothing asked, nothing done");
     world.refused(Kind::UpdateShare(update(2)), Reason::NoSuchShare);
 
     let mut change = update(1);
     change.set_description = true;
     change.description = "d".to_owned();
-    assert_eq!(
-        world.share(Kind::UpdateShare(change.clone())).description,
-        "d"
-    );
+    assert_eq!(world.share(Kind::UpdateShare(change.clone())).description, "d");
     change.description.clear();
     assert_eq!(world.share(Kind::UpdateShare(change)).description, "");
 }
@@ -207,11 +158,7 @@ fn an_update_is_all_or_nothing() {
 #[test]
 fn a_table_that_was_put_back_is_another() {
     let mut world = World::bootstrapped();
-    world.share(create_share(
-        1,
-        "test",
-        vec![delta_table(10, "hr", "sales")],
-    ));
+    world.share(create_share(1, "test", vec![delta_table(10, "hr", "sales")]));
     let before = table(&world, "hr", "sales").unwrap();
     let mut change = update(1);
     change.remove_tables = vec![table_name("HR", "Sales")];
@@ -221,15 +168,7 @@ fn a_table_that_was_put_back_is_another() {
     assert_ne!(before.id, after.id);
     assert!(after.generation > before.generation);
     assert_eq!(world.view().table_by_id(uuid(10)).unwrap(), None);
-    assert_eq!(
-        world
-            .view()
-            .table_by_id(uuid(11))
-            .unwrap()
-            .unwrap()
-            .generation,
-        after.generation
-    );
+    assert_eq!(world.view().table_by_id(uuid(11)).unwrap().unwrap().generation, after.generation);
 }
 
 #[test]
@@ -237,10 +176,7 @@ fn an_altered_table_gets_a_new_generation_and_others_keep_theirs() {
     let mut world = World::bootstrapped();
     let tables = vec![delta_table(10, "hr", "a"), delta_table(11, "hr", "b")];
     world.share(create_share(1, "test", tables));
-    let (a, b) = (
-        table(&world, "hr", "a").unwrap(),
-        table(&world, "hr", "b").unwrap(),
-    );
+    let (a, b) = (table(&world, "hr", "a").unwrap(), table(&world, "hr", "b").unwrap());
     let mut change = update(1);
     change.alter_tables = vec![AlterTable {
         schema: "hr".to_owned(),
@@ -252,10 +188,7 @@ fn an_altered_table_gets_a_new_generation_and_others_keep_theirs() {
     }];
     world.share(Kind::UpdateShare(change));
     let altered = table(&world, "hr", "a").unwrap();
-    assert_eq!(
-        (altered.id, altered.history, altered.start_version),
-        (a.id, true, 7)
-    );
+    assert_eq!((altered.id, altered.history, altered.start_version), (a.id, true, 7));
     assert_eq!(altered.source, a.source);
     assert!(altered.generation > a.generation);
     assert_eq!(table(&world, "hr", "b").unwrap(), b);
@@ -323,10 +256,7 @@ fn a_removed_share_leaves_nothing() {
 fn lists_page_in_order_of_folded_names() {
     let mut world = World::bootstrapped();
     let tables = [("b", "Y"), ("B2", "a"), ("b", "x"), ("a", "z")];
-    let tables = tables
-        .iter()
-        .zip(10..)
-        .map(|((s, t), n)| delta_table(n, s, t));
+    let tables = tables.iter().zip(10..).map(|((s, t), n)| delta_table(n, s, t));
     world.share(create_share(1, "Zoo", tables.collect()));
     world.share(create_share(2, "ant", vec![]));
     let view = world.view();

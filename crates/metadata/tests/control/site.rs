@@ -19,43 +19,22 @@ fn site(kind: Site) -> Kind {
 }
 
 fn set_role(world: &World, role: SiteRole) -> Kind {
-    let row = SiteRow {
-        family: id(9),
-        role: role.into(),
-        ..world.view().site().unwrap()
-    };
-    site(Site::Set(SetSite {
-        row: Some(row),
-        ..SetSite::default()
-    }))
+    let row = SiteRow { family: id(9), role: role.into(), ..world.view().site().unwrap() };
+    site(Site::Set(SetSite { row: Some(row), ..SetSite::default() }))
 }
 
 fn open(world: &mut World, lane: Lane) -> u64 {
     let site_revision = world.view().site().unwrap().revision;
-    world.done(site(Site::Open(OpenSession {
-        lane: lane.into(),
-        site_revision,
-    })))
+    world.done(site(Site::Open(OpenSession { lane: lane.into(), site_revision })))
 }
 
 fn rows(session: u64, rows: Vec<ReplicatedRow>, commit: Option<Counters>) -> Kind {
-    let state = Some(LaneState {
-        session,
-        ..LaneState::default()
-    });
-    site(Site::Rows(ReplicateRows {
-        state,
-        rows,
-        commit,
-        ..ReplicateRows::default()
-    }))
+    let state = Some(LaneState { session, ..LaneState::default() });
+    site(Site::Rows(ReplicateRows { state, rows, commit, ..ReplicateRows::default() }))
 }
 
 fn share_and_token() -> [Kind; 2] {
-    [
-        create_share(1, "sales", Vec::new()),
-        Kind::CreateToken(create_token(2, 1)),
-    ]
+    [create_share(1, "sales", Vec::new()), Kind::CreateToken(create_token(2, 1))]
 }
 
 #[test]
@@ -68,17 +47,9 @@ fn logged_rows_appear_at_once_and_recipients_need_a_recent_word() {
         primary.done(command);
     }
     let view = primary.view();
-    let keys = view
-        .changes(0, 10)
-        .unwrap()
-        .into_iter()
-        .flat_map(|change| change.keys);
-    let changed: Vec<_> = keys
-        .map(|key| ReplicatedRow {
-            value: view.raw_row(&key).unwrap(),
-            key,
-        })
-        .collect();
+    let keys = view.changes(0, 10).unwrap().into_iter().flat_map(|change| change.keys);
+    let changed: Vec<_> =
+        keys.map(|key| ReplicatedRow { value: view.raw_row(&key).unwrap(), key }).collect();
     let has_token = |world: &World| world.view().token_by_hash(&hash(2)).unwrap().is_some();
     let commit = |session| rows(session, Vec::new(), Some(*view.counters()));
 
@@ -93,12 +64,9 @@ fn logged_rows_appear_at_once_and_recipients_need_a_recent_word() {
     assert!(has_token(&standby));
 
     let refuses_after = |world: &World, minutes| {
-        world.view().refuses_recipients(
-            world
-                .view()
-                .committed_time()
-                .plus(Duration::from_mins(minutes)),
-        )
+        world
+            .view()
+            .refuses_recipients(world.view().committed_time().plus(Duration::from_mins(minutes)))
     };
     assert!(refuses_after(&standby, 0));
     let session = open(&mut standby, Lane::Catalog);
@@ -108,14 +76,8 @@ fn logged_rows_appear_at_once_and_recipients_need_a_recent_word() {
         data_revision: 3,
         ..SaveCheckpoint::default()
     })));
-    assert_eq!(
-        [4, 6].map(|minutes| refuses_after(&standby, minutes)),
-        [false, true]
-    );
-    assert_eq!(
-        [3, 4].map(|generation| standby.view().is_ahead_of_data(generation)),
-        [false, true]
-    );
+    assert_eq!([4, 6].map(|minutes| refuses_after(&standby, minutes)), [false, true]);
+    assert_eq!([3, 4].map(|generation| standby.view().is_ahead_of_data(generation)), [false, true]);
 
     standby.done(set_role(&standby, SiteRole::Primary));
     standby.refused(commit(second), Reason::StaleRevision);
@@ -133,18 +95,9 @@ fn a_store_with_content_becomes_no_standby() {
 
 #[test]
 fn level_12_commands_leave_the_recorded_rows() {
-    let cursor = ControlCursor {
-        name: "replica.standby".into(),
-        position: 1,
-        n_dropped: 0,
-    };
+    let cursor = ControlCursor { name: "replica.standby".into(), position: 1, n_dropped: 0 };
     let mut commands = vec![set_role(&world(), SiteRole::Primary)];
     commands.extend(share_and_token());
     commands.push(site(Site::Cursor(cursor)));
-    assert_history(
-        world(),
-        commands,
-        0x02..0xa3,
-        "tests/data/v1/control-level-12.txt",
-    );
+    assert_history(world(), commands, 0x02..0xa3, "tests/data/v1/control-level-12.txt");
 }

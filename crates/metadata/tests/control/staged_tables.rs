@@ -32,10 +32,7 @@ fn replaced_at(world: &World, key: &str) -> Option<u8> {
 
 fn is_staged(world: &World, key: &str, now_ms: u64) -> bool {
     let path = format!("s3://lake/{key}");
-    world
-        .view()
-        .is_staged(lake_id(), &path, TimestampMs(now_ms))
-        .unwrap()
+    world.view().is_staged(lake_id(), &path, TimestampMs(now_ms)).unwrap()
 }
 
 #[test]

@@ -58,9 +58,7 @@ fn moved(entry: u128, from: &str, to: &str, n: u32) -> Change {
 }
 
 fn restore(entry: u128, location: &str) -> Change {
-    let Change::Create(create) = new(entry, location) else {
-        unreachable!()
-    };
+    let Change::Create(create) = new(entry, location) else { unreachable!() };
     Change::Restore(create)
 }
 
@@ -72,10 +70,7 @@ fn share() -> NewTable {
         table: "t".to_owned(),
         ..UniformSource::default()
     };
-    NewTable {
-        source: Some(new_table::Source::Uniform(source)),
-        ..delta_table(10, "s", "t")
-    }
+    NewTable { source: Some(new_table::Source::Uniform(source)), ..delta_table(10, "s", "t") }
 }
 
 fn owner(world: &World, key: &str) -> Option<String> {
@@ -94,16 +89,8 @@ fn the_kms_key_of_a_table_holds_in_the_locations_that_it_owns() {
     for command in raise_level_to(PROTECTION) {
         world.done(command);
     }
-    let set = Change::KmsKey(SetKmsKey {
-        uuid: id(1),
-        kms_key: "finance".to_owned(),
-    });
-    for step in [
-        new(1, "old"),
-        set,
-        moved(1, "old", "new", 1),
-        edit(1, &["landing"], &[]),
-    ] {
+    let set = Change::KmsKey(SetKmsKey { uuid: id(1), kms_key: "finance".to_owned() });
+    for step in [new(1, "old"), set, moved(1, "old", "new", 1), edit(1, &["landing"], &[])] {
         world.entries(vec![table("a.t", step)]);
     }
     let keys = ["old/x", "new/x", "new2/x", "landing/x"];
@@ -120,10 +107,7 @@ fn an_undropped_table_is_as_it_was() {
     for command in raise_level_to(PROTECTION) {
         world.done(command);
     }
-    let set = Change::KmsKey(SetKmsKey {
-        uuid: id(1),
-        kms_key: "finance".to_owned(),
-    });
+    let set = Change::KmsKey(SetKmsKey { uuid: id(1), kms_key: "finance".to_owned() });
     for step in [
         new(1, "old"),
         set,
@@ -139,34 +123,20 @@ fn an_undropped_table_is_as_it_was() {
     });
     let was = world.entries(vec![table("a.t", retain.clone())]).remove(0);
     let spared = |world: &World| {
-        ["old/x", "new/x", "landing/x", "new2/x"].map(|key| {
-            world
-                .view()
-                .retained_table_at(lake_id(), &url(key))
-                .unwrap()
-                .is_some()
-        })
+        ["old/x", "new/x", "landing/x", "new2/x"]
+            .map(|key| world.view().retained_table_at(lake_id(), &url(key)).unwrap().is_some())
     };
     assert_eq!(spared(&world), [true, true, true, false]);
-    let undrop = Change::Undrop(CreateEntry {
-        uuid: id(1),
-        facts: was.facts.clone(),
-        history: vec![],
-    });
+    let undrop =
+        Change::Undrop(CreateEntry { uuid: id(1), facts: was.facts.clone(), history: vec![] });
     // Its previous location is another table's for a while.
     world.entries(vec![table("a.other", new(2, "old"))]);
-    world.refused(
-        change(vec![table("a.u", undrop.clone())]),
-        Reason::LocationTaken,
-    );
+    world.refused(change(vec![table("a.u", undrop.clone())]), Reason::LocationTaken);
     world.entries(vec![table("a.other", remove())]);
 
     let back = world.entries(vec![table("a.u", undrop.clone())]).remove(0);
     invariants::check(&world);
-    assert_eq!(
-        (&back.locations, &back.kms_key),
-        (&was.locations, &was.kms_key)
-    );
+    assert_eq!((&back.locations, &back.kms_key), (&was.locations, &was.kms_key));
     assert_eq!(
         (back.created_revision, back.created_ms, back.delta_version),
         (was.created_revision, was.created_ms, was.delta_version)
@@ -175,26 +145,15 @@ fn an_undropped_table_is_as_it_was() {
     assert_eq!(spared(&world), [false; 4]);
 
     world.entries(vec![table("a.u", retain)]);
-    let revision = world
-        .view()
-        .retained_table(lake_id(), uuid(1))
-        .unwrap()
-        .unwrap()
-        .revision;
+    let revision = world.view().retained_table(lake_id(), uuid(1)).unwrap().unwrap().revision;
     let release = |dropped_revision| {
-        let release = ReleaseTable {
-            uuid: id(1),
-            dropped_revision,
-        };
+        let release = ReleaseTable { uuid: id(1), dropped_revision };
         vec![table("a.u", Change::Release(release))]
     };
     world.refused(change(release(revision - 1)), Reason::PointerMoved);
     world.entries(release(revision));
     world.refused(change(vec![table("a.u", undrop)]), Reason::NoSuchEntry);
-    assert_eq!(
-        (spared(&world), world.view().counters().n_retained_tables),
-        ([false; 4], 0)
-    );
+    assert_eq!((spared(&world), world.view().counters().n_retained_tables), ([false; 4], 0));
 }
 
 #[test]
@@ -208,25 +167,14 @@ fn a_table_that_moves_keeps_its_previous_location() {
     assert_eq!(locations.owned(), ["new", "old"]);
     assert_eq!(locations.kind_of("old/x"), Some(LocationKind::Previous));
     assert_eq!(locations.key_of("s3a://lake/old/x"), Some("old/x"));
-    for outside in [
-        "s3://lake/old",
-        "s3://lake/old2/x",
-        "s3://sea/old/x",
-        "s3://lake/old/../x",
-    ] {
+    for outside in ["s3://lake/old", "s3://lake/old2/x", "s3://sea/old/x", "s3://lake/old/../x"] {
         assert_eq!(locations.key_of(outside), None, "{outside}");
     }
     for taken in ["old", "old/v3", "new"] {
-        world.refused(
-            change(vec![table("a.u", new(2, taken))]),
-            Reason::LocationTaken,
-        );
+        world.refused(change(vec![table("a.u", new(2, taken))]), Reason::LocationTaken);
     }
     world.entries(vec![table("a.t", edit(1, &[], &["old"]))]);
-    assert_eq!(
-        (owner(&world, "old/x"), owner(&world, "old/v2/x")),
-        (None, Some("t".into()))
-    );
+    assert_eq!((owner(&world, "old/x"), owner(&world, "old/v2/x")), (None, Some("t".into())));
     world.entries(vec![table("a.t", remove())]);
     invariants::check(&world);
     assert_eq!(owner(&world, "old/v2/x"), None);
@@ -238,10 +186,7 @@ fn below_level_8_a_table_has_one_location() {
     world.entries(vec![table("a.t", new(1, "old"))]);
     world.entries(vec![table("a.t", moved(1, "old", "new", 1))]);
     assert_eq!(owner(&world, "old/x"), None);
-    for newer in [
-        table("a.t", edit(1, &["in"], &[])),
-        table("a.u", restore(2, "u")),
-    ] {
+    for newer in [table("a.t", edit(1, &["in"], &[])), table("a.u", restore(2, "u"))] {
         world.refused(change(vec![newer]), Reason::WrongState);
     }
 }
@@ -249,10 +194,7 @@ fn below_level_8_a_table_has_one_location() {
 #[test]
 fn added_locations_lead_to_their_tables() {
     let mut world = upgraded(lake());
-    world.entries(vec![
-        table("a.t", new(1, "t")),
-        table("a.u", new(2, "in/u")),
-    ]);
+    world.entries(vec![table("a.t", new(1, "t")), table("a.u", new(2, "in/u"))]);
     world.entries(vec![table("a.t", edit(1, &["in", "one.parquet"], &[]))]);
     assert_eq!(readers(&world, "in/x/y"), ["t"]);
     assert_eq!(readers(&world, "one.parquet"), ["t"]);
@@ -262,26 +204,15 @@ fn added_locations_lead_to_their_tables() {
     }
     world.entries(vec![table("a.t", edit(1, &["in/u/data"], &[]))]);
     assert_eq!(readers(&world, "in/u/data/x"), ["t"]);
-    let overlapping = world
-        .view()
-        .added_locations_overlapping(lake_id(), &url("in/u"));
-    let overlapping: Vec<_> = overlapping
-        .unwrap()
-        .into_iter()
-        .map(|a| (a.table, a.location))
-        .collect();
-    assert_eq!(
-        overlapping,
-        [(uuid(1), url("in")), (uuid(1), url("in/u/data"))]
-    );
+    let overlapping = world.view().added_locations_overlapping(lake_id(), &url("in/u"));
+    let overlapping: Vec<_> =
+        overlapping.unwrap().into_iter().map(|a| (a.table, a.location)).collect();
+    assert_eq!(overlapping, [(uuid(1), url("in")), (uuid(1), url("in/u/data"))]);
     world.entries(vec![table("a.t", edit(1, &[], &["in"]))]);
     assert!(readers(&world, "in/x/y").is_empty());
     let many: Vec<String> = (0..TABLE_LOCATIONS_MAX).map(|n| format!("n{n}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    world.refused(
-        change(vec![table("a.t", edit(1, &many, &[]))]),
-        Reason::InUse,
-    );
+    world.refused(change(vec![table("a.t", edit(1, &many, &[]))]), Reason::InUse);
     invariants::check(&world);
 }
 
@@ -369,16 +300,10 @@ fn released_commands_still_give_the_released_rows() {
         change(vec![table("a.t", new(1, "t"))]),
         create_share(1, "test", vec![share()]),
         change(vec![table("a.t", moved(1, "t", "moved", 1))]),
-        change(vec![table(
-            "a.t",
-            edit(1, &["in", "former", "one.parquet"], &[]),
-        )]),
+        change(vec![table("a.t", edit(1, &["in", "former", "one.parquet"], &[]))]),
         change(vec![table("a.t", edit(1, &[], &["former"]))]),
         change(vec![table("a.u", new(2, "t/u"))]),
-        change(vec![
-            table("a.u", restore(2, "u")),
-            table("a.u", edit(2, &["t/data"], &[])),
-        ]),
+        change(vec![table("a.u", restore(2, "u")), table("a.u", edit(2, &["t/data"], &[]))]),
     ]);
     let today: Vec<_> = commands.into_iter().map(ControlMachine::encode).collect();
     if std::env::var_os("LAKEPORT_WRITE_GOLDEN").is_some() {

@@ -36,11 +36,7 @@ fn swap(n: u32, new_version: bool, edit: impl FnOnce(&mut EntryFacts)) -> EntryC
 }
 
 fn registered(history: Vec<DeltaVersionRow>) -> EntryChange {
-    let create = CreateEntry {
-        uuid: id(1),
-        facts: Some(facts("t", 0)),
-        history,
-    };
+    let create = CreateEntry { uuid: id(1), facts: Some(facts("t", 0)), history };
     table("a.t", Change::Create(create))
 }
 
@@ -173,10 +169,7 @@ fn versions_of_all_tables_are_bounded() {
     world.entries(vec![registered((0..100).map(version).collect())]);
     let mut counters = *world.view().counters();
     counters.n_delta_versions += DELTA_VERSIONS_MAX;
-    world
-        .rows
-        .0
-        .insert(vec![0x02], counters.encode_to_vec().into());
+    world.rows.0.insert(vec![0x02], counters.encode_to_vec().into());
     for n in 0..40 {
         apply(&mut world, swap(n, true, |_| ()));
     }
@@ -191,15 +184,9 @@ fn versions_of_all_tables_are_bounded() {
 
 /// Table 1 at the pointer `n`, with the snapshots of these pointers in its log.
 fn restored(n: u32, log: &[i64]) -> EntryChange {
-    let history = log.iter().map(|n| DeltaVersionRow {
-        snapshot_id: Some(n * 100),
-        ..version(5)
-    });
-    let create = CreateEntry {
-        uuid: id(1),
-        facts: Some(facts("t", n)),
-        history: history.collect(),
-    };
+    let history = log.iter().map(|n| DeltaVersionRow { snapshot_id: Some(n * 100), ..version(5) });
+    let create =
+        CreateEntry { uuid: id(1), facts: Some(facts("t", n)), history: history.collect() };
     table("a.t", Change::Restore(create))
 }
 
@@ -219,8 +206,7 @@ fn fill(world: &mut World) {
 
 fn snapshots(world: &World) -> Vec<(u64, i64)> {
     let all = versions(world, 0, usize::MAX).into_iter();
-    all.map(|(n, row)| (n, row.snapshot_id.unwrap_or(0)))
-        .collect()
+    all.map(|(n, row)| (n, row.snapshot_id.unwrap_or(0))).collect()
 }
 
 #[test]

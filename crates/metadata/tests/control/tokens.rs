@@ -11,16 +11,11 @@ use lakeport_proto::control::{
 use lakeport_types::TimestampMs;
 
 fn remove_token(token: u128) -> Kind {
-    Kind::RemoveToken(RemoveToken {
-        token_id: id(token),
-    })
+    Kind::RemoveToken(RemoveToken { token_id: id(token) })
 }
 
 fn remove_share(share: u128) -> Kind {
-    Kind::RemoveShare(RemoveShare {
-        share_id: id(share),
-        based_on: None,
-    })
+    Kind::RemoveShare(RemoveShare { share_id: id(share), based_on: None })
 }
 
 fn create_recipient(recipient: u128, name: &str) -> Kind {
@@ -32,26 +27,16 @@ fn create_recipient(recipient: u128, name: &str) -> Kind {
 }
 
 fn grant(recipient: u128, share: u128) -> Kind {
-    Kind::GrantShare(GrantShare {
-        recipient_id: id(recipient),
-        share_id: id(share),
-    })
+    Kind::GrantShare(GrantShare { recipient_id: id(recipient), share_id: id(share) })
 }
 
 fn revoke(recipient: u128, share: u128) -> Kind {
-    Kind::RevokeShare(RevokeShare {
-        recipient_id: id(recipient),
-        share_id: id(share),
-    })
+    Kind::RevokeShare(RevokeShare { recipient_id: id(recipient), share_id: id(share) })
 }
 
 /// A token of a named recipient.
 fn token_of(token: u128, recipient: u128) -> CreateToken {
-    CreateToken {
-        recipient_id: id(recipient),
-        share_id: Bytes::new(),
-        ..create_token(token, 0)
-    }
+    CreateToken { recipient_id: id(recipient), share_id: Bytes::new(), ..create_token(token, 0) }
 }
 
 fn shared() -> World {
@@ -81,11 +66,7 @@ fn a_token_opens_its_one_share() {
     assert_eq!(view.tokens_of_share(uuid(1)).unwrap(), [token]);
     assert_eq!(view.tokens_of_share(uuid(2)).unwrap(), []);
     assert_eq!(view.token_by_hash(&hash(21)).unwrap(), None);
-    assert_eq!(
-        view.recipients(None, 10).unwrap(),
-        [],
-        "it has no name to be listed by"
-    );
+    assert_eq!(view.recipients(None, 10).unwrap(), [], "it has no name to be listed by");
 }
 
 #[test]
@@ -109,25 +90,15 @@ fn tokens_are_checked() {
         change(&mut command);
         Kind::CreateToken(command)
     };
-    world.refused(
-        token(&|c| c.secret_hash = Bytes::from_static(b"x")),
-        Reason::InvalidCommand,
-    );
+    world.refused(token(&|c| c.secret_hash = Bytes::from_static(b"x")), Reason::InvalidCommand);
     world.refused(token(&|c| c.token_id = id(0)), Reason::InvalidCommand);
     world.refused(token(&|c| c.share_id = id(9)), Reason::NoSuchShare);
-    world.refused(
-        token(&|c| c.share_id = Bytes::from_static(b"x")),
-        Reason::InvalidCommand,
-    );
+    world.refused(token(&|c| c.share_id = Bytes::from_static(b"x")), Reason::InvalidCommand);
     world.refused(token(&|c| c.expires_ms = T0), Reason::ExpiresInPast);
     world.refused(token(&|c| c.share_id.clear()), Reason::NoSuchRecipient);
 
     let first = world.token(Kind::CreateToken(create_token(20, 1)));
-    assert_eq!(
-        world.token(Kind::CreateToken(create_token(20, 1))),
-        first,
-        "a retry"
-    );
+    assert_eq!(world.token(Kind::CreateToken(create_token(20, 1))), first, "a retry");
     let mut other_secret = create_token(20, 1);
     other_secret.secret_hash = create_token(21, 1).secret_hash;
     world.refused(Kind::CreateToken(other_secret), Reason::AlreadyExists);
@@ -136,10 +107,7 @@ fn tokens_are_checked() {
     world.refused(Kind::CreateToken(same_secret), Reason::AlreadyExists);
     let mut same_recipient = create_token(21, 1);
     same_recipient.recipient_id = create_token(20, 1).recipient_id;
-    world.refused(
-        Kind::CreateToken(same_recipient.clone()),
-        Reason::AlreadyExists,
-    );
+    world.refused(Kind::CreateToken(same_recipient.clone()), Reason::AlreadyExists);
     same_recipient.share_id.clear();
     world.refused(Kind::CreateToken(same_recipient), Reason::WrongState);
 }
@@ -164,14 +132,8 @@ fn a_removed_share_takes_its_tokens_along() {
     assert!(view.token_by_hash(&hash(25)).unwrap().is_some());
     // A named recipient stays, with what else it may read.
     assert!(view.token_by_hash(&hash(30)).unwrap().is_some());
-    assert_eq!(
-        view.shares_of_recipient(uuid(50), None, 10).unwrap(),
-        [uuid(2)]
-    );
-    assert_eq!(
-        (view.counters().n_tokens, view.counters().n_recipients),
-        (2, 2)
-    );
+    assert_eq!(view.shares_of_recipient(uuid(50), None, 10).unwrap(), [uuid(2)]);
+    assert_eq!((view.counters().n_tokens, view.counters().n_recipients), (2, 2));
 
     // A new share of the old name is not opened by an old grant.
     world.share(create_share(3, "test", vec![]));
@@ -200,19 +162,13 @@ fn named_recipients() {
     world.refused(Kind::CreateToken(token_of(99, 50)), Reason::LimitReached);
     world.done(remove_token(1));
     world.token(Kind::CreateToken(token_of(99, 50)));
-    assert_eq!(
-        world.view().tokens_of_recipient(uuid(50)).unwrap().len(),
-        32
-    );
+    assert_eq!(world.view().tokens_of_recipient(uuid(50)).unwrap().len(), 32);
 
     world.done(revoke(50, 1));
     assert!(!world.view().is_granted(uuid(50), uuid(1)).unwrap());
     world.done(revoke(50, 1));
     world.done(grant(50, 1));
-    let remove = Kind::RemoveRecipient(RemoveRecipient {
-        recipient_id: id(50),
-        based_on: None,
-    });
+    let remove = Kind::RemoveRecipient(RemoveRecipient { recipient_id: id(50), based_on: None });
     world.done(remove.clone());
     assert_eq!(world.view().token_by_hash(&hash(99)).unwrap(), None);
     assert_eq!(world.view().counters().n_tokens, 0);

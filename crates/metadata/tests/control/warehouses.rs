@@ -150,10 +150,8 @@ fn the_bucket_of_a_warehouse_stays() {
 /// from there on nothing can keep it.
 #[test]
 fn a_bucket_that_goes_all_the_same_takes_an_empty_warehouse_along() {
-    let finish = Kind::FinishDeleteBucket(FinishDeleteBucket {
-        name: "lake".to_owned(),
-        bucket_id: 1,
-    });
+    let finish =
+        Kind::FinishDeleteBucket(FinishDeleteBucket { name: "lake".to_owned(), bucket_id: 1 });
     for is_empty in [true, false] {
         let mut world = with_buckets(&["lake"]);
         let attempt = world.bucket(begin_delete("lake", 1));

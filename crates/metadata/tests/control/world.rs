@@ -47,11 +47,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn empty() -> Self {
-        Self {
-            rows: Table::default(),
-            index: 0,
-            stamp_ms: T0,
-        }
+        Self { rows: Table::default(), index: 0, stamp_ms: T0 }
     }
 
     pub(crate) fn bootstrapped() -> Self {
@@ -63,11 +59,7 @@ impl World {
     /// Applies an encoded command as `cluster` would, and returns the encoded outcome.
     pub(crate) fn apply_bytes(&mut self, command: &[u8]) -> Vec<u8> {
         self.index += 1;
-        let ctx = ApplyContext {
-            index: self.index,
-            term: 1,
-            stamp: TimestampMs(self.stamp_ms),
-        };
+        let ctx = ApplyContext { index: self.index, term: 1, stamp: TimestampMs(self.stamp_ms) };
         let mut overlay = Overlay::new(&self.rows);
         let outcome = ControlMachine.apply(&mut overlay, ctx, command).unwrap();
         for (key, value) in overlay.into_changes() {
@@ -86,10 +78,7 @@ impl World {
         let outcome = ControlMachine::decode_outcome(&outcome).unwrap();
         if let Outcome::Refused(refused) = &outcome {
             assert_eq!(self.rows, before, "refused, and changed rows: {rendered}");
-            assert!(
-                !refused.detail.is_empty(),
-                "refused without a word: {rendered}"
-            );
+            assert!(!refused.detail.is_empty(), "refused without a word: {rendered}");
         }
         outcome
     }
@@ -156,10 +145,7 @@ pub(crate) fn id(n: u128) -> Bytes {
 }
 
 pub(crate) fn sealed(text: &str) -> Option<Sealed> {
-    Some(Sealed {
-        key_id: "node".to_owned(),
-        ciphertext: Bytes::copy_from_slice(text.as_bytes()),
-    })
+    Some(Sealed { key_id: "node".to_owned(), ciphertext: Bytes::copy_from_slice(text.as_bytes()) })
 }
 
 pub(crate) fn drive(n: u128) -> DriveRow {
@@ -197,18 +183,12 @@ pub(crate) fn initialize() -> Initialize {
         parity: 2,
         most_per_node: 4,
         positions: (1..=4)
-            .map(|d| Position {
-                drive_id: id(d),
-                previous_drive_id: Bytes::new(),
-            })
+            .map(|d| Position { drive_id: id(d), previous_drive_id: Bytes::new() })
             .collect(),
         ..PlacementGroupRow::default()
     };
-    let index_group = |n: u32| IndexGroupRow {
-        index_group: n,
-        voters: vec![1],
-        ..IndexGroupRow::default()
-    };
+    let index_group =
+        |n: u32| IndexGroupRow { index_group: n, voters: vec![1], ..IndexGroupRow::default() };
     Initialize {
         cluster_id: id(0xc1),
         feature_level: 1,
@@ -219,11 +199,7 @@ pub(crate) fn initialize() -> Initialize {
             feature_level: 1,
             ..NodeRow::default()
         }],
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "default".to_owned(),
-            ..PoolRow::default()
-        }],
+        pools: vec![PoolRow { pool_id: 1, name: "default".to_owned(), ..PoolRow::default() }],
         drives: (1..=4).map(drive).collect(),
         placement_groups: vec![group(1), group(2)],
         index_groups: vec![index_group(0), index_group(1)],

@@ -52,10 +52,7 @@ fn a_labelled_store_admits_only_labelled_nodes() {
 fn below_their_level_commands_have_the_effect_that_older_nodes_give_them() {
     let mut world = world_at(PROTECTION - 1);
     world.refused(set(1, "a"), Reason::WrongState);
-    world.refused(
-        Kind::AddNode(joining("w", WITNESS_POOL.0)),
-        Reason::InvalidCommand,
-    );
+    world.refused(Kind::AddNode(joining("w", WITNESS_POOL.0)), Reason::InvalidCommand);
     world.apply(Kind::AddNode(joining("b", 1)));
     assert_eq!(zone_of(&world, 2), "");
 }

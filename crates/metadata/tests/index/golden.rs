@@ -40,9 +40,7 @@ fn golden(name: &str, lines: &[(String, String)]) -> Vec<(String, String)> {
 }
 
 fn hex_lines(rows: &[(Bytes, Bytes)]) -> Vec<(String, String)> {
-    rows.iter()
-        .map(|(key, value)| (hex::encode(key), hex::encode(value)))
-        .collect()
+    rows.iter().map(|(key, value)| (hex::encode(key), hex::encode(value))).collect()
 }
 
 /// Applies a history to an empty group, each command as an entry of its own.
@@ -51,23 +49,15 @@ fn play(commands: &[(u64, Vec<u8>)]) -> Vec<(Bytes, Bytes)> {
     for (index, (stamp_ms, command)) in (1..).zip(commands) {
         let rows = kv.rows(ROWS);
         let mut overlay = Overlay::new(&*rows);
-        let ctx = ApplyContext {
-            index,
-            term: 1,
-            stamp: TimestampMs(*stamp_ms),
-        };
+        let ctx = ApplyContext { index, term: 1, stamp: TimestampMs(*stamp_ms) };
         let outcome = machine.apply(&mut overlay, ctx, command).unwrap();
         let outcome = IndexMachine::decode_outcome(&outcome).unwrap();
-        assert!(
-            !matches!(outcome, outcome::Kind::Refused(_)),
-            "command {index}: {outcome:?}"
-        );
+        assert!(!matches!(outcome, outcome::Kind::Refused(_)), "command {index}: {outcome:?}");
         write(&kv, overlay.into_changes());
     }
     let rows = kv.rows(ROWS);
-    let all: Result<Vec<_>, _> = rows
-        .scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward)
-        .collect();
+    let all: Result<Vec<_>, _> =
+        rows.scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward).collect();
     all.unwrap()
 }
 
@@ -98,11 +88,7 @@ fn released_commands_leave_the_released_rows() {
         .map(|(stamp_ms, command)| (stamp_ms.parse().unwrap(), hex::decode(command).unwrap()))
         .collect();
     let rows = hex_lines(&play(&commands));
-    assert_eq!(
-        rows,
-        golden("index-rows.txt", &rows),
-        "rows are written differently now"
-    );
+    assert_eq!(rows, golden("index-rows.txt", &rows), "rows are written differently now");
 }
 
 /// The script leaves a row in every table but those that a history of minutes leaves empty.
@@ -149,34 +135,19 @@ fn ask(rows: &dyn Rows, query: Query) -> Answer {
 }
 
 fn lookup(rows: &dyn Rows, bucket_id: u64, key: &str, version_id: &str) -> Answer {
-    ask(
-        rows,
-        Query::Lookup(Lookup {
-            bucket_id,
-            key: key.into(),
-            version_id: version_id.into(),
-        }),
-    )
+    ask(rows, Query::Lookup(Lookup { bucket_id, key: key.into(), version_id: version_id.into() }))
 }
 
 fn check_versions(rows: &dyn Rows) {
-    let Answer::Bucket(bucket) = ask(
-        rows,
-        Query::GetBucket(GetBucket {
-            bucket_id: VERSIONED,
-        }),
-    ) else {
+    let Answer::Bucket(bucket) = ask(rows, Query::GetBucket(GetBucket { bucket_id: VERSIONED }))
+    else {
         panic!("no bucket")
     };
     let settings = bucket.settings.unwrap();
     assert_eq!(settings.versioning(), Versioning::Suspended);
     assert_eq!(settings.documents["policy"].as_ref(), b"{}");
 
-    let query = ListVersions {
-        bucket_id: VERSIONED,
-        max_keys: 10,
-        ..ListVersions::default()
-    };
+    let query = ListVersions { bucket_id: VERSIONED, max_keys: 10, ..ListVersions::default() };
     let Answer::Versions(page) = ask(rows, Query::ListVersions(query)) else {
         panic!("no versions")
     };
@@ -186,10 +157,7 @@ fn check_versions(rows: &dyn Rows) {
         .map(|v| (v.key.clone(), v.object.as_ref().unwrap().delete_marker))
         .collect();
     let expected = [("gone", true), ("k", true), ("k", false), ("k", false)];
-    assert_eq!(
-        rendered,
-        expected.map(|(key, marker)| (key.to_owned(), marker))
-    );
+    assert_eq!(rendered, expected.map(|(key, marker)| (key.to_owned(), marker)));
 
     let Answer::Object(inline) = lookup(rows, VERSIONED, "k", &page.versions[2].version_id) else {
         panic!("no inline version")
@@ -223,21 +191,13 @@ fn check_uploads(rows: &dyn Rows) {
         end: 100_001,
         ..PartsOfRange::default()
     };
-    let Answer::Parts(page) = ask(rows, Query::PartsOfRange(query)) else {
-        panic!("no parts")
-    };
+    let Answer::Parts(page) = ask(rows, Query::PartsOfRange(query)) else { panic!("no parts") };
     let numbers: Vec<u32> = page.parts.iter().map(|part| part.number).collect();
     assert_eq!(numbers, [1, 3]);
     assert_eq!(page.parts[1].start, 100_000);
 
-    let query = ListUploads {
-        bucket_id: PLAIN,
-        max_uploads: 10,
-        ..ListUploads::default()
-    };
-    let Answer::Uploads(page) = ask(rows, Query::ListUploads(query)) else {
-        panic!("no uploads")
-    };
+    let query = ListUploads { bucket_id: PLAIN, max_uploads: 10, ..ListUploads::default() };
+    let Answer::Uploads(page) = ask(rows, Query::ListUploads(query)) else { panic!("no uploads") };
     assert_eq!(page.uploads.len(), 1);
     assert_eq!(page.uploads[0].key, "open");
     let query = ListParts {
@@ -255,16 +215,12 @@ fn check_uploads(rows: &dyn Rows) {
 
 fn check_writes(rows: &dyn Rows) {
     let write_ids = [1, 2, 4, 32, 99].map(|n| script::striped(n).write_id);
-    let query = CheckWrites {
-        write_ids: write_ids.into(),
-    };
+    let query = CheckWrites { write_ids: write_ids.into() };
     use WriteState::{Garbage, InFlight, Referenced};
     let states = [Garbage, Referenced, Referenced, Garbage, InFlight].map(i32::from);
     assert_eq!(
         ask(rows, Query::CheckWrites(query)),
-        Answer::WriteStates(WriteStates {
-            states: states.into()
-        })
+        Answer::WriteStates(WriteStates { states: states.into() })
     );
     let query = ScanReferences {
         placement_group: 5,
@@ -316,16 +272,11 @@ fn commands_of_level_10_leave_the_released_rows() {
         etag: "etag".into(),
         nonce: vec![3; 8].into(),
         encryption: Some(encryption),
-        body: Some(Body {
-            kind: Some(body::Kind::Inline(vec![4; 20].into())),
-        }),
+        body: Some(Body { kind: Some(body::Kind::Inline(vec![4; 20].into())) }),
         ..ObjectVersion::default()
     };
     let (bucket_id, range_epoch) = (PLAIN, lakeport_metadata::index::limits::INITIAL_RANGE_EPOCH);
-    let hold = ObjectLock {
-        legal_hold: LegalHold::On.into(),
-        ..ObjectLock::default()
-    };
+    let hold = ObjectLock { legal_hold: LegalHold::On.into(), ..ObjectLock::default() };
     let commands = [
         Command::CreateBucket(CreateBucket {
             bucket_id,
@@ -375,13 +326,10 @@ fn level_12_commands_leave_the_recorded_rows() {
 
 /// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
 fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
-    let commands: Vec<_> = (1_000_u64..)
-        .zip(commands.into_iter().map(IndexMachine::encode_command))
-        .collect();
-    let mut lines: Vec<_> = commands
-        .iter()
-        .map(|(ms, command)| (ms.to_string(), hex::encode(command)))
-        .collect();
+    let commands: Vec<_> =
+        (1_000_u64..).zip(commands.into_iter().map(IndexMachine::encode_command)).collect();
+    let mut lines: Vec<_> =
+        commands.iter().map(|(ms, command)| (ms.to_string(), hex::encode(command))).collect();
     let rows = play(&commands);
     lines.extend(hex_lines(&rows));
     assert_eq!(lines, golden(file, &lines));

@@ -34,16 +34,10 @@ pub(super) fn level_11() -> Vec<Kind> {
     use range_command::Kind as Range;
     let range = |kind| Kind::Range(RangeCommand { kind: Some(kind) });
     let (own, mut foreign) = (striped(1), striped(2));
-    let id = WriteId {
-        group: IndexGroupId(3),
-        ..WriteId::from_bytes(&foreign.write_id).unwrap()
-    };
+    let id = WriteId { group: IndexGroupId(3), ..WriteId::from_bytes(&foreign.write_id).unwrap() };
     foreign.write_id = id.to_bytes().to_vec().into();
     let reserve = range(Range::Reserve(ReserveHolds {
-        held: vec![Held {
-            id: foreign.write_id.clone(),
-            home: 3,
-        }],
+        held: vec![Held { id: foreign.write_id.clone(), home: 3 }],
     }));
     let mut script = incarnations_and_buckets();
     script.extend([
@@ -51,10 +45,7 @@ pub(super) fn level_11() -> Vec<Kind> {
             bucket_id: PLAIN,
             move_id: 7,
             kind: MoveStepKind::BeginExport.into(),
-            span: Some(KeySpan {
-                start: "m".into(),
-                end: "t".into(),
-            }),
+            span: Some(KeySpan { start: "m".into(), end: "t".into() }),
             ..MoveStep::default()
         })),
         Kind::CommitVersion(put(PLAIN, "moving", body::Kind::Striped(own.clone()))),
@@ -76,10 +67,7 @@ pub(super) fn level_11() -> Vec<Kind> {
         reserve,
         range(Range::RaiseOrder(1_000)),
         Kind::MarkDamaged(MarkDamaged {
-            writes: vec![DamagedWrite {
-                write_id: own.write_id,
-                shards: 0b10,
-            }],
+            writes: vec![DamagedWrite { write_id: own.write_id, shards: 0b10 }],
         }),
     ]);
     script
@@ -95,11 +83,8 @@ fn incarnations_and_buckets() -> Vec<Kind> {
             owner: "alice".into(),
         })
     };
-    let document = Document {
-        name: "policy".into(),
-        body: Bytes::from_static(b"{}"),
-        remove: false,
-    };
+    let document =
+        Document { name: "policy".into(), body: Bytes::from_static(b"{}"), remove: false };
     vec![
         open(1, 0x11),
         open(2, 0x22),
@@ -150,10 +135,7 @@ fn versions() -> Vec<Kind> {
             range_epoch: INITIAL_RANGE_EPOCH,
             key: "k".into(),
             version_id: "null".into(),
-            tags: vec![Tag {
-                key: "colour".into(),
-                value: "blue".into(),
-            }],
+            tags: vec![Tag { key: "colour".into(), value: "blue".into() }],
         }),
         set_versioning(Versioning::Suspended),
     ]
@@ -221,10 +203,7 @@ fn uploads() -> Vec<Kind> {
 
 fn maintenance() -> Vec<Kind> {
     vec![
-        Kind::RenewEpoch(RenewEpoch {
-            incarnation: 0x22,
-            lowest_in_flight: u64::MAX,
-        }),
+        Kind::RenewEpoch(RenewEpoch { incarnation: 0x22, lowest_in_flight: u64::MAX }),
         Kind::QueueOrphans(QueueOrphans { writes: Vec::new() }),
     ]
 }
@@ -264,14 +243,8 @@ fn put(bucket_id: u64, key: &str, body: body::Kind) -> CommitVersion {
 fn record() -> ObjectVersion {
     ObjectVersion {
         nonce: Bytes::from_static(b"nonce-01"),
-        headers: vec![Header {
-            name: "content-type".into(),
-            value: "text/plain".into(),
-        }],
-        user_metadata: vec![Header {
-            name: "origin".into(),
-            value: "golden".into(),
-        }],
+        headers: vec![Header { name: "content-type".into(), value: "text/plain".into() }],
+        user_metadata: vec![Header { name: "origin".into(), value: "golden".into() }],
         checksums: vec![Checksum {
             algorithm: ChecksumAlgorithm::Crc32.into(),
             value: Bytes::from_static(&[0x36, 0x10, 0xa6, 0x86]),
@@ -285,12 +258,7 @@ fn record() -> ObjectVersion {
 }
 
 pub(super) fn striped(counter: u64) -> Striped {
-    let id = WriteId {
-        group: HOME,
-        epoch: 1,
-        incarnation: 0x11,
-        counter,
-    };
+    let id = WriteId { group: HOME, epoch: 1, incarnation: 0x11, counter };
     Striped {
         write_id: id.to_bytes().to_vec().into(),
         placement_group: 5,
@@ -320,20 +288,11 @@ pub(super) fn level_12() -> Vec<Kind> {
         notifications: vec![rule],
         ..BucketSettings::default()
     };
-    let cursor = LogCursor {
-        name: "replica".into(),
-        scope: LogScope::All.into(),
-        ..LogCursor::default()
-    };
-    let body = Some(Body {
-        kind: Some(body::Kind::Inline("ab".into())),
-    });
-    let object = ObjectVersion {
-        size: 2,
-        nonce: vec![3; 8].into(),
-        body,
-        ..ObjectVersion::default()
-    };
+    let cursor =
+        LogCursor { name: "replica".into(), scope: LogScope::All.into(), ..LogCursor::default() };
+    let body = Some(Body { kind: Some(body::Kind::Inline("ab".into())) });
+    let object =
+        ObjectVersion { size: 2, nonce: vec![3; 8].into(), body, ..ObjectVersion::default() };
     let origin = Origin {
         modified_ms: 7,
         version_id: vec![0x11; 16].into(),
@@ -348,9 +307,7 @@ pub(super) fn level_12() -> Vec<Kind> {
             settings: Some(settings),
             owner: "root".into(),
         }),
-        Kind::ChangeLog(ChangeLogCommand {
-            kind: Some(change_log_command::Kind::Put(cursor)),
-        }),
+        Kind::ChangeLog(ChangeLogCommand { kind: Some(change_log_command::Kind::Put(cursor)) }),
         Kind::CommitVersion(CommitVersion {
             bucket_id,
             range_epoch,
@@ -366,12 +323,7 @@ pub(super) fn level_12() -> Vec<Kind> {
             version_id,
             ..DeleteObject::default()
         }),
-        Kind::Role(GroupRole {
-            revision: 1,
-            is_read_only: true,
-            session: 1,
-            last_order: 9,
-        }),
+        Kind::Role(GroupRole { revision: 1, is_read_only: true, session: 1, last_order: 9 }),
         replicated_marker(),
     ]
 }
@@ -387,10 +339,7 @@ fn replicated_marker() -> Kind {
         bucket_id: VERSIONED,
         range_epoch: INITIAL_RANGE_EPOCH,
         key: "k".into(),
-        origin: Some(Origin {
-            session: 2,
-            ..Origin::default()
-        }),
+        origin: Some(Origin { session: 2, ..Origin::default() }),
         kind: Some(replicate_change::Kind::Marker(marker)),
     })
 }

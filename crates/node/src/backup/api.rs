@@ -26,10 +26,7 @@ const EVERY_MAX: Duration = Duration::from_hours(366 * 24);
 impl BackupService for Backups {
     async fn status(&self) -> Result<api::BackupStatus, AdminError> {
         let view = self.view().await?;
-        let (config, status) = (
-            self.read::<Option<Config>>(&view)?,
-            self.latest_runs(&view)?,
-        );
+        let (config, status) = (self.read::<Option<Config>>(&view)?, self.latest_runs(&view)?);
         let pending = latest_restore(&view).filter(|_| view.is_restore_pending());
         let now = view.clock().running_time();
         let next = config.as_ref().and_then(|config| due(config, &status, now));
@@ -65,29 +62,17 @@ impl BackupService for Backups {
     }
 
     async fn list(&self) -> Result<api::BackupList, AdminError> {
-        let repository = self
-            .open(&self.config().await?.location)
-            .await
-            .map_err(refusal)?;
+        let repository = self.open(&self.config().await?.location).await.map_err(refusal)?;
         let listed = repository.list().await.map_err(refusal)?;
-        let own = listed
-            .iter()
-            .filter(|backup| backup.id.is_of(self.node.cluster()));
-        Ok(api::BackupList {
-            backups: own.map(api::Backup::from).collect(),
-        })
+        let own = listed.iter().filter(|backup| backup.id.is_of(self.node.cluster()));
+        Ok(api::BackupList { backups: own.map(api::Backup::from).collect() })
     }
 
     async fn file(&self, id: &str, part: Option<u64>) -> Result<api::BackupFile, AdminError> {
         let id = BackupId::parse(id).map_err(refusal)?;
-        let repository = self
-            .open(&self.config().await?.location)
-            .await
-            .map_err(refusal)?;
+        let repository = self.open(&self.config().await?.location).await.map_err(refusal)?;
         let bytes = repository.read(&id, part).await.map_err(refusal)?;
-        Ok(api::BackupFile {
-            content: bytes.map(|bytes| STANDARD.encode(bytes)),
-        })
+        Ok(api::BackupFile { content: bytes.map(|bytes| STANDARD.encode(bytes)) })
     }
 
     async fn check(&self, cursor: Option<&str>) -> Result<api::ObjectCheckPage, AdminError> {
@@ -122,12 +107,8 @@ impl Backups {
         let config: Option<Config> = self.read(&self.view().await?)?;
         config.ok_or_else(|| {
             let message = "backups are not configured";
-            AdminError::new(
-                ErrorClass::PreconditionFailed,
-                "BackupNotConfigured",
-                message,
-            )
-            .with_remedy("run `lakeport admin backup configure ALIAS LOCATION --key-file FILE`")
+            AdminError::new(ErrorClass::PreconditionFailed, "BackupNotConfigured", message)
+                .with_remedy("run `lakeport admin backup configure ALIAS LOCATION --key-file FILE`")
         })
     }
 }
@@ -145,9 +126,7 @@ fn validate(spec: api::BackupSpec, now: TimestampMs) -> Result<Config, Error> {
         parse_duration(every).is_ok_and(|every| (EVERY_MIN..=EVERY_MAX).contains(&every))
     };
     if !every.as_deref().is_none_or(is_valid) {
-        return Err(Error::Invalid(
-            "the interval must be off, or from 1s to 366d".into(),
-        ));
+        return Err(Error::Invalid("the interval must be off, or from 1s to 366d".into()));
     }
     let keep = spec.keep.unwrap_or(DEFAULT_KEEP);
     if !(1..=KEEP_MAX).contains(&keep) {
@@ -169,9 +148,7 @@ fn describe_config(config: Config) -> api::BackupConfig {
     api::BackupConfig {
         location: config.location.to_string(),
         endpoint: config.location.endpoint().map(str::to_owned),
-        key_id: recipient
-            .map(|recipient| recipient.key_id())
-            .unwrap_or_default(),
+        key_id: recipient.map(|recipient| recipient.key_id()).unwrap_or_default(),
         every: config.every,
         keep: config.keep,
     }

@@ -90,12 +90,7 @@ impl Backups {
     async fn unusable_keys(&self, bucket: &Bucket) -> Result<Vec<Bytes>, AdminError> {
         let mut ids = Vec::new();
         for key in self.engine.bucket_keys(bucket).await? {
-            match self
-                .engine
-                .kms()?
-                .presence(&key.master_key, &key.wrapped)
-                .await
-            {
+            match self.engine.kms()?.presence(&key.master_key, &key.wrapped).await {
                 Presence::Present => {}
                 Presence::Missing(_) => ids.push(key.id),
                 Presence::Unknown(why) => {
@@ -113,11 +108,7 @@ impl Backups {
         page: &mut ObjectCheckPage,
     ) -> Result<(), AdminError> {
         page.checked += found.n_objects;
-        let checks: Vec<_> = found
-            .bodies
-            .iter()
-            .map(|body| self.condition(body))
-            .collect();
+        let checks: Vec<_> = found.bodies.iter().map(|body| self.condition(body)).collect();
         let checks = futures::stream::iter(checks).buffered(CHECKS_AT_ONCE);
         let conditions: Vec<Condition> = checks.try_collect().await?;
         let mut conditions = conditions.into_iter();
@@ -128,16 +119,10 @@ impl Backups {
             lost,
             without_key,
         };
-        let mut without_key: BTreeMap<u64, &StoredBody> = found
-            .encrypted
-            .iter()
-            .map(|version| (version.commit_order, version))
-            .collect();
+        let mut without_key: BTreeMap<u64, &StoredBody> =
+            found.encrypted.iter().map(|version| (version.commit_order, version)).collect();
         // The parts of a version follow one another.
-        for parts in found
-            .bodies
-            .chunk_by(|a, b| a.commit_order == b.commit_order)
-        {
+        for parts in found.bodies.chunk_by(|a, b| a.commit_order == b.commit_order) {
             match conditions.by_ref().take(parts.len()).max() {
                 None | Some(Condition::Whole) => {}
                 Some(Condition::Degraded) => page.degraded += 1,
@@ -146,16 +131,12 @@ impl Backups {
                     if without_key.contains_key(&parts[0].commit_order) => {}
                 Some(worst) => {
                     without_key.remove(&parts[0].commit_order);
-                    page.unreadable
-                        .push(describe(&parts[0], worst == Condition::Lost, false));
+                    page.unreadable.push(describe(&parts[0], worst == Condition::Lost, false));
                 }
             }
         }
-        page.unreadable.extend(
-            without_key
-                .into_values()
-                .map(|version| describe(version, false, true)),
-        );
+        page.unreadable
+            .extend(without_key.into_values().map(|version| describe(version, false, true)));
         Ok(())
     }
 
@@ -166,29 +147,16 @@ impl Backups {
         let write = body.write.clone().unwrap_or_default();
         let id = WriteId::from_bytes(&write.write_id);
         let id = id.ok_or_else(|| internal(format!("{} has an invalid write ID", body.key)))?;
-        let write = self
-            .engine
-            .reference(id, PlacementGroupId(write.placement_group));
+        let write = self.engine.reference(id, PlacementGroupId(write.placement_group));
         // Deleted since it was listed.
         let Some(write) = write.await.map_err(failed)? else {
             return Ok(Condition::Whole);
         };
-        let shards = self
-            .engine
-            .census(&write, Depth::Stat)
-            .await
-            .map_err(failed)?;
+        let shards = self.engine.census(&write, Depth::Stat).await.map_err(failed)?;
         let count = |findings: &[ShardFinding]| {
-            shards
-                .iter()
-                .filter(|s| findings.contains(&s.finding))
-                .count()
+            shards.iter().filter(|s| findings.contains(&s.finding)).count()
         };
-        let good = count(&[
-            ShardFinding::Good,
-            ShardFinding::Empty,
-            ShardFinding::OnPrevious,
-        ]);
+        let good = count(&[ShardFinding::Good, ShardFinding::Empty, ShardFinding::OnPrevious]);
         let needed = usize::from(write.geometry().data);
         Ok(match good {
             _ if good == shards.len() => Condition::Whole,
@@ -209,13 +177,7 @@ fn resume(
     };
     let parsed = cursor.split_once('/');
     let parsed = parsed.and_then(|(name, after)| Some((name, hex::decode(after).ok()?)));
-    let invalid = || {
-        AdminError::new(
-            ErrorClass::InvalidInput,
-            "InvalidArgument",
-            "invalid cursor",
-        )
-    };
+    let invalid = || AdminError::new(ErrorClass::InvalidInput, "InvalidArgument", "invalid cursor");
     let (name, after) = parsed.ok_or_else(invalid)?;
     Ok(match view.bucket(name)? {
         // A row key has the ID of its bucket, which may have been deleted and created again.

@@ -126,9 +126,7 @@ impl Backups {
         config: Option<&Config>,
     ) -> Result<Retention, AdminError> {
         let (grace, map) = (GARBAGE_GRACE.try_get(view)?, view.map()?);
-        let free = map
-            .as_ref()
-            .and_then(|map| self.engine.least_free_percent(map));
+        let free = map.as_ref().and_then(|map| self.engine.least_free_percent(map));
         let every = config.and_then(|config| parse_duration(config.every.as_deref()?).ok());
         Ok(Retention {
             grace,

@@ -55,16 +55,11 @@ impl Exports {
     pub(super) const METHOD: &'static str = "export";
 
     pub(super) fn new(node: Arc<ClusterNode>) -> Self {
-        Self {
-            node,
-            backups: Mutex::default(),
-        }
+        Self { node, backups: Mutex::default() }
     }
 
     pub(super) fn release_expired(&self) {
-        self.backups
-            .lock()
-            .retain(|_, lease| lease.renewed.elapsed() < LEASE);
+        self.backups.lock().retain(|_, lease| lease.renewed.elapsed() < LEASE);
     }
 
     pub(super) async fn handle(
@@ -86,9 +81,7 @@ impl Exports {
                 return self.read(id, group, query).await;
             }
             Request::Frame(group, number) => {
-                return self
-                    .read(id, group, move |frozen| frozen.frame(number))
-                    .await;
+                return self.read(id, group, move |frozen| frozen.frame(number)).await;
             }
             Request::Renew => {}
             Request::Release => drop(self.backups.lock().remove(id)),
@@ -100,17 +93,11 @@ impl Exports {
         let export = self.node.export(Plane::Index(group)).await;
         let export = export.map_err(|error| error.to_string())?;
         let export = export.ok_or("it has no up-to-date copy")?;
-        let frozen = Frozen {
-            frames: export.frames(),
-            export,
-            sent: 0,
-            last: Bytes::new(),
-        };
+        let frozen = Frozen { frames: export.frames(), export, sent: 0, last: Bytes::new() };
         let mut backups = self.backups.lock();
-        let lease = backups.entry(id.clone()).or_insert_with(|| Lease {
-            renewed: Instant::now(),
-            groups: BTreeMap::new(),
-        });
+        let lease = backups
+            .entry(id.clone())
+            .or_insert_with(|| Lease { renewed: Instant::now(), groups: BTreeMap::new() });
         lease.groups.insert(group, Arc::new(Mutex::new(frozen)));
         Ok(())
     }
@@ -121,11 +108,8 @@ impl Exports {
         group: IndexGroupId,
         read: impl FnOnce(&mut Frozen) -> Result<Bytes, String> + Send + 'static,
     ) -> Result<Bytes, String> {
-        let frozen = self
-            .backups
-            .lock()
-            .get(id)
-            .and_then(|lease| lease.groups.get(&group).cloned());
+        let frozen =
+            self.backups.lock().get(id).and_then(|lease| lease.groups.get(&group).cloned());
         let frozen = frozen.ok_or("its snapshot is gone")?;
         let reading = tokio::task::spawn_blocking(move || read(&mut frozen.lock()));
         reading.await.map_err(|error| error.to_string())?
@@ -162,9 +146,6 @@ impl Service for Exports {
         let (id, requested): (BackupId, Request) =
             head.map_err(|error| Refusal::NotUnderstood(error.to_string()))?;
         let body = self.handle(&id, requested, request.body).await;
-        Ok(Frame {
-            head: Bytes::new(),
-            body: body.map_err(Refusal::NotNow)?,
-        })
+        Ok(Frame { head: Bytes::new(), body: body.map_err(Refusal::NotNow)? })
     }
 }

@@ -48,11 +48,7 @@ struct Frozen {
 
 impl<'a> Job<'a> {
     pub(super) fn new(backups: &'a Backups, run: &'a Run) -> Self {
-        Self {
-            backups,
-            run,
-            nodes: Mutex::default(),
-        }
+        Self { backups, run, nodes: Mutex::default() }
     }
 
     pub(super) async fn write(
@@ -77,12 +73,7 @@ impl<'a> Job<'a> {
 
     async fn tell_all(&self, request: Request) {
         let nodes = self.nodes.lock().clone();
-        join_all(
-            nodes
-                .iter()
-                .map(|node| self.ask(*node, request, Bytes::new())),
-        )
-        .await;
+        join_all(nodes.iter().map(|node| self.ask(*node, request, Bytes::new()))).await;
     }
 
     async fn stream(&self, repository: &Repository, recipient: &Recipient) -> Result<Summary> {
@@ -182,17 +173,12 @@ impl<'a> Job<'a> {
         let view = ControlView::new(control.rows(), 0)?;
         keys.select(&view.sealing_key()?.key_id)?;
         let map = view.map()?.context("the store is not initialised")?;
-        let holders = map
-            .index_groups
-            .values()
-            .map(|group| self.freeze_group(group, &map));
+        let holders = map.index_groups.values().map(|group| self.freeze_group(group, &map));
         let frozen = Frozen {
             holders: try_join_all(holders).await?.into_iter().collect(),
             control,
             feature_level: map.cluster.feature_level,
-            audit_archive: view
-                .bucket(BucketName::AUDIT_ARCHIVE)?
-                .map(|bucket| bucket.id),
+            audit_archive: view.bucket(BucketName::AUDIT_ARCHIVE)?.map(|bucket| bucket.id),
             sealing_keys: Secret::new(keys.encode()),
         };
         // Otherwise a key range, or a reference across groups, may be in two snapshots or in none.
@@ -218,29 +204,19 @@ impl<'a> Job<'a> {
         group: &IndexGroup,
         map: &ClusterMap,
     ) -> Result<(IndexGroupId, NodeId)> {
-        let is_down = |node: &NodeId| {
-            map.nodes
-                .get(node)
-                .is_none_or(|n| n.state != NodeState::NodeUp)
-        };
+        let is_down =
+            |node: &NodeId| map.nodes.get(node).is_none_or(|n| n.state != NodeState::NodeUp);
         let mut nodes = [&group.voters[..], &group.former_voters[..]].concat();
         nodes.sort_by_key(|node| (*node != self.backups.node.node(), is_down(node)));
         let mut reasons = Vec::new();
         for node in nodes {
             self.nodes.lock().insert(node);
-            match self
-                .ask(node, Request::Freeze(group.id), Bytes::new())
-                .await
-            {
+            match self.ask(node, Request::Freeze(group.id), Bytes::new()).await {
                 Ok(_) => return Ok((group.id, node)),
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        bail!(
-            "no node can provide index group {}: {}",
-            group.id,
-            reasons.join("; ")
-        )
+        bail!("no node can provide index group {}: {}", group.id, reasons.join("; "))
     }
 
     async fn query(
@@ -252,9 +228,7 @@ impl<'a> Job<'a> {
         let node = frozen.holders.get(&group);
         let node = node.with_context(|| format!("there is no index group {group}"))?;
         let query = Bytes::from(IndexMachine::encode_query(query));
-        Ok(IndexMachine::decode_answer(
-            self.insist(*node, Request::Query(group), query).await?,
-        )?)
+        Ok(IndexMachine::decode_answer(self.insist(*node, Request::Query(group), query).await?)?)
     }
 
     async fn insist(&self, node: NodeId, request: Request, body: Bytes) -> Result<Bytes> {
@@ -269,21 +243,13 @@ impl<'a> Job<'a> {
 
     async fn ask(&self, node: NodeId, request: Request, body: Bytes) -> Result<Bytes> {
         let (backups, id) = (self.backups, &self.run.id);
-        let answer = match backups
-            .peers
-            .as_ref()
-            .filter(|_| node != backups.node.node())
-        {
+        let answer = match backups.peers.as_ref().filter(|_| node != backups.node.node()) {
             None => backups.exports.handle(id, request, body).await,
             Some(peers) => {
                 let head = serde_json::to_vec(&(id, request))?.into();
                 let (call, frame) = ((Exports::SERVICE, Exports::METHOD), Frame { head, body });
-                let answer = peers
-                    .call(node, Lane::Calls, call, frame, CALL_TIMEOUT)
-                    .await;
-                answer
-                    .map(|frame| frame.body)
-                    .map_err(|error| error.to_string())
+                let answer = peers.call(node, Lane::Calls, call, frame, CALL_TIMEOUT).await;
+                answer.map(|frame| frame.body).map_err(|error| error.to_string())
             }
         };
         answer.map_err(|why| anyhow!("node {node}: {why}"))

@@ -86,10 +86,7 @@ impl Backups {
         location: &Location,
         id: &BackupId,
     ) -> Result<(), Error> {
-        let Location::S3 {
-            endpoint, bucket, ..
-        } = location
-        else {
+        let Location::S3 { endpoint, bucket, .. } = location else {
             return Ok(());
         };
         for (bucket, key) in places(endpoint, bucket, &repository.first_key(id)) {
@@ -97,11 +94,7 @@ impl Backups {
                 continue;
             };
             let found = match self.engine.bucket(&bucket).await {
-                Ok(bucket) => self
-                    .engine
-                    .head(&GetRequest::new(&bucket, key))
-                    .await
-                    .map(drop),
+                Ok(bucket) => self.engine.head(&GetRequest::new(&bucket, key)).await.map(drop),
                 Err(error) => Err(error),
             };
             match found {
@@ -120,14 +113,10 @@ impl Backups {
 
 /// The buckets and keys that a path-style request can reach: the start of its host may name a bucket too.
 fn places(endpoint: &str, bucket: &str, key: &str) -> Vec<(String, String)> {
-    let host = endpoint
-        .split_once("://")
-        .map_or(endpoint, |(_, host)| host);
+    let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host);
     let dots = host.match_indices('.');
     let hosted = dots.map(|(at, _)| (host[..at].to_owned(), format!("{bucket}/{key}")));
-    hosted
-        .chain([(bucket.to_owned(), key.to_owned())])
-        .collect()
+    hosted.chain([(bucket.to_owned(), key.to_owned())]).collect()
 }
 
 /// Compares devices and inodes, so that links and second mounts hide nothing. `path` need not exist. It blocks.

@@ -40,10 +40,7 @@ impl Backups {
         reported: &mut Option<BackupId>,
     ) -> Result<Round, Failure> {
         let view = self.node.client().control(Freshness::Confirmed).await?;
-        let (config, status) = (
-            self.read::<Option<Config>>(&view)?,
-            self.latest_runs(&view)?,
-        );
+        let (config, status) = (self.read::<Option<Config>>(&view)?, self.latest_runs(&view)?);
         let is_paused = view.is_restore_pending();
         metrics::gauge!("lakeport_restore_pending").set(f64::from(u8::from(is_paused)));
         let now = view.clock().running_time();
@@ -177,10 +174,7 @@ impl Backups {
         let recipient = Recipient::parse(&config.recipient)?;
         let written = async {
             let summary = Job::new(self, run).write(&repository, &recipient).await?;
-            refusal(
-                self.check_written(&repository, &config.location, &run.id)
-                    .await,
-            )?;
+            refusal(self.check_written(&repository, &config.location, &run.id).await)?;
             anyhow::Ok(summary)
         };
         let summary = match written.await {
@@ -201,9 +195,7 @@ impl Backups {
             return Ok(None);
         }
         let retained = repository.retain(&summary, config.keep as usize).await;
-        Ok(retained
-            .err()
-            .map(|error| format!("old backups were not deleted: {error}")))
+        Ok(retained.err().map(|error| format!("old backups were not deleted: {error}")))
     }
 
     /// Ends a run of this node whose result did not reach control state, or whose start was not confirmed.
@@ -226,11 +218,7 @@ pub(super) fn due(config: &Config, status: &Status, now: TimestampMs) -> Option<
     let every = parse_duration(config.every.as_deref()?).ok()?;
     let started = |run: &Option<Run>| run.as_ref().map(|run| TimestampMs(run.started_ms));
     let last = started(&status.last_success).unwrap_or(TimestampMs(config.configured_ms));
-    let next = if is_future(last.0, now) {
-        now
-    } else {
-        last.plus(every)
-    };
+    let next = if is_future(last.0, now) { now } else { last.plus(every) };
     let failed = started(&status.last_failure).filter(|at| !is_future(at.0, now));
     Some(next).max(failed.map(|at| at.plus(every.min(RETRY_AFTER))))
 }

@@ -82,10 +82,7 @@ impl Status {
             })
         };
         if let Some(run) = self.running.take_if(has_stopped) {
-            let error = Some(format!(
-                "node {} stopped before it reported the result",
-                run.node
-            ));
+            let error = Some(format!("node {} stopped before it reported the result", run.node));
             self.last_failure = Some(Run { error, ..run });
         }
         Ok(())
@@ -128,21 +125,14 @@ impl Backups {
             else {
                 return Ok(());
             };
-            let is_race = matches!(
-                refused.reason(),
-                Reason::StaleRevision | Reason::AlreadyExists
-            );
+            let is_race = matches!(refused.reason(), Reason::StaleRevision | Reason::AlreadyExists);
             detail = refused.detail;
             if !is_race {
                 break;
             }
             tokio::time::sleep(PAUSE).await;
         }
-        Err(AdminError::new(
-            ErrorClass::PreconditionFailed,
-            "Conflict",
-            detail,
-        ))
+        Err(AdminError::new(ErrorClass::PreconditionFailed, "Conflict", detail))
     }
 }
 

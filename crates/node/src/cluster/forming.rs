@@ -111,9 +111,7 @@ impl Forming<'_> {
     ) -> Result<Formed> {
         let (formed, mut orders) = self.open();
         let standing = match begun {
-            Some(begun) if !begun.joins => Standing::Prepared {
-                cluster: begun.cluster,
-            },
+            Some(begun) if !begun.joins => Standing::Prepared { cluster: begun.cluster },
             // Who was cut off while it joined begins again: nobody waits for it.
             _ => Standing::Blank,
         };
@@ -185,9 +183,8 @@ impl Forming<'_> {
             Order::Start(cluster, answer) => {
                 let is_ours = offer.standing == Standing::Prepared { cluster };
                 if !is_ours {
-                    let _ = answer.send(Err(format!(
-                        "this node is not prepared for cluster {cluster}"
-                    )));
+                    let _ = answer
+                        .send(Err(format!("this node is not prepared for cluster {cluster}")));
                     return Ok(false);
                 }
                 Bootstrap::end(layouts)?;
@@ -207,9 +204,8 @@ impl Forming<'_> {
         offer: &Offer,
     ) -> Result<bool> {
         let offers = others.iter().filter_map(|(_, o)| o.as_ref().ok());
-        let members: Vec<&Offer> = offers
-            .filter(|o| matches!(o.standing, Standing::Member { .. }))
-            .collect();
+        let members: Vec<&Offer> =
+            offers.filter(|o| matches!(o.standing, Standing::Member { .. })).collect();
         let clusters: BTreeSet<ClusterId> = members
             .iter()
             .filter_map(|o| match o.standing {
@@ -329,12 +325,9 @@ impl Forming<'_> {
     }
 
     async fn send_package(&self, address: &str, package: &Package) -> Result<()> {
-        let sent = self
-            .links
-            .ask(address, PREPARE, encode(package), PREPARE_TIMEOUT);
+        let sent = self.links.ask(address, PREPARE, encode(package), PREPARE_TIMEOUT);
         let sent = sent.await.map_err(|e| anyhow::anyhow!("{e}"));
-        sent.map(drop)
-            .with_context(|| format!("{address} could not format its drives"))
+        sent.map(drop).with_context(|| format!("{address} could not format its drives"))
     }
 }
 
@@ -374,19 +367,14 @@ fn waits_for(nodes: &Others, others: &[ProbeResult], own: &Offer) -> Option<Wait
         ));
     }
     let what = what.join("\n");
-    (!what.is_empty()).then_some(Waiting {
-        what,
-        is_unexpected,
-    })
+    (!what.is_empty()).then_some(Waiting { what, is_unexpected })
 }
 
 /// In what another node was not started as this one was.
 fn difference(other: &Offer, own: &Offer) -> Option<String> {
     if other.feature_level != own.feature_level {
         let [theirs, ours] = [other.feature_level, own.feature_level];
-        return Some(format!(
-            "runs another version (feature level {theirs}, here {ours})"
-        ));
+        return Some(format!("runs another version (feature level {theirs}, here {ours})"));
     }
     if other.list != own.list {
         let (theirs, ours) = (&other.listed, &own.listed);
@@ -429,10 +417,7 @@ mod tests {
             is_secure: false,
             drives: vec!["/mnt/d1".to_owned()],
         };
-        Others {
-            nodes: (1..=3).map(node).collect(),
-            me: 0,
-        }
+        Others { nodes: (1..=3).map(node).collect(), me: 0 }
     }
 
     fn offer() -> Offer {
@@ -480,17 +465,11 @@ mod tests {
 
     #[test]
     fn who_is_silent_is_waited_for() {
-        let silence = |is_unexpected| ProbeFailure {
-            why: "not up".to_owned(),
-            is_unexpected,
-        };
+        let silence = |is_unexpected| ProbeFailure { why: "not up".to_owned(), is_unexpected };
         for is_unexpected in [false, true] {
             let waiting = waiting(Err(silence(is_unexpected))).unwrap();
             let expected = "waiting for other nodes: http://node2:9000 (not up)";
-            assert_eq!(
-                (waiting.what.as_str(), waiting.is_unexpected),
-                (expected, is_unexpected)
-            );
+            assert_eq!((waiting.what.as_str(), waiting.is_unexpected), (expected, is_unexpected));
         }
     }
 }

@@ -32,11 +32,7 @@ impl Admission {
 
     async fn add(&self, wish: &Wish) -> Result<Result<NodeId, String>, MetadataError> {
         if wish.offer.is_witness {
-            let map = self
-                .metadata
-                .control(Freshness::Linearizable)
-                .await?
-                .map()?;
+            let map = self.metadata.control(Freshness::Linearizable).await?.map()?;
             if map.is_none_or(|map| map.cluster.feature_level < PROTECTION) {
                 return Ok(Err(format!(
                     "a witness needs feature level {PROTECTION}\n  fix: upgrade all nodes, and release feature_level.hold"
@@ -70,9 +66,7 @@ impl Admission {
                 why.detail
             )),
             outcome::Kind::Refused(why) => Err(why.detail),
-            other => Err(format!(
-                "unexpected response from the control plane: {other:?}"
-            )),
+            other => Err(format!("unexpected response from the control plane: {other:?}")),
         })
     }
 
@@ -97,10 +91,7 @@ impl Admission {
         for name in AUTHORITIES {
             secrets.extend(view.sealed_secret(name)?.map(|secret| SealedSecretRow {
                 name: secret.name,
-                secret: Some(Sealed {
-                    key_id: secret.sealed_by,
-                    ciphertext: secret.sealed_secret,
-                }),
+                secret: Some(Sealed { key_id: secret.sealed_by, ciphertext: secret.sealed_secret }),
                 ..SealedSecretRow::default()
             }));
         }

@@ -186,9 +186,7 @@ impl Service for JoinService {
                 };
                 Ok(encode(&welcome.map_err(Refusal::NotNow)?))
             }
-            _ if is_member => Err(Refusal::NotNow(
-                "this node is already in a cluster".to_owned(),
-            )),
+            _ if is_member => Err(Refusal::NotNow("this node is already in a cluster".to_owned())),
             PREPARE => {
                 let package = Box::new(decode::<Package>(&request)?);
                 let done = self.pass(|answer| Order::Prepare(package, answer)).await?;

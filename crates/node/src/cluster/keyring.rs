@@ -96,15 +96,11 @@ impl Links {
         let authorities = keyring.open(member.cluster, &member.sealer)?;
         let authorities: Vec<&Authority> = authorities.iter().collect();
         let now = member.clock.wall();
-        self.tls
-            .be_node(member.cluster, member.node, &authorities, now)?;
+        self.tls.be_node(member.cluster, member.node, &authorities, now)?;
         self.certified_ms.store(now.0, Ordering::Relaxed);
         self.keyring.store(Arc::new(keyring));
         // It is the same one for as long as the process runs.
-        let _ = self.me.set(NodeIdentity {
-            cluster: member.cluster,
-            node: member.node,
-        });
+        let _ = self.me.set(NodeIdentity { cluster: member.cluster, node: member.node });
         Ok(())
     }
 
@@ -127,9 +123,7 @@ impl Links {
     async fn renew(&self, member: &Member, metadata: &dyn MetadataClient) -> Result<()> {
         let known = Keyring::clone(&self.keyring.load());
         // A node that nobody speaks with goes on with what it knows: an old certificate may be the reason.
-        let keyring = current_keyring(metadata)
-            .await
-            .unwrap_or_else(|| known.clone());
+        let keyring = current_keyring(metadata).await.unwrap_or_else(|| known.clone());
         let now = member.clock.wall();
         let made = TimestampMs(self.certified_ms.load(Ordering::Relaxed));
         if keyring != known || is_due(made, now) {
@@ -173,9 +167,7 @@ impl Service for KeyringService {
         }
         let names = self.0.load().names();
         let answer = serde_json::to_vec(&names);
-        Ok(Frame::of(
-            answer.map_err(|e| Refusal::NotNow(e.to_string()))?,
-        ))
+        Ok(Frame::of(answer.map_err(|e| Refusal::NotNow(e.to_string()))?))
     }
 }
 
@@ -207,9 +199,7 @@ mod tests {
                 };
                 Ok::<_, ()>((!key.is_empty()).then(|| Bytes::from_static(key.as_bytes())))
             });
-            let expected = expected
-                .iter()
-                .map(|key| Bytes::from_static(key.as_bytes()));
+            let expected = expected.iter().map(|key| Bytes::from_static(key.as_bytes()));
             assert_eq!(read, Ok(Keyring(expected.collect())));
         };
         check(["a", "", ""], &["a"]);

@@ -48,9 +48,7 @@ impl Leaders {
             return Ok(None);
         }
         let peers = self.peers.as_deref();
-        peers
-            .map(Some)
-            .ok_or_else(|| "this is a single-node store".to_owned())
+        peers.map(Some).ok_or_else(|| "this is a single-node store".to_owned())
     }
 }
 

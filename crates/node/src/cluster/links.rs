@@ -79,13 +79,8 @@ impl Links {
             std::net::TcpListener::bind(address)
         })
         .await;
-        let server = Server::bind(
-            address,
-            settings,
-            Arc::clone(&tls),
-            services.clone(),
-            admit(&map),
-        );
+        let server =
+            Server::bind(address, settings, Arc::clone(&tls), services.clone(), admit(&map));
         let server = server.await.map_err(|error| {
             anyhow!(
                 "can't listen on {address} for other nodes: {error}\n  fix: stop the process that uses this port, or \

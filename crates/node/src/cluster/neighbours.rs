@@ -71,10 +71,7 @@ impl Links {
                 };
                 let probed = match address {
                     Ok(address) => self.describe(&address).await,
-                    Err(why) => Err(ProbeFailure {
-                        why,
-                        is_unexpected: false,
-                    }),
+                    Err(why) => Err(ProbeFailure { why, is_unexpected: false }),
                 };
                 (place, probed)
             }
@@ -83,19 +80,11 @@ impl Links {
     }
 
     async fn describe(&self, address: &str) -> Result<Offer, ProbeFailure> {
-        let odd = |why| ProbeFailure {
-            why,
-            is_unexpected: true,
-        };
+        let odd = |why| ProbeFailure { why, is_unexpected: true };
         let call = (SERVICE, DESCRIBE);
-        let requested = self
-            .peers
-            .call_joining(address, call, Frame::default(), ASK_TIMEOUT);
+        let requested = self.peers.call_joining(address, call, Frame::default(), ASK_TIMEOUT);
         let frame = requested.await.map_err(|error| match error {
-            Error::Refused { reason, .. } => ProbeFailure {
-                why: reason,
-                is_unexpected: false,
-            },
+            Error::Refused { reason, .. } => ProbeFailure { why: reason, is_unexpected: false },
             Error::Unreachable { .. } => odd(error.to_string()),
             // What exactly broke is another thing each time.
             Error::Lost { peer, .. } => odd(format!("{peer} closed the connection: check its log")),
@@ -110,9 +99,7 @@ impl Links {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, String> {
-        let call = self
-            .peers
-            .call_joining(address, (SERVICE, method), request, allowed);
+        let call = self.peers.call_joining(address, (SERVICE, method), request, allowed);
         call.await.map_err(|e| e.to_string())
     }
 
@@ -147,20 +134,15 @@ impl Links {
         here: Arc<ClusterNode>,
     ) {
         let state = (self, Arc::new(nodes), here);
-        jobs.every(
-            "peer-discovery",
-            FIND_EVERY,
-            &state,
-            |(links, nodes, here)| async move {
-                let age = here.readiness().control_age;
-                let is_cut_off = age.is_none_or(|age| age > SILENT_FOR);
-                // A node that has not recorded its new address may move again.
-                if is_cut_off || links.peers.has_unrecorded_address() {
-                    links.probe_or_leave(&nodes).await;
-                }
-                Ok(())
-            },
-        );
+        jobs.every("peer-discovery", FIND_EVERY, &state, |(links, nodes, here)| async move {
+            let age = here.readiness().control_age;
+            let is_cut_off = age.is_none_or(|age| age > SILENT_FOR);
+            // A node that has not recorded its new address may move again.
+            if is_cut_off || links.peers.has_unrecorded_address() {
+                links.probe_or_leave(&nodes).await;
+            }
+            Ok(())
+        });
     }
 
     /// Ends the process when this node does not belong to the others.
@@ -205,9 +187,7 @@ impl Links {
                 }
                 Standing::Member { cluster, .. } => strangers.push((name, cluster)),
                 Standing::Blank | Standing::Prepared { .. } => {
-                    problems
-                        .missing
-                        .push(format!("{name} (its drives are empty)"));
+                    problems.missing.push(format!("{name} (its drives are empty)"));
                 }
             }
         }
@@ -248,8 +228,7 @@ async fn cluster_address(apis: &reqwest::Client, origin: &str) -> Result<String,
     let answer = apis.get(format!("{origin}/_lakeport/peer")).send().await;
     let answer = answer.map_err(|error| not_there(&error))?;
     let info = answer.json::<PeerInfo>().await;
-    info.map(|info| info.cluster_address)
-        .map_err(|_| "not a Lakeport cluster node".to_owned())
+    info.map(|info| info.cluster_address).map_err(|_| "not a Lakeport cluster node".to_owned())
 }
 
 /// Why an API does not answer, in an operator's words.

@@ -122,9 +122,7 @@ impl NodeUrl {
             "https" => true,
             other => bail!("'{text}': {other} is neither http nor https"),
         };
-        let host = url
-            .host_str()
-            .with_context(|| format!("'{text}' has no host"))?;
+        let host = url.host_str().with_context(|| format!("'{text}' has no host"))?;
         // The usual ones count as none, unless they are written out.
         let usual = url.port_or_known_default();
         let written = usual.filter(|port| text.contains(&format!(":{port}/")));
@@ -270,10 +268,7 @@ mod tests {
     #[test]
     fn paths_are_one_node_and_addresses_are_several() {
         let alone = parse(&["/data/d{1...2}"]).unwrap();
-        assert_eq!(
-            alone,
-            NodeList::Alone(vec!["/data/d1".into(), "/data/d2".into()])
-        );
+        assert_eq!(alone, NodeList::Alone(vec!["/data/d1".into(), "/data/d2".into()]));
         let many = nodes(&["http://node{1...2}.lake:9000/mnt/d{1...3}"]);
         assert_eq!(many.len(), 2);
         assert_eq!(many[1].origin, "http://node2.lake:9000");
@@ -287,16 +282,10 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused() {
         for bad in [&["http:/a:9000/d"][..], &["a:9000/d"], &["[::1]:9000/d"]] {
-            assert!(
-                parse(bad).is_err(),
-                "{bad:?}: a folder would become a store"
-            );
+            assert!(parse(bad).is_err(), "{bad:?}: a folder would become a store");
         }
         let alone = parse(&["./a:1/d", "b/c:2"]).unwrap();
-        assert_eq!(
-            alone,
-            NodeList::Alone(vec!["./a:1/d".into(), "b/c:2".into()])
-        );
+        assert_eq!(alone, NodeList::Alone(vec!["./a:1/d".into(), "b/c:2".into()]));
         for bad in [
             &["http://a:9000/d", "/data"][..],
             &["http://a/d"],
@@ -357,13 +346,7 @@ mod tests {
     fn lists_are_compared_whole() {
         let of = |words: &[&str]| find_me(nodes(words), None).unwrap().digest();
         let one = of(&["http://127.0.0.1:9000/a", "http://192.0.2.1:9000/a"]);
-        assert_eq!(
-            one,
-            of(&["http://127.0.0.1:9000/a", "http://192.0.2.1:9000/a"])
-        );
-        assert_ne!(
-            one,
-            of(&["http://127.0.0.1:9000/a", "http://192.0.2.1:9000/b"])
-        );
+        assert_eq!(one, of(&["http://127.0.0.1:9000/a", "http://192.0.2.1:9000/a"]));
+        assert_ne!(one, of(&["http://127.0.0.1:9000/a", "http://192.0.2.1:9000/b"]));
     }
 }

@@ -188,11 +188,7 @@ async fn make_on(
         }
         Err(why) => {
             let message = format!("the drive's node {node} does not respond: {why}");
-            Err(AdminError::new(
-                ErrorClass::Unavailable,
-                "NodeUnreachable",
-                message,
-            ))
+            Err(AdminError::new(ErrorClass::Unavailable, "NodeUnreachable", message))
         }
     }
 }

@@ -50,11 +50,7 @@ impl Forming<'_> {
                     Err(error) if error.is::<MetadataLost>() => {}
                     opened => {
                         let absent = absent.into_iter().map(|(layout, _)| layout).collect();
-                        return opened.map(|kv| Reopened {
-                            present,
-                            absent,
-                            kv,
-                        });
+                        return opened.map(|kv| Reopened { present, absent, kv });
                     }
                 }
             }
@@ -113,10 +109,7 @@ impl Forming<'_> {
         let mut failure = "no other node of this store is running".to_owned();
         while let Some((_, address)) = members.find(|(theirs, _)| *theirs == cluster) {
             let requested = self.links.ask(address, REJOIN, encode(&wish), JOIN_TIMEOUT);
-            match requested
-                .await
-                .map(|frame| serde_json::from_slice(&frame.head))
-            {
+            match requested.await.map(|frame| serde_json::from_slice(&frame.head)) {
                 Ok(Ok(Welcome::Taken(package))) => return Ok(*package),
                 Ok(Ok(Welcome::Refused(why))) => bail!("{why}"),
                 Ok(Err(error)) => failure = error.to_string(),
@@ -152,10 +145,7 @@ impl Forming<'_> {
             path: layout.mount.clone(),
             id: identity.drive,
         });
-        let wish = Wish {
-            offer: self.offer(Standing::Blank, &[])?,
-            drives: drives.collect(),
-        };
+        let wish = Wish { offer: self.offer(Standing::Blank, &[])?, drives: drives.collect() };
         Ok((cluster, wish))
     }
 }
@@ -220,9 +210,7 @@ impl Admission {
                 Ok((NodeId(added.node_id), drives.collect()))
             }
             outcome::Kind::Refused(why) => Err(why.detail),
-            other => Err(format!(
-                "unexpected response from the control plane: {other:?}"
-            )),
+            other => Err(format!("unexpected response from the control plane: {other:?}")),
         })
     }
 }

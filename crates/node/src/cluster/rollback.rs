@@ -88,20 +88,14 @@ pub(super) struct EvidenceService {
 
 impl EvidenceService {
     pub(super) fn new(raft: &PeerService, map: &Arc<ArcSwapOption<ClusterMap>>) -> Arc<Self> {
-        Arc::new(Self {
-            raft: raft.clone(),
-            map: Arc::clone(map),
-            flushed: Mutex::default(),
-        })
+        Arc::new(Self { raft: raft.clone(), map: Arc::clone(map), flushed: Mutex::default() })
     }
 
     /// Keeps the furthest position of a node, and returns it.
     fn note(&self, node: NodeId, reported: Option<Position>) -> Option<Position> {
         let mut flushed = self.flushed.lock();
         if let Some(reported) = reported
-            && flushed
-                .get(&node)
-                .is_none_or(|known| !reported.is_behind(known))
+            && flushed.get(&node).is_none_or(|known| !reported.is_behind(known))
         {
             flushed.insert(node, reported);
         }

@@ -42,17 +42,13 @@ impl AuthorityRotation for Rotation {
     /// Goes on where an earlier attempt was cut off.
     async fn rotate(&self) -> Result<String, AdminError> {
         let authority = self.row(AUTHORITY).await?.ok_or_else(|| {
-            refuse(
-                "NoAuthority",
-                "a single-node store has no certificate authority",
-            )
+            refuse("NoAuthority", "a single-node store has no certificate authority")
         })?;
         let next = self.row(NEXT).await?;
         let former = self.row(FORMER).await?;
         let is_same = |row: &Option<Row>| row.as_ref().is_none_or(|row| row.key == authority.key);
         if is_same(&next) && is_same(&former) {
-            self.put(NEXT, self.new_key(&authority)?, next.as_ref())
-                .await?;
+            self.put(NEXT, self.new_key(&authority)?, next.as_ref()).await?;
         }
         if !is_same(&next) || is_same(&former) {
             self.exchange().await?;
@@ -76,14 +72,10 @@ impl Rotation {
     async fn forget_former(&self) -> Result<String, AdminError> {
         let authority = self.must(AUTHORITY).await?;
         let name = name_of(&authority.key);
-        self.all_nodes(&|names| names.first() == Some(&name))
-            .await?;
+        self.all_nodes(&|names| names.first() == Some(&name)).await?;
         let former = self.row(FORMER).await?;
         self.put(FORMER, authority, former.as_ref()).await?;
-        tracing::info!(
-            authority = name,
-            "rotated the cluster's certificate authority"
-        );
+        tracing::info!(authority = name, "rotated the cluster's certificate authority");
         Ok(name)
     }
 
@@ -91,21 +83,12 @@ impl Rotation {
         let made = Authority::new(&authority_name(self.member.cluster));
         let made = made.map_err(|e| refuse("NoAuthority", &e.to_string()))?;
         let key = self.member.sealer.sealed(AUTHORITY, made.key().expose());
-        Ok(Row {
-            key: key.ciphertext,
-            sealed_by: key.key_id,
-            ..like.clone()
-        })
+        Ok(Row { key: key.ciphertext, sealed_by: key.key_id, ..like.clone() })
     }
 
     async fn must(&self, name: &str) -> Result<Row, AdminError> {
         let row = self.row(name).await?;
-        row.ok_or_else(|| {
-            refuse(
-                "Conflict",
-                "the certificate authority was changed concurrently",
-            )
-        })
+        row.ok_or_else(|| refuse("Conflict", "the certificate authority was changed concurrently"))
     }
 
     async fn row(&self, name: &str) -> Result<Option<Row>, AdminError> {
@@ -128,10 +111,7 @@ impl Rotation {
         };
         let put = Command::PutSealedSecret(PutSealedSecret {
             name: name.to_owned(),
-            secret: Some(Sealed {
-                key_id: row.sealed_by,
-                ciphertext: row.key,
-            }),
+            secret: Some(Sealed { key_id: row.sealed_by, ciphertext: row.key }),
             based_on,
         });
         match self.metadata.propose_control(put).await? {
@@ -183,13 +163,8 @@ impl Rotation {
             return Some(self.links.keyring.load().names());
         }
         let peers = &self.links.peers;
-        let requested = peers.call(
-            node,
-            Lane::Calls,
-            (SERVICE, TELL),
-            Frame::default(),
-            ASK_TIMEOUT,
-        );
+        let requested =
+            peers.call(node, Lane::Calls, (SERVICE, TELL), Frame::default(), ASK_TIMEOUT);
         let answer = requested.await.ok()?;
         serde_json::from_slice(&answer.head).ok()
     }

@@ -17,10 +17,7 @@ pub(super) fn devices_of(
     let (mut on_drives, mut others) = (BTreeSet::new(), BTreeSet::new());
     for dir in dirs.iter().filter_map(|dir| dir.canonicalize().ok()) {
         let holds = |(_, layout): &&(DriveId, Layout)| {
-            let is_inside = layout
-                .mount
-                .canonicalize()
-                .is_ok_and(|m| dir.starts_with(m));
+            let is_inside = layout.mount.canonicalize().is_ok_and(|m| dir.starts_with(m));
             device(&layout.mount) == device(&dir) && (is_inside || !folders_are_drives)
         };
         match drives.iter().find(holds) {

@@ -98,10 +98,7 @@ impl MetaKeeper {
         self.follow_map(freshness).await;
         let kv = Arc::clone(&self.kv);
         let report = tokio::task::spawn_blocking(move || kv.report()).await?;
-        let (map, needed) = self
-            .known
-            .clone()
-            .ok_or("the cluster map is not known yet")?;
+        let (map, needed) = self.known.clone().ok_or("the cluster map is not known yet")?;
         let drives = self.own_drives(&map);
         self.adopt_all(&drives, &report).await;
         match self.named.is_empty() {

@@ -105,11 +105,7 @@ mod tests {
                 'x' => (Held::Broken, true, false),
                 _ => (Held::Nothing, true, false),
             };
-            Site {
-                held,
-                may_keep,
-                may_take,
-            }
+            Site { held, may_keep, may_take }
         };
         let parsed: Vec<Site> = sites.chars().map(site).collect();
         let marks = choose(needed, &parsed).into_iter();

@@ -114,9 +114,7 @@ impl MetaStore<'_> {
         let drives = self.present.iter();
         let written = drives.map(|layout| write_superseded(&layout.node(), &content));
         // One is enough: a drive that fails here would not stop the others from serving.
-        let written = written
-            .reduce(|a, b| a.or(b))
-            .context("no drive is present")?;
+        let written = written.reduce(|a, b| a.or(b)).context("no drive is present")?;
         written.context("no drive is writable")
     }
 

@@ -24,19 +24,14 @@ fn plain(markdown: &str) -> String {
     let mut parts = markdown.trim_start_matches("gauge: ").split("](");
     let first = parts.next().unwrap_or_default();
     let rest = parts.map(|part| part.split_once(')').map_or(part, |(_, after)| after));
-    std::iter::once(first)
-        .chain(rest)
-        .collect::<String>()
-        .replace(['[', '`', '\\'], "")
+    std::iter::once(first).chain(rest).collect::<String>().replace(['[', '`', '\\'], "")
 }
 
 /// Puts a `HELP` line before each `TYPE` line.
 pub(super) fn with_help(metrics: &str) -> String {
     let mut text = String::with_capacity(metrics.len() + MANUAL.len());
     for line in metrics.split_inclusive('\n') {
-        let name = line
-            .strip_prefix("# TYPE ")
-            .and_then(|rest| rest.split(' ').next());
+        let name = line.strip_prefix("# TYPE ").and_then(|rest| rest.split(' ').next());
         if let Some((name, help)) = name.and_then(|name| HELP.get_key_value(name)) {
             let _ = writeln!(text, "# HELP {name} {help}");
         }

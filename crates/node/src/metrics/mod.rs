@@ -17,10 +17,7 @@ pub(crate) fn metrics(
     duties: &Arc<dyn Duties>,
     clock: Arc<dyn Clock>,
 ) -> Metrics {
-    let (health, usage) = (
-        Arc::clone(health),
-        Usage::new(engine.clone(), Arc::clone(duties)),
-    );
+    let (health, usage) = (Arc::clone(health), Usage::new(engine.clone(), Arc::clone(duties)));
     Arc::new(move || {
         let (health, usage) = (Arc::clone(&health), Arc::clone(&usage));
         let jobs = health.jobs.metrics(clock.wall());

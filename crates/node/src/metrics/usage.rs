@@ -68,10 +68,7 @@ impl Usage {
             let _ = timeout(WAIT, count).await;
         }
         let last = self.last.lock();
-        let mut own = last
-            .0
-            .iter()
-            .filter(|bucket| self.duties.tends(bucket.group));
+        let mut own = last.0.iter().filter(|bucket| self.duties.tends(bucket.group));
         let mut rows: Vec<_> = own
             .by_ref()
             .take(LABELS_MAX)
@@ -109,12 +106,7 @@ impl Usage {
 
     async fn count_all(&self, began: Instant) -> Result<Vec<Counted>, Error> {
         let mut counted = Vec::new();
-        for entry in self
-            .engine
-            .list_buckets("", None, usize::MAX, |_| true)
-            .await?
-            .buckets
-        {
+        for entry in self.engine.list_buckets("", None, usize::MAX, |_| true).await?.buckets {
             // The store's own buckets have names that users can't give.
             let Ok(name) = BucketName::new(&entry.name) else {
                 continue;
@@ -122,11 +114,7 @@ impl Usage {
             let bucket = self.engine.bucket(&name).await?;
             if self.duties.tends(bucket.group) {
                 let counts = self.count(&bucket, began).await?;
-                counted.push(Counted {
-                    name: entry.name,
-                    group: bucket.group,
-                    counts,
-                });
+                counted.push(Counted { name: entry.name, group: bucket.group, counts });
             }
         }
         counted.sort_by_key(|bucket| Reverse(bucket.counts.bytes));
@@ -146,11 +134,7 @@ impl Usage {
                 max_keys: 1_000,
             };
             let page = self.engine.list_versions(&request).await?;
-            for version in page
-                .versions
-                .iter()
-                .filter(|version| !version.delete_marker)
-            {
+            for version in page.versions.iter().filter(|version| !version.delete_marker) {
                 counts.objects += u64::from(version.is_latest);
                 counts.versions += 1;
                 counts.bytes += version.size;

@@ -34,10 +34,7 @@ impl OpenNode {
         let mut layouts = Vec::new();
         for path in paths {
             let layout = Layout::new(std::path::absolute(path).map_err(Error::failed)?);
-            match layout
-                .occupancy()
-                .map_err(|error| unusable(&layout, &error.into()))?
-            {
+            match layout.occupancy().map_err(|error| unusable(&layout, &error.into()))? {
                 Occupancy::Ours => layouts.push(layout),
                 _ => continue,
             }
@@ -52,12 +49,8 @@ impl OpenNode {
         let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
         let identity = opener.identify(first).await;
         let cluster = identity.map_err(|error| unusable(first, &error))?.cluster;
-        let mut open = Self {
-            opener,
-            cluster,
-            drives: Vec::new(),
-            meta_dirs: node.meta_dirs.clone(),
-        };
+        let mut open =
+            Self { opener, cluster, drives: Vec::new(), meta_dirs: node.meta_dirs.clone() };
         for layout in layouts {
             match open.opener.drive(&layout, cluster).await {
                 Ok(drive) => open.drives.push((layout, drive)),
@@ -77,17 +70,11 @@ impl OpenNode {
     pub(super) async fn survey(&self) -> Result<Survey, Error> {
         let mut drives = Vec::new();
         for (layout, drive) in &self.drives {
-            drives.push(
-                survey_drive(layout, drive)
-                    .await
-                    .map_err(|error| unusable(layout, &error))?,
-            );
+            drives
+                .push(survey_drive(layout, drive).await.map_err(|error| unusable(layout, &error))?);
         }
         drives.sort_by_key(|drive| drive.id);
-        let mut dirs = self
-            .layouts()
-            .map(Layout::meta)
-            .chain(self.meta_dirs.iter().cloned());
+        let mut dirs = self.layouts().map(Layout::meta).chain(self.meta_dirs.iter().cloned());
         Ok(Survey {
             cluster: self.cluster,
             taken_ms: SystemClock::new().wall().0,

@@ -76,23 +76,16 @@ pub(super) async fn validate(
 /// with another backup or other surveys, has other rows at the same log positions; this way it can't connect at all.
 pub(super) fn replace_authority(plan: &mut Plan, keys: &SealingKeys) -> Result<()> {
     let key_id = plan.rows.sealing_key.as_ref();
-    let key_id = key_id
-        .map_or(FIRST_SEALING_KEY, |row| &row.key_id)
-        .to_owned();
+    let key_id = key_id.map_or(FIRST_SEALING_KEY, |row| &row.key_id).to_owned();
     keys.select(&key_id)?;
-    let seed = keys
-        .sealer()
-        .derive(&format!("authority of restore {}", hex::encode(plan.hash)));
+    let seed = keys.sealer().derive(&format!("authority of restore {}", hex::encode(plan.hash)));
     // All nodes need the same ciphertext. The nonce differs between plans, as the plaintext does.
-    let nonces = SeededRandom::new(u64::from_be_bytes(
-        *plan.hash.first_chunk().context("short hash")?,
-    ));
+    let nonces =
+        SeededRandom::new(u64::from_be_bytes(*plan.hash.first_chunk().context("short hash")?));
     let sealer = Sealer::new(&keys.current(), Arc::new(nonces));
     let sealed = Sealed {
         key_id,
-        ciphertext: sealer
-            .seal(AUTHORITY, &[ED25519_PREFIX, seed.expose()].concat())
-            .into(),
+        ciphertext: sealer.seal(AUTHORITY, &[ED25519_PREFIX, seed.expose()].concat()).into(),
     };
     let rows = plan.rows.sealed_secrets.values_mut();
     for row in rows.filter(|row| row.name.starts_with(AUTHORITY)) {
@@ -111,18 +104,12 @@ pub(super) async fn apply(
     keys: &SealingKeys,
 ) -> Result<()> {
     let layouts: Vec<Layout> = node.layouts().cloned().collect();
-    let store = MetaStore {
-        opener: &node.opener,
-        named: &node.meta_dirs,
-        present: &layouts,
-    };
+    let store = MetaStore { opener: &node.opener, named: &node.meta_dirs, present: &layouts };
     let kv = store.create(COPIES)?;
     let mut import = Import::new(kv.as_ref())?;
 
     let index_groups = reader.summary().index_groups.clone();
-    let rows = index_groups
-        .iter()
-        .filter_map(|group| plan.rows.index_groups.get(group));
+    let rows = index_groups.iter().filter_map(|group| plan.rows.index_groups.get(group));
     let own: Vec<_> = rows.filter(|row| row.voters.contains(&me)).collect();
     let wanted: BTreeSet<u32> = own.iter().map(|row| row.index_group).collect();
     let take = |plane: Plane, key: &[u8], value: Bytes| match plane.number() {
@@ -142,10 +129,7 @@ pub(super) async fn apply(
         import.put(Plane::Control, key, value.as_deref())?;
     }
     let everyone: BTreeSet<u64> = plan.nodes.keys().copied().collect();
-    import.finish_group(
-        Plane::Control,
-        &start(plan, &plan.control_voters, &everyone),
-    )?;
+    import.finish_group(Plane::Control, &start(plan, &plan.control_voters, &everyone))?;
     for row in own {
         let plane = Plane::Index(IndexGroupId(row.index_group));
         let changes = restore_changes(import.rows(plane)?.as_ref(), |last| plan.skip(last))?;
@@ -165,29 +149,18 @@ pub(super) async fn apply(
         write_sealing_key(&layout.node(), keys)?;
         marker.write(layout)?;
     }
-    Ok(import.finish(NodeIdentity {
-        cluster: node.cluster,
-        node: NodeId(me),
-    })?)
+    Ok(import.finish(NodeIdentity { cluster: node.cluster, node: NodeId(me) })?)
 }
 
 /// The server adds the copies that its layout asks for.
 const COPIES: usize = 2;
 
 fn start(plan: &Plan, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> GroupStart {
-    let address = |id: &u64| {
-        plan.rows
-            .nodes
-            .get(id)
-            .map(|node| node.cluster_address.clone())
-    };
+    let address = |id: &u64| plan.rows.nodes.get(id).map(|node| node.cluster_address.clone());
     GroupStart {
         position: plan.floor,
         stamp: TimestampMs(plan.rows.counters.last_stamp_ms),
         voters: voters.clone(),
-        members: members
-            .iter()
-            .map(|id| (*id, address(id).unwrap_or_default()))
-            .collect(),
+        members: members.iter().map(|id| (*id, address(id).unwrap_or_default())).collect(),
     }
 }

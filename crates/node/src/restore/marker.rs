@@ -65,12 +65,8 @@ mod tests {
         let marker: Marker = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&marker).unwrap(), golden);
         let is_stray = |placement_group, index_group, incarnation| {
-            let write = WriteId {
-                group: IndexGroupId(index_group),
-                epoch: 1,
-                incarnation,
-                counter: 1,
-            };
+            let write =
+                WriteId { group: IndexGroupId(index_group), epoch: 1, incarnation, counter: 1 };
             marker.is_stray(PlacementGroupId(placement_group), write)
         };
         assert!(is_stray(65, 1, 999) && is_stray(1, 3, 999));

@@ -84,10 +84,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     let mut markers = node.layouts().filter_map(Marker::read);
     if markers.any(|marker| marker.plan == plan.id()) {
         let remedy = "start the node; to restore again, stop all nodes and survey them again";
-        return Err(Error::refused(
-            "this node was already restored with these surveys",
-            remedy,
-        ));
+        return Err(Error::refused("this node was already restored with these surveys", remedy));
     }
     for (key, value) in plan.rows.encode() {
         control.load(&key, &value).map_err(Error::failed)?;
@@ -112,23 +109,13 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
             Error::Failed(format!("{error:#}; the node is not restored: run the command again with --overwrite-metadata"))
         })?;
     }
-    Ok(Report {
-        backup,
-        plan: plan.id(),
-        node: me,
-        findings: plan.findings,
-        replayed,
-    })
+    Ok(Report { backup, plan: plan.id(), node: me, findings: plan.findings, replayed })
 }
 
 /// The ID of this node. Its drives must be as its survey says.
 fn find_own(plan: &Plan, own: &Survey) -> Result<u64, Error> {
-    let has_drive = |survey: &Survey| {
-        survey
-            .drives
-            .iter()
-            .any(|d| own.drives.iter().any(|o| o.id == d.id))
-    };
+    let has_drive =
+        |survey: &Survey| survey.drives.iter().any(|d| own.drives.iter().any(|o| o.id == d.id));
     match plan.nodes.iter().find(|(_, survey)| has_drive(survey)) {
         Some((id, survey)) if survey.drives == own.drives => Ok(*id),
         Some(_) => Err(Error::refused(
@@ -143,20 +130,11 @@ fn find_own(plan: &Plan, own: &Survey) -> Result<u64, Error> {
 }
 
 fn check(plan: &Plan, request: &Request, own: &Survey) -> Result<(), Error> {
-    let list = |nodes: &[u64]| {
-        nodes
-            .iter()
-            .map(u64::to_string)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
+    let list = |nodes: &[u64]| nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let findings = &plan.findings;
     if !findings.missing_nodes.is_empty() && !request.allow_missing_nodes {
         return Err(Error::refused(
-            format!(
-                "the backup has nodes without a survey: {}",
-                list(&findings.missing_nodes)
-            ),
+            format!("the backup has nodes without a survey: {}", list(&findings.missing_nodes)),
             "run `lakeport admin backup survey` on every node and pass all files with --survey; add \
              --allow-missing-nodes if these nodes are gone for good",
         ));

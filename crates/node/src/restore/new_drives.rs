@@ -23,19 +23,14 @@ pub(super) async fn format(request: &Request, node: Option<u64>) -> Result<NewDr
     let (cluster, level) = (reader.summary().cluster, reader.summary().feature_level);
     if level > FEATURE_LEVEL {
         let message = format!("backup {id} is of a later version");
-        return Err(Error::refused(
-            message,
-            "restore it with the version that made it",
-        ));
+        return Err(Error::refused(message, "restore it with the version that made it"));
     }
     let (mut control, mut locks) = (OfflineControl::default(), LockReplay::default());
     let rows = import::validate(&mut reader, &mut control, &mut locks).await?;
     let paths =
         expand_all(&request.node.drives).map_err(|error| Error::Invalid(format!("{error:#}")))?;
     let paths = paths.iter().map(std::path::absolute);
-    let paths = paths
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(Error::failed)?;
+    let paths = paths.collect::<Result<Vec<_>, _>>().map_err(Error::failed)?;
     let found = drives_of_node(id, &rows, node, paths)?;
     let opener = Opener::new(IoChoice::Auto, Arc::new(SystemRandom));
     let mut empty = Vec::new();

@@ -74,9 +74,8 @@ async fn sweep(drive: &Arc<Drive>, layout: Layout, plan: &str) -> Result<()> {
             };
             after = Some(last.write);
             let shards = listed.iter().map(|(shard, _)| *shard);
-            let stray: Vec<_> = shards
-                .filter(|shard| marker.is_stray(group, shard.write))
-                .collect();
+            let stray: Vec<_> =
+                shards.filter(|shard| marker.is_stray(group, shard.write)).collect();
             if !stray.is_empty() {
                 drive.delete(&stray).await?;
             }

@@ -60,14 +60,8 @@ fn read_file(path: &Path) -> Result<Vec<Key>> {
     // The parser's message may quote the file.
     let file = serde_json::from_slice::<KeyFile>(&std::fs::read(path)?).ok();
     let entries = match file.context("damaged")? {
-        KeyFile {
-            version: 1,
-            first: Some(first),
-            ..
-        } => vec![first],
-        KeyFile {
-            version: 2, keys, ..
-        } if !keys.is_empty() => keys,
+        KeyFile { version: 1, first: Some(first), .. } => vec![first],
+        KeyFile { version: 2, keys, .. } if !keys.is_empty() => keys,
         _ => bail!("damaged, or written by a newer version"),
     };
     let parse = |entry: Entry| {
@@ -88,11 +82,9 @@ fn encode(mut keys: Vec<Key>) -> Vec<u8> {
         check: check_of(key.expose()),
     };
     let file = match &keys[..] {
-        [(id, key)] if id == FIRST_SEALING_KEY => KeyFile {
-            version: 1,
-            first: Some(entry(None, key)),
-            ..KeyFile::default()
-        },
+        [(id, key)] if id == FIRST_SEALING_KEY => {
+            KeyFile { version: 1, first: Some(entry(None, key)), ..KeyFile::default() }
+        }
         keys => KeyFile {
             version: 2,
             keys: keys.iter().map(|(id, key)| entry(Some(id), key)).collect(),
@@ -125,8 +117,7 @@ impl KeyFiles {
     /// Writes what differs. Returns the number of open drives that are up to date, and of those that are not.
     pub(super) async fn sync(&mut self, keys: &SealingKeys, drives: &DriveSet) -> (usize, usize) {
         let (content, open) = (encode(keys.all()), drives.open_drives());
-        self.written
-            .retain(|drive, _| open.iter().any(|(id, _)| id == drive));
+        self.written.retain(|drive, _| open.iter().any(|(id, _)| id == drive));
         for (id, layout) in &open {
             if self.written.get(id) == Some(&content) || self.writing.contains_key(id) {
                 continue;

@@ -30,10 +30,7 @@ impl SealingKeys {
         let sealer = Sealer::new(&key.1, Arc::new(SystemRandom));
         let keys = vec![key];
         sealer.set_keys(&keys);
-        Self {
-            keys: Arc::new(Mutex::new(keys)),
-            sealer: Arc::new(sealer),
-        }
+        Self { keys: Arc::new(Mutex::new(keys)), sealer: Arc::new(sealer) }
     }
 
     /// Parses what [`Self::encode`] wrote.
@@ -94,10 +91,7 @@ impl SealingKeys {
     pub(super) fn next(&self, random: &dyn Randomness) -> Key {
         let last = self.all().iter().map(|(id, _)| generation(id)).max();
         let key = random_key(random);
-        (
-            format!("{}-{}", last.unwrap_or(0) + 1, check_of(key.expose())),
-            key,
-        )
+        (format!("{}-{}", last.unwrap_or(0) + 1, check_of(key.expose())), key)
     }
 
     /// Whether [`Self::prune`] would drop a key.
@@ -178,16 +172,10 @@ mod tests {
         keys.add(rival);
         let third = keys.next(&random);
         keys.add(third.clone());
-        assert_eq!(
-            SealingKeys::decode(&keys.encode()).unwrap().all(),
-            keys.all()
-        );
+        assert_eq!(SealingKeys::decode(&keys.encode()).unwrap().all(), keys.all());
         assert_eq!(keys.sealer().key_id(), "1");
 
-        let mut row = SealingKeyRow {
-            key_id: second.0.clone(),
-            ..SealingKeyRow::default()
-        };
+        let mut row = SealingKeyRow { key_id: second.0.clone(), ..SealingKeyRow::default() };
         keys.select(&row.key_id).unwrap();
         keys.prune(&row);
         keys.forget_pruned();

@@ -19,11 +19,7 @@ pub(super) async fn reseal_all(
     sealer: &Sealer,
     key_id: &str,
 ) -> Result<()> {
-    let pass = Pass {
-        metadata,
-        sealer,
-        key_id,
-    };
+    let pass = Pass { metadata, sealer, key_id };
     // A row that changes during a pass is skipped, and found by the next one. No new row has a former key.
     while pass.run().await? > 0 {}
     pass.propose(Vec::new(), true).await
@@ -70,11 +66,7 @@ impl Pass<'_> {
         let secrets = view.sealed_secrets()?.into_iter();
         for secret in secrets.filter(|secret| secret.sealed_by != self.key_id) {
             let is_authority = secret.name.starts_with(AUTHORITY);
-            let purpose = if is_authority {
-                AUTHORITY
-            } else {
-                &secret.name
-            };
+            let purpose = if is_authority { AUTHORITY } else { &secret.name };
             let entry = known.entry(secret.sealed_secret.clone());
             let ciphertext = entry.or_insert_with(|| self.reseal(purpose, &secret.sealed_secret));
             resealed.extend(ciphertext.clone().map(|ciphertext| ResealedSecret {

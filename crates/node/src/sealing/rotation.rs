@@ -197,8 +197,7 @@ impl SealingKeyRotation for KeyRotation {
         let finish = async {
             // So that they seal with the new key at once. One that fails follows within a second.
             self.ask(&nodes, FOLLOW, "").await;
-            self.follow(&self.node.client().control(Freshness::Linearizable).await?)
-                .await?;
+            self.follow(&self.node.client().control(Freshness::Linearizable).await?).await?;
             self.reseal(&key_id).await
         };
         finish.await.map_err(|error: anyhow::Error| {
@@ -228,11 +227,8 @@ impl Service for KeyRotation {
         if caller == Caller::Joining {
             return Err(Refusal::NotAllowed("only members may call this"));
         }
-        let done = self
-            .handle(method, &String::from_utf8_lossy(&request.head))
-            .await;
-        done.map(|()| Frame::default())
-            .map_err(|error| Refusal::NotNow(format!("{error:#}")))
+        let done = self.handle(method, &String::from_utf8_lossy(&request.head)).await;
+        done.map(|()| Frame::default()).map_err(|error| Refusal::NotNow(format!("{error:#}")))
     }
 }
 

@@ -89,9 +89,7 @@ impl Engine {
                 settings,
             };
             self.finish_create(&intent).await?;
-            let handle = self
-                .handle_of(&request.name, intent.id, intent.group)
-                .await?;
+            let handle = self.handle_of(&request.name, intent.id, intent.group).await?;
             handle.ok_or_else(|| no_such_bucket(&request.name))
         })
     }
@@ -120,10 +118,7 @@ impl Engine {
         match self.propose_bucket_change(finish).await? {
             Begun::Bucket(_) => Ok(()),
             Begun::Exists | Begun::Busy | Begun::Gone => Err(Error::Unavailable {
-                what: format!(
-                    "bucket '{}' is being changed by another request",
-                    intent.name
-                ),
+                what: format!("bucket '{}' is being changed by another request", intent.name),
             }),
         }
     }
@@ -141,9 +136,7 @@ impl Engine {
                 Reason::BucketExists => Ok(Begun::Exists),
                 Reason::BucketBusy | Reason::WrongState | Reason::StaleRevision => Ok(Begun::Busy),
                 Reason::NoSuchBucket => Ok(Begun::Gone),
-                Reason::LimitReached => Err(Error::Busy {
-                    limit: "number of buckets",
-                }),
+                Reason::LimitReached => Err(Error::Busy { limit: "number of buckets" }),
                 Reason::NoOpenIndexGroup => Err(Error::Unavailable {
                     what: "no index group accepts new buckets".to_owned(),
                 }),

@@ -45,9 +45,7 @@ impl Engine {
         Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;
             let found = view.bucket(name.as_str()).map_err(MetadataError::from)?;
-            let bucket = found
-                .filter(|b| b.is_visible())
-                .ok_or_else(|| no_such_bucket(name))?;
+            let bucket = found.filter(|b| b.is_visible()).ok_or_else(|| no_such_bucket(name))?;
             let (id, group) = (bucket.id, bucket.index_group);
             let attempt = self.claim_delete(name, id).await?;
             if let Some(map) = self.ranges_of_claimed(name, id).await? {
@@ -98,15 +96,11 @@ impl Engine {
         {
             self.cancel_delete(name, map.bucket_id, attempt).await?;
         }
-        if closed.map_err(|error| Error::OutcomeUnknown {
-            what: error.to_string(),
-        })? {
+        if closed.map_err(|error| Error::OutcomeUnknown { what: error.to_string() })? {
             return self.end_delete(name, map.bucket_id, map.hosts()).await;
         }
         self.cancel_delete(name, map.bucket_id, attempt).await?;
-        Err(Error::BucketNotEmpty {
-            bucket: name.to_string(),
-        })
+        Err(Error::BucketNotEmpty { bucket: name.to_string() })
     }
 
     /// Settles a deletion that somebody began and left. It goes on only when the bucket is sealed or

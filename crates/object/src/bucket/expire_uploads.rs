@@ -121,10 +121,9 @@ impl Engine {
         }
         let mut rules = rules_of(&self.bucket_settings(bucket).await?);
         let view = self.metadata().control(Freshness::Confirmed).await?;
-        rules.extend(MULTIPART_EXPIRY.get(&view).map(|age| UploadExpiry {
-            prefix: String::new(),
-            age,
-        }));
+        rules.extend(
+            MULTIPART_EXPIRY.get(&view).map(|age| UploadExpiry { prefix: String::new(), age }),
+        );
         let Ok(now) = view.cluster_time() else {
             return Ok(Vec::new());
         };

@@ -48,9 +48,8 @@ impl Engine {
         let mut page = BucketPage::default();
         let mut from = after.map(str::to_owned);
         loop {
-            let chunk = view
-                .buckets(prefix, from.as_deref(), SCAN_CHUNK)
-                .map_err(MetadataError::from)?;
+            let chunk =
+                view.buckets(prefix, from.as_deref(), SCAN_CHUNK).map_err(MetadataError::from)?;
             let is_last = chunk.len() < SCAN_CHUNK;
             for bucket in chunk {
                 from = Some(bucket.name.clone());

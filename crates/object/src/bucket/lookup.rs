@@ -97,7 +97,5 @@ impl Engine {
 }
 
 pub(super) fn no_such_bucket(name: &BucketName) -> Error {
-    Error::NoSuchBucket {
-        bucket: name.as_str().to_owned(),
-    }
+    Error::NoSuchBucket { bucket: name.as_str().to_owned() }
 }

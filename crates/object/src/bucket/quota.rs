@@ -35,15 +35,10 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Usage, Error>> {
         Box::pin(async move {
             let map = self.range_map(bucket).await?;
-            let mut usage = ranges::usage(self.metadata(), &map)
-                .await?
-                .unwrap_or_default();
+            let mut usage = ranges::usage(self.metadata(), &map).await?.unwrap_or_default();
             if usage.counts.is_none() && self.has_change_log().await? {
-                self.set_bucket_settings(bucket, 0, SettingsChange::StartCounting)
-                    .await?;
-                usage = ranges::usage(self.metadata(), &map)
-                    .await?
-                    .unwrap_or_default();
+                self.set_bucket_settings(bucket, 0, SettingsChange::StartCounting).await?;
+                usage = ranges::usage(self.metadata(), &map).await?.unwrap_or_default();
             }
             let counts = usage.counts.unwrap_or_default();
             Ok(Usage {
@@ -65,9 +60,7 @@ impl Engine {
             let usage = Box::pin(self.usage(bucket)).await?;
             return Ok(usage.is_none_or(|usage| usage.is_complete));
         }
-        let count = command::Kind::CountUsage(CountUsage {
-            bucket_id: bucket.id.0,
-        });
+        let count = command::Kind::CountUsage(CountUsage { bucket_id: bucket.id.0 });
         match self.commit(bucket, None, |_| count.clone()).await? {
             outcome::Kind::Bucket(row) => Ok(row.usage.is_none_or(|usage| usage.is_complete)),
             other => Err(Error::unexpected("Bucket", &other)),
@@ -113,9 +106,7 @@ impl Engine {
                 Ok(_) | Err(Error::NoSuchKey { .. }) => 0,
                 Err(error) => return Err(error),
             };
-            fits(&bucket, replaced)
-                .then_some(())
-                .ok_or(Error::QuotaExceeded)
+            fits(&bucket, replaced).then_some(()).ok_or(Error::QuotaExceeded)
         })
         .await
     }

@@ -23,9 +23,7 @@ impl Engine {
     pub fn recover_buckets(&self) -> BoxFuture<'_, Result<usize, Error>> {
         Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;
-            let pending = view
-                .pending_buckets(INTENTS_PER_ROUND)
-                .map_err(MetadataError::from)?;
+            let pending = view.pending_buckets(INTENTS_PER_ROUND).map_err(MetadataError::from)?;
             let mut settled = 0;
             for bucket in pending {
                 match self.settle_intent(&bucket).await {
@@ -76,8 +74,7 @@ impl Engine {
             }
             BucketState::BucketDeleting => {
                 let name = BucketName::new(bucket.name.clone()).map_err(|_| bad(()))?;
-                self.settle_delete(&name, bucket.id, bucket.index_group)
-                    .await
+                self.settle_delete(&name, bucket.id, bucket.index_group).await
             }
             BucketState::BucketReady | BucketState::Unspecified => Ok(()),
         }

@@ -71,9 +71,7 @@ impl Engine {
         bucket: &'a BucketHandle,
     ) -> BoxFuture<'a, Result<BucketSettings, Error>> {
         Box::pin(async move {
-            let ask = query::Kind::GetBucket(index::GetBucket {
-                bucket_id: bucket.id.0,
-            });
+            let ask = query::Kind::GetBucket(index::GetBucket { bucket_id: bucket.id.0 });
             match self.metadata().query_index(bucket.group, ask).await? {
                 answer::Kind::Bucket(row) => Ok(settings_of(row)),
                 answer::Kind::Missing(_) => Err(no_such_bucket(&bucket.name)),
@@ -92,10 +90,8 @@ impl Engine {
         change: SettingsChange,
     ) -> Result<(), Error> {
         let view = self.metadata().control(Freshness::Confirmed).await?;
-        let is_alone = view
-            .map()
-            .map_err(MetadataError::from)?
-            .is_some_and(|map| map.nodes.len() == 1);
+        let is_alone =
+            view.map().map_err(MetadataError::from)?.is_some_and(|map| map.nodes.len() == 1);
         drop(view);
         self.set_bucket_settings(bucket, 0, change).await?;
         if !is_alone {
@@ -132,19 +128,14 @@ impl Engine {
                 SettingsChange::Versioning(versioning) => {
                     Change::Versioning(versioning.to_row().into())
                 }
-                SettingsChange::Tags(tags) => Change::Tags(index::Tags {
-                    tags: to_tags(&tags),
-                }),
+                SettingsChange::Tags(tags) => Change::Tags(index::Tags { tags: to_tags(&tags) }),
                 SettingsChange::Document { name, body } => Change::Document(index::Document {
                     remove: body.is_none(),
                     body: body.unwrap_or_default(),
                     name,
                 }),
             };
-            if !matches!(
-                change,
-                Change::Versioning(_) | Change::Tags(_) | Change::Document(_)
-            ) {
+            if !matches!(change, Change::Versioning(_) | Change::Tags(_) | Change::Document(_)) {
                 self.require_governance().await?;
             }
             let command = command::Kind::SetBucketSettings(index::SetBucketSettings {

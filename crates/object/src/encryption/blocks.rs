@@ -37,12 +37,7 @@ pub(crate) struct Encryptor {
 
 impl Encryptor {
     pub(crate) fn new(key: &Key, salt: &[u8]) -> Self {
-        Self {
-            cipher: cipher(key, salt),
-            number: 0,
-            block: Vec::new(),
-            is_sealed: false,
-        }
+        Self { cipher: cipher(key, salt), number: 0, block: Vec::new(), is_sealed: false }
     }
 
     /// Consumes plaintext until a block is known not to be the last, and returns that. `None` once all is consumed.
@@ -52,13 +47,8 @@ impl Encryptor {
         }
         let (taken, rest) = plain.split_at(plain.len().min(PLAIN_BLOCK_BYTES - self.block.len()));
         if self.block.capacity() < self.block.len() + taken.len() + TAG_BYTES {
-            let most = if self.block.is_empty() {
-                taken.len()
-            } else {
-                PLAIN_BLOCK_BYTES
-            };
-            self.block
-                .reserve_exact(most + TAG_BYTES - self.block.len());
+            let most = if self.block.is_empty() { taken.len() } else { PLAIN_BLOCK_BYTES };
+            self.block.reserve_exact(most + TAG_BYTES - self.block.len());
         }
         self.block.extend_from_slice(taken);
         *plain = rest;
@@ -136,23 +126,15 @@ pub(crate) struct Decryptor {
 
 impl Decryptor {
     pub(crate) fn new(key: Key, spans: Vec<Span>) -> Self {
-        Self {
-            key,
-            spans: spans.into(),
-            cipher: None,
-            partial: Vec::new(),
-        }
+        Self { key, spans: spans.into(), cipher: None, partial: Vec::new() }
     }
 
     /// Takes the next stored bytes, all of one span, and returns the plaintext that they complete.
     pub(crate) fn decrypt(&mut self, mut stored: &[u8]) -> Result<Bytes, Error> {
-        let damaged = || Error::Corrupt {
-            what: "an encrypted block fails authentication".to_owned(),
-        };
+        let damaged =
+            || Error::Corrupt { what: "an encrypted block fails authentication".to_owned() };
         let span = self.spans.front_mut().ok_or_else(damaged)?;
-        let cipher = self
-            .cipher
-            .get_or_insert_with(|| cipher(&self.key, &span.salt));
+        let cipher = self.cipher.get_or_insert_with(|| cipher(&self.key, &span.salt));
         let first = span.range.start / PLAIN * PLAIN;
         let left = usize::try_from(span.size - first).unwrap_or(usize::MAX);
         let available = self.partial.len() + stored.len();
@@ -163,11 +145,7 @@ impl Decryptor {
         let (mut plain, mut filled) = (AlignedBuf::unfilled(available), 0);
         while !stored.is_empty() {
             let at = first + filled as u64;
-            let left = span
-                .size
-                .checked_sub(at)
-                .filter(|left| *left > 0)
-                .ok_or_else(damaged)?;
+            let left = span.size.checked_sub(at).filter(|left| *left > 0).ok_or_else(damaged)?;
             let len =
                 usize::try_from(left).map_or(PLAIN_BLOCK_BYTES, |left| left.min(PLAIN_BLOCK_BYTES));
             let Some((mut block, rest)) =
@@ -225,19 +203,13 @@ mod tests {
     }
 
     fn read(sealed: &[u8], size: u64, range: ByteRange, step: usize) -> Result<Vec<u8>, Error> {
-        let span = Span {
-            salt: SALT,
-            size,
-            range,
-        };
+        let span = Span { salt: SALT, size, range };
         let stored = span.stored_range();
         let stored =
             &sealed[usize::try_from(stored.start).unwrap()..usize::try_from(stored.end).unwrap()];
         let mut decryptor = Decryptor::new(key(), vec![span]);
-        let pieces: Result<Vec<_>, _> = stored
-            .chunks(step)
-            .map(|cell| decryptor.decrypt(cell))
-            .collect();
+        let pieces: Result<Vec<_>, _> =
+            stored.chunks(step).map(|cell| decryptor.decrypt(cell)).collect();
         Ok(pieces?.concat())
     }
 
@@ -265,9 +237,7 @@ mod tests {
     #[test]
     fn changed_swapped_and_dropped_blocks_are_detected() {
         let size = 3 * PLAIN;
-        let sealed = Encryptor::new(&key(), &SALT)
-            .encrypt(&text(3 * PLAIN_BLOCK_BYTES))
-            .to_vec();
+        let sealed = Encryptor::new(&key(), &SALT).encrypt(&text(3 * PLAIN_BLOCK_BYTES)).to_vec();
         let fails =
             |sealed: &[u8], size| read(sealed, size, ByteRange::all(size), 1 << 20).is_err();
         assert!(!fails(&sealed, size));

@@ -61,9 +61,7 @@ pub fn check_customer_key(
     encryption: Option<&Encryption>,
     key: Option<&CustomerKey>,
 ) -> Result<(), Error> {
-    let check = encryption
-        .filter(|e| e.mode() == EncryptionMode::SseC)
-        .map(|e| &e.key_check);
+    let check = encryption.filter(|e| e.mode() == EncryptionMode::SseC).map(|e| &e.key_check);
     let what = match (check, key) {
         (None, None) => return Ok(()),
         (Some(check), Some(key)) => {
@@ -107,9 +105,7 @@ impl DefaultCache {
 }
 
 fn has_level(view: &ControlView) -> Result<bool, MetadataError> {
-    Ok(view
-        .map()?
-        .is_some_and(|map| map.cluster.feature_level >= BUCKET_GOVERNANCE))
+    Ok(view.map()?.is_some_and(|map| map.cluster.feature_level >= BUCKET_GOVERNANCE))
 }
 
 impl Engine {
@@ -118,9 +114,10 @@ impl Engine {
     /// # Errors
     /// The engine was built without.
     pub fn kms(&self) -> Result<&Kms, Error> {
-        self.settings().kms.as_deref().ok_or(Error::InvalidRequest {
-            what: "this server has no KMS",
-        })
+        self.settings()
+            .kms
+            .as_deref()
+            .ok_or(Error::InvalidRequest { what: "this server has no KMS" })
     }
 
     /// Checks that all nodes know encryption, Object Lock, expiration rules, quotas and bucket policies.
@@ -156,13 +153,7 @@ impl Engine {
         bucket: &BucketHandle,
         wanted: Option<&Sse>,
     ) -> Result<Option<Sse>, Error> {
-        let of_bucket = || {
-            bucket
-                .settings
-                .default_encryption
-                .as_ref()
-                .and_then(Sse::of)
-        };
+        let of_bucket = || bucket.settings.default_encryption.as_ref().and_then(Sse::of);
         if let Some(sse) = wanted.cloned().or_else(of_bucket) {
             return Ok(Some(sse));
         }
@@ -204,10 +195,7 @@ impl Engine {
             Sse::Customer(customer) => {
                 record.set_mode(EncryptionMode::SseC);
                 record.key_check = customer.check(&self.new_salt()).into();
-                return Ok(WriteKey {
-                    record,
-                    key: customer.0.clone(),
-                });
+                return Ok(WriteKey { record, key: customer.0.clone() });
             }
             Sse::S3 => record.set_mode(EncryptionMode::SseS3),
             Sse::Kms(id) => {
@@ -216,10 +204,7 @@ impl Engine {
             }
         }
         let found = self.bucket_key_for(bucket, master_key(&sse)?).await?;
-        let key = self
-            .kms()?
-            .unwrap(&found.master_key, &found.wrapped)
-            .await?;
+        let key = self.kms()?.unwrap(&found.master_key, &found.wrapped).await?;
         record.bucket_key_id = found.id;
         Ok(WriteKey { record, key })
     }
@@ -236,15 +221,13 @@ impl Engine {
             wrapped: self.kms()?.wrap(self, name, &self.new_key()).await?,
             is_forgotten: false,
         };
-        let stored = self
-            .set_bucket_settings(bucket, 0, SettingsChange::Key(new))
-            .await;
+        let stored = self.set_bucket_settings(bucket, 0, SettingsChange::Key(new)).await;
         match (self.find_bucket_key(bucket, is_wanted).await?, stored) {
             (Some(key), _) => Ok(key),
             // Whatever became of the key, the caller's object was not written.
-            (None, Ok(()) | Err(Error::OutcomeUnknown { .. })) => Err(Error::Unavailable {
-                what: "the bucket's key was not stored".to_owned(),
-            }),
+            (None, Ok(()) | Err(Error::OutcomeUnknown { .. })) => {
+                Err(Error::Unavailable { what: "the bucket's key was not stored".to_owned() })
+            }
             (None, Err(error)) => Err(error),
         }
     }
@@ -254,14 +237,8 @@ impl Engine {
         bucket: &BucketHandle,
         is_wanted: impl Fn(&BucketKey) -> bool,
     ) -> Result<Option<BucketKey>, Error> {
-        let find = |bucket: &BucketHandle| {
-            bucket
-                .settings
-                .keys
-                .iter()
-                .find(|key| is_wanted(key))
-                .cloned()
-        };
+        let find =
+            |bucket: &BucketHandle| bucket.settings.keys.iter().find(|key| is_wanted(key)).cloned();
         match find(bucket) {
             Some(key) => Ok(Some(key)),
             None => Ok(find(&self.refresh_bucket(bucket).await?)),
@@ -280,9 +257,8 @@ impl Engine {
             return Ok(customer.map(|customer| customer.0.clone()));
         };
         Box::pin(async move {
-            let found = self
-                .find_bucket_key(bucket, |key| key.id == encryption.bucket_key_id)
-                .await?;
+            let found =
+                self.find_bucket_key(bucket, |key| key.id == encryption.bucket_key_id).await?;
             let found = found.ok_or_else(|| Error::Corrupt {
                 what: "the key of an encrypted object is not in its bucket".to_owned(),
             })?;

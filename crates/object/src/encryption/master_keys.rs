@@ -26,11 +26,7 @@ impl Ledger for Engine {
     }
 
     fn record<'a>(&'a self, name: &'a str, wrapped: String) -> BoxFuture<'a, Result<(), String>> {
-        let row = MasterKeyRow {
-            name: name.to_owned(),
-            wrapped,
-            is_forgotten: false,
-        };
+        let row = MasterKeyRow { name: name.to_owned(), wrapped, is_forgotten: false };
         Box::pin(async move {
             let recorded = self.put_master_key(row).await;
             recorded.map_err(|error| error.to_string())
@@ -44,9 +40,7 @@ impl Engine {
     /// # Errors
     /// Its index group is unavailable.
     pub async fn bucket_keys(&self, bucket: &Bucket) -> Result<Vec<BucketKey>, Error> {
-        let ask = query::Kind::GetBucket(GetBucket {
-            bucket_id: bucket.id.0,
-        });
+        let ask = query::Kind::GetBucket(GetBucket { bucket_id: bucket.id.0 });
         match self.metadata().query_index(bucket.index_group, ask).await? {
             answer::Kind::Bucket(row) => Ok(row.settings.unwrap_or_default().keys),
             answer::Kind::Missing(_) => Ok(Vec::new()),
@@ -88,9 +82,7 @@ impl Engine {
                 }
             }
             let rows = view.master_keys().map_err(MetadataError::from)?;
-            let row = rows
-                .into_iter()
-                .find(|row| row.name == name && !row.is_forgotten);
+            let row = rows.into_iter().find(|row| row.name == name && !row.is_forgotten);
             if let Some(mut row) = row
                 && self.is_missing(name, &row.wrapped).await?
             {
@@ -112,16 +104,12 @@ impl Engine {
     }
 
     async fn forget_bucket_key(&self, bucket: &Bucket, mut key: BucketKey) -> Result<(), Error> {
-        let name = BucketName::stored(bucket.name.as_str()).map_err(|error| Error::Corrupt {
-            what: error.to_string(),
-        })?;
+        let name = BucketName::stored(bucket.name.as_str())
+            .map_err(|error| Error::Corrupt { what: error.to_string() })?;
         let handle = self.bucket(&name).await?;
         key.is_forgotten = true;
         match handle.id == bucket.id {
-            true => {
-                self.set_bucket_settings(&handle, 0, SettingsChange::Key(key))
-                    .await
-            }
+            true => self.set_bucket_settings(&handle, 0, SettingsChange::Key(key)).await,
             false => Ok(()),
         }
     }
@@ -169,9 +157,9 @@ impl Engine {
         }
         let put = control::command::Kind::PutMasterKey(row);
         match self.metadata().propose_control(put).await? {
-            control::outcome::Kind::Refused(refused) => Err(Error::Unavailable {
-                what: refused.detail,
-            }),
+            control::outcome::Kind::Refused(refused) => {
+                Err(Error::Unavailable { what: refused.detail })
+            }
             _ => Ok(()),
         }
     }

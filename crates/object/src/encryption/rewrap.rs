@@ -32,10 +32,7 @@ impl Engine {
         master_key: &'a str,
     ) -> BoxFuture<'a, Result<Rewrapped, Error>> {
         Box::pin(async move {
-            let buckets = self
-                .list_buckets("", None, usize::MAX, |_| true)
-                .await?
-                .buckets;
+            let buckets = self.list_buckets("", None, usize::MAX, |_| true).await?.buckets;
             let mut results =
                 stream::iter(buckets)
                     .map(|bucket| async move {

@@ -72,11 +72,7 @@ impl Engine {
             // Any answer will do: here it only matters when it comes.
             let _ = engine.read_direct(&target, range).await;
         };
-        Trial {
-            began: Instant::now(),
-            read: Task::spawn(read),
-            place,
-        }
+        Trial { began: Instant::now(), read: Task::spawn(read), place }
     }
 
     /// The drive of a shard answered before others had its bytes, though those were given less time.

@@ -170,10 +170,7 @@ impl ObjectBody {
             let Some(next) = self.take_next(piece, is_first) else {
                 return;
             };
-            let rest = ByteRange {
-                start: piece.range.start + next.len,
-                end: piece.range.end,
-            };
+            let rest = ByteRange { start: piece.range.start + next.len, end: piece.range.end };
             self.n_stripes += usize::from(!next.slices.is_empty());
             let mut part = piece.clone();
             part.range.end = rest.start;
@@ -232,11 +229,7 @@ impl ObjectBody {
             true => None,
             false => Some(take(len)?),
         };
-        Some(Next {
-            slices: Vec::new(),
-            len,
-            share,
-        })
+        Some(Next { slices: Vec::new(), len, share })
     }
 
     /// The next bytes as they are stored.
@@ -316,14 +309,9 @@ fn start(mut fetch: Fetch) -> Fetch {
     if let Some(fetched) = (&mut fetch).now_or_never() {
         return std::future::ready(fetched).boxed();
     }
-    let interrupted = |_| {
-        Err(Error::Internal {
-            what: "reading a cell was interrupted".to_owned(),
-        })
-    };
-    Task::spawn(fetch)
-        .map(move |joined| joined.unwrap_or_else(interrupted))
-        .boxed()
+    let interrupted =
+        |_| Err(Error::Internal { what: "reading a cell was interrupted".to_owned() });
+    Task::spawn(fetch).map(move |joined| joined.unwrap_or_else(interrupted)).boxed()
 }
 
 /// Reads what is next of a piece.
@@ -337,17 +325,12 @@ async fn fetch(engine: Engine, piece: Piece, next: Next, held: Held) -> Result<F
         PieceBytes::Striped(target) if is_stripe => engine.read_slices(target, next.slices).await?,
         PieceBytes::Striped(target) => {
             let slice = target.stripes.layout.slices(piece.range).next();
-            let slice = slice.ok_or_else(|| Error::Internal {
-                what: "a piece has no slice".to_owned(),
-            })?;
+            let slice =
+                slice.ok_or_else(|| Error::Internal { what: "a piece has no slice".to_owned() })?;
             vec![engine.read_slice(target, slice, held).await?]
         }
     };
-    Ok(Fetched {
-        cells: cells.into(),
-        is_stripe,
-        _share: next.share,
-    })
+    Ok(Fetched { cells: cells.into(), is_stripe, _share: next.share })
 }
 
 /// An API may need both.

@@ -67,10 +67,7 @@ enum State {
 impl Default for Breaker {
     fn default() -> Self {
         Self {
-            state: State::Trusted {
-                evidence: 0.0,
-                counted: None,
-            },
+            state: State::Trusted { evidence: 0.0, counted: None },
             pause: FIRST_PAUSE,
             trusted_since: None,
         }
@@ -84,10 +81,7 @@ impl Breaker {
             State::Trusted { .. } => return false,
             State::Shunned { until } if now < until => return false,
             State::Shunned { .. } => {
-                self.state = State::OnTrial {
-                    in_time: 0,
-                    late: 0,
-                };
+                self.state = State::OnTrial { in_time: 0, late: 0 };
             }
             State::OnTrial { .. } => {}
         }
@@ -132,11 +126,7 @@ impl Breaker {
                     self.condemn(now);
                 } else if *in_time >= TRIAL_READS {
                     let pause = self.pause;
-                    *self = Self {
-                        pause,
-                        trusted_since: Some(now),
-                        ..Self::default()
-                    };
+                    *self = Self { pause, trusted_since: Some(now), ..Self::default() };
                 }
             }
         }
@@ -153,9 +143,7 @@ impl Breaker {
             true => (self.pause * 2).min(LONGEST_PAUSE),
             false => FIRST_PAUSE,
         };
-        self.state = State::Shunned {
-            until: now + self.pause,
-        };
+        self.state = State::Shunned { until: now + self.pause };
     }
 }
 
@@ -173,10 +161,7 @@ mod tests {
 
     impl Reads {
         fn new() -> Self {
-            Self {
-                breaker: Breaker::default(),
-                now: Instant::now(),
-            }
+            Self { breaker: Breaker::default(), now: Instant::now() }
         }
 
         /// Reads one after the other; returns after how many the drive is shunned.
@@ -220,10 +205,7 @@ mod tests {
     #[test]
     fn one_hiccup_is_one_piece_of_evidence() {
         let mut reads = Reads::new();
-        let read = Outcome {
-            began: reads.now,
-            late: true,
-        };
+        let read = Outcome { began: reads.now, late: true };
         for _ in 0..100 {
             reads.breaker.learn(read, RARE, APART, reads.now);
         }

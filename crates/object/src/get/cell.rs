@@ -49,10 +49,7 @@ impl Engine {
         held: Held,
     ) -> Result<Bytes, Error> {
         let (cache, shard) = (self.block_cache(), target.stripes.shard(range.shard));
-        let cell_len = target
-            .stripes
-            .layout
-            .shard_cell_len(range.stripe, range.shard);
+        let cell_len = target.stripes.layout.shard_cell_len(range.stripe, range.shard);
         if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len, held)) {
             return Ok(blocks);
         }
@@ -82,10 +79,7 @@ impl Engine {
         if *group == *target.group || group.geometry != target.group.geometry {
             return Err(error);
         }
-        let moved = Target {
-            stripes: target.stripes.clone(),
-            group,
-        };
+        let moved = Target { stripes: target.stripes.clone(), group };
         self.try_read_cell(&moved, range).await
     }
 
@@ -198,7 +192,5 @@ pub(super) fn degraded(reason: &'static str) {
 }
 
 fn out_of_cell() -> Error {
-    Error::Internal {
-        what: "a slice extends past its cell".to_owned(),
-    }
+    Error::Internal { what: "a slice extends past its cell".to_owned() }
 }

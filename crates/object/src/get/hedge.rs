@@ -60,14 +60,10 @@ impl HedgeClock {
     /// percentile, but not many times what most reads take; longer while all reads are slow; and within the limits of the
     /// settings.
     pub(crate) fn bound(&self) -> Duration {
-        let mut recent = self
-            .recent_us
-            .each_ref()
-            .map(|us| us.load(Ordering::Relaxed));
+        let mut recent = self.recent_us.each_ref().map(|us| us.load(Ordering::Relaxed));
         let (_, quartile, _) = recent.select_nth_unstable(RECENT / 4);
-        let bound = quartile
-            .saturating_mul(RECENT_QUARTILES)
-            .max(self.bound_us.load(Ordering::Relaxed));
+        let bound =
+            quartile.saturating_mul(RECENT_QUARTILES).max(self.bound_us.load(Ordering::Relaxed));
         Duration::from_micros(bound).min(self.ceiling)
     }
 
@@ -96,11 +92,8 @@ impl HedgeClock {
     }
 
     fn learn(&self, fade: bool) {
-        let counts: Vec<u64> = self
-            .counts
-            .iter()
-            .map(|c| u64::from(c.load(Ordering::Relaxed)))
-            .collect();
+        let counts: Vec<u64> =
+            self.counts.iter().map(|c| u64::from(c.load(Ordering::Relaxed))).collect();
         let total: u64 = counts.iter().sum();
         let percentile = |percent: u64| {
             let mut below = 0;
@@ -132,9 +125,7 @@ fn bucket_of(us: u64) -> usize {
     let exponent = us.ilog2();
     let quarter = (us >> (exponent - 2)) & 3;
     let bucket = 4 * u64::from(exponent) + quarter;
-    usize::try_from(bucket)
-        .unwrap_or(usize::MAX)
-        .min(BUCKETS - 1)
+    usize::try_from(bucket).unwrap_or(usize::MAX).min(BUCKETS - 1)
 }
 
 /// The least time that is above all times of a bucket, in microseconds.

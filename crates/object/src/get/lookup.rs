@@ -65,15 +65,12 @@ impl Error {
             modified: TimestampMs(missing.modified_ms),
         };
         match missing.reason() {
-            Reason::NoSuchKey => Self::NoSuchKey {
-                marker: missing.delete_marker.then_some(marker),
-            },
+            Reason::NoSuchKey => {
+                Self::NoSuchKey { marker: missing.delete_marker.then_some(marker) }
+            }
             Reason::MethodNotAllowed => Self::IsDeleteMarker { marker },
             reason => Self::of_refusal(
-                &index::Refused {
-                    reason: reason.into(),
-                    detail: String::new(),
-                },
+                &index::Refused { reason: reason.into(), detail: String::new() },
                 bucket.name.as_str(),
             ),
         }

@@ -117,11 +117,9 @@ impl Engine {
                     return Ok(answer);
                 }
             }
-            self.try_get(request)
-                .await?
-                .ok_or_else(|| Error::Unavailable {
-                    what: "the object was overwritten repeatedly during the read; retry".to_owned(),
-                })
+            self.try_get(request).await?.ok_or_else(|| Error::Unavailable {
+                what: "the object was overwritten repeatedly during the read; retry".to_owned(),
+            })
         })
     }
 
@@ -133,13 +131,9 @@ impl Engine {
         };
         let is_whole = head.range == ByteRange::all(record.size);
         let customer_key = request.conditions.customer_key.as_ref();
-        let key = self
-            .read_key(request.bucket, record.encryption.as_ref(), customer_key)
-            .await?;
+        let key = self.read_key(request.bucket, record.encryption.as_ref(), customer_key).await?;
         if plan.spans.len() != key.as_ref().map_or(0, |_| plan.pieces.len()) {
-            return Err(Error::Corrupt {
-                what: "an object is only partly encrypted".to_owned(),
-            });
+            return Err(Error::Corrupt { what: "an object is only partly encrypted".to_owned() });
         }
         // Decryption authenticates every block.
         let crc = (record.has_crc64nvme && is_whole && key.is_none()).then_some(record.crc64nvme);
@@ -176,10 +170,7 @@ impl Engine {
         let version = request.version_id.as_deref();
         let record = self.lookup(request.bucket, &request.key, version).await?;
         let mut for_info = record.clone();
-        if let Some(index::Body {
-            kind: Some(body::Kind::Inline(bytes)),
-        }) = &mut for_info.body
-        {
+        if let Some(index::Body { kind: Some(body::Kind::Inline(bytes)) }) = &mut for_info.body {
             bytes.clear();
         }
         let info = ObjectInfo::of(request.key.as_str(), for_info);
@@ -195,12 +186,8 @@ impl Engine {
             (None, Some(spec)) => (spec.resolve(record.size)?, None),
             (None, None) => (ByteRange::all(record.size), None),
         };
-        let head = HeadAnswer {
-            info,
-            range,
-            is_partial: request.range.is_some() || part.is_some(),
-            part,
-        };
+        let head =
+            HeadAnswer { info, range, is_partial: request.range.is_some() || part.is_some(), part };
         Ok((record, head))
     }
 
@@ -215,11 +202,7 @@ impl Engine {
         let Some(body::Kind::Multipart(parts)) = kind else {
             return match number {
                 1 => {
-                    let part = PartInfo {
-                        number,
-                        n_parts: 1,
-                        checksums: Vec::new(),
-                    };
+                    let part = PartInfo { number, n_parts: 1, checksums: Vec::new() };
                     Ok((ByteRange::all(record.size), part))
                 }
                 _ => Err(Error::NoSuchPart { number }),
@@ -233,29 +216,20 @@ impl Engine {
             max_parts: 1,
             part_number: number,
         });
-        let answer = self
-            .metadata()
-            .query_index(set_home(parts, bucket.group), ask)
-            .await?;
+        let answer = self.metadata().query_index(set_home(parts, bucket.group), ask).await?;
         let found = match answer {
             answer::Kind::Parts(page) => page.parts.into_iter().find(|p| p.number == number),
             answer::Kind::Missing(_) => None,
             other => return Err(Error::unexpected("Parts", &other)),
         };
         let part = found.ok_or(Error::NoSuchPart { number })?;
-        let end = part
-            .start
-            .checked_add(part.size)
-            .filter(|e| *e <= record.size);
+        let end = part.start.checked_add(part.size).filter(|e| *e <= record.size);
         let range = end.and_then(|end| ByteRange::new(part.start, end));
         let range = range.ok_or_else(|| Error::Corrupt {
             what: format!("part {number} extends past the end of its object"),
         })?;
-        let info = PartInfo {
-            number,
-            n_parts: parts.n_parts,
-            checksums: from_checksums(part.checksums),
-        };
+        let info =
+            PartInfo { number, n_parts: parts.n_parts, checksums: from_checksums(part.checksums) };
         Ok((range, info))
     }
 }

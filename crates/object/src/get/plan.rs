@@ -77,11 +77,7 @@ impl Engine {
             return Ok(Some(plan));
         }
         let span = Span {
-            salt: record
-                .encryption
-                .as_ref()
-                .map(|e| e.salt.clone())
-                .unwrap_or_default(),
+            salt: record.encryption.as_ref().map(|e| e.salt.clone()).unwrap_or_default(),
             size: record.size,
             range,
         };
@@ -108,11 +104,8 @@ impl Engine {
         write: &'a index::Striped,
     ) -> BoxFuture<'a, Result<ObjectBody, Error>> {
         Box::pin(async move {
-            let span = Span {
-                salt: Bytes::new(),
-                size: write.size,
-                range: ByteRange::all(write.size),
-            };
+            let span =
+                Span { salt: Bytes::new(), size: write.size, range: ByteRange::all(write.size) };
             let piece = self.striped(write, &span, &mut Groups::new()).await?;
             let mut body = ObjectBody::new(self.clone(), vec![piece], write.size, None, None);
             body.fetch_first().await?;
@@ -138,10 +131,7 @@ impl Engine {
                 max_parts: PARTS_PER_PAGE,
                 part_number: 0,
             });
-            let answer = self
-                .metadata()
-                .query_index(set_home(parts, bucket.group), ask)
-                .await?;
+            let answer = self.metadata().query_index(set_home(parts, bucket.group), ask).await?;
             let page = match answer {
                 answer::Kind::Parts(page) => page.parts,
                 answer::Kind::Missing(_) => return Ok(None),
@@ -153,15 +143,9 @@ impl Engine {
                 if part.start > at || end <= at {
                     return Err(nonsense("the parts of an object leave a gap"));
                 }
-                let within = ByteRange {
-                    start: at - part.start,
-                    end: end.min(range.end) - part.start,
-                };
-                let span = Span {
-                    salt: part.salt.clone(),
-                    size: part.size,
-                    range: within,
-                };
+                let within =
+                    ByteRange { start: at - part.start, end: end.min(range.end) - part.start };
+                let span = Span { salt: part.salt.clone(), size: part.size, range: within };
                 plan.push(self.part_piece(part, &span, groups).await?, span);
                 at = end.min(range.end);
                 if at == range.end {
@@ -207,18 +191,10 @@ impl Engine {
             }
         };
         if group.geometry != stripes.layout.geometry {
-            return Err(nonsense(
-                "a record and its placement group differ in geometry",
-            ));
+            return Err(nonsense("a record and its placement group differ in geometry"));
         }
-        let target = Target {
-            stripes: Arc::new(stripes),
-            group,
-        };
-        Ok(Piece {
-            bytes: PieceBytes::Striped(target),
-            range: span.stored_range(),
-        })
+        let target = Target { stripes: Arc::new(stripes), group };
+        Ok(Piece { bytes: PieceBytes::Striped(target), range: span.stored_range() })
     }
 }
 
@@ -226,14 +202,9 @@ fn inline(bytes: &Bytes, span: &Span) -> Result<Piece, Error> {
     if bytes.len() as u64 != span.stored_size() {
         return Err(nonsense("a record and its inline bytes differ in size"));
     }
-    Ok(Piece {
-        bytes: PieceBytes::Inline(bytes.clone()),
-        range: span.stored_range(),
-    })
+    Ok(Piece { bytes: PieceBytes::Inline(bytes.clone()), range: span.stored_range() })
 }
 
 fn nonsense(what: &str) -> Error {
-    Error::Corrupt {
-        what: what.to_owned(),
-    }
+    Error::Corrupt { what: what.to_owned() }
 }

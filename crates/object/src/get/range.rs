@@ -25,9 +25,7 @@ impl RangeSpec {
             }
             Self::Suffix(n) => ByteRange::new(size.saturating_sub(n), size),
         };
-        range
-            .filter(|r| !r.is_empty())
-            .ok_or(Error::RangeNotSatisfiable { size })
+        range.filter(|r| !r.is_empty()).ok_or(Error::RangeNotSatisfiable { size })
     }
 }
 

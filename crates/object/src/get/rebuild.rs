@@ -48,10 +48,7 @@ pub(crate) struct Reading {
 
 impl Reading {
     pub(crate) fn unchecked(bound: Duration) -> Self {
-        Self {
-            bound,
-            is_checked: false,
-        }
+        Self { bound, is_checked: false }
     }
 }
 
@@ -113,9 +110,7 @@ impl Engine {
             trailer.map_err(|miss| lost(target, range, miss, "readable block checksums"))?;
         let wanted = [(range.shard, range.len as usize)];
         let made = self.remake(target, &trailer, range, &wanted, (rows, bound));
-        made.await?.pop().ok_or_else(|| Error::Internal {
-            what: "nothing was rebuilt".to_owned(),
-        })
+        made.await?.pop().ok_or_else(|| Error::Internal { what: "nothing was rebuilt".to_owned() })
     }
 
     /// Makes the same bytes of some shards, each so many, from those of k others, and checks them
@@ -136,10 +131,7 @@ impl Engine {
         }
         drop(rows);
         let without = wanted.iter().fold(0, |bits, (shard, _)| bits | 1 << shard);
-        let checked = Reading {
-            bound,
-            is_checked: true,
-        };
+        let checked = Reading { bound, is_checked: true };
         let rows = self.collect_rows(target, range, without, checked).await?;
         self.remake_from(target, trailer, range, wanted, &rows)
     }
@@ -154,10 +146,8 @@ impl Engine {
         rows: &Rows,
     ) -> Result<Vec<AlignedBuf>, Error> {
         let started = Instant::now();
-        let mut made: Vec<AlignedBuf> = wanted
-            .iter()
-            .map(|(_, len)| AlignedBuf::unfilled(*len))
-            .collect();
+        let mut made: Vec<AlignedBuf> =
+            wanted.iter().map(|(_, len)| AlignedBuf::unfilled(*len)).collect();
         let shards = wanted.iter().map(|(shard, _)| *shard);
         let mut out: Vec<(usize, &mut [u8])> = shards
             .clone()
@@ -166,9 +156,7 @@ impl Engine {
             .collect();
         self.codec(target.stripes.layout.geometry)
             .reconstruct(&rows.present(), &mut out)
-            .map_err(|error| Error::Internal {
-                what: format!("rebuilding a cell: {error}"),
-            })?;
+            .map_err(|error| Error::Internal { what: format!("rebuilding a cell: {error}") })?;
         metrics::histogram!("lakeport_erasure_decode_duration_seconds").record(started.elapsed());
         for (shard, cell) in shards.zip(&made) {
             let hashes = trailer.hashes_of(shard, range.first_block, cell.len());
@@ -191,9 +179,7 @@ impl Engine {
     ) -> Result<Rows, Error> {
         let layout = &target.stripes.layout;
         let geometry = layout.geometry;
-        let mut rows = Rows {
-            present: (0..geometry.width()).map(|_| None).collect(),
-        };
+        let mut rows = Rows { present: (0..geometry.width()).map(|_| None).collect() };
         let mut to_read: Vec<CellRead> = Vec::new();
         let reads =
             layout.rebuild_reads(range.stripe, range.shard, range.offset_in_cell, range.len);
@@ -282,10 +268,7 @@ fn take_row(
 
 fn lost(target: &Target, range: CellRange, miss: Miss, what: &str) -> Error {
     let id = target.stripes.shard(range.shard);
-    let what = format!(
-        "cannot rebuild shard {id}, stripe {}, without {what}",
-        range.stripe
-    );
+    let what = format!("cannot rebuild shard {id}, stripe {}, without {what}", range.stripe);
     match miss {
         Miss::Unknown => Error::Unavailable { what },
         Miss::Absent | Miss::Damaged => Error::Corrupt { what },

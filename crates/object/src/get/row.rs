@@ -82,9 +82,7 @@ impl Engine {
         };
         let block = lakeport_checksum::BLOCK as u64;
         let start = first_block * block;
-        let want = shard_len
-            .saturating_sub(start)
-            .min(u64::from(n_blocks) * block);
+        let want = shard_len.saturating_sub(start).min(u64::from(n_blocks) * block);
         let is_right_size = blocks.shard_len == shard_len && blocks.data.len() as u64 == want;
         let is_right = || {
             verify_blocks(shard, first_block, &blocks.data, &blocks.hashes).is_ok()

@@ -34,11 +34,7 @@ struct State {
 impl SlowDrives {
     /// Trusts every drive. `at` is `read` or `write`.
     pub(crate) fn new(at: &'static str) -> Self {
-        Self {
-            at,
-            state: Mutex::default(),
-            trials: Arc::new(Semaphore::new(TRIALS_AT_ONCE)),
-        }
+        Self { at, state: Mutex::default(), trials: Arc::new(Semaphore::new(TRIALS_AT_ONCE)) }
     }
 
     /// Whether others are to be asked before a drive.
@@ -52,9 +48,7 @@ impl SlowDrives {
         let now = Instant::now();
         let state = self.state.lock();
         let shunned = state.breakers.iter().filter(|(_, b)| b.is_shunned());
-        shunned
-            .map(|(drive, breaker)| (*drive, breaker.is_left_alone(now)))
-            .collect()
+        shunned.map(|(drive, breaker)| (*drive, breaker.is_left_alone(now))).collect()
     }
 
     /// The right to try a drive out, when it is time to.

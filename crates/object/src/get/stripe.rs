@@ -74,9 +74,8 @@ impl Engine {
         slices: &[CellSlice],
     ) -> Result<Vec<Bytes>, Error> {
         let layout = &target.stripes.layout;
-        let lost: Vec<u8> = (0..layout.geometry.width())
-            .filter(|shard| target.is_lost(*shard))
-            .collect();
+        let lost: Vec<u8> =
+            (0..layout.geometry.width()).filter(|shard| target.is_lost(*shard)).collect();
         let (Some(first), Some(shard)) = (slices.first(), lost.first().copied()) else {
             return Err(nonsense());
         };
@@ -104,9 +103,8 @@ impl Engine {
         let (mut rows, trailer) = (rows?, trailer.map_err(|_| nonsense())?);
         let missing = slices.iter().map(|slice| slice.shard);
         let missing = missing.filter(|shard| !rows.has(*shard));
-        let missing: Vec<(u8, usize)> = missing
-            .map(|shard| (shard, layout.shard_cell_len(stripe, shard) as usize))
-            .collect();
+        let missing: Vec<(u8, usize)> =
+            missing.map(|shard| (shard, layout.shard_cell_len(stripe, shard) as usize)).collect();
         let made = self.remake_from(target, &trailer, range, &missing, &rows)?;
         for ((shard, _), cell) in missing.into_iter().zip(made) {
             // Others are made too, where parity was nearer.
@@ -131,7 +129,5 @@ impl Engine {
 
 /// Each slice is read by itself then, and says what is wrong.
 fn nonsense() -> Error {
-    Error::Internal {
-        what: "a stripe was not read as a whole".to_owned(),
-    }
+    Error::Internal { what: "a stripe was not read as a whole".to_owned() }
 }

@@ -40,10 +40,7 @@ impl CheckedTrailer {
                 return None;
             }
         }
-        Some(Self {
-            roots: trailer.roots,
-            all_blocks: trailer.all_blocks,
-        })
+        Some(Self { roots: trailer.roots, all_blocks: trailer.all_blocks })
     }
 }
 
@@ -51,9 +48,7 @@ impl CheckedTrailer {
     /// The hashes of `len` bytes of a shard; fewer when it has not so many, which no bytes match.
     pub(crate) fn hashes_of(&self, shard: u8, first_block: u64, len: usize) -> &[Hash] {
         let all = &self.all_blocks[usize::from(shard)];
-        let from = usize::try_from(first_block)
-            .unwrap_or(usize::MAX)
-            .min(all.len());
+        let from = usize::try_from(first_block).unwrap_or(usize::MAX).min(all.len());
         let to = from.saturating_add(len.div_ceil(BLOCK)).min(all.len());
         &all[from..to]
     }
@@ -79,9 +74,7 @@ impl TrailerCache {
     pub(crate) fn new(bytes: usize) -> Self {
         // An estimate of entries, for sizing only: those of 16 MiB objects.
         let estimate = 1_024;
-        Self {
-            cache: Cache::with_weighter(estimate, bytes as u64, ByHashes),
-        }
+        Self { cache: Cache::with_weighter(estimate, bytes as u64, ByHashes) }
     }
 }
 

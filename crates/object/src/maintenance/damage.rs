@@ -86,12 +86,7 @@ impl Engine {
             }
             for (group, write, shards) in found.iter().copied() {
                 for shard in (0..32u8).filter(|shard| shards & (1 << shard) != 0) {
-                    self.notes().push(HealNote {
-                        write,
-                        group,
-                        shard,
-                        finding: Finding::Missing,
-                    });
+                    self.notes().push(HealNote { write, group, shard, finding: Finding::Missing });
                 }
             }
         })

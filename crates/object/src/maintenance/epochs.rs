@@ -63,10 +63,7 @@ impl Engine {
             for group in changed.filter(|g| g.epoch > FIRST_EPOCH) {
                 for position in &group.positions {
                     for drive in std::iter::once(position.drive).chain(position.previous) {
-                        by_drive
-                            .entry(drive)
-                            .or_default()
-                            .push((group.id, group.epoch));
+                        by_drive.entry(drive).or_default().push((group.id, group.epoch));
                     }
                 }
             }

@@ -82,11 +82,7 @@ impl Engine {
         let (id, place) = (target.stripes.shard(shard), place_of(target));
         let begun = self.shards().begin(drive, id, place, Purpose::Heal).await;
         let writer = begun.map_err(|e| unavailable(e.to_string()))?;
-        Ok(Patient {
-            shard,
-            drive,
-            writer,
-        })
+        Ok(Patient { shard, drive, writer })
     }
 
     /// Makes one stripe after the other: while the drives take one, the next is read and made. Who is still
@@ -190,11 +186,7 @@ async fn append_all(
     stripe: Stripe,
     result: &mut Rebuilt,
 ) {
-    let Stripe {
-        number,
-        cells,
-        _memory,
-    } = stripe;
+    let Stripe { number, cells, _memory } = stripe;
     for (shard, cell) in cells {
         let Some(at) = patients.iter().position(|patient| patient.shard == shard) else {
             continue;
@@ -212,10 +204,7 @@ async fn append_all(
 
 /// What a shard of this write is told of its place.
 pub(super) fn place_of(target: &Target) -> ShardPlace {
-    ShardPlace {
-        placement_group: target.group.id,
-        group_epoch: target.group.epoch,
-    }
+    ShardPlace { placement_group: target.group.id, group_epoch: target.group.epoch }
 }
 
 async fn append(
@@ -243,10 +232,6 @@ pub(super) fn trailer_of(target: &Target, trailer: &CheckedTrailer, shard: u8) -
     Trailer {
         shard_len: target.stripes.layout.shard_len(shard),
         roots: trailer.roots.clone(),
-        all_blocks: if is_parity {
-            trailer.all_blocks.clone()
-        } else {
-            Vec::new()
-        },
+        all_blocks: if is_parity { trailer.all_blocks.clone() } else { Vec::new() },
     }
 }

@@ -72,10 +72,7 @@ impl Engine {
         found.map_err(|miss| {
             NotCopied::Home(ShardError::Failed {
                 drive: home,
-                reason: format!(
-                    "read-back verification failed: the shard is {}",
-                    miss.as_str()
-                ),
+                reason: format!("read-back verification failed: the shard is {}", miss.as_str()),
             })
         })?;
         Ok(len)

@@ -27,13 +27,7 @@ pub struct GarbageWalk {
 impl GarbageWalk {
     /// A walk over what has been garbage for `grace` in a group.
     pub fn new(home: IndexGroupId, grace: Duration) -> Self {
-        Self {
-            home,
-            grace,
-            after: None,
-            silent: HashSet::new(),
-            kept_since: None,
-        }
+        Self { home, grace, after: None, silent: HashSet::new(), kept_since: None }
     }
 
     /// Leaves what was queued after a time.
@@ -47,12 +41,8 @@ impl GarbageWalk {
     /// silent are not asked in it either.
     #[must_use]
     pub fn behind(mut self, passed: TimestampMs, grace: Duration) -> Self {
-        let last = WriteId {
-            group: self.home,
-            epoch: u64::MAX,
-            incarnation: u64::MAX,
-            counter: u64::MAX,
-        };
+        let last =
+            WriteId { group: self.home, epoch: u64::MAX, incarnation: u64::MAX, counter: u64::MAX };
         self.after = Some((passed.0, last));
         self.grace = grace;
         self
@@ -106,10 +96,8 @@ impl Engine {
             let now = limit.map_or(now, |limit| limit.min(now));
             let page = self.old_garbage(walk, now, max).await?;
             let end = end_of(&page)?;
-            let mut step = GarbageStep {
-                more: page.truncated || page.releasing,
-                ..GarbageStep::default()
-            };
+            let mut step =
+                GarbageStep { more: page.truncated || page.releasing, ..GarbageStep::default() };
             if !page.items.is_empty() {
                 self.remove(walk, page.items, &mut step).await?;
             }
@@ -148,10 +136,7 @@ impl Engine {
             let all = GarbageWalk::new(home, Duration::ZERO);
             let first = self.old_garbage(&all, self.clock().wall(), 1).await?;
             let first = first.items.into_iter().next();
-            Ok(GarbageQueue {
-                writes,
-                oldest: first.map(|item| TimestampMs(item.queued_ms)),
-            })
+            Ok(GarbageQueue { writes, oldest: first.map(|item| TimestampMs(item.queued_ms)) })
         })
     }
 
@@ -235,10 +220,7 @@ impl Engine {
     }
 
     async fn drop_rows(&self, home: IndexGroupId, gone: Vec<WriteId>) -> Result<(), Error> {
-        let write_ids = gone
-            .iter()
-            .map(|id| id.to_bytes().to_vec().into())
-            .collect();
+        let write_ids = gone.iter().map(|id| id.to_bytes().to_vec().into()).collect();
         let drop = command::Kind::DropGarbage(index::DropGarbage { write_ids });
         match self.metadata().propose_index(home, drop).await? {
             outcome::Kind::Done(_) => Ok(()),
@@ -273,9 +255,7 @@ fn shards_of(
     write: &index::Striped,
 ) -> Option<(WriteId, Vec<(DriveId, ShardId)>)> {
     let id = WriteId::from_bytes(&write.write_id)?;
-    let group = map
-        .placement_groups
-        .get(&PlacementGroupId(write.placement_group))?;
+    let group = map.placement_groups.get(&PlacementGroupId(write.placement_group))?;
     let mut shards = Vec::new();
     for (position, index) in group.positions.iter().zip(0u8..) {
         let shard = ShardId { write: id, index };

@@ -69,8 +69,7 @@ impl Engine {
                 }
             }
             for (home, shards) in by_home {
-                self.judge_leftovers(&map, row, home, shards, &mut found)
-                    .await?;
+                self.judge_leftovers(&map, row, home, shards, &mut found).await?;
             }
             Ok(found)
         })
@@ -90,9 +89,7 @@ impl Engine {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let deleted = self.shards().delete(drive, spent).await;
-            deleted.map_err(|error| Error::OutcomeUnknown {
-                what: error.to_string(),
-            })
+            deleted.map_err(|error| Error::OutcomeUnknown { what: error.to_string() })
         })
     }
 

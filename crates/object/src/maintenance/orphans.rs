@@ -44,10 +44,7 @@ impl Engine {
             })?;
             let mut step = OrphanStep {
                 looked_at: listed.len(),
-                next_after: listed
-                    .last()
-                    .map(|(s, _)| s.write)
-                    .filter(|_| listed.len() >= max),
+                next_after: listed.last().map(|(s, _)| s.write).filter(|_| listed.len() >= max),
                 ..OrphanStep::default()
             };
             let mut by_home: BTreeMap<IndexGroupId, BTreeMap<WriteId, ShardStat>> = BTreeMap::new();
@@ -67,10 +64,7 @@ impl Engine {
         writes: &BTreeMap<WriteId, ShardStat>,
     ) -> Result<usize, Error> {
         let states = self.states_of(home, writes.keys().copied()).await?;
-        let orphans = writes
-            .iter()
-            .zip(states)
-            .filter(|(_, state)| *state == WriteState::Orphan);
+        let orphans = writes.iter().zip(states).filter(|(_, state)| *state == WriteState::Orphan);
         let orphans: Vec<_> = orphans.map(|(found, _)| found).collect();
         if orphans.is_empty() {
             return Ok(0);

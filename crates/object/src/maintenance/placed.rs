@@ -14,9 +14,7 @@ impl Placed {
     /// The group as this map has it.
     pub fn of(map: &ClusterMap, group: PlacementGroupId) -> Option<Self> {
         let row = map.placement_groups.get(&group)?;
-        Some(Self {
-            group: Arc::new(Group::of(map, row)),
-        })
+        Some(Self { group: Arc::new(Group::of(map, row)) })
     }
 
     /// The group.

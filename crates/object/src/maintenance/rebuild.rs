@@ -170,9 +170,8 @@ impl Engine {
             }
         }
         if !missing.is_empty() {
-            let rebuilt = self
-                .rebuild_from_others(target, &missing, look.is_some(), &mut result)
-                .await;
+            let rebuilt =
+                self.rebuild_from_others(target, &missing, look.is_some(), &mut result).await;
             // The rebuild of a drive retries by itself, but passes over what is lost.
             if look.is_some() || matches!(rebuilt, Err(Error::Corrupt { .. })) {
                 self.record_unhealed(target, &missing, result.healed).await;
@@ -194,10 +193,7 @@ impl Engine {
         let missing = missing.iter().copied();
         let lost = missing.filter(|shard| target.group.only_drive_of(*shard).is_some());
         let lost = lost.fold(0u32, |bits, shard| bits | (1 << shard));
-        let (write, news) = (
-            target.stripes.write,
-            lost & !healed & target.stripes.flushed,
-        );
+        let (write, news) = (target.stripes.write, lost & !healed & target.stripes.flushed);
         if news != 0
             && let Err(error) = self.record_damage(&[(write, news)]).await
         {
@@ -217,9 +213,7 @@ impl Engine {
 
     /// Removes shards from the heal backlog, unless the shards were written under a map that is over.
     async fn pay(&self, target: &Target, paid: u32) -> Result<(), Error> {
-        let group = self
-            .placement(target.group.id, Freshness::Linearizable)
-            .await?;
+        let group = self.placement(target.group.id, Freshness::Linearizable).await?;
         if group.epoch != target.group.epoch {
             return Ok(());
         }

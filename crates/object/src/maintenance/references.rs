@@ -26,10 +26,7 @@ pub struct WriteRef {
 impl WriteRef {
     pub(super) fn of(reference: index::Reference) -> Result<Self, Error> {
         let write = reference.write.unwrap_or_default();
-        Ok(Self {
-            stripes: Arc::new(Stripes::parse(&write)?),
-            n_holders: reference.n_holders,
-        })
+        Ok(Self { stripes: Arc::new(Stripes::parse(&write)?), n_holders: reference.n_holders })
     }
 
     /// Its name.
@@ -71,10 +68,7 @@ impl WriteRef {
 
     /// The write, and where the positions of one epoch have its shards.
     pub(super) fn placed(&self, placed: &Placed) -> Target {
-        Target {
-            stripes: Arc::clone(&self.stripes),
-            group: Arc::clone(&placed.group),
-        }
+        Target { stripes: Arc::clone(&self.stripes), group: Arc::clone(&placed.group) }
     }
 
     /// Bit i: shard i was not flushed at the commit or was found damaged, and has not been healed since.
@@ -109,9 +103,7 @@ impl Engine {
         Box::pin(async move {
             let ask = query::Kind::ScanReferences(index::ScanReferences {
                 placement_group: group.0,
-                after_write_id: after
-                    .map(|w| w.to_bytes().to_vec().into())
-                    .unwrap_or_default(),
+                after_write_id: after.map(|w| w.to_bytes().to_vec().into()).unwrap_or_default(),
                 max,
                 only_degraded,
             });
@@ -121,10 +113,7 @@ impl Engine {
                         page.items.into_iter().map(WriteRef::of).collect();
                     let writes = writes?;
                     let last = writes.last().map(WriteRef::id);
-                    Ok(ReferencesPage {
-                        next_after: last.filter(|_| page.truncated),
-                        writes,
-                    })
+                    Ok(ReferencesPage { next_after: last.filter(|_| page.truncated), writes })
                 }
                 other => Err(Error::unexpected("References", &other)),
             }
@@ -142,10 +131,8 @@ impl Engine {
     ) -> BoxFuture<'_, Result<BTreeSet<PlacementGroupId>, Error>> {
         Box::pin(async move {
             let mut owing = BTreeSet::new();
-            let mut ask = index::ListDegraded {
-                max: BACKLOG_PAGE,
-                ..index::ListDegraded::default()
-            };
+            let mut ask =
+                index::ListDegraded { max: BACKLOG_PAGE, ..index::ListDegraded::default() };
             loop {
                 let requested = query::Kind::ListDegraded(ask.clone());
                 let page = match self.metadata().query_index(home, requested).await? {
@@ -174,9 +161,7 @@ impl Engine {
         group: PlacementGroupId,
     ) -> BoxFuture<'_, Result<Option<WriteRef>, Error>> {
         Box::pin(async move {
-            let page = self
-                .references(write.group, group, before(write), 1, false)
-                .await?;
+            let page = self.references(write.group, group, before(write), 1, false).await?;
             Ok(page.writes.into_iter().find(|w| w.id() == write))
         })
     }
@@ -190,16 +175,10 @@ impl Engine {
         let group = self.placement(write.placement_group(), freshness).await?;
         if group.geometry != write.geometry() {
             return Err(Error::Corrupt {
-                what: format!(
-                    "write {} and its placement group differ in geometry",
-                    write.id()
-                ),
+                what: format!("write {} and its placement group differ in geometry", write.id()),
             });
         }
-        Ok(Target {
-            stripes: Arc::clone(&write.stripes),
-            group,
-        })
+        Ok(Target { stripes: Arc::clone(&write.stripes), group })
     }
 }
 
@@ -222,12 +201,8 @@ mod tests {
 
     #[test]
     fn the_id_before() {
-        let id = |epoch, counter| WriteId {
-            group: IndexGroupId(1),
-            epoch,
-            incarnation: 0,
-            counter,
-        };
+        let id =
+            |epoch, counter| WriteId { group: IndexGroupId(1), epoch, incarnation: 0, counter };
         assert_eq!(before(id(5, 8)), Some(id(5, 7)));
         let wrapped = before(id(5, 0)).unwrap();
         assert!(wrapped < id(5, 0) && wrapped > id(4, u64::MAX));

@@ -110,18 +110,11 @@ impl Engine {
             let mut by_write: BTreeMap<Former, Vec<index::StoredBody>> = BTreeMap::new();
             for body in page.bodies {
                 let write = body.write.as_ref().map(|write| write.write_id.clone());
-                let group = body
-                    .part_set
-                    .as_ref()
-                    .map_or(host, |set| ranges::set_home(set, host));
-                by_write
-                    .entry((write.unwrap_or_default(), group))
-                    .or_default()
-                    .push(body);
+                let group = body.part_set.as_ref().map_or(host, |set| ranges::set_home(set, host));
+                by_write.entry((write.unwrap_or_default(), group)).or_default().push(body);
             }
-            let writes = by_write
-                .into_iter()
-                .map(|((_, group), holders)| HeldWrite { holders, group });
+            let writes =
+                by_write.into_iter().map(|((_, group), holders)| HeldWrite { holders, group });
             Ok(HeldWrites {
                 writes: writes.collect(),
                 n_objects: page.n_objects,
@@ -152,18 +145,14 @@ impl Engine {
             let (new, mut hold, written) = match copies.find(former) {
                 Some(known) => (known, None, 0),
                 None => {
-                    let (new, hold) = self
-                        .write_again(bucket, write.group, first, striped.size)
-                        .await?;
+                    let (new, hold) =
+                        self.write_again(bucket, write.group, first, striped.size).await?;
                     (new, Some(hold), striped.size)
                 }
             };
             for holder in &write.holders {
                 let make = |range_epoch| move_body(bucket, range_epoch, holder, &new);
-                match self
-                    .commit_via(bucket, Via::Group(write.group), hold.take(), make)
-                    .await
-                {
+                match self.commit_via(bucket, Via::Group(write.group), hold.take(), make).await {
                     Ok(outcome::Kind::Done(_)) => {}
                     Ok(other) => return Err(Error::unexpected("Done", &other)),
                     Err(error) => {
@@ -187,17 +176,13 @@ impl Engine {
         body: &index::StoredBody,
         size: u64,
     ) -> Result<(index::Striped, Hold), Error> {
-        let key = ObjectKey::new(&body.key).map_err(|_| Error::Corrupt {
-            what: "the index contains an invalid key".to_owned(),
-        })?;
+        let key = ObjectKey::new(&body.key)
+            .map_err(|_| Error::Corrupt { what: "the index contains an invalid key".to_owned() })?;
         let get = GetRequest {
             bucket,
             key,
             version_id: Some(body.version_id.clone()),
-            range: Some(RangeSpec::FromTo(
-                body.start,
-                end_of(body).max(body.start + 1) - 1,
-            )),
+            range: Some(RangeSpec::FromTo(body.start, end_of(body).max(body.start + 1) - 1)),
             part_number: None,
             conditions: ReadConditions::default(),
         };
@@ -218,10 +203,7 @@ impl Engine {
         // The checksum is that of the plaintext.
         if body.has_crc64nvme && body.plaintext_size == 0 && received.crc64nvme != body.crc64nvme {
             return Err(Error::Corrupt {
-                what: format!(
-                    "the data of '{}' does not match its stored checksum",
-                    body.key
-                ),
+                what: format!("the data of '{}' does not match its stored checksum", body.key),
             });
         }
         match received.bytes {

@@ -25,10 +25,7 @@ impl Engine {
             Ok(trailer) => Ok(Arc::new(trailer)),
             // A parity shard that doesn't say may bring it back another time.
             Err(Error::Corrupt { .. }) if miss == Miss::Unknown => Err(Error::Unavailable {
-                what: format!(
-                    "no valid trailer of write {} is reachable",
-                    target.stripes.write
-                ),
+                what: format!("no valid trailer of write {} is reachable", target.stripes.write),
             }),
             Err(error) => Err(error),
         }
@@ -50,25 +47,19 @@ impl Engine {
                 len: layout.parity_cell_len(stripe),
                 first_block: layout.cell_offset(stripe) / BLOCK as u64,
             };
-            let checked = Reading {
-                bound: self.settings().hedge_ceiling,
-                is_checked: true,
-            };
+            let checked = Reading { bound: self.settings().hedge_ceiling, is_checked: true };
             let rows = self.collect_rows(target, range, parity_bits, checked);
             let rows = rows.await?;
-            let mut parity: Vec<AlignedBuf> = (k..width)
-                .map(|_| AlignedBuf::zeroed(range.len as usize))
-                .collect();
+            let mut parity: Vec<AlignedBuf> =
+                (k..width).map(|_| AlignedBuf::zeroed(range.len as usize)).collect();
             let mut want: Vec<(usize, &mut [u8])> = (usize::from(k)..)
                 .zip(&mut parity)
                 .map(|(shard, cell)| (shard, &mut cell[..]))
                 .collect();
             let present = rows.present();
-            self.codec(layout.geometry)
-                .reconstruct(&present, &mut want)
-                .map_err(|error| Error::Internal {
-                    what: format!("recomputing parity: {error}"),
-                })?;
+            self.codec(layout.geometry).reconstruct(&present, &mut want).map_err(|error| {
+                Error::Internal { what: format!("recomputing parity: {error}") }
+            })?;
             let data = present.iter().take(usize::from(k)).copied();
             let cells = data.chain(parity.iter().map(|cell| Some(&cell[..])));
             for ((cell, blocks), shard) in cells.zip(&mut all_blocks).zip(0u8..) {

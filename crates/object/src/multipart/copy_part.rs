@@ -47,9 +47,7 @@ impl Engine {
     ) -> BoxFuture<'a, Result<PartDone, Error>> {
         Box::pin(async move {
             check_number(request.number)?;
-            let upload = self
-                .upload(request.bucket, &request.key, request.upload)
-                .await?;
+            let upload = self.upload(request.bucket, &request.key, request.upload).await?;
             let algorithm = from_algorithm(upload.checksum_algorithm());
             let source = &request.source;
             let version = source.version_id.as_deref();
@@ -64,18 +62,11 @@ impl Engine {
                 None => ByteRange::all(record.size),
             };
             if range.len() > MAX_PUT_BYTES {
-                return Err(Error::TooLarge {
-                    limit: MAX_PUT_BYTES,
-                });
+                return Err(Error::TooLarge { limit: MAX_PUT_BYTES });
             }
-            self.check_quota(request.bucket, &request.key, Some(range.len()))
-                .await?;
+            self.check_quota(request.bucket, &request.key, Some(range.len())).await?;
             let key = self
-                .read_key(
-                    request.bucket,
-                    encryption(&upload),
-                    request.customer_key.as_ref(),
-                )
+                .read_key(request.bucket, encryption(&upload), request.customer_key.as_ref())
                 .await?;
             if key.is_none()
                 && record.encryption.is_none()
@@ -84,18 +75,13 @@ impl Engine {
             {
                 return Ok(done);
             }
-            let get = GetRequest {
-                range: request.range,
-                ..source.read()
-            };
+            let get = GetRequest { range: request.range, ..source.read() };
             let answer = self.get(&get).await?;
             if answer.info.commit_order != record.commit_order {
                 // Replaced since the conditions were judged: judge what is copied.
                 source.judge_info(&answer.info)?;
                 if answer.range.len() != range.len() {
-                    return Err(Error::RangeNotSatisfiable {
-                        size: answer.info.size,
-                    });
+                    return Err(Error::RangeNotSatisfiable { size: answer.info.size });
                 }
             }
             let spec = BodySpec {
@@ -110,14 +96,8 @@ impl Engine {
                 key,
             };
             let received = self.receive(spec, source_stream(answer.body)).await?;
-            self.commit_part(
-                request.bucket,
-                &request.key,
-                request.upload,
-                request.number,
-                received,
-            )
-            .await
+            self.commit_part(request.bucket, &request.key, request.upload, request.number, received)
+                .await
         })
     }
 

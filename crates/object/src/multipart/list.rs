@@ -116,11 +116,7 @@ impl Engine {
             let upload = self.upload(bucket, &request.key, request.upload).await?;
             let upload = upload_entry(upload)?;
             if request.max_parts == 0 {
-                return Ok(PartsPage {
-                    parts: Vec::new(),
-                    next_after: None,
-                    upload,
-                });
+                return Ok(PartsPage { parts: Vec::new(), next_after: None, upload });
             }
             let ask = query::Kind::ListParts(index::ListParts {
                 bucket_id: bucket.id.0,
@@ -159,10 +155,7 @@ impl Engine {
                 prefix: request.prefix.clone(),
                 delimiter: request.delimiter.clone(),
                 key_marker: request.key_marker.clone(),
-                upload_id_marker: request
-                    .upload_marker
-                    .map(UploadId::to_bytes)
-                    .unwrap_or_default(),
+                upload_id_marker: request.upload_marker.map(UploadId::to_bytes).unwrap_or_default(),
                 max_uploads: request.max_uploads.min(MAX_PAGE),
             });
             match self.query_listing(bucket, &ask).await? {
@@ -196,9 +189,8 @@ fn upload_entry(upload: index::Upload) -> Result<UploadEntry, Error> {
     let checksum = from_algorithm(upload.checksum_algorithm());
     let object = upload.object.unwrap_or_default();
     Ok(UploadEntry {
-        upload: UploadId::of(&upload.upload_id).ok_or_else(|| Error::Corrupt {
-            what: "an upload id is not 16 bytes".to_owned(),
-        })?,
+        upload: UploadId::of(&upload.upload_id)
+            .ok_or_else(|| Error::Corrupt { what: "an upload id is not 16 bytes".to_owned() })?,
         key: upload.key,
         created: TimestampMs(upload.created_ms),
         owner: object.owner,

@@ -60,22 +60,12 @@ impl Engine {
         Box::pin(async move {
             let _counted = self.count_upload();
             check_number(request.number)?;
-            let upload = self
-                .upload(request.bucket, &request.key, request.upload)
-                .await?;
+            let upload = self.upload(request.bucket, &request.key, request.upload).await?;
             let storage_class = storage_class(&upload);
-            demand(
-                &mut request.checks,
-                from_algorithm(upload.checksum_algorithm()),
-            )?;
-            self.check_quota(request.bucket, &request.key, request.size)
-                .await?;
+            demand(&mut request.checks, from_algorithm(upload.checksum_algorithm()))?;
+            self.check_quota(request.bucket, &request.key, request.size).await?;
             let key = self
-                .read_key(
-                    request.bucket,
-                    encryption(&upload),
-                    request.customer_key.as_ref(),
-                )
+                .read_key(request.bucket, encryption(&upload), request.customer_key.as_ref())
                 .await?;
             let spec = BodySpec {
                 home: self.group_of(request.bucket, request.key.as_str()),
@@ -86,14 +76,8 @@ impl Engine {
                 key,
             };
             let received = self.receive(spec, body).await?;
-            self.commit_part(
-                request.bucket,
-                &request.key,
-                request.upload,
-                request.number,
-                received,
-            )
-            .await
+            self.commit_part(request.bucket, &request.key, request.upload, request.number, received)
+                .await
         })
     }
 

@@ -24,9 +24,7 @@ pub(super) fn cell_bytes(geometry: Geometry, size: Option<u64>, feature_level: u
     let nominal = size * u64::from(geometry.width()) / u64::from(geometry.data);
     // By rising number of shards; the first of equals wins.
     let small = (2..=geometry.data).filter_map(|n| Layout::small(geometry, size, n));
-    let layouts = Layout::new(geometry, standard, size)
-        .into_iter()
-        .chain(small);
+    let layouts = Layout::new(geometry, standard, size).into_iter().chain(small);
     let best = layouts.min_by_key(|layout| footprint(layout).max(nominal + SLACK_BYTES));
     best.map_or(standard, |layout| layout.cell_bytes)
 }

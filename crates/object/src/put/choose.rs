@@ -133,10 +133,7 @@ impl Engine {
     pub fn has_drives_for_writes(map: &ClusterMap, drives: &dyn ShardStore) -> bool {
         let slow = &SlowDrives::new("write");
         let known = Known { map, drives, slow };
-        let groups = map
-            .placement_groups
-            .values()
-            .filter(|group| serves(group, STANDARD));
+        let groups = map.placement_groups.values().filter(|group| serves(group, STANDARD));
         let mut candidates = groups.map(|group| judge(known, group, &HashMap::new()));
         candidates.any(|candidate| candidate.has_quorum())
     }
@@ -144,10 +141,7 @@ impl Engine {
 
 /// Goes through them until so many are found that have no impaired position.
 fn field_of<'a>(candidates: impl Iterator<Item = Candidate<'a>>, enough: usize) -> Field<'a> {
-    let mut field = Field {
-        is_empty: true,
-        ..Field::default()
-    };
+    let mut field = Field { is_empty: true, ..Field::default() };
     for candidate in candidates {
         field.is_empty = false;
         if !candidate.has_quorum() {
@@ -203,14 +197,8 @@ fn judge<'a>(
     slow: &HashMap<DriveId, bool>,
 ) -> Candidate<'a> {
     let map = known.map;
-    let mut candidate = Candidate {
-        group,
-        impaired: 0,
-        unable: 0,
-        unfit: 0,
-        free: u64::MAX,
-        quorum: 0,
-    };
+    let mut candidate =
+        Candidate { group, impaired: 0, unable: 0, unfit: 0, free: u64::MAX, quorum: 0 };
     let mut full = 0;
     for (shard, position) in group.positions.iter().enumerate() {
         if map.is_known_down(position.drive) {
@@ -289,9 +277,7 @@ fn refuses_writes(state: &DriveState) -> bool {
 
 fn none_usable(found: &Field<'_>, class: &str) -> Error {
     if found.is_empty && class != STANDARD {
-        return Error::InvalidRequest {
-            what: "no drives are assigned to this storage class",
-        };
+        return Error::InvalidRequest { what: "no drives are assigned to this storage class" };
     }
     if found.lacks_space {
         return Error::OutOfSpace;

@@ -31,9 +31,7 @@ impl Engine {
     ) -> Result<outcome::Kind, Error> {
         let settled = hold.as_mut().map(|h| (h.write(), h.settle()));
         let mut is_handed_over = false;
-        let proposed = self
-            .propose_routed(bucket, via, make, &mut is_handed_over)
-            .await;
+        let proposed = self.propose_routed(bucket, via, make, &mut is_handed_over).await;
         let settled = settled.filter(|_| !is_handed_over);
         // The lease ends here: from now on the fence may pass the write.
         drop(hold);
@@ -143,33 +141,24 @@ impl Error {
     pub(crate) fn of_refusal(refused: &index::Refused, bucket: &str) -> Self {
         use crate::error::PartsProblem;
         match refused.reason() {
-            Reason::NoSuchBucket => Self::NoSuchBucket {
-                bucket: bucket.to_owned(),
-            },
+            Reason::NoSuchBucket => Self::NoSuchBucket { bucket: bucket.to_owned() },
             Reason::NoSuchKey => Self::NoSuchKey { marker: None },
             Reason::NoSuchVersion => Self::NoSuchVersion,
             Reason::NoSuchUpload => Self::NoSuchUpload,
             Reason::PreconditionFailed => Self::PreconditionFailed,
-            Reason::BucketNotEmpty => Self::BucketNotEmpty {
-                bucket: bucket.to_owned(),
-            },
-            Reason::BucketExists => Self::BucketExists {
-                bucket: bucket.to_owned(),
-                owner: String::new(),
-            },
+            Reason::BucketNotEmpty => Self::BucketNotEmpty { bucket: bucket.to_owned() },
+            Reason::BucketExists => {
+                Self::BucketExists { bucket: bucket.to_owned(), owner: String::new() }
+            }
             Reason::InvalidPart => Self::Parts(PartsProblem::Invalid),
             Reason::InvalidPartOrder => Self::Parts(PartsProblem::Order),
             Reason::EntityTooSmall => Self::Parts(PartsProblem::TooSmall),
             Reason::TooManyParts => Self::Parts(PartsProblem::TooMany),
             Reason::SizeMismatch => Self::Parts(PartsProblem::WrongSize),
-            Reason::ChecksumMismatch => Self::DigestMismatch {
-                algorithm: "checksum",
-            },
+            Reason::ChecksumMismatch => Self::DigestMismatch { algorithm: "checksum" },
             Reason::StaleRevision => Self::StaleRevision,
             Reason::SourceGone => Self::SourceGone,
-            Reason::ObjectLocked => Self::Locked {
-                why: refused.detail.clone(),
-            },
+            Reason::ObjectLocked => Self::Locked { why: refused.detail.clone() },
             Reason::LockNotEnabled => Self::LOCK_NOT_ENABLED,
             Reason::LockNeedsVersioning => Self::LockNeedsVersioning,
             Reason::QuotaExceeded => Self::QuotaExceeded,
@@ -189,18 +178,10 @@ impl Error {
             | Reason::StaleRange
             | Reason::UnknownIncarnation
             | Reason::StaleSession => Self::Unavailable {
-                what: format!(
-                    "the index refused: {:?} {}",
-                    refused.reason(),
-                    refused.detail
-                ),
+                what: format!("the index refused: {:?} {}", refused.reason(), refused.detail),
             },
             Reason::InvalidCommand | Reason::Unspecified => Self::Internal {
-                what: format!(
-                    "the index refused: {:?} {}",
-                    refused.reason(),
-                    refused.detail
-                ),
+                what: format!("the index refused: {:?} {}", refused.reason(), refused.detail),
             },
         }
     }
@@ -210,8 +191,6 @@ impl Error {
         // The variant's name is enough, and an answer may be large.
         let got = format!("{got:?}");
         let name: String = got.chars().take_while(|c| c.is_alphanumeric()).collect();
-        Self::Internal {
-            what: format!("the index returned {name} instead of {expected}"),
-        }
+        Self::Internal { what: format!("the index returned {name} instead of {expected}") }
     }
 }

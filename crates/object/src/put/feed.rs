@@ -45,12 +45,7 @@ impl Feed {
         let (queue, work) = mpsc::channel(FEED_DEPTH);
         let busy = Arc::new(Busy::new());
         let task = Task::spawn(run(store, drive, shard, place, work, Arc::clone(&busy)));
-        Self {
-            drive,
-            queue,
-            task,
-            busy,
-        }
+        Self { drive, queue, task, busy }
     }
 
     /// Where work is put. Closed when the shard has failed.
@@ -65,9 +60,7 @@ impl Feed {
 
     /// Takes no more work and gives the outcome of the shard.
     pub(super) async fn outcome(self) -> Result<(), ShardError> {
-        let Self {
-            drive, queue, task, ..
-        } = self;
+        let Self { drive, queue, task, .. } = self;
         drop(queue);
         task.await.unwrap_or_else(|_| Err(gone(drive)))
     }
@@ -97,10 +90,7 @@ async fn run(
 }
 
 fn gone(drive: DriveId) -> ShardError {
-    ShardError::Failed {
-        drive,
-        reason: "the upload was aborted".to_owned(),
-    }
+    ShardError::Failed { drive, reason: "the upload was aborted".to_owned() }
 }
 
 /// Since when a feed has been waiting for its drive.
@@ -112,10 +102,7 @@ struct Busy {
 
 impl Busy {
     fn new() -> Self {
-        Self {
-            origin: Instant::now(),
-            since: AtomicU64::new(0),
-        }
+        Self { origin: Instant::now(), since: AtomicU64::new(0) }
     }
 
     fn now(&self) -> u64 {

@@ -94,12 +94,7 @@ pub(super) async fn collect(
             drop(share);
         });
     }
-    Ok(Flushed {
-        bits,
-        timely,
-        late: late & !slow,
-        last_failure,
-    })
+    Ok(Flushed { bits, timely, late: late & !slow, last_failure })
 }
 
 fn count(bits: u32) -> usize {

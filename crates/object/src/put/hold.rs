@@ -27,11 +27,7 @@ impl Hold {
         lease: WriteIdGuard,
         targets: Vec<(DriveId, ShardId)>,
     ) -> Self {
-        Self {
-            write: lease.id(),
-            lease: Some(lease),
-            unsettled: Some(Cleanup { store, targets }),
-        }
+        Self { write: lease.id(), lease: Some(lease), unsettled: Some(Cleanup { store, targets }) }
     }
 
     /// The write that is held.

@@ -39,10 +39,7 @@ impl<'a> PutRequest<'a> {
         Self {
             bucket,
             key,
-            meta: ObjectMeta {
-                owner: owner.to_owned(),
-                ..ObjectMeta::default()
-            },
+            meta: ObjectMeta { owner: owner.to_owned(), ..ObjectMeta::default() },
             size,
             precondition: index::Precondition::default(),
             retry: None,
@@ -131,8 +128,7 @@ impl Engine {
             }
             self.check_lock(request.bucket, request.meta.lock).await?;
             if exemption == Exemption::None {
-                self.check_quota(request.bucket, &request.key, request.size)
-                    .await?;
+                self.check_quota(request.bucket, &request.key, request.size).await?;
             }
             let wanted = request.meta.encryption.as_ref();
             let wanted = self.with_required_key(request.bucket, request.key.as_str(), wanted);
@@ -161,10 +157,8 @@ impl Engine {
                 checksums: received.checksums,
                 crc64nvme: received.crc64nvme,
                 has_crc64nvme: true,
-                encryption: encryption.map(|record| index::Encryption {
-                    salt: received.salt,
-                    ..record
-                }),
+                encryption: encryption
+                    .map(|record| index::Encryption { salt: received.salt, ..record }),
                 ..request.meta.to_record()
             };
             let (kind, hold) = match received.bytes {

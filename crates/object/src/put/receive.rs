@@ -91,11 +91,7 @@ impl Engine {
             let mut digester = Digester::new(self.md5_queue(), &spec.checks.algorithms());
             let mut source = Source::new(body, spec.size, spec.limit, self.settings().body_idle);
             let (head, ended) = read_head(&mut source).await?;
-            let salt = spec
-                .key
-                .as_ref()
-                .map(|_| self.new_salt())
-                .unwrap_or_default();
+            let salt = spec.key.as_ref().map(|_| self.new_salt()).unwrap_or_default();
             if ended {
                 digester.push(head.clone()).await?;
                 let digests = digester.finish().await?;
@@ -107,8 +103,7 @@ impl Engine {
                 };
                 return received(size, &digests, &stored, StoredBytes::Inline(bytes), salt);
             }
-            self.receive_striped(spec, source, head, digester, &stored, salt)
-                .await
+            self.receive_striped(spec, source, head, digester, &stored, salt).await
         })
     }
 
@@ -118,11 +113,7 @@ impl Engine {
         let (shards, until) = (self.shards(), Instant::now() + DRIVES_WAIT);
         loop {
             let map = self.map(Freshness::Confirmed).await?;
-            let known = Known {
-                map: &map,
-                drives: &*shards,
-                slow: self.slow_writes(),
-            };
+            let known = Known { map: &map, drives: &*shards, slow: self.slow_writes() };
             match choose::choose(known, class, self.random()) {
                 Err(Error::Unavailable { .. })
                     if Instant::now() < until && shards.refresh().await =>
@@ -177,10 +168,7 @@ impl Engine {
         stored: &[Algorithm],
         salt: Bytes,
     ) -> Result<Received, Error> {
-        let mut encryptor = spec
-            .key
-            .as_ref()
-            .map(|key| Box::new(Encryptor::new(key, &salt)));
+        let mut encryptor = spec.key.as_ref().map(|key| Box::new(Encryptor::new(key, &salt)));
         let size = spec.size.map(|size| stored_size(size, encryptor.is_some()));
         let chosen = self.choose_group(spec.storage_class).await?;
         let group = Arc::clone(&chosen.group);
@@ -270,9 +258,7 @@ async fn read_head(source: &mut Source) -> Result<(Bytes, bool), Error> {
 }
 
 fn verify(checks: BodyChecks, digests: &Digests) -> Result<(), Error> {
-    checks.verify(&digests.md5, |algorithm| {
-        digests.of(algorithm).map(<[u8]>::to_vec)
-    })
+    checks.verify(&digests.md5, |algorithm| digests.of(algorithm).map(<[u8]>::to_vec))
 }
 
 fn received(
@@ -292,9 +278,9 @@ fn received(
     Ok(Received {
         size,
         md5: digests.md5,
-        crc64nvme: digests.crc64nvme().ok_or_else(|| Error::Internal {
-            what: "CRC64NVME was not computed".to_owned(),
-        })?,
+        crc64nvme: digests
+            .crc64nvme()
+            .ok_or_else(|| Error::Internal { what: "CRC64NVME was not computed".to_owned() })?,
         checksums: checksums.collect(),
         bytes,
         salt,

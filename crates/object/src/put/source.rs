@@ -27,15 +27,7 @@ impl Source {
         limit: u64,
         idle: Duration,
     ) -> Self {
-        Self {
-            stream,
-            announced,
-            limit,
-            idle,
-            received: 0,
-            waited: Duration::ZERO,
-            judged: 0,
-        }
+        Self { stream, announced, limit, idle, received: 0, waited: Duration::ZERO, judged: 0 }
     }
 
     pub(crate) fn received(&self) -> u64 {
@@ -90,10 +82,7 @@ impl Source {
     }
 
     fn wrong_length(&self, expected: u64) -> Error {
-        Error::WrongLength {
-            expected,
-            got: self.received,
-        }
+        Error::WrongLength { expected, got: self.received }
     }
 }
 

@@ -180,26 +180,17 @@ impl StripeWriter {
         let mut flushed = flush::collect(feeds, skipped, wanted, wait, room).await?;
         flushed.late |= self.late;
         flushed.last_failure = flushed.last_failure.or(self.last_failure);
-        Ok(Written {
-            layout,
-            roots_hash,
-            flushed,
-        })
+        Ok(Written { layout, roots_hash, flushed })
     }
 
     /// The drives that hold or may hold something of this write.
     pub(super) fn targets(&self) -> Vec<(DriveId, ShardId)> {
         let positions = self.group.positions.iter().zip(0u8..);
-        positions
-            .map(|(p, index)| (p.drive, self.shard_id(index)))
-            .collect()
+        positions.map(|(p, index)| (p.drive, self.shard_id(index))).collect()
     }
 
     fn shard_id(&self, index: u8) -> ShardId {
-        ShardId {
-            write: self.write,
-            index,
-        }
+        ShardId { write: self.write, index }
     }
 
     /// Encodes the stripe that was received, unless it is empty, and sends its cells.
@@ -221,8 +212,7 @@ impl StripeWriter {
             let blocks = hashed.next();
             let blocks = blocks.unwrap_or_else(|| shard.hash(&self.write, index, &data));
             let memory = memory.split(data.len());
-            self.send(index, Work::Cell(Cell { data, memory }, blocks))
-                .await?;
+            self.send(index, Work::Cell(Cell { data, memory }, blocks)).await?;
         }
         Ok(())
     }
@@ -286,11 +276,7 @@ impl StripeWriter {
             let trailer = Trailer {
                 shard_len: len,
                 roots: roots.to_vec(),
-                all_blocks: if is_parity {
-                    all_blocks.clone()
-                } else {
-                    Vec::new()
-                },
+                all_blocks: if is_parity { all_blocks.clone() } else { Vec::new() },
             };
             self.send(index, Work::Finish(trailer)).await?;
         }
@@ -334,10 +320,7 @@ impl StripeWriter {
     fn feed(&mut self, index: u8) -> &Feed {
         let shard = self.shard_id(index);
         let drive = self.group.positions[usize::from(index)].drive;
-        let place = ShardPlace {
-            placement_group: self.group.id,
-            group_epoch: self.group.epoch,
-        };
+        let place = ShardPlace { placement_group: self.group.id, group_epoch: self.group.epoch };
         let store = &self.store;
         self.shards[usize::from(index)]
             .feed
@@ -392,11 +375,7 @@ impl StripeWriter {
         self.left_out |= 1 << index;
         let (remaining, floor) = (self.without(self.left_out), self.group.write_floor);
         if remaining < floor {
-            return Err(flush::no_quorum(
-                remaining,
-                floor,
-                self.last_failure.as_ref(),
-            ));
+            return Err(flush::no_quorum(remaining, floor, self.last_failure.as_ref()));
         }
         Ok(())
     }
@@ -414,7 +393,5 @@ impl StripeWriter {
 }
 
 fn internal(error: &dyn std::fmt::Display) -> Error {
-    Error::Internal {
-        what: error.to_string(),
-    }
+    Error::Internal { what: error.to_string() }
 }

@@ -39,9 +39,7 @@ struct Plan {
 fn is_automatic(view: &ControlView) -> Result<bool, MetadataError> {
     Ok(RANGES_AUTO.get(view) != RangeMode::Off
         && !view.is_restore_pending()
-        && view
-            .map()?
-            .is_some_and(|map| map.cluster.feature_level >= PROTECTION))
+        && view.map()?.is_some_and(|map| map.cluster.feature_level >= PROTECTION))
 }
 
 fn map_of(view: &ControlView, bucket: &str) -> Result<Option<RangeMap>, MetadataError> {
@@ -94,9 +92,7 @@ impl Engine {
         let mut sizes = self.group_sizes().await?;
         sizes.retain(|group, _| Some(*group) != except);
         for range in map.ranges() {
-            sizes
-                .entry(range.group)
-                .and_modify(|size| *size += OBJECTS_PER_RANGE);
+            sizes.entry(range.group).and_modify(|size| *size += OBJECTS_PER_RANGE);
         }
         let least = sizes.into_iter().min_by_key(|(_, size)| *size);
         Ok(least.map(|(group, _)| group))
@@ -119,10 +115,7 @@ impl Engine {
         if !is_wanted || !is_automatic(&view)? {
             return Ok(());
         }
-        let map = map_of(
-            &self.metadata().control(Freshness::Linearizable).await?,
-            bucket,
-        )?;
+        let map = map_of(&self.metadata().control(Freshness::Linearizable).await?, bucket)?;
         // Half of the ranges are kept for splits.
         let is_free =
             |map: &RangeMap| map.moving.is_none() && map.ranges().count() < RANGES_MAX / 2;
@@ -162,8 +155,7 @@ impl Engine {
         let Some(plan) = planned? else {
             return Ok(false);
         };
-        self.begin_move(&plan.bucket, (&plan.span.0, &plan.span.1), plan.target)
-            .await?;
+        self.begin_move(&plan.bucket, (&plan.span.0, &plan.span.1), plan.target).await?;
         Ok(true)
     }
 
@@ -229,10 +221,7 @@ impl Engine {
         }
         // Splitting a smaller range would not relieve the group.
         let (mut most_keys, mut plan) = (limit / 100, None);
-        for row in view
-            .buckets("", None, usize::MAX)
-            .map_err(MetadataError::from)?
-        {
+        for row in view.buckets("", None, usize::MAX).map_err(MetadataError::from)? {
             let Some(map) = map_of(view, &row.name)?.filter(has_room) else {
                 continue;
             };
@@ -247,9 +236,7 @@ impl Engine {
                 };
                 // Joined to the range before it, the front adds no range to the map.
                 let is_small = |group: &IndexGroupId| {
-                    sizes
-                        .get(group)
-                        .is_some_and(|size| *size < sizes[&source] / 2)
+                    sizes.get(group).is_some_and(|size| *size < sizes[&source] / 2)
                 };
                 let before = at.checked_sub(1).map(|at| all[at].group).filter(is_small);
                 most_keys = found.n_keys;
@@ -290,8 +277,7 @@ fn plan_by_load(
         keys.sort_unstable();
         for keys in keys.chunk_by(|a, b| map.range_of(a).start == map.range_of(b).start) {
             let range = map.range_of(keys[0]);
-            hits.entry(range.group)
-                .and_modify(|n| *n += keys.len() as u64);
+            hits.entry(range.group).and_modify(|n| *n += keys.len() as u64);
             if has_room(&map) {
                 candidates.push((bucket, range, keys.len() as u64, middle_folder(keys)));
             }
@@ -299,15 +285,10 @@ fn plan_by_load(
     }
     let n_nodes = view.map()?.map_or(1, |map| {
         let nodes = map.nodes.values();
-        nodes
-            .filter(|node| node.state == NodeState::NodeUp)
-            .count()
-            .max(1)
+        nodes.filter(|node| node.state == NodeState::NodeUp).count().max(1)
     });
     let writes_per_hit = sample.n_writes * n_nodes as u64 / (sample.keys.len() as u64).max(1);
-    let limit = RANGES_SPLIT_WRITES
-        .get(view)
-        .saturating_mul(elapsed.as_secs().max(1));
+    let limit = RANGES_SPLIT_WRITES.get(view).saturating_mul(elapsed.as_secs().max(1));
     let writes = hits.iter().map(|(group, n)| (*group, n * writes_per_hit));
     let Some((source, target)) = imbalance(&writes.collect(), limit) else {
         return Ok(None);
@@ -315,23 +296,17 @@ fn plan_by_load(
     candidates.retain(|(_, range, ..)| range.group == source);
     candidates.sort_by_key(|(_, _, n_hits, _)| std::cmp::Reverse(*n_hits));
     let gap = hits[&source] - hits[&target];
-    Ok(candidates
-        .into_iter()
-        .find_map(|(bucket, range, n_hits, middle)| {
-            // A range with little load is not worth its move, and one with all of it would only take the problem along.
-            let start = match n_hits {
-                n if n * 10 < gap => return None,
-                n if n * 3 <= gap * 2 => range.start,
-                _ => middle
-                    .filter(|key| *key > range.start.as_str() && !key.contains("_delta_log/"))?
-                    .to_owned(),
-            };
-            Some(Plan {
-                bucket: bucket.to_owned(),
-                span: (start, range.end),
-                target,
-            })
-        }))
+    Ok(candidates.into_iter().find_map(|(bucket, range, n_hits, middle)| {
+        // A range with little load is not worth its move, and one with all of it would only take the problem along.
+        let start = match n_hits {
+            n if n * 10 < gap => return None,
+            n if n * 3 <= gap * 2 => range.start,
+            _ => middle
+                .filter(|key| *key > range.start.as_str() && !key.contains("_delta_log/"))?
+                .to_owned(),
+        };
+        Some(Plan { bucket: bucket.to_owned(), span: (start, range.end), target })
+    }))
 }
 
 #[cfg(test)]
@@ -343,10 +318,7 @@ mod tests {
         let of = |amounts: [u64; 3], limit| {
             imbalance(&(0..).map(IndexGroupId).zip(amounts).collect(), limit)
         };
-        assert_eq!(
-            of([50, 101, 70], 100),
-            Some((IndexGroupId(1), IndexGroupId(0)))
-        );
+        assert_eq!(of([50, 101, 70], 100), Some((IndexGroupId(1), IndexGroupId(0))));
         assert_eq!(of([51, 101, 70], 100), None);
         assert_eq!(of([0, 100, 0], 100), None);
         assert_eq!(of([0, 100, 0], 0), None);

@@ -77,14 +77,8 @@ mod tests {
 
     #[test]
     fn load_is_split_between_folders() {
-        assert_eq!(
-            middle_folder(&["a/d/1", "a/d/2", "b/d/1", "b/d/2"]),
-            Some("b/")
-        );
-        assert_eq!(
-            middle_folder(&["t/1/a", "t/1/b", "t/1/c", "t/2/a"]),
-            Some("t/2/")
-        );
+        assert_eq!(middle_folder(&["a/d/1", "a/d/2", "b/d/1", "b/d/2"]), Some("b/"));
+        assert_eq!(middle_folder(&["t/1/a", "t/1/b", "t/1/c", "t/2/a"]), Some("t/2/"));
         assert_eq!(middle_folder(&["t/a", "t/b", "t/c", "t/d"]), None);
         assert_eq!(middle_folder(&[]), None);
     }

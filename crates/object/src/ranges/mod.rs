@@ -64,9 +64,7 @@ impl From<RangeError> for crate::Error {
     fn from(error: RangeError) -> Self {
         match error {
             RangeError::Metadata(error) => error.into(),
-            other => Self::Unavailable {
-                what: other.to_string(),
-            },
+            other => Self::Unavailable { what: other.to_string() },
         }
     }
 }

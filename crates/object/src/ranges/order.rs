@@ -51,10 +51,7 @@ impl Engine {
         let mut raised = Vec::new();
         for (group, order) in orders {
             if order < to {
-                raised.push(
-                    self.metadata()
-                        .propose_index(group, ranges::raise_order(to)),
-                );
+                raised.push(self.metadata().propose_index(group, ranges::raise_order(to)));
             }
         }
         for outcome in try_join_all(raised).await? {
@@ -72,14 +69,10 @@ impl Engine {
         commit: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let before = self.order_barrier(bucket).await;
-        before.map_err(|error| Error::Unavailable {
-            what: error.to_string(),
-        })?;
+        before.map_err(|error| Error::Unavailable { what: error.to_string() })?;
         let done = commit.await?;
         let after = self.order_barrier(bucket).await;
-        after.map_err(|error| Error::OutcomeUnknown {
-            what: error.to_string(),
-        })?;
+        after.map_err(|error| Error::OutcomeUnknown { what: error.to_string() })?;
         Ok(done)
     }
 

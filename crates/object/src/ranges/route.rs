@@ -183,9 +183,7 @@ impl Engine {
     pub async fn range_map(&self, bucket: &BucketHandle) -> Result<Arc<RangeMap>, Error> {
         let mut route = self.route(bucket);
         route.refresh().await?;
-        route.map.ok_or_else(|| Error::NoSuchBucket {
-            bucket: bucket.name.to_string(),
-        })
+        route.map.ok_or_else(|| Error::NoSuchBucket { bucket: bucket.name.to_string() })
     }
 
     /// Asks about one key. Also returns the group that answered.

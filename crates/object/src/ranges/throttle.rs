@@ -57,9 +57,7 @@ impl Engine {
                 moves.push((map.bucket_id, moving));
             }
         }
-        self.ranges()
-            .throttles
-            .update(moves, self.clock().monotonic());
+        self.ranges().throttles.update(moves, self.clock().monotonic());
         Ok(())
     }
 }
@@ -88,10 +86,7 @@ mod tests {
         let delay = |key, now| throttles.delay(bucket, key, at(now)).map(|d| d.as_millis());
         throttles.update(moving(7), at(10));
         throttles.update(moving(7), at(11));
-        assert_eq!(
-            [11, 17, 999].map(|now| delay("b", now)),
-            [None, Some(100), Some(2_000)]
-        );
+        assert_eq!([11, 17, 999].map(|now| delay("b", now)), [None, Some(100), Some(2_000)]);
         assert_eq!((delay("a", 17), delay("d", 17)), (None, None));
         assert_eq!(throttles.delay(BucketId(2), "b", at(17)), None);
         throttles.update(moving(8), at(17));

@@ -8,10 +8,7 @@ use lakeport_shard::testing::ReadFault;
 const MIB: usize = 1024 * 1024;
 
 async fn world() -> World {
-    let settings = Settings {
-        block_cache_bytes: 16 * MIB,
-        ..Settings::default()
-    };
+    let settings = Settings { block_cache_bytes: 16 * MIB, ..Settings::default() };
     Shape::new(2, 1).settings(settings).build().await
 }
 
@@ -39,12 +36,9 @@ async fn the_second_read_admits_an_object_and_serves_all_its_ranges() {
         assert_eq!(world.get("o").await.unwrap(), bytes);
         fail_drives(&world, ReadFault::Failed);
         assert_eq!(world.get("o").await.unwrap(), bytes);
-        for (first, last) in [
-            (0, 0),
-            (len / 3, len / 2),
-            (len / 2 - 1, len - 1),
-            (len - 8, len - 1),
-        ] {
+        for (first, last) in
+            [(0, 0), (len / 3, len / 2), (len / 2 - 1, len - 1), (len - 8, len - 1)]
+        {
             let range = RangeSpec::FromTo(first as u64, last as u64);
             let read = world.get_range("o", range).await.unwrap();
             assert_eq!(read, bytes.slice(first..=last), "{first} of {len}");

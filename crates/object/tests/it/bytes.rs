@@ -22,9 +22,8 @@ pub fn pattern(seed: u64, len: usize) -> Bytes {
 pub fn in_pieces(bytes: &Bytes, piece: usize) -> BodyStream {
     let bytes = bytes.clone();
     let starts = (0..bytes.len()).step_by(piece.max(1));
-    let pieces: Vec<_> = starts
-        .map(|at| Ok(bytes.slice(at..(at + piece).min(bytes.len()))))
-        .collect();
+    let pieces: Vec<_> =
+        starts.map(|at| Ok(bytes.slice(at..(at + piece).min(bytes.len())))).collect();
     Box::pin(futures::stream::iter(pieces))
 }
 

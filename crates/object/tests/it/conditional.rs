@@ -9,10 +9,7 @@ use lakeport_object::{
 const MIB: usize = 1024 * 1024;
 
 fn create_only() -> Precondition {
-    Precondition {
-        if_none_match_any: true,
-        ..Precondition::default()
-    }
+    Precondition { if_none_match_any: true, ..Precondition::default() }
 }
 
 /// Lets `n` writers race; returns the numbers of those that won.
@@ -56,14 +53,8 @@ async fn of_racing_creators_one_wins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_racing_replacers_one_wins() {
     let world = Shape::new(3, 2).build().await;
-    let first = world
-        .put("_delta_log/0.json", &pattern(100, 50_000))
-        .await
-        .unwrap();
-    let expected = Precondition {
-        if_match: vec![first.etag],
-        ..Precondition::default()
-    };
+    let first = world.put("_delta_log/0.json", &pattern(100, 50_000)).await.unwrap();
+    let expected = Precondition { if_match: vec![first.etag], ..Precondition::default() };
     let winners = race(&world, 20, 60_000, expected).await;
     assert_eq!(winners.len(), 1);
     let got = world.get("_delta_log/0.json").await.unwrap();
@@ -84,10 +75,7 @@ async fn a_retry_gets_its_first_outcome() {
     for len in [100, MIB] {
         let world = Shape::new(2, 1).build().await;
         let bytes = pattern(1, len);
-        let token = RetryToken {
-            principal: "alice".to_owned(),
-            invocation_id: "b3f1".to_owned(),
-        };
+        let token = RetryToken { principal: "alice".to_owned(), invocation_id: "b3f1".to_owned() };
         let put = |bytes: bytes::Bytes, token: RetryToken| {
             let mut request = put_request(&world.bucket, "o", None);
             request.precondition = create_only();
@@ -98,21 +86,12 @@ async fn a_retry_gets_its_first_outcome() {
         assert!(!first.replayed);
         let again = put(bytes.clone(), token.clone()).await.unwrap();
         assert!(again.replayed);
-        assert_eq!(
-            (again.etag, again.commit_order),
-            (first.etag, first.commit_order)
-        );
+        assert_eq!((again.etag, again.commit_order), (first.etag, first.commit_order));
         // Other bytes, or another request, are no retry.
         let other = put(pattern(2, len), token.clone()).await;
         assert_eq!(other.unwrap_err(), Error::PreconditionFailed);
-        let other = RetryToken {
-            invocation_id: "c".to_owned(),
-            ..token
-        };
-        assert_eq!(
-            put(bytes, other).await.unwrap_err(),
-            Error::PreconditionFailed
-        );
+        let other = RetryToken { invocation_id: "c".to_owned(), ..token };
+        assert_eq!(put(bytes, other).await.unwrap_err(), Error::PreconditionFailed);
         world.delete("o").await.unwrap();
         world.settle().await;
         world.collect_garbage().await;
@@ -131,19 +110,10 @@ async fn conditional_reads() {
         async move { engine.get(&request).await.map(drop) }
     };
     let set = |e: &str| Some(EtagSet::Of(vec![e.to_owned()]));
-    let ok = ReadConditions {
-        if_match: set(&etag),
-        ..Default::default()
-    };
+    let ok = ReadConditions { if_match: set(&etag), ..Default::default() };
     assert_eq!(get(ok).await, Ok(()));
-    let failed = ReadConditions {
-        if_match: set("x"),
-        ..Default::default()
-    };
+    let failed = ReadConditions { if_match: set("x"), ..Default::default() };
     assert_eq!(get(failed).await, Err(Error::PreconditionFailed));
-    let same = ReadConditions {
-        if_none_match: set(&etag),
-        ..Default::default()
-    };
+    let same = ReadConditions { if_none_match: set(&etag), ..Default::default() };
     assert!(matches!(get(same).await, Err(Error::NotModified { .. })));
 }

@@ -37,12 +37,7 @@ pub fn copy<'a>(
 }
 
 async fn info(world: &World, bucket: &BucketHandle, name: &str) -> ObjectInfo {
-    world
-        .engine
-        .head(&GetRequest::new(bucket, key(name)))
-        .await
-        .unwrap()
-        .info
+    world.engine.head(&GetRequest::new(bucket, key(name))).await.unwrap().info
 }
 
 /// A bucket in the group of the first, and one in another group.
@@ -50,12 +45,8 @@ async fn neighbours(world: &World) -> (BucketHandle, BucketHandle) {
     let mut same = None;
     let mut other = None;
     for n in 0..4 {
-        let bucket = make_bucket(
-            &world.engine,
-            &format!("bucket{n}"),
-            Versioning::Unversioned,
-        )
-        .await;
+        let bucket =
+            make_bucket(&world.engine, &format!("bucket{n}"), Versioning::Unversioned).await;
         match bucket.group == world.bucket.group {
             true => same = Some(bucket),
             false => other = Some(bucket),
@@ -72,18 +63,11 @@ async fn a_copy_in_the_group_moves_no_byte() {
         let bytes = pattern(4, len);
         world.put("o", &bytes).await.unwrap();
         world.shards.reset_counters();
-        let copied = world
-            .engine
-            .copy(&copy(&world.bucket, "o", &same, "c"))
-            .await
-            .unwrap();
+        let copied = world.engine.copy(&copy(&world.bucket, "o", &same, "c")).await.unwrap();
         for drive in &world.drives {
             assert_eq!(world.shards.counters(*drive), Default::default());
         }
-        assert_eq!(
-            copied.committed.etag,
-            info(&world, &world.bucket, "o").await.etag
-        );
+        assert_eq!(copied.committed.etag, info(&world, &world.bucket, "o").await.etag);
         // Either may go first: the bytes stay for the other.
         world.delete("o").await.unwrap();
         world.collect_garbage().await;
@@ -106,19 +90,9 @@ async fn a_copy_to_another_group_has_bytes_of_its_own() {
         put.meta.tags = vec![("t".to_owned(), "u".to_owned())];
         put.checks.also = vec![Algorithm::Sha256];
         world.engine.put(put, body_of(bytes.clone())).await.unwrap();
-        world
-            .engine
-            .copy(&copy(&world.bucket, "o", &other, "c"))
-            .await
-            .unwrap();
-        let (from, to) = (
-            info(&world, &world.bucket, "o").await,
-            info(&world, &other, "c").await,
-        );
-        assert_eq!(
-            (from.headers, from.user_metadata),
-            (to.headers, to.user_metadata)
-        );
+        world.engine.copy(&copy(&world.bucket, "o", &other, "c")).await.unwrap();
+        let (from, to) = (info(&world, &world.bucket, "o").await, info(&world, &other, "c").await);
+        assert_eq!((from.headers, from.user_metadata), (to.headers, to.user_metadata));
         assert_eq!((from.tags, from.checksums), (to.tags, to.checksums));
         assert_eq!((from.etag, from.crc64nvme), (to.etag, to.crc64nvme));
         world.delete("o").await.unwrap();
@@ -136,11 +110,7 @@ async fn metadata_is_replaced_on_demand() {
     let mut put = put_request(&world.bucket, "o", None);
     put.meta.user_metadata = vec![("a".to_owned(), "b".to_owned())];
     put.meta.tags = vec![("t".to_owned(), "u".to_owned())];
-    world
-        .engine
-        .put(put, body_of(pattern(1, 100_000)))
-        .await
-        .unwrap();
+    world.engine.put(put, body_of(pattern(1, 100_000))).await.unwrap();
     let mut onto_itself = copy(&world.bucket, "o", &world.bucket, "o");
     onto_itself.replace_metadata = Some(CopyMetadata {
         headers: vec![("cache-control".to_owned(), "no-store".to_owned())],
@@ -167,22 +137,13 @@ async fn conditions_on_source_and_target() {
     world.put("there", &pattern(2, 100)).await.unwrap();
     let mut request = copy(&world.bucket, "o", &world.bucket, "c");
     request.source.conditions.if_none_match = Some(EtagSet::Of(vec![etag.clone()]));
-    assert_eq!(
-        world.engine.copy(&request).await.unwrap_err(),
-        Error::PreconditionFailed
-    );
+    assert_eq!(world.engine.copy(&request).await.unwrap_err(), Error::PreconditionFailed);
     request.source.conditions = ReadConditions::default();
     request.source.conditions.if_match = Some(EtagSet::Of(vec![etag]));
     world.engine.copy(&request).await.unwrap();
     let mut request = copy(&world.bucket, "o", &world.bucket, "there");
     request.precondition.if_none_match_any = true;
-    assert_eq!(
-        world.engine.copy(&request).await.unwrap_err(),
-        Error::PreconditionFailed
-    );
+    assert_eq!(world.engine.copy(&request).await.unwrap_err(), Error::PreconditionFailed);
     let request = copy(&world.bucket, "none", &world.bucket, "c");
-    assert!(matches!(
-        world.engine.copy(&request).await,
-        Err(Error::NoSuchKey { .. })
-    ));
+    assert!(matches!(world.engine.copy(&request).await, Err(Error::NoSuchKey { .. })));
 }

@@ -51,14 +51,9 @@ async fn any_m_faults_of_any_kind_are_made_up_for() {
                 for b in 0..5 {
                     world.shards.end_faults();
                     world.shards.read_fault(world.drives[a], Some(fault));
-                    world
-                        .shards
-                        .read_fault(world.drives[b], Some(ReadFault::Absent));
+                    world.shards.read_fault(world.drives[b], Some(ReadFault::Absent));
                     let got = world.get("o").await;
-                    assert!(
-                        got.as_ref() == Ok(&bytes),
-                        "{fault:?} {a} {b} {len}: {got:?}"
-                    );
+                    assert!(got.as_ref() == Ok(&bytes), "{fault:?} {a} {b} {len}: {got:?}");
                 }
             }
         }
@@ -84,10 +79,7 @@ async fn more_than_m_losses_are_an_error_and_the_right_one() {
             continue;
         }
         let error = match got {
-            Ok(got) => panic!(
-                "{fault:?} is no error; are the bytes right? {}",
-                got == bytes
-            ),
+            Ok(got) => panic!("{fault:?} is no error; are the bytes right? {}", got == bytes),
             Err(error) => error,
         };
         // Silence is not loss: the drives may come back.
@@ -99,10 +91,7 @@ async fn more_than_m_losses_are_an_error_and_the_right_one() {
         assert_eq!(error.class(), expected, "{fault:?}: {error}");
     }
     world.shards.end_faults();
-    assert!(
-        world.get("o").await.unwrap() == bytes,
-        "nothing was deleted"
-    );
+    assert!(world.get("o").await.unwrap() == bytes, "nothing was deleted");
 }
 
 #[tokio::test]
@@ -132,11 +121,7 @@ async fn rot_is_repaired_for_the_reader_and_noted_for_heal() {
     world.shards.reset_counters();
     let range = RangeSpec::FromTo(0, 100);
     assert!(world.get_range("o", range).await.unwrap() == bytes.slice(..101));
-    let reads: u64 = world
-        .drives
-        .iter()
-        .map(|d| world.shards.counters(*d).reads)
-        .sum();
+    let reads: u64 = world.drives.iter().map(|d| world.shards.counters(*d).reads).sum();
     assert_eq!(reads, 1);
 }
 
@@ -150,11 +135,7 @@ async fn a_degraded_range_reads_k_times_the_range_and_no_more() {
     let range = RangeSpec::FromTo(from as u64, from as u64 + 65_535);
     let got = world.get_range("o", range).await.unwrap();
     assert!(got == bytes.slice(from..from + 65_536));
-    let blocks: u64 = world
-        .drives
-        .iter()
-        .map(|d| world.shards.counters(*d).blocks)
-        .sum();
+    let blocks: u64 = world.drives.iter().map(|d| world.shards.counters(*d).blocks).sum();
     assert!(blocks <= 1 + 4, "{blocks}");
 }
 
@@ -228,10 +209,7 @@ async fn damage_in_the_first_cell_is_an_error_and_no_body() {
         }
     }
     let request = GetRequest::new(&world.bucket, key("o"));
-    assert!(matches!(
-        world.engine.get(&request).await,
-        Err(Error::Corrupt { .. })
-    ));
+    assert!(matches!(world.engine.get(&request).await, Err(Error::Corrupt { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,28 +220,15 @@ async fn a_slow_drive_is_hedged() {
         ..Settings::default()
     };
     let (world, bytes) = stored(Shape::new(4, 2).settings(settings), 4 * MIB).await;
-    world.shards.read_fault(
-        world.drives[1],
-        Some(ReadFault::Slow(Duration::from_secs(3))),
-    );
+    world.shards.read_fault(world.drives[1], Some(ReadFault::Slow(Duration::from_secs(3))));
     let began = Instant::now();
     assert!(world.get("o").await.unwrap() == bytes);
-    assert!(
-        began.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
     // A drive that never answers is no worse.
-    world
-        .shards
-        .read_fault(world.drives[1], Some(ReadFault::Hang));
+    world.shards.read_fault(world.drives[1], Some(ReadFault::Hang));
     let began = Instant::now();
     assert!(world.get("o").await.unwrap() == bytes);
-    assert!(
-        began.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
 }
 
 /// A node that has just started has no idea of what drives take.
@@ -343,9 +308,7 @@ async fn a_slow_parity_drive_does_not_hold_up_a_degraded_read() {
 async fn when_all_drives_are_slow_the_read_is_slow_and_right() {
     let (world, bytes) = stored(Shape::new(4, 2), 4 * MIB).await;
     for drive in &world.drives {
-        world
-            .shards
-            .read_fault(*drive, Some(ReadFault::Slow(Duration::from_secs(2))));
+        world.shards.read_fault(*drive, Some(ReadFault::Slow(Duration::from_secs(2))));
     }
     assert!(world.get("o").await.unwrap() == bytes);
 }
@@ -354,16 +317,8 @@ async fn when_all_drives_are_slow_the_read_is_slow_and_right() {
 async fn a_trailer_that_lies_is_not_believed() {
     let (world, bytes) = stored(Shape::new(2, 2), 4 * MIB).await;
     // One data shard is gone, and one parity drive answers with a trailer of another write.
-    let gone = world
-        .drives
-        .iter()
-        .find(|d| shard_on(&world, **d).index == 0)
-        .unwrap();
-    let liar = world
-        .drives
-        .iter()
-        .find(|d| shard_on(&world, **d).index == 2)
-        .unwrap();
+    let gone = world.drives.iter().find(|d| shard_on(&world, **d).index == 0).unwrap();
+    let liar = world.drives.iter().find(|d| shard_on(&world, **d).index == 2).unwrap();
     world.shards.read_fault(*gone, Some(ReadFault::Absent));
     world.shards.read_fault(*liar, Some(ReadFault::Misdirected));
     assert!(world.get("o").await.unwrap() == bytes);

@@ -23,12 +23,7 @@ const OLD: Duration = Duration::from_secs(60);
 
 /// An upload with one part.
 async fn upload(world: &World, bucket: &BucketHandle) -> UploadId {
-    let request = CreateUpload {
-        bucket,
-        key: key("m"),
-        meta: Default::default(),
-        checksum: None,
-    };
+    let request = CreateUpload { bucket, key: key("m"), meta: Default::default(), checksum: None };
     let upload = world.engine.create_upload(request).await.unwrap();
     let part = PutPart {
         bucket,
@@ -45,13 +40,7 @@ async fn upload(world: &World, bucket: &BucketHandle) -> UploadId {
 }
 
 async fn n_parts(world: &World, bucket: &BucketHandle, upload: UploadId) -> Result<usize, Error> {
-    let request = ListParts {
-        bucket,
-        key: key("m"),
-        upload,
-        after: 0,
-        max_parts: 10,
-    };
+    let request = ListParts { bucket, key: key("m"), upload, after: 0, max_parts: 10 };
     let page = world.engine.list_parts(&request).await?;
     Ok(page.parts.len())
 }
@@ -68,10 +57,7 @@ async fn begin(world: &World, bucket: &BucketHandle) {
 
 async fn change(world: &World, bucket: &BucketHandle, command: index::command::Kind) {
     let done = world.metadata.propose_index(bucket.group, command).await;
-    assert!(
-        matches!(done, Ok(index::outcome::Kind::Done(_))),
-        "{done:?}"
-    );
+    assert!(matches!(done, Ok(index::outcome::Kind::Done(_))), "{done:?}");
 }
 
 fn close(bucket: &BucketHandle) -> index::command::Kind {
@@ -102,10 +88,7 @@ async fn a_warehouse_is_no_bucket_to_delete() {
         once: None,
     };
     let made = propose(control::command::Kind::CreateWarehouse(create)).await;
-    assert!(
-        matches!(made, Ok(control::outcome::Kind::Warehouse(_))),
-        "{made:?}"
-    );
+    assert!(matches!(made, Ok(control::outcome::Kind::Warehouse(_))), "{made:?}");
     let refused = world.engine.delete_bucket(&bucket.name).await.unwrap_err();
     assert!(
         matches!(refused, Error::InvalidRequest { what } if what.contains("warehouse")),
@@ -113,11 +96,7 @@ async fn a_warehouse_is_no_bucket_to_delete() {
     );
     assert!(is_there(&world, &bucket).await);
 
-    let remove = control::RemoveWarehouse {
-        warehouse_id,
-        based_on: None,
-        once: None,
-    };
+    let remove = control::RemoveWarehouse { warehouse_id, based_on: None, once: None };
     let removed = propose(control::command::Kind::RemoveWarehouse(remove)).await;
     assert!(matches!(removed, Ok(control::outcome::Kind::Done(_))));
     world.engine.delete_bucket(&bucket.name).await.unwrap();
@@ -135,16 +114,9 @@ async fn a_deletion_that_was_left_behind_is_called_off() {
     let tags = vec![("team".to_owned(), "lake".to_owned())];
     let tagged = SettingsChange::Tags(tags.clone());
     let engine = &world.engine;
-    engine
-        .set_bucket_settings(&bucket, 0, tagged)
-        .await
-        .unwrap();
+    engine.set_bucket_settings(&bucket, 0, tagged).await.unwrap();
     let upload = upload(&world, &bucket).await;
-    assert_eq!(
-        engine.recover_buckets().await,
-        Ok(0),
-        "its owner may be at it"
-    );
+    assert_eq!(engine.recover_buckets().await, Ok(0), "its owner may be at it");
     world.clock.advance(OLD);
     assert_eq!(engine.recover_buckets().await, Ok(1));
     assert_eq!(engine.recover_buckets().await, Ok(0));
@@ -278,9 +250,7 @@ async fn a_refused_deletion_keeps_the_uploads() {
         clock: world.clock.clone(),
         random: Arc::new(SeededRandom::new(8)),
     };
-    let deleted = Engine::new(Settings::default(), deps)
-        .delete_bucket(&bucket.name)
-        .await;
+    let deleted = Engine::new(Settings::default(), deps).delete_bucket(&bucket.name).await;
     let put = put.await.unwrap();
     match deleted {
         Ok(()) => assert!(matches!(put, Err(Error::NoSuchBucket { .. })), "{put:?}"),

@@ -62,9 +62,7 @@ async fn a_silent_drive_keeps_its_garbage_queued() {
     world.delete("o").await.unwrap();
     pass_fence(&world).await;
     world.clock.advance(HOUR * 2);
-    world
-        .shards
-        .read_fault(world.drives[1], Some(ReadFault::Failed));
+    world.shards.read_fault(world.drives[1], Some(ReadFault::Failed));
     assert_eq!(step(&world, HOUR).await, (0, 1));
     world.shards.end_faults();
     assert_eq!(step(&world, HOUR).await, (1, 0));
@@ -97,10 +95,7 @@ async fn garbage_of_a_dead_drive_holds_nothing_up() {
         }
     }
     assert_eq!(dropped + kept, 60);
-    assert!(
-        kept >= 10 && dropped >= 10,
-        "{dropped} dropped, {kept} kept"
-    );
+    assert!(kept >= 10 && dropped >= 10, "{dropped} dropped, {kept} kept");
     assert!(world.shards.all_shards().iter().all(|(d, _)| *d == dead));
     world.shards.end_faults();
     assert_eq!(step(&world, HOUR).await, (kept, 0));
@@ -122,9 +117,7 @@ async fn a_walk_goes_on_where_the_last_one_was_held_up() {
 
     world.delete("a").await.unwrap();
     world.clock.advance(HOUR * 2);
-    world
-        .shards
-        .read_fault(world.drives[0], Some(ReadFault::Failed));
+    world.shards.read_fault(world.drives[0], Some(ReadFault::Failed));
     let mut walk = GarbageWalk::new(home, HOUR);
     let first = world.engine.garbage_step(&mut walk, 100).await.unwrap();
     assert_eq!((first.dropped, first.kept), (0, 1));
@@ -202,10 +195,7 @@ async fn drives_that_lie_or_are_silent_lose_nothing() {
     // or answer nonsense while every collector runs.
     let world = Shape::new(3, 2).build().await;
     for n in 0..20 {
-        world
-            .put(&format!("{n}"), &pattern(n, 100_000))
-            .await
-            .unwrap();
+        world.put(&format!("{n}"), &pattern(n, 100_000)).await.unwrap();
     }
     let before = world.shards.all_shards();
     for fault in [
@@ -238,40 +228,20 @@ async fn orphans_are_those_below_the_fence() {
     world.metadata.inject(Fault::UnknownLost);
     world.put("p", &pattern(2, MIB)).await.unwrap_err();
     let group = lakeport_types::PlacementGroupId(0);
-    let look = || {
-        world
-            .engine
-            .orphan_step(world.drives[0], group, None, 1_000)
-    };
+    let look = || world.engine.orphan_step(world.drives[0], group, None, 1_000);
     let found = look().await.unwrap();
-    assert_eq!(
-        (found.looked_at, found.reported),
-        (2, 0),
-        "it might still be committed"
-    );
+    assert_eq!((found.looked_at, found.reported), (2, 0), "it might still be committed");
     pass_fence(&world).await;
     let found = look().await.unwrap();
     assert_eq!((found.looked_at, found.reported), (2, 1));
     assert_eq!(look().await.unwrap().reported, 0, "it is queued already");
-    let page = world
-        .engine
-        .orphan_step(world.drives[0], group, None, 1)
-        .await
-        .unwrap();
+    let page = world.engine.orphan_step(world.drives[0], group, None, 1).await.unwrap();
     let next = page.next_after.unwrap();
-    let page = world
-        .engine
-        .orphan_step(world.drives[0], group, Some(next), 1)
-        .await
-        .unwrap();
+    let page = world.engine.orphan_step(world.drives[0], group, Some(next), 1).await.unwrap();
     assert_eq!(page.looked_at, 1);
     world.collect_garbage().await;
     assert!(world.get("o").await.unwrap() == pattern(1, MIB));
-    assert_eq!(
-        world.shards.all_shards().len(),
-        5,
-        "those of the one that was committed"
-    );
+    assert_eq!(world.shards.all_shards().len(), 5, "those of the one that was committed");
 }
 
 #[tokio::test]

@@ -11,11 +11,7 @@ const GROUP: PlacementGroupId = PlacementGroupId(0);
 
 async fn writes(world: &World, only_degraded: bool) -> Vec<WriteRef> {
     let home = world.bucket.group;
-    let page = world
-        .engine
-        .references(home, GROUP, None, 100, only_degraded)
-        .await
-        .unwrap();
+    let page = world.engine.references(home, GROUP, None, 100, only_degraded).await.unwrap();
     assert_eq!(page.next_after, None);
     if only_degraded {
         let owing = world.engine.owing_groups(home).await.unwrap();
@@ -32,9 +28,7 @@ async fn findings(world: &World, write: &WriteRef, depth: Depth) -> Vec<ShardFin
 /// Whether every shard is good, read whole.
 async fn is_whole(world: &World, write: &WriteRef) -> bool {
     let found = findings(world, write, Depth::Verify).await;
-    found
-        .iter()
-        .all(|f| matches!(f, ShardFinding::Good | ShardFinding::Empty))
+    found.iter().all(|f| matches!(f, ShardFinding::Good | ShardFinding::Empty))
 }
 
 #[tokio::test]
@@ -43,40 +37,21 @@ async fn the_backlog_is_healed() {
         for bad in [0, 2, 4] {
             let world = Shape::new(3, 2).build().await;
             let drive = world.drives[bad];
-            world
-                .shards
-                .write_fault(drive, Some(WriteFault::FailFinish));
+            world.shards.write_fault(drive, Some(WriteFault::FailFinish));
             let bytes = pattern(1, len);
             world.put("o", &bytes).await.unwrap();
             let backlogged = writes(&world, true).await;
             if world.shards.counters(drive).begins == 0 {
-                assert!(
-                    backlogged.is_empty(),
-                    "the shard on this drive has no bytes"
-                );
+                assert!(backlogged.is_empty(), "the shard on this drive has no bytes");
                 continue;
             }
-            let [write] = &backlogged[..] else {
-                panic!("{backlogged:?}")
-            };
+            let [write] = &backlogged[..] else { panic!("{backlogged:?}") };
             assert_eq!(write.backlog(), 1 << bad);
-            let left = world
-                .engine
-                .rebuild_write(write, write.backlog())
-                .await
-                .unwrap();
-            assert_eq!(
-                (left.healed, left.left),
-                (0, 1 << bad),
-                "the drive is still ill"
-            );
+            let left = world.engine.rebuild_write(write, write.backlog()).await.unwrap();
+            assert_eq!((left.healed, left.left), (0, 1 << bad), "the drive is still ill");
             assert_eq!(writes(&world, true).await.len(), 1);
             world.shards.end_faults();
-            let healed = world
-                .engine
-                .rebuild_write(write, write.backlog())
-                .await
-                .unwrap();
+            let healed = world.engine.rebuild_write(write, write.backlog()).await.unwrap();
             assert_eq!((healed.healed, healed.left), (1 << bad, 0));
             assert!(healed.bytes > 0);
             assert!(writes(&world, true).await.is_empty());
@@ -159,13 +134,8 @@ async fn drives_that_do_not_answer_are_not_healed_over() {
     let world = Shape::new(3, 2).build().await;
     world.put("o", &pattern(1, 4 * MIB)).await.unwrap();
     let write = &writes(&world, false).await[0];
-    world
-        .shards
-        .read_fault(world.drives[1], Some(ReadFault::Unknown));
-    assert_eq!(
-        findings(&world, write, Depth::Stat).await[1],
-        ShardFinding::Unknown
-    );
+    world.shards.read_fault(world.drives[1], Some(ReadFault::Unknown));
+    assert_eq!(findings(&world, write, Depth::Stat).await[1], ShardFinding::Unknown);
     world.shards.reset_counters();
     let result = world.engine.rebuild_write(write, 0b10).await.unwrap();
     assert_eq!((result.healed, result.left), (0, 0b10));
@@ -205,10 +175,7 @@ async fn a_good_shard_is_not_written_again() {
 async fn a_note_leads_to_the_write() {
     let world = Shape::new(3, 2).build().await;
     for n in 0..5 {
-        world
-            .put(&format!("{n}"), &pattern(n, 4 * MIB))
-            .await
-            .unwrap();
+        world.put(&format!("{n}"), &pattern(n, 4 * MIB)).await.unwrap();
     }
     let (drive, shard) = world.shards.all_shards()[2];
     assert!(world.shards.lose(drive, shard));
@@ -220,25 +187,12 @@ async fn a_note_leads_to_the_write() {
         (note.write, note.shard, note.finding),
         (shard.write, shard.index, Finding::Missing)
     );
-    let write = world
-        .engine
-        .reference(note.write, note.group)
-        .await
-        .unwrap()
-        .unwrap();
+    let write = world.engine.reference(note.write, note.group).await.unwrap().unwrap();
     assert_eq!(write.id(), note.write);
-    let healed = world
-        .engine
-        .rebuild_write(&write, 1 << note.shard)
-        .await
-        .unwrap();
+    let healed = world.engine.rebuild_write(&write, 1 << note.shard).await.unwrap();
     assert_eq!(healed.healed, 1 << note.shard);
     world.delete("0").await.unwrap();
-    let page = world
-        .engine
-        .references(world.bucket.group, GROUP, None, 2, false)
-        .await
-        .unwrap();
+    let page = world.engine.references(world.bucket.group, GROUP, None, 2, false).await.unwrap();
     assert_eq!((page.writes.len(), page.next_after.is_some()), (2, true));
 }
 

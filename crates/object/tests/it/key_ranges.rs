@@ -85,11 +85,7 @@ async fn listings(
             ..ListObjects::new(bucket, String::new(), page_size)
         };
         let page = engine.list_objects(&request).await.unwrap();
-        add(
-            0,
-            page.objects.into_iter().map(|o| o.key).collect(),
-            page.common_prefixes,
-        );
+        add(0, page.objects.into_iter().map(|o| o.key).collect(), page.common_prefixes);
         next = page.next_after;
     }
     let mut next = Some((String::new(), String::new()));
@@ -103,11 +99,7 @@ async fn listings(
             max_keys: page_size,
         };
         let page = engine.list_versions(&request).await.unwrap();
-        add(
-            1,
-            page.versions.into_iter().map(|o| o.key).collect(),
-            page.common_prefixes,
-        );
+        add(1, page.versions.into_iter().map(|o| o.key).collect(), page.common_prefixes);
         next = page.next;
     }
     let mut next = Some((String::new(), None));
@@ -121,11 +113,7 @@ async fn listings(
             max_uploads: page_size,
         };
         let page = engine.list_uploads(&request).await.unwrap();
-        add(
-            2,
-            page.uploads.into_iter().map(|o| o.key).collect(),
-            page.common_prefixes,
-        );
+        add(2, page.uploads.into_iter().map(|o| o.key).collect(), page.common_prefixes);
         next = page.next;
     }
     all
@@ -136,28 +124,19 @@ async fn listings_do_not_change_with_the_ranges() {
     let world = world().await;
     let (engine, bucket) = (&world.engine, &world.bucket);
     let versioned = SettingsChange::Versioning(Versioning::Enabled);
-    engine
-        .set_bucket_settings(bucket, 0, versioned)
-        .await
-        .unwrap();
+    engine.set_bucket_settings(bucket, 0, versioned).await.unwrap();
     for name in KEYS.iter().chain(&KEYS[1..4]) {
         world.put(name, &pattern(1, 10)).await.unwrap();
         begin(&world, name, None).await;
     }
     world.delete("d/1").await.unwrap();
-    let whole = [
-        listings(engine, bucket, "", 1_000).await,
-        listings(engine, bucket, "/", 1_000).await,
-    ];
+    let whole =
+        [listings(engine, bucket, "", 1_000).await, listings(engine, bucket, "/", 1_000).await];
     assert_eq!(whole[1][0], ["a", "b/", "c", "d/", "e/", "f"]);
     for at in ["b/2", "c", "d/2", "dd", "de", "f"] {
         shift(&world, bucket, RangeSelector::From(at)).await;
         for page_size in [1, 2, 3, 1_000] {
-            assert_eq!(
-                listings(engine, bucket, "", page_size).await,
-                whole[0],
-                "{at} {page_size}"
-            );
+            assert_eq!(listings(engine, bucket, "", page_size).await, whole[0], "{at} {page_size}");
             assert_eq!(
                 listings(engine, bucket, "/", page_size).await,
                 whole[1],
@@ -177,19 +156,13 @@ async fn a_node_with_an_old_map_gives_no_false_answer() {
     shift(&world, &world.bucket, RangeSelector::Prefix("t/")).await;
 
     let request = GetRequest::new(&world.bucket, crate::world::key("t/x"));
-    assert_eq!(
-        other_node(&world).head(&request).await.unwrap().info.size,
-        100_000
-    );
+    assert_eq!(other_node(&world).head(&request).await.unwrap().info.size, 100_000);
     let mut create = put_request(&world.bucket, "t/x", None);
     create.precondition.if_none_match_any = true;
     let refused = other_node(&world).put(create, body_of(bytes.clone())).await;
     assert_eq!(refused, Err(Error::PreconditionFailed));
     let keys = ["t/x", "a", "t/none"].map(str::to_owned);
-    let holders = other_node(&world)
-        .holders(&world.bucket, &keys)
-        .await
-        .unwrap();
+    let holders = other_node(&world).holders(&world.bucket, &keys).await.unwrap();
     let is_found: Vec<bool> = holders.iter().map(|nodes| !nodes.is_empty()).collect();
     assert_eq!(is_found, [true, true, false]);
 
@@ -228,10 +201,7 @@ async fn a_put_commits_although_its_range_moves_under_it() {
 #[tokio::test]
 async fn copies_across_ranges_share_bytes_and_outlive_their_source() {
     let world = world().await;
-    let mut objects = vec![(
-        "parts",
-        assemble(&world, "parts", &[100_000, 10, 200_000]).await,
-    )];
+    let mut objects = vec![("parts", assemble(&world, "parts", &[100_000, 10, 200_000]).await)];
     for (name, len) in [("inline", 100), ("striped", 100_000)] {
         objects.push((name, pattern(3, len)));
         world.put(name, &pattern(3, len)).await.unwrap();
@@ -241,11 +211,7 @@ async fn copies_across_ranges_share_bytes_and_outlive_their_source() {
     for (name, bytes) in &objects {
         let (there, back) = (format!("t/{name}"), format!("u/{name}"));
         for (from, to) in [(*name, there.as_str()), (there.as_str(), back.as_str())] {
-            world
-                .engine
-                .copy(&copy(&world.bucket, from, &world.bucket, to))
-                .await
-                .unwrap();
+            world.engine.copy(&copy(&world.bucket, from, &world.bucket, to)).await.unwrap();
             world.delete(from).await.unwrap();
             reclaim(&world).await;
             assert_eq!(world.get(to).await.unwrap(), *bytes, "{to}");
@@ -273,10 +239,7 @@ async fn uploads_and_multipart_objects_move_with_their_range() {
     for _ in 0..2 {
         reclaim(&world).await;
         assert_eq!(world.get("t/done").await.unwrap(), whole);
-        assert_eq!(
-            world.get("t/open").await.unwrap(),
-            [&part[..], &part[..]].concat()
-        );
+        assert_eq!(world.get("t/open").await.unwrap(), [&part[..], &part[..]].concat());
         shift(&world, &world.bucket, RangeSelector::RangeOf("t/")).await;
     }
 }
@@ -287,14 +250,8 @@ async fn settings_and_the_quota_hold_in_all_ranges() {
     let (engine, name) = (&world.engine, &world.bucket.name);
     world.put("t/old", &pattern(1, 300)).await.unwrap();
     split(&world, RangeSelector::Prefix("t/")).await;
-    for change in [
-        SettingsChange::Versioning(Versioning::Enabled),
-        SettingsChange::Quota(1_000),
-    ] {
-        engine
-            .set_bucket_settings(&world.bucket, 0, change)
-            .await
-            .unwrap();
+    for change in [SettingsChange::Versioning(Versioning::Enabled), SettingsChange::Quota(1_000)] {
+        engine.set_bucket_settings(&world.bucket, 0, change).await.unwrap();
     }
     let bucket = engine.bucket(name).await.unwrap();
     while !engine.count_usage(&bucket).await.unwrap() {}
@@ -306,10 +263,7 @@ async fn settings_and_the_quota_hold_in_all_ranges() {
         let refused = world.put_in(&bucket, key, &pattern(1, 101)).await;
         assert_eq!(refused, Err(Error::QuotaExceeded), "{key}");
     }
-    world
-        .delete_version(&bucket, "t/old", Some("null"))
-        .await
-        .unwrap();
+    world.delete_version(&bucket, "t/old", Some("null")).await.unwrap();
     world.put_in(&bucket, "b", &pattern(1, 400)).await.unwrap();
 }
 
@@ -319,10 +273,7 @@ async fn an_interrupted_change_of_settings_converges() {
     split(&world, RangeSelector::Prefix("t/")).await;
     world.metadata.inject(Fault::UnknownApplied);
     let change = SettingsChange::Versioning(Versioning::Enabled);
-    let cut = world
-        .engine
-        .set_bucket_settings(&world.bucket, 0, change)
-        .await;
+    let cut = world.engine.set_bucket_settings(&world.bucket, 0, change).await;
     assert!(matches!(cut, Err(Error::OutcomeUnknown { .. })), "{cut:?}");
     let map = world.engine.range_map(&world.bucket).await.unwrap();
     world.engine.reconcile_ranges(&map).await.unwrap();
@@ -339,10 +290,7 @@ async fn a_deletion_seals_all_ranges_or_none() {
     for (kept, other) in [("t/x", "a"), ("a", "t/x")] {
         world.put(kept, &Bytes::new()).await.unwrap();
         let refused = engine.delete_bucket(name).await;
-        assert!(
-            matches!(refused, Err(Error::BucketNotEmpty { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::BucketNotEmpty { .. })), "{refused:?}");
         world.put(other, &Bytes::new()).await.unwrap();
         upload_part(&world, "t/upload", upload, 1, &pattern(1, 100_000)).await;
         world.delete(kept).await.unwrap();
@@ -368,9 +316,7 @@ async fn a_marker_separates_earlier_from_later_commits_of_all_ranges() {
             before = order(busy).await;
         }
         let request = put_request(&world.bucket, marker, Some(0));
-        let put = world
-            .engine
-            .put_exempt(request, body_of(""), Exemption::Bookkeeping);
+        let put = world.engine.put_exempt(request, body_of(""), Exemption::Bookkeeping);
         let mark = put.await.unwrap().commit_order;
         assert!(before < mark && mark < order(busy).await);
         let last = order(busy).await;
@@ -437,10 +383,7 @@ async fn a_new_table_starts_in_the_least_loaded_group() {
     engine.place_new_folder("first", "table").await;
     let map = engine.range_map(bucket).await.unwrap();
     assert_ne!(map.group_of("table/data/x"), bucket.group);
-    assert_eq!(
-        (map.group_of("table2/x"), map.moving.is_none()),
-        (bucket.group, true)
-    );
+    assert_eq!((map.group_of("table2/x"), map.moving.is_none()), (bucket.group, true));
 }
 
 #[tokio::test]
@@ -462,10 +405,7 @@ async fn the_quota_counts_a_new_table_at_once() {
     let engine = &world.engine;
     set(&world, "ranges.auto", "on").await;
     let quota = SettingsChange::Quota(1_000);
-    engine
-        .set_bucket_settings(&world.bucket, 0, quota)
-        .await
-        .unwrap();
+    engine.set_bucket_settings(&world.bucket, 0, quota).await.unwrap();
     engine.place_new_folder("first", "table").await;
     let bucket = engine.bucket(&world.bucket.name).await.unwrap();
     assert_ne!(engine.group_of(&bucket, "table/a"), bucket.group);

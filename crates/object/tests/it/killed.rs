@@ -94,13 +94,7 @@ impl Remains {
             clock: self.clock.clone(),
             random: Arc::new(SeededRandom::new(7)),
         };
-        Process {
-            runtime,
-            node,
-            engine: Engine::new(Settings::default(), deps),
-            store,
-            drives,
-        }
+        Process { runtime, node, engine: Engine::new(Settings::default(), deps), store, drives }
     }
 
     async fn start_node(&self, founds: bool) -> Arc<ClusterNode> {
@@ -115,17 +109,9 @@ impl Remains {
         let mut command = Shape::new(2, 2).initialize(&ids);
         // One node with all drives: it votes alone.
         command.nodes.truncate(1);
-        command
-            .drives
-            .iter_mut()
-            .for_each(|drive| drive.node_id = 1);
-        let bootstrap = Bootstrap {
-            node: NodeId(1),
-            command,
-        };
-        ClusterNode::initialize(bootstrap, settings, deps)
-            .await
-            .unwrap()
+        command.drives.iter_mut().for_each(|drive| drive.node_id = 1);
+        let bootstrap = Bootstrap { node: NodeId(1), command };
+        ClusterNode::initialize(bootstrap, settings, deps).await.unwrap()
     }
 
     /// Ends an incarnation. Whatever its threads still do reaches nothing.
@@ -140,35 +126,20 @@ impl Remains {
         let drives = drives.map(|(id, sim, kv)| (*id, Arc::new(sim.crash(seed)), crash(kv)));
         let drives = drives.collect();
         process.runtime.shutdown_background();
-        Self {
-            meta,
-            drives,
-            clock: self.clock,
-        }
+        Self { meta, drives, clock: self.clock }
     }
 }
 
 async fn open_drive(id: DriveId, sim: &Arc<SimDrive>, kv: &MemKv, format: bool) -> Arc<Drive> {
     let io: Arc<dyn DriveIo> = sim.clone();
     let kv = Arc::new(kv.clone());
-    let settings = lakeport_drive::Settings {
-        maintenance_every: None,
-        ..Default::default()
-    };
+    let settings = lakeport_drive::Settings { maintenance_every: None, ..Default::default() };
     if format {
-        let identity = Identity {
-            cluster: CLUSTER,
-            drive: id,
-        };
+        let identity = Identity { cluster: CLUSTER, drive: id };
         let random = SeededRandom::new(1);
-        Drive::format(io.clone(), kv.clone(), identity, &settings, &random)
-            .await
-            .unwrap();
+        Drive::format(io.clone(), kv.clone(), identity, &settings, &random).await.unwrap();
     }
-    let expect = Expect {
-        cluster: CLUSTER,
-        drive: Some(id),
-    };
+    let expect = Expect { cluster: CLUSTER, drive: Some(id) };
     let drive = Drive::open(io, kv, expect, settings).await.unwrap();
     drive.ready().await.unwrap();
     drive
@@ -352,11 +323,7 @@ fn what_a_killed_process_left_open_is_given_back() {
             assert_eq!(process.writes().await.len(), 2, "{how:?}");
             assert_eq!(process.live_bytes(), live_bytes, "{how:?}");
 
-            process
-                .engine
-                .abort_upload(&bucket, &key("parts"), upload)
-                .await
-                .unwrap();
+            process.engine.abort_upload(&bucket, &key("parts"), upload).await.unwrap();
             remains.clock.advance(2 * HOUR);
             process.collect(HOUR).await;
             assert_eq!(process.writes().await.len(), 1, "{how:?}");

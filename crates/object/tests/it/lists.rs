@@ -21,9 +21,7 @@ fn names(page: &ObjectsPage) -> Vec<&str> {
 async fn pages_add_up_to_everything_in_order() {
     let world = Shape::new(2, 1).build().await;
     let mut expected = BTreeSet::new();
-    for name in [
-        "a", "a/", "a//b", "/a", "./a", "../a", "é", "z/1", "z/2", "z/2/3", "ü/ö",
-    ] {
+    for name in ["a", "a/", "a//b", "/a", "./a", "../a", "é", "z/1", "z/2", "z/2/3", "ü/ö"] {
         world.put(name, &pattern(1, 10)).await.unwrap();
         expected.insert(name.to_owned());
     }
@@ -41,18 +39,10 @@ async fn pages_add_up_to_everything_in_order() {
         }
         assert_eq!(found, expected.iter().cloned().collect::<Vec<_>>(), "{max}");
     }
-    let page = world
-        .engine
-        .list_objects(&request(&world, "z/", "/", 100))
-        .await
-        .unwrap();
+    let page = world.engine.list_objects(&request(&world, "z/", "/", 100)).await.unwrap();
     assert_eq!(names(&page), ["z/1", "z/2"]);
     assert_eq!(page.common_prefixes, ["z/2/"]);
-    let none = world
-        .engine
-        .list_objects(&request(&world, "", "", 0))
-        .await
-        .unwrap();
+    let none = world.engine.list_objects(&request(&world, "", "", 0)).await.unwrap();
     assert_eq!(none, ObjectsPage::default());
 }
 
@@ -60,18 +50,9 @@ async fn pages_add_up_to_everything_in_order() {
 async fn the_log_of_a_table_is_read_from_an_offset_in_one_scan() {
     let world = Shape::new(2, 1).build().await;
     for version in 0..30 {
-        world
-            .put(
-                &format!("t/_delta_log/{version:020}.json"),
-                &pattern(1, 100),
-            )
-            .await
-            .unwrap();
+        world.put(&format!("t/_delta_log/{version:020}.json"), &pattern(1, 100)).await.unwrap();
     }
-    world
-        .put("t/part-0.parquet", &pattern(1, 20_000))
-        .await
-        .unwrap();
+    world.put("t/part-0.parquet", &pattern(1, 20_000)).await.unwrap();
     let mut ask = request(&world, "t/_delta_log/", "", 0);
     ask.after = format!("t/_delta_log/{:020}.json", 27);
     let page = world.engine.scan_objects(&ask).await.unwrap();
@@ -86,11 +67,7 @@ async fn a_listing_knows_what_was_acknowledged() {
     world.put("a", &pattern(1, 20_000)).await.unwrap();
     world.put("b", &pattern(1, 20_000)).await.unwrap();
     world.delete("a").await.unwrap();
-    let page = world
-        .engine
-        .list_objects(&request(&world, "", "", 10))
-        .await
-        .unwrap();
+    let page = world.engine.list_objects(&request(&world, "", "", 10)).await.unwrap();
     assert_eq!(names(&page), ["b"]);
 }
 
@@ -112,11 +89,7 @@ async fn many_are_deleted_at_once_each_by_itself() {
     let mut items: Vec<_> = (0..300).map(|n| item(&format!("{n}"), None)).collect();
     items.push(item("never there", None));
     items[7] = item("7", Some("another"));
-    let outcomes = world
-        .engine
-        .delete_many(&world.bucket, items, "alice")
-        .await
-        .unwrap();
+    let outcomes = world.engine.delete_many(&world.bucket, items, "alice").await.unwrap();
     assert_eq!(outcomes.len(), 301);
     for (n, outcome) in outcomes.iter().enumerate() {
         match n {
@@ -125,16 +98,9 @@ async fn many_are_deleted_at_once_each_by_itself() {
             _ => assert!(outcome.as_ref().unwrap().existed),
         }
     }
-    let page = world
-        .engine
-        .list_objects(&request(&world, "", "", 10))
-        .await
-        .unwrap();
+    let page = world.engine.list_objects(&request(&world, "", "", 10)).await.unwrap();
     assert_eq!(names(&page), ["7"]);
     let too_many = (0..1_001).map(|n| item(&format!("{n}"), None)).collect();
-    let refused = world
-        .engine
-        .delete_many(&world.bucket, too_many, "alice")
-        .await;
+    let refused = world.engine.delete_many(&world.bucket, too_many, "alice").await;
     assert!(matches!(refused, Err(Error::InvalidRequest { .. })));
 }

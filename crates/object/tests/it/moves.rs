@@ -46,16 +46,8 @@ pub async fn release(metadata: &MemoryMetadata, epoch: u64, position: u32) {
 /// Writes shard 0 of the only write to where it belongs now.
 async fn heal_first(world: &World) {
     let home = world.bucket.group;
-    let page = world
-        .engine
-        .references(home, GROUP, None, 10, false)
-        .await
-        .unwrap();
-    let healed = world
-        .engine
-        .rebuild_write(&page.writes[0], 1)
-        .await
-        .unwrap();
+    let page = world.engine.references(home, GROUP, None, 10, false).await.unwrap();
+    let healed = world.engine.rebuild_write(&page.writes[0], 1).await.unwrap();
     assert_eq!((healed.healed, healed.left), (1, 0));
 }
 
@@ -74,32 +66,15 @@ async fn a_moving_shard_is_read_from_either_drive() {
     }
     world.shards.end_faults();
     let home = world.bucket.group;
-    let page = world
-        .engine
-        .references(home, GROUP, None, 10, false)
-        .await
-        .unwrap();
-    let found = world
-        .engine
-        .census(&page.writes[0], Depth::Verify)
-        .await
-        .unwrap();
-    assert_eq!(
-        (found[0].drive, found[0].finding),
-        (new, ShardFinding::OnPrevious)
-    );
+    let page = world.engine.references(home, GROUP, None, 10, false).await.unwrap();
+    let found = world.engine.census(&page.writes[0], Depth::Verify).await.unwrap();
+    assert_eq!((found[0].drive, found[0].finding), (new, ShardFinding::OnPrevious));
     assert_eq!(found[1].finding, ShardFinding::Good);
     heal_first(&world).await;
-    let found = world
-        .engine
-        .census(&page.writes[0], Depth::Verify)
-        .await
-        .unwrap();
+    let found = world.engine.census(&page.writes[0], Depth::Verify).await.unwrap();
     assert_eq!(found[0].finding, ShardFinding::Good);
     world.shards.remove(old);
-    world
-        .shards
-        .read_fault(world.drives[2], Some(ReadFault::Absent));
+    world.shards.read_fault(world.drives[2], Some(ReadFault::Absent));
     assert!(world.get("o").await.unwrap() == bytes);
 }
 
@@ -112,18 +87,9 @@ async fn drives_are_told_the_epochs_of_their_groups() {
     assert_eq!(world.engine.tell_epochs().await, Ok(Vec::new()));
     let (_, shard) = world.shards.all_shards()[0];
     for drive in &world.drives {
-        let place = ShardPlace {
-            placement_group: GROUP,
-            group_epoch: 1,
-        };
-        let begun = world
-            .shards
-            .begin(*drive, shard, place, Purpose::Client)
-            .await;
-        let stale = ShardError::StaleEpoch {
-            drive: *drive,
-            seen: 2,
-        };
+        let place = ShardPlace { placement_group: GROUP, group_epoch: 1 };
+        let begun = world.shards.begin(*drive, shard, place, Purpose::Client).await;
+        let stale = ShardError::StaleEpoch { drive: *drive, seen: 2 };
         assert_eq!(begun.err(), Some(stale));
     }
     // Writes by the new map go on.
@@ -173,11 +139,7 @@ async fn a_write_begun_before_a_move_counts_what_the_map_still_names() {
         done.unwrap();
         assert!(world.get("o").await.unwrap() == bytes);
         let home = world.bucket.group;
-        let page = world
-            .engine
-            .references(home, GROUP, None, 10, false)
-            .await
-            .unwrap();
+        let page = world.engine.references(home, GROUP, None, 10, false).await.unwrap();
         assert_eq!(page.writes[0].backlog(), backlogged);
     }
 }
@@ -216,9 +178,7 @@ async fn a_read_that_would_fail_looks_at_the_map_again() {
     heal_first(&world).await;
     release(&world.metadata, 2, 0).await;
     world.shards.remove(world.drives[0]);
-    world
-        .shards
-        .read_fault(world.drives[1], Some(ReadFault::Absent));
+    world.shards.read_fault(world.drives[1], Some(ReadFault::Absent));
     assert!(body.collect(u64::MAX).await.unwrap() == bytes);
 }
 
@@ -243,11 +203,8 @@ async fn a_shard_comes_home_from_the_previous_drive_if_it_is_good_there() {
         move_to(&world.metadata, 1, position.into(), new).await;
         world.shards.read_fault(old, fault);
         world.shards.reset_counters();
-        let page = world
-            .engine
-            .references(world.bucket.group, GROUP, None, 10, false)
-            .await
-            .unwrap();
+        let page =
+            world.engine.references(world.bucket.group, GROUP, None, 10, false).await.unwrap();
         let write = &page.writes[0];
         let healed = world.engine.rebuild_write(write, 1 << position).await;
         assert_eq!(healed.unwrap().healed, 1 << position, "{fault:?}");

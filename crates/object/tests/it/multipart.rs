@@ -13,10 +13,7 @@ use proptest::prelude::*;
 const MIB: usize = 1024 * 1024;
 
 pub fn small_parts() -> Settings {
-    Settings {
-        min_part_bytes: 0,
-        ..Settings::default()
-    }
+    Settings { min_part_bytes: 0, ..Settings::default() }
 }
 
 pub async fn begin(world: &World, name: &str, checksum: Option<(Algorithm, bool)>) -> UploadId {
@@ -53,19 +50,11 @@ pub async fn upload_part(
     bytes: &Bytes,
 ) -> PartDone {
     let request = part(&world.bucket, name, upload, number);
-    world
-        .engine
-        .put_part(request, in_pieces(bytes, 300_000))
-        .await
-        .unwrap()
+    world.engine.put_part(request, in_pieces(bytes, 300_000)).await.unwrap()
 }
 
 pub fn named(number: u32, done: &PartDone) -> NamedPart {
-    NamedPart {
-        number,
-        etag: done.etag.clone(),
-        checksums: Vec::new(),
-    }
+    NamedPart { number, etag: done.etag.clone(), checksums: Vec::new() }
 }
 
 pub fn complete<'a>(
@@ -92,10 +81,7 @@ pub async fn assemble(world: &World, name: &str, sizes: &[usize]) -> Bytes {
     let mut parts = Vec::new();
     for (size, number) in sizes.iter().zip((1u32..).step_by(3)) {
         let bytes = pattern(number.into(), *size);
-        parts.push(named(
-            number,
-            &upload_part(world, name, upload, number, &bytes).await,
-        ));
+        parts.push(named(number, &upload_part(world, name, upload, number, &bytes).await));
         whole.extend_from_slice(&bytes);
     }
     let request = complete(&world.bucket, name, upload, parts);
@@ -110,11 +96,7 @@ async fn parts_become_one_object() {
     let sizes = [5 * MIB, 10, 100_000, 6 * MIB + 1, 0, 3];
     let whole = assemble(&world, "o", &sizes).await;
     assert!(world.get("o").await.unwrap() == whole);
-    let head = world
-        .engine
-        .head(&GetRequest::new(&world.bucket, key("o")))
-        .await
-        .unwrap();
+    let head = world.engine.head(&GetRequest::new(&world.bucket, key("o"))).await.unwrap();
     let digests: Vec<_> = sizes
         .iter()
         .zip((1u64..).step_by(3))
@@ -122,36 +104,23 @@ async fn parts_become_one_object() {
         .collect();
     assert_eq!(head.info.etag, multipart_etag(&digests));
     assert_eq!(head.info.n_parts, Some(6));
-    assert_eq!(
-        head.info.user_metadata,
-        [("kind".to_owned(), "test".to_owned())]
-    );
+    assert_eq!(head.info.user_metadata, [("kind".to_owned(), "test".to_owned())]);
     let crc = Hasher::digest(Algorithm::Crc64Nvme, &whole);
-    assert_eq!(
-        head.info.crc64nvme.map(|c| c.to_be_bytes().to_vec()),
-        Some(crc)
-    );
+    assert_eq!(head.info.crc64nvme.map(|c| c.to_be_bytes().to_vec()), Some(crc));
     // Single parts can be read, and their places are known.
     let mut at = 0;
     for (size, number) in sizes.iter().zip((1u32..).step_by(3)) {
         let mut request = GetRequest::new(&world.bucket, key("o"));
         request.part_number = Some(number);
         let answer = world.engine.get(&request).await.unwrap();
-        assert_eq!(
-            (answer.range.start, answer.range.len()),
-            (at, *size as u64),
-            "{number}"
-        );
+        assert_eq!((answer.range.start, answer.range.len()), (at, *size as u64), "{number}");
         assert_eq!(answer.part.unwrap().n_parts, 6);
         assert!(answer.body.collect(u64::MAX).await.unwrap() == pattern(number.into(), *size));
         at += *size as u64;
     }
     let mut request = GetRequest::new(&world.bucket, key("o"));
     request.part_number = Some(2);
-    assert_eq!(
-        world.engine.head(&request).await.unwrap_err(),
-        Error::NoSuchPart { number: 2 }
-    );
+    assert_eq!(world.engine.head(&request).await.unwrap_err(), Error::NoSuchPart { number: 2 });
     let attributes = AttributesRequest {
         bucket: &world.bucket,
         key: key("o"),
@@ -160,11 +129,7 @@ async fn parts_become_one_object() {
         max_parts: 2,
     };
     let attributes = world.engine.attributes(&attributes).await.unwrap();
-    let rendered: Vec<_> = attributes
-        .parts
-        .iter()
-        .map(|p| (p.number, p.size))
-        .collect();
+    let rendered: Vec<_> = attributes.parts.iter().map(|p| (p.number, p.size)).collect();
     assert_eq!(rendered, [(4, 10), (7, 100_000)]);
     assert_eq!(attributes.next_after, Some(7));
 
@@ -175,10 +140,7 @@ async fn parts_become_one_object() {
 
 #[test]
 fn ranges_over_part_borders_are_those_of_the_model() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (world, whole) = runtime.block_on(async {
         let world = Shape::new(2, 1).settings(small_parts()).build().await;
         let sizes = [70_000, 1, 16_384, 16_385, 2 * MIB + 7, 65_536, 5, 300_000];
@@ -188,10 +150,7 @@ fn ranges_over_part_borders_are_those_of_the_model() {
     let size = whole.len() as u64;
     let check = |from: u64, to: u64| {
         let got = runtime.block_on(world.get_range("o", RangeSpec::FromTo(from, to - 1)));
-        assert!(
-            got.unwrap() == whole.slice(from as usize..to as usize),
-            "{from} {to}"
-        );
+        assert!(got.unwrap() == whole.slice(from as usize..to as usize), "{from} {to}");
     };
     for border in [70_000, 70_001, 86_385, 102_770] {
         check(border - 1, border + 1);
@@ -208,16 +167,9 @@ async fn a_range_of_a_large_object_reads_its_part_alone() {
     let world = Shape::new(2, 1).settings(small_parts()).build().await;
     let whole = assemble(&world, "o", &[3 * MIB, 3 * MIB, 3 * MIB]).await;
     world.shards.reset_counters();
-    let got = world
-        .get_range("o", RangeSpec::Suffix(1_000))
-        .await
-        .unwrap();
+    let got = world.get_range("o", RangeSpec::Suffix(1_000)).await.unwrap();
     assert!(got == whole.slice(9 * MIB - 1_000..));
-    let reads: u64 = world
-        .drives
-        .iter()
-        .map(|d| world.shards.counters(*d).reads)
-        .sum();
+    let reads: u64 = world.drives.iter().map(|d| world.shards.counters(*d).reads).sum();
     assert_eq!(reads, 1);
 }
 
@@ -228,19 +180,10 @@ async fn a_part_uploaded_again_replaces_the_first() {
     upload_part(&world, "o", upload, 1, &pattern(1, MIB)).await;
     let second = upload_part(&world, "o", upload, 1, &pattern(2, MIB)).await;
     upload_part(&world, "o", upload, 9, &pattern(3, MIB)).await;
-    let list = ListParts {
-        bucket: &world.bucket,
-        key: key("o"),
-        upload,
-        after: 0,
-        max_parts: 1,
-    };
+    let list = ListParts { bucket: &world.bucket, key: key("o"), upload, after: 0, max_parts: 1 };
     let page = world.engine.list_parts(&list).await.unwrap();
     assert_eq!((page.parts.len(), page.parts[0].number), (1, 1));
-    assert_eq!(
-        (&page.parts[0].etag, page.next_after),
-        (&second.etag, Some(1))
-    );
+    assert_eq!((&page.parts[0].etag, page.next_after), (&second.etag, Some(1)));
     let parts = vec![named(1, &second)];
     world
         .engine
@@ -249,21 +192,14 @@ async fn a_part_uploaded_again_replaces_the_first() {
         .unwrap();
     assert!(world.get("o").await.unwrap() == pattern(2, MIB));
     // Complete again is the same outcome, not another version.
-    let again = world
-        .engine
-        .complete_upload(complete(&world.bucket, "o", upload, parts))
-        .await
-        .unwrap();
+    let again =
+        world.engine.complete_upload(complete(&world.bucket, "o", upload, parts)).await.unwrap();
     assert!(again.replayed);
     // The replaced part and the one that was not named are garbage.
     world.collect_garbage().await;
     assert!(world.get("o").await.unwrap() == pattern(2, MIB));
-    let writes: std::collections::BTreeSet<_> = world
-        .shards
-        .all_shards()
-        .into_iter()
-        .map(|(_, s)| s.write)
-        .collect();
+    let writes: std::collections::BTreeSet<_> =
+        world.shards.all_shards().into_iter().map(|(_, s)| s.write).collect();
     assert_eq!(writes.len(), 1);
     world.delete("o").await.unwrap();
     world.collect_garbage().await;
@@ -278,21 +214,11 @@ async fn an_aborted_upload_leaves_nothing() {
     let broken = broken_after(&pattern(1, MIB), BodyError::ClientGone);
     let request = part(&world.bucket, "o", upload, 2);
     assert!(world.engine.put_part(request, broken).await.is_err());
-    world
-        .engine
-        .abort_upload(&world.bucket, &key("o"), upload)
-        .await
-        .unwrap();
-    let again = world
-        .engine
-        .abort_upload(&world.bucket, &key("o"), upload)
-        .await;
+    world.engine.abort_upload(&world.bucket, &key("o"), upload).await.unwrap();
+    let again = world.engine.abort_upload(&world.bucket, &key("o"), upload).await;
     assert_eq!(again.unwrap_err(), Error::NoSuchUpload);
     let request = part(&world.bucket, "o", upload, 1);
-    let late = world
-        .engine
-        .put_part(request, body_of(pattern(1, MIB)))
-        .await;
+    let late = world.engine.put_part(request, body_of(pattern(1, MIB))).await;
     assert_eq!(late.unwrap_err(), Error::NoSuchUpload);
     world.settle().await;
     world.collect_garbage().await;
@@ -324,10 +250,7 @@ async fn lists_of_parts_that_make_no_object() {
     assert_eq!(size.unwrap_err(), problem(PartsProblem::WrongSize));
     for number in [0, 10_001] {
         let request = part(&world.bucket, "o", upload, number);
-        let refused = world
-            .engine
-            .put_part(request, body_of(pattern(1, 10)))
-            .await;
+        let refused = world.engine.put_part(request, body_of(pattern(1, 10))).await;
         assert_eq!(refused.unwrap_err(), problem(PartsProblem::TooMany));
     }
     // The upload is as it was.
@@ -337,12 +260,7 @@ async fn lists_of_parts_that_make_no_object() {
 #[tokio::test]
 async fn checksums_of_parts_and_whole() {
     let world = Shape::new(2, 1).settings(small_parts()).build().await;
-    for algorithm in [
-        Algorithm::Crc32,
-        Algorithm::Crc32c,
-        Algorithm::Sha1,
-        Algorithm::Sha256,
-    ] {
+    for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Sha1, Algorithm::Sha256] {
         let upload = begin(&world, "o", Some((algorithm, false))).await;
         let mut parts = Vec::new();
         for number in 1..=2 {
@@ -353,21 +271,13 @@ async fn checksums_of_parts_and_whole() {
             parts.push(named(number as u32, &done));
         }
         let mut wrong = part(&world.bucket, "o", upload, 3);
-        let other = if algorithm == Algorithm::Sha1 {
-            Algorithm::Crc32
-        } else {
-            Algorithm::Sha1
-        };
+        let other = if algorithm == Algorithm::Sha1 { Algorithm::Crc32 } else { Algorithm::Sha1 };
         wrong.checks.expected = vec![(other, Hasher::digest(other, b"x"))];
         let refused = world.engine.put_part(wrong, body_of("x")).await;
         assert!(matches!(refused, Err(Error::InvalidRequest { .. })));
         let request = complete(&world.bucket, "o", upload, parts);
         let committed = world.engine.complete_upload(request).await.unwrap();
-        let checksum = committed
-            .checksums
-            .iter()
-            .find(|c| c.algorithm == algorithm)
-            .unwrap();
+        let checksum = committed.checksums.iter().find(|c| c.algorithm == algorithm).unwrap();
         assert_eq!(checksum.composite_parts, 2);
     }
 }
@@ -405,25 +315,11 @@ async fn parts_are_copied_by_reference_or_by_bytes() {
     world.shards.reset_counters();
     let b = copy(&world.bucket, "near", 2, None).await;
     for drive in &world.drives {
-        assert_eq!(
-            world.shards.counters(*drive),
-            Default::default(),
-            "by reference"
-        );
+        assert_eq!(world.shards.counters(*drive), Default::default(), "by reference");
     }
-    let c = copy(
-        &world.bucket,
-        "near",
-        3,
-        Some(RangeSpec::FromTo(1_000_000, 1_000_099)),
-    )
-    .await;
+    let c = copy(&world.bucket, "near", 3, Some(RangeSpec::FromTo(1_000_000, 1_000_099))).await;
     let parts = vec![named(1, &a), named(2, &b), named(3, &c)];
-    world
-        .engine
-        .complete_upload(complete(&world.bucket, "o", upload, parts))
-        .await
-        .unwrap();
+    world.engine.complete_upload(complete(&world.bucket, "o", upload, parts)).await.unwrap();
     let whole = [&far[..], &near[..], &near[1_000_000..1_000_100]].concat();
     world.delete("near").await.unwrap();
     world.delete_version(&other, "far", None).await.unwrap();
@@ -481,11 +377,7 @@ async fn uploads_expire_by_a_rule_or_by_the_setting_and_not_by_default() {
     let world = Shape::new(2, 1).build().await;
     let left = async |is_mine: bool, rules: fn(&BucketSettings) -> Vec<UploadExpiry>| {
         let is_mine = move |_| is_mine;
-        world
-            .engine
-            .expire_uploads(&is_mine, &rules, &|_, _| {})
-            .await
-            .unwrap();
+        world.engine.expire_uploads(&is_mine, &rules, &|_, _| {}).await.unwrap();
         let request = ListUploads {
             bucket: &world.bucket,
             prefix: String::new(),
@@ -495,10 +387,7 @@ async fn uploads_expire_by_a_rule_or_by_the_setting_and_not_by_default() {
             max_uploads: 10,
         };
         let uploads = world.engine.list_uploads(&request).await.unwrap().uploads;
-        uploads
-            .into_iter()
-            .map(|upload| upload.key)
-            .collect::<Vec<_>>()
+        uploads.into_iter().map(|upload| upload.key).collect::<Vec<_>>()
     };
     let none = |_: &BucketSettings| Vec::new();
     let tmp = |_: &BucketSettings| {

@@ -33,15 +33,8 @@ async fn a_range_in_one_cell_touches_one_drive() {
         assert!(got == bytes.slice(start..start + 65_536));
         let touched = reads(&world);
         assert_eq!(touched.iter().sum::<u64>(), drives_touched, "{touched:?}");
-        let blocks: u64 = world
-            .drives
-            .iter()
-            .map(|d| world.shards.counters(*d).blocks)
-            .sum();
-        assert!(
-            blocks <= 2,
-            "only the blocks of the range are read, not {blocks}"
-        );
+        let blocks: u64 = world.drives.iter().map(|d| world.shards.counters(*d).blocks).sum();
+        assert!(blocks <= 2, "only the blocks of the range are read, not {blocks}");
     }
 }
 
@@ -60,10 +53,7 @@ async fn a_small_object_is_read_from_few_drives() {
 #[tokio::test]
 async fn a_stream_fetches_a_few_cells_ahead_and_no_more() {
     let world = Shape::new(4, 2).build().await;
-    world
-        .put("large", &pattern(3, (64 * MIB) as usize))
-        .await
-        .unwrap();
+    world.put("large", &pattern(3, (64 * MIB) as usize)).await.unwrap();
     world.shards.reset_counters();
     let request = GetRequest::new(&world.bucket, key("large"));
     let mut answer = world.engine.get(&request).await.unwrap();
@@ -93,10 +83,7 @@ async fn ranges_that_make_no_sense() {
 
 #[test]
 fn any_range_is_that_of_the_model() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let bytes = pattern(9, 5 * MIB as usize + 12_345);
     let world = runtime.block_on(async {
         let world = Shape::new(3, 2).build().await;
@@ -148,19 +135,14 @@ async fn reads_wait_for_memory_and_are_told_when_there_is_none() {
     let range = RangeSpec::FromTo(70_001, 3_000_000);
     assert!(world.get_range("o", range).await.unwrap() == bytes.slice(70_001..3_000_001));
     assert!(world.get("o").await.unwrap() == bytes);
-    world
-        .shards
-        .read_fault(world.drives[0], Some(ReadFault::Absent));
+    world.shards.read_fault(world.drives[0], Some(ReadFault::Absent));
     assert!(world.get("o").await.unwrap() == bytes);
 }
 
 /// Each degraded read takes k cells: many at once wait for one another, and all come to their end.
 #[tokio::test]
 async fn degraded_reads_share_their_memory() {
-    let settings = Settings {
-        rebuild_memory_bytes: 8 << 20,
-        ..Settings::default()
-    };
+    let settings = Settings { rebuild_memory_bytes: 8 << 20, ..Settings::default() };
     let world = Shape::new(4, 2).settings(settings).build().await;
     let bytes = pattern(1, 6 << 20);
     world.put("o", &bytes).await.unwrap();

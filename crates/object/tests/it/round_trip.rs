@@ -23,15 +23,7 @@ async fn check(world: &World, len: usize, piece: usize, announced: bool) {
 fn borders() -> Vec<usize> {
     let around = |n: usize| [n - 1, n, n + 1];
     let mut sizes = vec![0, 1, 100];
-    for border in [
-        INLINE_MAX,
-        64 * KIB,
-        128 * KIB,
-        MIB,
-        2 * MIB,
-        4 * MIB,
-        8 * MIB,
-    ] {
+    for border in [INLINE_MAX, 64 * KIB, 128 * KIB, MIB, 2 * MIB, 4 * MIB, 8 * MIB] {
         sizes.extend(around(border));
     }
     sizes
@@ -52,10 +44,7 @@ async fn sizes_around_every_border_come_back() {
 /// rebuilt from the others.
 #[tokio::test]
 async fn uploads_short_of_memory_store_the_same() {
-    let settings = Settings {
-        upload_memory_bytes: 8 * MIB,
-        ..Settings::default()
-    };
+    let settings = Settings { upload_memory_bytes: 8 * MIB, ..Settings::default() };
     for (k, m) in [(1, 1), (4, 2), (8, 4)] {
         let world = Shape::new(k, m).settings(settings.clone()).build().await;
         for len in [64 * KIB + 1, 3 * MIB + 5, 19 * MIB + 70_001] {
@@ -77,20 +66,12 @@ async fn uploads_short_of_memory_store_the_same() {
 async fn what_is_stored_is_the_code_and_no_more() {
     let world = Shape::new(4, 2).build().await;
     world.put("large", &pattern(1, 8 * MIB)).await.unwrap();
-    let appended: u64 = world
-        .drives
-        .iter()
-        .map(|d| world.shards.counters(*d).appends)
-        .sum();
+    let appended: u64 = world.drives.iter().map(|d| world.shards.counters(*d).appends).sum();
     assert_eq!(appended, 12, "two stripes of six cells");
     // 100 KiB are spread over three cells; the absent one is not written at all.
     world.shards.reset_counters();
     world.put("small", &pattern(1, 100 * KIB)).await.unwrap();
-    let finished: u64 = world
-        .drives
-        .iter()
-        .map(|d| world.shards.counters(*d).finishes)
-        .sum();
+    let finished: u64 = world.drives.iter().map(|d| world.shards.counters(*d).finishes).sum();
     assert_eq!(finished, 5);
     // Inline objects touch no drive.
     world.shards.reset_counters();
@@ -105,10 +86,7 @@ async fn what_is_stored_is_the_code_and_no_more() {
 async fn objects_spread_over_placement_groups() {
     let world = Shape::new(2, 1).drives(6).groups(6).build().await;
     for n in 0..40 {
-        world
-            .put(&format!("{n}"), &pattern(n, 100 * KIB))
-            .await
-            .unwrap();
+        world.put(&format!("{n}"), &pattern(n, 100 * KIB)).await.unwrap();
     }
     for drive in &world.drives {
         assert!(world.shards.counters(*drive).finishes > 0, "{drive}");

@@ -36,12 +36,8 @@ async fn ranges_are_right_and_heal_works_after_the_loss_of_any_four_shards() {
                 }
             }
             assert!(world.get("o").await.unwrap() == bytes, "{size} {lost:b}");
-            for (from, to) in [
-                (0, 0),
-                (cell - 1, cell),
-                (cell + 5, size - 2),
-                (size - 1, size - 1),
-            ] {
+            for (from, to) in [(0, 0), (cell - 1, cell), (cell + 5, size - 2), (size - 1, size - 1)]
+            {
                 let range = RangeSpec::FromTo(from as u64, to as u64);
                 let found = world.get_range("o", range).await.unwrap();
                 assert!(found == bytes[from..=to], "{size} {lost:b} {from}-{to}");

@@ -14,10 +14,7 @@ const MIB: usize = 1024 * 1024;
 const SIZES: [usize; 4] = [10, 20_000, MIB, 5 * MIB + 3];
 
 async fn assert_nothing(world: &World, what: &str) {
-    assert!(
-        matches!(world.get("o").await, Err(Error::NoSuchKey { .. })),
-        "{what}"
-    );
+    assert!(matches!(world.get("o").await, Err(Error::NoSuchKey { .. })), "{what}");
     world.settle().await;
     world.collect_garbage().await;
     world.assert_no_bytes();
@@ -28,21 +25,14 @@ async fn broken_bodies_leave_nothing() {
     for len in SIZES {
         let world = Shape::new(3, 2).build().await;
         for announced in [None, Some(len as u64 + 10)] {
-            for error in [
-                BodyError::ClientGone,
-                BodyError::NotAsSigned,
-                BodyError::BadSignature,
-            ] {
+            for error in [BodyError::ClientGone, BodyError::NotAsSigned, BodyError::BadSignature] {
                 let request = put_request(&world.bucket, "o", announced);
                 let body = broken_after(&pattern(1, len), error.clone());
                 let got = world.engine.put(request, body).await.unwrap_err();
                 assert_eq!(got, Error::Body(error), "{len}");
             }
             let request = put_request(&world.bucket, "o", announced);
-            let got = world
-                .engine
-                .put(request, stuck_after(&pattern(1, len)))
-                .await;
+            let got = world.engine.put(request, stuck_after(&pattern(1, len))).await;
             assert_eq!(got.unwrap_err(), Error::Body(BodyError::Idle), "{len}");
         }
         assert_nothing(&world, &format!("{len}")).await;
@@ -57,24 +47,12 @@ async fn lengths_that_lie_leave_nothing() {
             let request = put_request(&world.bucket, "o", Some(announced as u64));
             let body = in_pieces(&pattern(1, len), 7_000);
             let got = world.engine.put(request, body).await.unwrap_err();
-            assert!(
-                matches!(got, Error::WrongLength { .. }),
-                "{len} {announced}: {got}"
-            );
+            assert!(matches!(got, Error::WrongLength { .. }), "{len} {announced}: {got}");
             assert_eq!(got.class(), ErrorClass::InvalidInput);
         }
         let request = put_request(&world.bucket, "o", Some(MAX_PUT_BYTES + 1));
-        let got = world
-            .engine
-            .put(request, body_of(pattern(1, len)))
-            .await
-            .unwrap_err();
-        assert_eq!(
-            got,
-            Error::TooLarge {
-                limit: MAX_PUT_BYTES
-            }
-        );
+        let got = world.engine.put(request, body_of(pattern(1, len))).await.unwrap_err();
+        assert_eq!(got, Error::TooLarge { limit: MAX_PUT_BYTES });
         assert_nothing(&world, &format!("{len}")).await;
     }
 }
@@ -83,23 +61,16 @@ fn digest(algorithm: Algorithm, bytes: &Bytes) -> Vec<u8> {
     Hasher::digest(algorithm, bytes)
 }
 
-const ALGORITHMS: [Algorithm; 5] = [
-    Algorithm::Crc32,
-    Algorithm::Crc32c,
-    Algorithm::Crc64Nvme,
-    Algorithm::Sha1,
-    Algorithm::Sha256,
-];
+const ALGORITHMS: [Algorithm; 5] =
+    [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme, Algorithm::Sha1, Algorithm::Sha256];
 
 #[tokio::test]
 async fn wrong_checksums_leave_nothing() {
     for len in SIZES {
         let world = Shape::new(3, 2).build().await;
         let (bytes, other) = (pattern(1, len), pattern(2, len));
-        let mut wrong = vec![BodyChecks {
-            md5: Some(Md5::digest(&other).0),
-            ..BodyChecks::default()
-        }];
+        let mut wrong =
+            vec![BodyChecks { md5: Some(Md5::digest(&other).0), ..BodyChecks::default() }];
         for algorithm in ALGORITHMS {
             wrong.push(BodyChecks {
                 expected: vec![(algorithm, digest(algorithm, &other))],
@@ -117,11 +88,7 @@ async fn wrong_checksums_leave_nothing() {
         for checks in wrong {
             let mut request = put_request(&world.bucket, "o", None);
             request.checks = checks;
-            let got = world
-                .engine
-                .put(request, body_of(bytes.clone()))
-                .await
-                .unwrap_err();
+            let got = world.engine.put(request, body_of(bytes.clone())).await.unwrap_err();
             assert!(matches!(got, Error::DigestMismatch { .. }), "{got}");
         }
         // A trailer that was announced and did not come.
@@ -130,15 +97,8 @@ async fn wrong_checksums_leave_nothing() {
             algorithms: vec![Algorithm::Crc32],
             values: Box::new(|| Ok(Vec::new())),
         });
-        let got = world
-            .engine
-            .put(request, body_of(bytes.clone()))
-            .await
-            .unwrap_err();
-        assert!(
-            matches!(got, Error::Body(BodyError::Malformed { .. })),
-            "{got}"
-        );
+        let got = world.engine.put(request, body_of(bytes.clone())).await.unwrap_err();
+        assert!(matches!(got, Error::Body(BodyError::Malformed { .. })), "{got}");
         assert_nothing(&world, &format!("{len}")).await;
     }
 }
@@ -162,26 +122,15 @@ async fn right_checksums_are_stored_and_returned() {
                 }),
                 ..BodyChecks::default()
             };
-            world
-                .engine
-                .put(request, body_of(bytes.clone()))
-                .await
-                .unwrap();
+            world.engine.put(request, body_of(bytes.clone())).await.unwrap();
             let request = lakeport_object::GetRequest::new(&world.bucket, key("o"));
             let info = world.engine.head(&request).await.unwrap().info;
             assert_eq!(info.etag, Md5::digest(&bytes).to_hex());
-            assert_eq!(
-                info.checksums.len(),
-                1,
-                "only what the client sent: {algorithm:?}"
-            );
+            assert_eq!(info.checksums.len(), 1, "only what the client sent: {algorithm:?}");
             assert_eq!(info.checksums[0].algorithm, algorithm);
             assert_eq!(info.checksums[0].value, value);
             let crc64 = digest(Algorithm::Crc64Nvme, &bytes);
-            assert_eq!(
-                info.crc64nvme.map(u64::to_be_bytes).map(Vec::from),
-                Some(crc64)
-            );
+            assert_eq!(info.crc64nvme.map(u64::to_be_bytes).map(Vec::from), Some(crc64));
         }
         // Without any the store computes CRC64NVME itself, as S3 does.
         world.put("plain", &bytes).await.unwrap();
@@ -198,25 +147,15 @@ async fn a_dropped_request_leaves_nothing() {
         // Dropped while the body stands still, and while a drive does not flush.
         let request = put_request(&world.bucket, "o", None);
         let put = world.engine.put(request, stuck_after(&pattern(1, len)));
-        assert!(
-            tokio::time::timeout(Duration::from_secs(1), put)
-                .await
-                .is_err()
-        );
+        assert!(tokio::time::timeout(Duration::from_secs(1), put).await.is_err());
         // One drive of data and one of parity: of a small object the other data shards are empty.
         for drive in [world.drives[0], world.drives[4]] {
-            world
-                .shards
-                .write_fault(drive, Some(WriteFault::HangFinish));
+            world.shards.write_fault(drive, Some(WriteFault::HangFinish));
         }
         if len > 16_384 {
             let bytes = pattern(1, len);
             let put = world.put("o", &bytes);
-            assert!(
-                tokio::time::timeout(Duration::from_secs(1), put)
-                    .await
-                    .is_err()
-            );
+            assert!(tokio::time::timeout(Duration::from_secs(1), put).await.is_err());
         }
         world.shards.end_faults();
         assert!(matches!(world.get("o").await, Err(Error::NoSuchKey { .. })));

@@ -99,15 +99,7 @@ impl Shape {
         };
         let engine = Engine::new(self.settings, deps);
         let bucket = make_bucket(&engine, "first", Versioning::Unversioned).await;
-        World {
-            engine,
-            metadata,
-            shards,
-            clock,
-            write_ids,
-            drives,
-            bucket,
-        }
+        World { engine, metadata, shards, clock, write_ids, drives, bucket }
     }
 
     pub fn initialize(&self, drives: &[DriveId]) -> control::Initialize {
@@ -140,11 +132,8 @@ impl Shape {
                 .collect(),
             ..Default::default()
         };
-        let index_group = |id| control::IndexGroupRow {
-            index_group: id,
-            voters: vec![1],
-            ..Default::default()
-        };
+        let index_group =
+            |id| control::IndexGroupRow { index_group: id, voters: vec![1], ..Default::default() };
         control::Initialize {
             cluster_id: uuid_bytes(Uuid::from_u128(42)),
             feature_level: FEATURE_LEVEL,
@@ -190,10 +179,7 @@ pub fn put_request<'a>(bucket: &'a BucketHandle, name: &str, size: Option<u64>) 
     PutRequest {
         bucket,
         key: key(name),
-        meta: ObjectMeta {
-            owner: "alice".to_owned(),
-            ..ObjectMeta::default()
-        },
+        meta: ObjectMeta { owner: "alice".to_owned(), ..ObjectMeta::default() },
         size,
         precondition: Precondition::default(),
         retry: None,
@@ -228,22 +214,12 @@ impl World {
 
     pub async fn get_from(&self, bucket: &BucketHandle, name: &str) -> Result<Bytes, Error> {
         let request = GetRequest::new(bucket, key(name));
-        self.engine
-            .get(&request)
-            .await?
-            .body
-            .collect(u64::MAX)
-            .await
+        self.engine.get(&request).await?.body.collect(u64::MAX).await
     }
 
     pub async fn get_range(&self, name: &str, range: RangeSpec) -> Result<Bytes, Error> {
         let request = GetRequest::new(&self.bucket, key(name)).with_range(range);
-        self.engine
-            .get(&request)
-            .await?
-            .body
-            .collect(u64::MAX)
-            .await
+        self.engine.get(&request).await?.body.collect(u64::MAX).await
     }
 
     pub async fn delete(&self, name: &str) -> Result<DeletedObject, Error> {

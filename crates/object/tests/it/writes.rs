@@ -49,21 +49,12 @@ async fn one_bad_drive_is_left_out_and_owed() {
             world.shards.write_fault(world.drives[bad], Some(fault));
             let bytes = pattern(1, 9 * MIB);
             let began = Instant::now();
-            world
-                .put("o", &bytes)
-                .await
-                .unwrap_or_else(|e| panic!("{fault:?} {bad}: {e}"));
-            assert!(
-                began.elapsed() < Duration::from_secs(4),
-                "{fault:?} {:?}",
-                began.elapsed()
-            );
+            world.put("o", &bytes).await.unwrap_or_else(|e| panic!("{fault:?} {bad}: {e}"));
+            assert!(began.elapsed() < Duration::from_secs(4), "{fault:?} {:?}", began.elapsed());
             assert_eq!(backlog(&world).await.count_ones(), 1, "{fault:?} {bad}");
             // The shard that is owed is not needed.
             world.shards.write_fault(world.drives[bad], None);
-            world
-                .shards
-                .read_fault(world.drives[bad], Some(ReadFault::Absent));
+            world.shards.read_fault(world.drives[bad], Some(ReadFault::Absent));
             assert!(world.get("o").await.unwrap() == bytes, "{fault:?} {bad}");
         }
     }
@@ -212,10 +203,7 @@ async fn a_drive_that_is_always_late_is_not_waited_for() {
 /// Shards that nobody waits for hold memory until their drives have taken them.
 #[tokio::test(start_paused = true)]
 async fn late_shards_take_a_bounded_amount_of_memory() {
-    let settings = Settings {
-        upload_memory_bytes: 32 * MIB,
-        ..Settings::default()
-    };
+    let settings = Settings { upload_memory_bytes: 32 * MIB, ..Settings::default() };
     let world = Shape::new(4, 2).settings(settings).build().await;
     let hangs = Some(WriteFault::HangFinish);
     world.shards.write_fault(world.drives[2], hangs);
@@ -251,22 +239,15 @@ async fn a_drive_known_down_lowers_the_quorum_with_margin() {
     let world = Shape::new(4, 2).build().await;
     for drive in &world.drives[..1] {
         set_state(&world, *drive, DriveState::DriveDown).await;
-        world
-            .shards
-            .write_fault(*drive, Some(WriteFault::RefuseBegin));
+        world.shards.write_fault(*drive, Some(WriteFault::RefuseBegin));
         world.shards.read_fault(*drive, Some(ReadFault::Unknown));
     }
     let bytes = pattern(1, 3 * MIB);
     world.put("o", &bytes).await.unwrap();
     assert!(world.get("o").await.unwrap() == bytes);
     // W stays at k + 1: a second drive lost without being known down is one too many.
-    world
-        .shards
-        .write_fault(world.drives[1], Some(WriteFault::RefuseBegin));
-    assert!(matches!(
-        world.put("p", &bytes).await,
-        Err(Error::Unavailable { .. })
-    ));
+    world.shards.write_fault(world.drives[1], Some(WriteFault::RefuseBegin));
+    assert!(matches!(world.put("p", &bytes).await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test]
@@ -275,10 +256,7 @@ async fn impaired_groups_are_avoided() {
     let sick = world.drives[0];
     world.shards.read_fault(sick, Some(ReadFault::Failed));
     for n in 0..30 {
-        world
-            .put(&format!("{n}"), &pattern(n, 100_000))
-            .await
-            .unwrap();
+        world.put(&format!("{n}"), &pattern(n, 100_000)).await.unwrap();
     }
     assert_eq!(world.shards.counters(sick).begins, 0);
     assert_eq!(backlog(&world).await, 0);
@@ -304,14 +282,10 @@ async fn writes_of_a_large_store_spread_and_avoid_the_sick() {
 async fn a_slow_finish_is_waited_for_shortly() {
     let world = Shape::new(4, 2).build().await;
     let wait = Settings::default().straggler_wait;
-    world
-        .shards
-        .write_fault(world.drives[2], Some(WriteFault::SlowFinish(wait / 2)));
+    world.shards.write_fault(world.drives[2], Some(WriteFault::SlowFinish(wait / 2)));
     world.put("a", &pattern(1, MIB)).await.unwrap();
     assert_eq!(backlog(&world).await, 0, "a short wait saves a heal");
-    world
-        .shards
-        .write_fault(world.drives[2], Some(WriteFault::SlowFinish(wait * 4)));
+    world.shards.write_fault(world.drives[2], Some(WriteFault::SlowFinish(wait * 4)));
     let began = Instant::now();
     world.put("b", &pattern(2, MIB)).await.unwrap();
     assert!(began.elapsed() <= wait + Duration::from_millis(10));
@@ -390,10 +364,7 @@ async fn stalled_uploads_give_up_their_memory() {
     // From here on an upload succeeds only if it gets memory.
     folders.lock().clear();
     let bytes = pattern(2, 5 * MIB);
-    world
-        .put_stream("o", in_pieces(&bytes, 100_000))
-        .await
-        .unwrap();
+    world.put_stream("o", in_pieces(&bytes, 100_000)).await.unwrap();
     assert!(world.get("o").await.unwrap() == bytes);
     assert!(stalled.try_join_next().is_none());
 }

@@ -135,9 +135,7 @@ impl Builder {
                 && !members.contains(&index)
         };
         let mut candidates = self.by_load.iter().filter(|(_, index)| may_join(*index));
-        let neediest = candidates
-            .next()
-            .expect("the caller checked that groups can be filled");
+        let neediest = candidates.next().expect("the caller checked that groups can be filled");
         let limit = neediest.0.0;
         let number = self.groups.len() as u64;
         let score = |(load, index): &(Load, usize)| {

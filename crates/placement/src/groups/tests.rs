@@ -204,11 +204,7 @@ fn a_giant_node_is_filled_to_its_limit() {
 #[test]
 fn group_counts() {
     let check = |n_drives, width, expected| {
-        assert_eq!(
-            group_count(n_drives, width),
-            expected,
-            "{n_drives} / {width}"
-        );
+        assert_eq!(group_count(n_drives, width), expected, "{n_drives} / {width}");
     };
     check(1, 1, 32);
     check(4, 4, 32);
@@ -230,35 +226,19 @@ fn what_cannot_be_built_is_refused() {
     assert_eq!(build(&[], geometry, 3, 1), Err(Error::NoDrives));
     assert_eq!(
         build(&drives, geometry, 2, 1),
-        Err(Error::TooFewDrives {
-            geometry,
-            most_per_node: 2,
-            placeable: 4
-        })
+        Err(Error::TooFewDrives { geometry, most_per_node: 2, placeable: 4 })
     );
     assert_eq!(
         build(&drives, geometry, 3, MAX_GROUPS + 1),
-        Err(Error::TooManyGroups {
-            requested: MAX_GROUPS + 1
-        })
+        Err(Error::TooManyGroups { requested: MAX_GROUPS + 1 })
     );
     let none = Geometry { data: 0, parity: 0 };
-    assert_eq!(
-        build(&drives, none, 3, 1),
-        Err(Error::InvalidGeometry(none))
-    );
+    assert_eq!(build(&drives, none, 3, 1), Err(Error::InvalidGeometry(none)));
     let twice = [drives[0], drives[1], drives[0]];
-    assert_eq!(
-        build(&twice, geometry, 3, 1),
-        Err(Error::DuplicateDrive(drives[0].drive))
-    );
+    assert_eq!(build(&twice, geometry, 3, 1), Err(Error::DuplicateDrive(drives[0].drive)));
     // On a single node the limit per node says nothing.
     let single = equal_nodes(&mut rng, 1, 6);
     assert!(build(&single, geometry, 1, 1).is_ok());
-    let five = Err(Error::TooFewDrives {
-        geometry,
-        most_per_node: 6,
-        placeable: 5,
-    });
+    let five = Err(Error::TooFewDrives { geometry, most_per_node: 6, placeable: 5 });
     assert_eq!(build(&single[..5], geometry, 1, 1), five);
 }

@@ -5,9 +5,8 @@ use std::collections::BinaryHeap;
 /// Adds moves from the fullest drives to the emptiest, while both gain clearly.
 pub(super) fn plan(pool: &mut Pool, moves: &mut Vec<Move>, max: usize) {
     let givers = pool.by_load.iter().map(|(_, drive)| *drive);
-    let mut givers: BinaryHeap<(Load, usize)> = givers
-        .map(|drive| (pool.drives[drive].load_with_one_less(), drive))
-        .collect();
+    let mut givers: BinaryHeap<(Load, usize)> =
+        givers.map(|drive| (pool.drives[drive].load_with_one_less(), drive)).collect();
     while moves.len() < max
         && let Some((load, from)) = givers.pop()
         && let Some((emptiest, _)) = pool.by_load.first()

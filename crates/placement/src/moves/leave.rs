@@ -36,9 +36,7 @@ pub(super) fn plan(pool: &mut Pool, max: usize) -> MovePlan {
         }
     }
     let stuck = stuck.into_iter();
-    plan.stuck = stuck
-        .map(|(why, positions)| Stuck { positions, why })
-        .collect();
+    plan.stuck = stuck.map(|(why, positions)| Stuck { positions, why }).collect();
     plan
 }
 
@@ -82,19 +80,14 @@ fn refuge(pool: &Pool, group: usize, position: u8, may_crowd: bool) -> Option<us
 fn why(pool: &Pool, group: usize, room: usize) -> WhyStuck {
     let members = &pool.groups[group].members;
     if pool.groups[group].on_one_node {
-        let home = members
-            .first()
-            .map_or(0, |member| pool.drives[*member].node);
+        let home = members.first().map_or(0, |member| pool.drives[*member].node);
         let leaves = |drive: &usize| pool.drives[*drive].leaves;
         return match pool.nodes[home].iter().all(leaves) {
             true => WhyStuck::ItsNodeLeaves,
             false => WhyStuck::NoFreeDriveOnItsNode,
         };
     }
-    let mut free = pool
-        .by_load
-        .iter()
-        .filter(|(_, drive)| !members.contains(drive));
+    let mut free = pool.by_load.iter().filter(|(_, drive)| !members.contains(drive));
     match free.nth(room) {
         Some(_) => WhyStuck::NodesAreFull,
         None => WhyStuck::NoFreeDrive,

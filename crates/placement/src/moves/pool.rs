@@ -147,9 +147,7 @@ impl Pool {
                 members.push(drive);
             }
             let shape = (members.len(), group.parity, group.most_per_node);
-            let limit = limits
-                .entry(shape)
-                .or_insert_with(|| zone_limit(group, staying));
+            let limit = limits.entry(shape).or_insert_with(|| zone_limit(group, staying));
             self.groups.push(Group {
                 id: group.group,
                 most_per_node: usize::from(group.most_per_node),
@@ -281,12 +279,7 @@ impl Pool {
         self.change_load(to, |groups| {
             groups.insert(groups.partition_point(|g| *g < group), group);
         });
-        Move {
-            group: id,
-            position,
-            from: self.drives[from].id,
-            to: self.drives[to].id,
-        }
+        Move { group: id, position, from: self.drives[from].id, to: self.drives[to].id }
     }
 
     fn change_load(&mut self, index: usize, change: impl FnOnce(&mut Vec<usize>)) {

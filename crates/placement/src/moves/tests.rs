@@ -59,10 +59,7 @@ impl World {
             *per_node.entry(place.node).or_default() += 1;
         }
         let per_node: Vec<u16> = per_node.into_values().collect();
-        let Chosen {
-            geometry,
-            most_per_node,
-        } = default_geometry(&per_node).unwrap();
+        let Chosen { geometry, most_per_node } = default_geometry(&per_node).unwrap();
         let n_groups = group_count(places.len(), geometry.width());
         let groups = build_groups(&places, geometry, most_per_node, n_groups).unwrap();
         for members in groups {
@@ -71,10 +68,8 @@ impl World {
     }
 
     fn add_group(&mut self, members: &[DriveId], most_per_node: u8, on_one_node: bool) {
-        let positions = members.iter().map(|drive| PlacedPosition {
-            drive: *drive,
-            is_moving: false,
-        });
+        let positions =
+            members.iter().map(|drive| PlacedPosition { drive: *drive, is_moving: false });
         self.groups.push(PlacedGroup {
             group: PlacementGroupId(u32::try_from(self.groups.len()).unwrap()),
             most_per_node,
@@ -98,28 +93,19 @@ impl World {
         let mut positions = group.positions.iter();
         assert!(positions.all(|p| !p.is_moving), "two moves in {group:?}");
         let mut positions = group.positions.iter();
-        assert!(
-            positions.all(|p| p.drive != begun.to),
-            "{begun:?}, {group:?}"
-        );
+        assert!(positions.all(|p| p.drive != begun.to), "{begun:?}, {group:?}");
         assert!(to.may_take && !to.leaves, "{begun:?} to {to:?}");
 
         let position = &mut group.positions[usize::from(begun.position)];
         assert_eq!(position.drive, begun.from);
-        *position = PlacedPosition {
-            drive: begun.to,
-            is_moving: true,
-        };
+        *position = PlacedPosition { drive: begun.to, is_moving: true };
         let stays_on_node = from.place.node == to.place.node;
         let group = &mut self.groups[number];
         if stays_on_node && group.at_worst.is_some() {
             return;
         }
         if group.on_one_node {
-            assert!(
-                stays_on_node || group.at_worst.is_some(),
-                "{begun:?} of one node"
-            );
+            assert!(stays_on_node || group.at_worst.is_some(), "{begun:?} of one node");
             group.on_one_node = stays_on_node;
             if stays_on_node {
                 return;
@@ -156,9 +142,6 @@ impl World {
     /// Positions on drives that leave.
     fn n_leaving(&self) -> usize {
         let loads = self.drives.iter().zip(self.loads());
-        loads
-            .filter(|(drive, _)| drive.leaves)
-            .map(|(_, n)| n)
-            .sum()
+        loads.filter(|(drive, _)| drive.leaves).map(|(_, n)| n).sum()
     }
 }

@@ -101,8 +101,7 @@ impl Council {
             let new = if voters.len() > n_wanted {
                 self.cut(voters)
             } else if voters.len() < n_wanted {
-                self.newcomer(voters, None)
-                    .map(|node| [&voters[..], &[node]].concat())
+                self.newcomer(voters, None).map(|node| [&voters[..], &[node]].concat())
             } else {
                 leaving.and_then(|old| {
                     Some(self.exchanged(voters, old, self.newcomer(voters, Some(old))?))
@@ -162,10 +161,7 @@ impl Council {
     fn even_votes_in(&mut self, zone: Option<Zone>) {
         loop {
             let is_in_zone = |node: &Node| zone.is_none_or(|zone| zone == node.zone);
-            let able = self
-                .nodes
-                .iter()
-                .filter(|(_, node)| node.is_able() && is_in_zone(node));
+            let able = self.nodes.iter().filter(|(_, node)| node.is_able() && is_in_zone(node));
             let by_votes = |(id, node): &(&NodeId, &Node)| (node.n_votes, **id);
             let (Some((most, from)), Some((fewest, to))) =
                 (able.clone().max_by_key(by_votes), able.min_by_key(by_votes))
@@ -218,12 +214,10 @@ impl Council {
         let able = self.nodes.iter().filter(|(_, node)| node.is_able());
         let fewest = able.clone().map(|(_, node)| node.n_first).min()?;
         let busy = able.filter(|(_, node)| node.n_first >= fewest + 2);
-        let mut busy: Vec<(Reverse<usize>, NodeId)> = busy
-            .map(|(id, node)| (Reverse(node.n_first), *id))
-            .collect();
+        let mut busy: Vec<(Reverse<usize>, NodeId)> =
+            busy.map(|(id, node)| (Reverse(node.n_first), *id)).collect();
         busy.sort_unstable();
-        busy.iter()
-            .find_map(|(_, node)| self.relief_of(*node, &headed))
+        busy.iter().find_map(|(_, node)| self.relief_of(*node, &headed))
     }
 
     /// The two nodes may share no list. Then there may be a chain of nodes between them, each of which
@@ -265,13 +259,7 @@ impl Council {
                 let node = &self.nodes[voter];
                 let is_first = voters.first() == Some(voter);
                 let in_zone = Reverse(self.in_zone(voters, *voter));
-                (
-                    !node.is_up,
-                    in_zone,
-                    Reverse(node.n_votes),
-                    is_first,
-                    *voter,
-                )
+                (!node.is_up, in_zone, Reverse(node.n_votes), is_first, *voter)
             });
         }
         let mut cuts = order.iter().map(|gone| self.without(voters, *gone));

@@ -44,12 +44,7 @@ fn one_step_for_each_list() {
     check("ooooo", 3, &[&[1, 2, 3, 4, 5]], &[&[1, 3, 4, 5]]);
     check("oo", 3, &[&[1]], &[&[1, 2]]);
     // Of those that are left, one that heads no list follows; the new one comes last.
-    check(
-        "xooo",
-        3,
-        &[&[1, 2, 3], &[2, 3, 4]],
-        &[&[3, 2, 4], &[2, 3, 4]],
-    );
+    check("xooo", 3, &[&[1, 2, 3], &[2, 3, 4]], &[&[3, 2, 4], &[2, 3, 4]]);
     check("oXoo", 3, &[&[1, 2, 3]], &[&[1, 3, 4]]);
     // Not listed.
     check("oooo", 3, &[&[1, 9, 3]], &[&[1, 3, 2]]);
@@ -66,12 +61,7 @@ fn one_step_for_each_list() {
     check("o--oo", 3, &[&[1, 2, 3]], &[&[1, 2, 3]]);
     // Two votes more are too many, and so are two first places.
     check("oo", 1, &[&[1], &[1]], &[&[2], &[1]]);
-    check(
-        "ooo",
-        3,
-        &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]],
-        &[&[2, 1, 3], &[3, 2, 1], &[1, 2, 3]],
-    );
+    check("ooo", 3, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]], &[&[2, 1, 3], &[3, 2, 1], &[1, 2, 3]]);
     check("", 3, &[], &[]);
 }
 
@@ -97,10 +87,7 @@ fn run(nodes: &[VotingNode], lists: &mut Lists, n_voters: usize, rng: &mut StdRn
             let list = lists.iter_mut().find(|(group, _)| *group == id).unwrap();
             let gone = list.1.iter().filter(|voter| !new.contains(voter)).count();
             let came = new.iter().filter(|voter| !list.1.contains(voter)).count();
-            assert!(
-                gone <= 1 && came <= 1 && *list.1 != new,
-                "{list:?} to {new:?}"
-            );
+            assert!(gone <= 1 && came <= 1 && *list.1 != new, "{list:?} to {new:?}");
             let mut once = new.clone();
             once.sort_unstable();
             once.dedup();
@@ -118,12 +105,8 @@ fn run(nodes: &[VotingNode], lists: &mut Lists, n_voters: usize, rng: &mut StdRn
 fn counts(nodes: &[VotingNode], lists: &Lists) -> Vec<(usize, usize)> {
     let able = nodes.iter().filter(|node| node.is_up && !node.leaves);
     let counts = able.map(|node| {
-        let votes = lists
-            .iter()
-            .filter(|(_, voters)| voters.contains(&node.node));
-        let first = lists
-            .iter()
-            .filter(|(_, voters)| voters.first() == Some(&node.node));
+        let votes = lists.iter().filter(|(_, voters)| voters.contains(&node.node));
+        let first = lists.iter().filter(|(_, voters)| voters.first() == Some(&node.node));
         (votes.count(), first.count())
     });
     counts.collect()

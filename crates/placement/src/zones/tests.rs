@@ -62,11 +62,7 @@ fn default_geometries() {
         let nodes = nodes(zones);
         let chosen = choose_geometry(&nodes, None).unwrap();
         let geometry = chosen.geometry.to_string();
-        let got = (
-            geometry.as_str(),
-            chosen.most_per_node,
-            most_per_zone(&nodes, chosen),
-        );
+        let got = (geometry.as_str(), chosen.most_per_node, most_per_zone(&nodes, chosen));
         assert_eq!(got, (expected, s, z), "{zones:?}");
     };
     let rack: &[u16] = &[24; 4];
@@ -107,15 +103,8 @@ fn the_limit_equals_brute_force() {
         });
         let best = ways.min().filter(|best| *best <= geometry.m());
         let expected = best.map(|best| best.max(geometry.m() - 1));
-        let chosen = Chosen {
-            geometry,
-            most_per_node,
-        };
-        assert_eq!(
-            most_per_zone(&nodes, chosen).map(usize::from),
-            expected,
-            "seed {seed}"
-        );
+        let chosen = Chosen { geometry, most_per_node };
+        assert_eq!(most_per_zone(&nodes, chosen).map(usize::from), expected, "seed {seed}");
     }
 }
 
@@ -135,10 +124,7 @@ fn converge(drives: &[PoolDrive], groups: &mut [PlacedGroup]) {
 
 fn placed(places: &[DrivePlace], chosen: Chosen) -> Vec<PlacedGroup> {
     let groups = build_groups(places, chosen.geometry, chosen.most_per_node, 24).unwrap();
-    let position = |drive| PlacedPosition {
-        drive,
-        is_moving: false,
-    };
+    let position = |drive| PlacedPosition { drive, is_moving: false };
     let groups = (0..).zip(groups).map(|(id, drives)| PlacedGroup {
         group: PlacementGroupId(id),
         most_per_node: chosen.most_per_node,
@@ -174,17 +160,11 @@ fn new_groups_keep_the_limit_and_old_ones_converge_to_it() {
         };
         assert!(worst(&placed(&places, chosen)) <= limit, "seed {seed}");
 
-        let unlabelled = places.iter().map(|place| DrivePlace {
-            zone: Zone::NONE,
-            ..*place
-        });
+        let unlabelled = places.iter().map(|place| DrivePlace { zone: Zone::NONE, ..*place });
         let mut groups = placed(&unlabelled.collect::<Vec<_>>(), chosen);
         n_crowded += usize::from(worst(&groups) > limit);
-        let drives = places.iter().map(|place| PoolDrive {
-            place: *place,
-            may_take: true,
-            leaves: false,
-        });
+        let drives =
+            places.iter().map(|place| PoolDrive { place: *place, may_take: true, leaves: false });
         let mut drives: Vec<PoolDrive> = drives.collect();
         converge(&drives, &mut groups);
         assert!(worst(&groups) <= limit, "seed {seed}");
@@ -206,10 +186,7 @@ fn new_groups_keep_the_limit_and_old_ones_converge_to_it() {
 #[test]
 fn a_rebuild_crowds_a_zone_rather_than_wait() {
     let places = places(&nodes(&[&[1, 1], &[1, 1], &[1, 1]]));
-    let chosen = Chosen {
-        geometry: Geometry::new(1, 2).unwrap(),
-        most_per_node: 1,
-    };
+    let chosen = Chosen { geometry: Geometry::new(1, 2).unwrap(), most_per_node: 1 };
     let mut groups = placed(&places, chosen);
     // In the first zone one drive is lost, and the other is down.
     let drives = places.iter().enumerate().map(|(n, place)| PoolDrive {
@@ -242,16 +219,9 @@ fn voters_survive_a_zone_wherever_any_choice_of_them_does() {
         let mut sets = (0..1u32 << nodes.len()).filter(|set| set.count_ones() as usize == n);
         let is_possible = sets.any(|set| {
             let all = nodes.iter().map(|(node, _)| *node);
-            survives(
-                &all.filter(|node| set & (1 << (node.0 - 1)) != 0)
-                    .collect::<Vec<_>>(),
-            )
+            survives(&all.filter(|node| set & (1 << (node.0 - 1)) != 0).collect::<Vec<_>>())
         });
-        assert_eq!(
-            survives(&first_voters(&nodes, n)),
-            is_possible,
-            "seed {seed}"
-        );
+        assert_eq!(survives(&first_voters(&nodes, n)), is_possible, "seed {seed}");
 
         let voting = nodes.iter().map(|(node, zone)| VotingNode {
             node: *node,
@@ -261,9 +231,7 @@ fn voters_survive_a_zone_wherever_any_choice_of_them_does() {
         });
         let voting: Vec<VotingNode> = voting.collect();
         let crowded: Vec<NodeId> = nodes.iter().take(n).map(|(node, _)| *node).collect();
-        let mut groups: Vec<_> = (0..8)
-            .map(|id| (IndexGroupId(id), crowded.clone()))
-            .collect();
+        let mut groups: Vec<_> = (0..8).map(|id| (IndexGroupId(id), crowded.clone())).collect();
         let has_ended = (0..200).any(|_| {
             let plan = plan_votes(&voting, &groups, n);
             for (id, voters) in &plan {

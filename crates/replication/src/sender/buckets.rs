@@ -10,23 +10,16 @@ use lakeport_proto::index::VersionClass;
 use std::collections::BTreeMap;
 
 /// In the order in which a bucket is emptied.
-pub(crate) const CLASSES: [VersionClass; 3] = [
-    VersionClass::Pointer,
-    VersionClass::Data,
-    VersionClass::Marker,
-];
+pub(crate) const CLASSES: [VersionClass; 3] =
+    [VersionClass::Pointer, VersionClass::Data, VersionClass::Marker];
 
 impl Session<'_> {
     /// Sends the buckets that the replica lacks. Returns those that it should not have, unless a new one needs their name.
     pub(super) async fn send_buckets(&mut self, view: &ControlView) -> Result<Vec<BucketRef>> {
         let theirs = self.call(Call::ListBuckets(())).await?.buckets;
-        let mut theirs: BTreeMap<_, _> = theirs
-            .into_iter()
-            .map(|bucket| (bucket.name.clone(), bucket))
-            .collect();
-        let sent = self
-            .buckets_revision
-            .unwrap_or(self.checkpoint.buckets_revision);
+        let mut theirs: BTreeMap<_, _> =
+            theirs.into_iter().map(|bucket| (bucket.name.clone(), bucket)).collect();
+        let sent = self.buckets_revision.unwrap_or(self.checkpoint.buckets_revision);
         for (bucket, row) in buckets_of(view)? {
             if !self.config().includes(&bucket.name) {
                 continue;
@@ -43,11 +36,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn send_bucket(&self, bucket: &BucketRef) -> Result<()> {
-        let found = self
-            .node
-            .export_bucket(bucket)
-            .await
-            .map_err(|error| error.about(&bucket.name))?;
+        let found =
+            self.node.export_bucket(bucket).await.map_err(|error| error.about(&bucket.name))?;
         if let Some(found) = found {
             self.call(Call::PutBucket(Box::new(found))).await?;
         }
@@ -59,11 +49,7 @@ impl Session<'_> {
             let mut next = Some(Bytes::new());
             while let Some(cursor) = next {
                 let page = self
-                    .call(Call::Scan(Scan {
-                        bucket: bucket.clone(),
-                        class: class.into(),
-                        cursor,
-                    }))
+                    .call(Call::Scan(Scan { bucket: bucket.clone(), class: class.into(), cursor }))
                     .await?;
                 next = Some(page.next).filter(|next| !next.is_empty());
                 self.send_as(Action::Remove, page.items).await?;

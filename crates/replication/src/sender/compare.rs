@@ -45,21 +45,12 @@ impl crate::Replication {
 
 impl Session<'_> {
     pub(super) async fn begin_comparison(&mut self) -> Result<()> {
-        tracing::info!(
-            replica = self.link.config.name(),
-            "comparing listings with a replica"
-        );
+        tracing::info!(replica = self.link.config.name(), "comparing listings with a replica");
         metrics::counter!("lakeport_replication_comparisons_total", "replica" => self.link.config.name().to_owned()).increment(1);
-        self.node
-            .progress
-            .lock()
-            .entry(self.id().to_owned())
-            .or_default()
-            .n_versions = Some(0);
+        self.node.progress.lock().entry(self.id().to_owned()).or_default().n_versions = Some(0);
         // New cursors could fit the old positions, and so hide the gap.
         self.checkpoint.source.clear();
-        self.call(Call::Save(Box::new(self.checkpoint.clone())))
-            .await?;
+        self.call(Call::Save(Box::new(self.checkpoint.clone()))).await?;
         let start = self.node.start_logs(self.id(), self.source.clone()).await?;
         // So one number tells, in every group, what the log will bring.
         for group in start.data.keys() {
@@ -69,23 +60,9 @@ impl Session<'_> {
                 .propose_index(IndexGroupId(*group), raise_order(start.last_order))
                 .await?;
         }
-        let Checkpoint {
-            is_consistent,
-            revision,
-            as_of_ms,
-            ..
-        } = self.checkpoint;
-        let comparison = Some(Comparison {
-            last_order: start.last_order,
-            ..Comparison::default()
-        });
-        self.checkpoint = Checkpoint {
-            comparison,
-            is_consistent,
-            revision,
-            as_of_ms,
-            ..start
-        };
+        let Checkpoint { is_consistent, revision, as_of_ms, .. } = self.checkpoint;
+        let comparison = Some(Comparison { last_order: start.last_order, ..Comparison::default() });
+        self.checkpoint = Checkpoint { comparison, is_consistent, revision, as_of_ms, ..start };
         self.buckets_revision = None;
         self.save().await
     }
@@ -100,24 +77,13 @@ impl Session<'_> {
         }
         let is_left =
             |bucket: &BucketRef| bucket.name >= at.bucket && self.config().includes(&bucket.name);
-        let next = buckets_of(&view)?
-            .into_iter()
-            .map(|(bucket, _)| bucket)
-            .find(is_left);
+        let next = buckets_of(&view)?.into_iter().map(|(bucket, _)| bucket).find(is_left);
         drop(view);
         let Some(bucket) = next else {
             return self.end_pass(at).await;
         };
-        let cursor = if bucket.name == at.bucket {
-            at.cursor.clone()
-        } else {
-            Bytes::new()
-        };
-        let scan = Scan {
-            bucket,
-            class: at.pass().class().into(),
-            cursor,
-        };
+        let cursor = if bucket.name == at.bucket { at.cursor.clone() } else { Bytes::new() };
+        let scan = Scan { bucket, class: at.pass().class().into(), cursor };
         at.cursor = match at.pass() {
             Pass::CopyData | Pass::CopyPointers | Pass::CopyMarkers => {
                 self.copy(&scan, &mut at).await?
@@ -152,16 +118,12 @@ impl Session<'_> {
     /// Sends what the replica lacks of one page of this store.
     async fn copy(&mut self, scan: &Scan, at: &mut Comparison) -> Result<Bytes> {
         let mut page = self.node.scan(scan).await?;
-        page.items
-            .retain(|item| at.pass() == Pass::CopyData || item.commit_order <= at.last_order);
+        page.items.retain(|item| at.pass() == Pass::CopyData || item.commit_order <= at.last_order);
         if page.items.is_empty() {
             return Ok(page.next);
         }
         at.n_compared += page.items.len() as u64;
-        let probe = Probe {
-            items: page.items,
-            with_data: false,
-        };
+        let probe = Probe { items: page.items, with_data: false };
         let theirs = self.call(Call::Probe(probe.clone())).await?.digests;
         let ours = self.node.probe(probe).await?;
         let (mut missing, mut different) = (Vec::new(), Vec::new());
@@ -204,9 +166,7 @@ impl Session<'_> {
 
     async fn before_changing(&mut self, items: &[Item]) -> Result<()> {
         if self.checkpoint.is_consistent
-            && items
-                .iter()
-                .any(|item| item.class() == VersionClass::Pointer)
+            && items.iter().any(|item| item.class() == VersionClass::Pointer)
         {
             self.checkpoint.is_consistent = false;
             self.save().await?;

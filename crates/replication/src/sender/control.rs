@@ -48,15 +48,7 @@ pub(crate) async fn differing_keys(
 ) -> Result<BTreeSet<Bytes>> {
     let (mut theirs, mut after) = (BTreeMap::new(), Bytes::new());
     loop {
-        let page = target
-            .call(
-                0,
-                Call::RowDigests(RowPage {
-                    lane: lane.into(),
-                    after,
-                }),
-            )
-            .await?;
+        let page = target.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;
         theirs.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
         after = page.next;
         if after.is_empty() {
@@ -103,21 +95,16 @@ impl Session<'_> {
             return Ok(closed);
         }
         for bucket in self.call(Call::ListBuckets(())).await?.buckets {
-            if let (Some(key), None) = (
-                by_name.get(bucket.name.as_str()),
-                find_bucket(view, &bucket)?,
-            ) {
+            if let (Some(key), None) =
+                (by_name.get(bucket.name.as_str()), find_bucket(view, &bucket)?)
+            {
                 let resources =
                     ["", "/*"].map(|rest| format!("arn:aws:s3:::{}{rest}", bucket.name));
                 let deny = serde_json::json!({ "Sid": "DeletedOnThePrimary", "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources });
                 let policy =
                     serde_json::json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string();
                 // No stored policy has this revision.
-                let row = BucketAccessRow {
-                    policy,
-                    public_access_block: None,
-                    revision: 1,
-                };
+                let row = BucketAccessRow { policy, public_access_block: None, revision: 1 };
                 closed.insert((*key).clone(), row.encode_to_vec().into());
             }
         }
@@ -151,21 +138,12 @@ impl Session<'_> {
         keys.extend(std::mem::take(&mut self.closed).into_keys());
         self.closed = self.policies_of_former_buckets(view, &keys).await?;
         // Without its source, the next session compares all rows.
-        let source = if self.closed.is_empty() {
-            self.source.clone()
-        } else {
-            Bytes::new()
-        };
-        let sent = LaneState {
-            source,
-            ..state.clone()
-        };
-        let mut rows = keys
-            .into_iter()
-            .map(|key| match self.closed.get(&key).cloned() {
-                None => own.export(key),
-                value => Ok(ReplicatedRow { key, value }),
-            });
+        let source = if self.closed.is_empty() { self.source.clone() } else { Bytes::new() };
+        let sent = LaneState { source, ..state.clone() };
+        let mut rows = keys.into_iter().map(|key| match self.closed.get(&key).cloned() {
+            None => own.export(key),
+            value => Ok(ReplicatedRow { key, value }),
+        });
         loop {
             let (rows, is_last) = take_page(&mut rows)?;
             let commit = is_last.then(|| own.export_counters());

@@ -51,15 +51,8 @@ pub(crate) struct Link {
 
 /// Names the logs of a primary. Their numbers mean something else after a restore.
 pub(crate) fn source_of(view: &ControlView, config: &ReplicaConfig) -> Result<Bytes> {
-    let restored = view
-        .setting(RESTORE_SETTING)?
-        .map_or(0, |setting| setting.current.revision);
-    Ok(format!(
-        "{}/{restored}/{}",
-        map_of(view)?.cluster.id,
-        config.since_ms
-    )
-    .into())
+    let restored = view.setting(RESTORE_SETTING)?.map_or(0, |setting| setting.current.revision);
+    Ok(format!("{}/{restored}/{}", map_of(view)?.cluster.id, config.since_ms).into())
 }
 
 impl Replication {
@@ -90,12 +83,12 @@ impl Replication {
 
     /// Runs until it is dropped.
     pub(crate) async fn send(self: Arc<Self>, config: Stored<ReplicaConfig>) {
-        let lanes = [Lane::Access, Lane::Catalog]
-            .into_iter()
-            .take(if config.value.is_paused { 1 } else { 2 });
-        let lanes: Vec<_> = lanes
-            .map(|lane| Box::pin(self.send_lane(&config, lane)))
-            .collect();
+        let lanes = [Lane::Access, Lane::Catalog].into_iter().take(if config.value.is_paused {
+            1
+        } else {
+            2
+        });
+        let lanes: Vec<_> = lanes.map(|lane| Box::pin(self.send_lane(&config, lane))).collect();
         futures::future::join_all(lanes).await;
     }
 
@@ -143,9 +136,8 @@ impl<'a> Session<'a> {
             ));
         }
         let source = source_of(&view, &link.config.value)?;
-        let Response {
-            state, checkpoint, ..
-        } = link.target.call(0, Call::Open(lane.into())).await?;
+        let Response { state, checkpoint, .. } =
+            link.target.call(0, Call::Open(lane.into())).await?;
         Ok(Self {
             node,
             link,
@@ -171,8 +163,7 @@ impl<'a> Session<'a> {
     }
 
     async fn save(&self) -> Result<()> {
-        self.call(Call::Save(Box::new(self.checkpoint.clone())))
-            .await?;
+        self.call(Call::Save(Box::new(self.checkpoint.clone()))).await?;
         self.publish_progress();
         Ok(())
     }
@@ -181,38 +172,25 @@ impl<'a> Session<'a> {
         let mut all = self.node.progress.lock();
         let progress = all.entry(self.id().to_owned()).or_default();
         if self.lane == Lane::Access {
-            progress.access_position = if self.closed.is_empty() {
-                self.state.position
-            } else {
-                0
-            };
+            progress.access_position = if self.closed.is_empty() { self.state.position } else { 0 };
             return;
         }
         progress.buckets_revision = self.checkpoint.buckets_revision;
-        progress.n_versions = self
-            .checkpoint
-            .comparison
-            .as_ref()
-            .map(|comparison| comparison.n_compared);
+        progress.n_versions =
+            self.checkpoint.comparison.as_ref().map(|comparison| comparison.n_compared);
         progress.as_of_ms = progress.as_of_ms.max(self.checkpoint.as_of_ms);
     }
 
     async fn run(mut self) -> Result<std::convert::Infallible> {
-        let heartbeat = if self.config().location.is_some() {
-            COPY_HEARTBEAT_EVERY
-        } else {
-            HEARTBEAT_EVERY
-        };
+        let heartbeat =
+            if self.config().location.is_some() { COPY_HEARTBEAT_EVERY } else { HEARTBEAT_EVERY };
         let mut last: Option<Instant> = None;
         loop {
             let began = Instant::now();
             let pause = match self.lane {
                 Lane::Access => {
-                    let heartbeat = if self.closed.is_empty() {
-                        heartbeat
-                    } else {
-                        HEARTBEAT_EVERY
-                    };
+                    let heartbeat =
+                        if self.closed.is_empty() { heartbeat } else { HEARTBEAT_EVERY };
                     let is_due = last.is_none_or(|at| at.elapsed() >= heartbeat);
                     if is_due || self.is_behind(&self.node.recent_view().await?) {
                         let is_sent = self.send_rows(&self.node.view().await?, is_due).await?;
@@ -224,11 +202,7 @@ impl<'a> Session<'a> {
                     let is_due = last.is_none_or(|at| at.elapsed() >= ROUND_EVERY);
                     last = is_due.then_some(began).or(last);
                     Box::pin(self.step(is_due)).await?;
-                    if self.checkpoint.comparison.is_some() {
-                        Duration::ZERO
-                    } else {
-                        ROUND_EVERY
-                    }
+                    if self.checkpoint.comparison.is_some() { Duration::ZERO } else { ROUND_EVERY }
                 }
             };
             self.publish_progress();

@@ -58,11 +58,7 @@ impl Session<'_> {
         let began_ms = self.node.now_ms();
         let view = self.node.view().await?;
         let heads = self.node.logs.heads(&view).await?;
-        let pass = self
-            .checkpoint
-            .comparison
-            .as_ref()
-            .map(crate::wire::Comparison::pass);
+        let pass = self.checkpoint.comparison.as_ref().map(crate::wire::Comparison::pass);
         // Copying the data takes longest, and loses nothing by an overflow.
         if self.checkpoint.source != self.source
             || pass != Some(Pass::CopyData) && !self.is_log_intact(&heads).await?
@@ -89,11 +85,8 @@ impl Session<'_> {
         let cursors = heads.positions_of(self.id());
         for (group, last) in heads.positions() {
             let checkpoint = &self.checkpoint;
-            match (
-                cursors.get(&group),
-                checkpoint.deletes.get(&group),
-                checkpoint.data.get(&group),
-            ) {
+            match (cursors.get(&group), checkpoint.deletes.get(&group), checkpoint.data.get(&group))
+            {
                 (Some(cursor), Some(oldest), Some(newest))
                     if cursor <= oldest && *newest <= last => {}
                 (_, None, _) => {
@@ -132,13 +125,7 @@ impl Session<'_> {
                 return Err(overflow());
             }
             if logs.is_unchanged_since(&before).await? {
-                return Ok(Cut {
-                    began_ms,
-                    deletes,
-                    view,
-                    pointers,
-                    data,
-                });
+                return Ok(Cut { began_ms, deletes, view, pointers, data });
             }
         }
         Err(Error::failed("buckets or key ranges change too often"))
@@ -162,25 +149,16 @@ impl Session<'_> {
             self.drop_bucket(bucket).await?;
         }
         let checkpoint = &mut self.checkpoint;
-        (
-            checkpoint.revision,
-            checkpoint.buckets_revision,
-            checkpoint.as_of_ms,
-        ) = (view.revision(), view.buckets_revision(), cut.began_ms);
+        (checkpoint.revision, checkpoint.buckets_revision, checkpoint.as_of_ms) =
+            (view.revision(), view.buckets_revision(), cut.began_ms);
         self.save().await?;
         self.acknowledge(&cut.data, view).await
     }
 
     async fn acknowledge(&self, heads: &Heads, view: &ControlView) -> Result<()> {
         let (name, position) = (self.id().to_owned(), self.state.position);
-        self.node
-            .logs
-            .advance(&name, &heads.positions_of(&name), &self.checkpoint.deletes)
-            .await?;
-        if !view
-            .cursors()?
-            .iter()
-            .any(|cursor| cursor.name == name && cursor.position >= position)
+        self.node.logs.advance(&name, &heads.positions_of(&name), &self.checkpoint.deletes).await?;
+        if !view.cursors()?.iter().any(|cursor| cursor.name == name && cursor.position >= position)
         {
             self.node
                 .change_site(site_command::Kind::Cursor(ControlCursor {
@@ -241,10 +219,8 @@ impl Session<'_> {
             };
             included.insert(change.bucket_id, is_included);
             let class = classify(&change);
-            let bucket = BucketRef {
-                id: change.bucket_id.wrapping_sub(offset),
-                name: change.bucket,
-            };
+            let bucket =
+                BucketRef { id: change.bucket_id.wrapping_sub(offset), name: change.bucket };
             match class {
                 _ if !is_included => {}
                 None if phase == Phase::Data => drop(buckets.insert(bucket.id, bucket)),
@@ -312,12 +288,8 @@ mod tests {
             (Expired, "t/part.parquet", Phase::Deletes),
         ] {
             let etag = if kind == Marker { "" } else { "etag" }.to_owned();
-            let change = Change {
-                kind: kind.into(),
-                key: key.to_owned(),
-                etag,
-                ..Change::default()
-            };
+            let change =
+                Change { kind: kind.into(), key: key.to_owned(), etag, ..Change::default() };
             assert_eq!(classify(&change).unwrap().0, phase, "{kind:?} {key}");
         }
     }

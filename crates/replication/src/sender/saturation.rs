@@ -29,18 +29,15 @@ impl Ticks {
     }
 
     fn parse(status: &str, stat: &str) -> Option<Self> {
-        let list = status
-            .lines()
-            .find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
+        let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
         let mut allowed = Vec::new();
         for range in list.trim().split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             allowed.push(first.parse::<usize>().ok()?..=last.parse().ok()?);
         }
         let mut sum = Self::default();
-        for (cpu, times) in stat
-            .lines()
-            .filter_map(|line| line.strip_prefix("cpu")?.split_once(' '))
+        for (cpu, times) in
+            stat.lines().filter_map(|line| line.strip_prefix("cpu")?.split_once(' '))
         {
             if cpu
                 .parse::<usize>()
@@ -137,10 +134,7 @@ mod tests {
             Ticks::default(),
             true,
         ))));
-        assert_eq!(
-            always.pause(Duration::from_hours(1), || 1).await,
-            Duration::ZERO
-        );
+        assert_eq!(always.pause(Duration::from_hours(1), || 1).await, Duration::ZERO);
         assert_eq!(always.pause(Duration::ZERO, || 100).await, Duration::ZERO);
         assert!(always.pause(2 * WINDOW, || 100).await >= WINDOW);
     }

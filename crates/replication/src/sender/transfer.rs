@@ -70,22 +70,13 @@ impl Session<'_> {
         let nodes = self.nodes().await?;
         let at_once = BATCHES_PER_NODE * nodes.len();
         let batches = match is_ordered {
-            true => lanes(at_once, items, |item| {
-                pointer_folder(&item.key).unwrap_or_default()
-            }),
+            true => lanes(at_once, items, |item| pointer_folder(&item.key).unwrap_or_default()),
             false => batches(items),
         };
-        let bandwidth = self
-            .config()
-            .bandwidth
-            .div_ceil(nodes.len().min(batches.len()) as u64);
+        let bandwidth = self.config().bandwidth.div_ceil(nodes.len().min(batches.len()) as u64);
         let mut work = Vec::new();
         for (items, node) in batches.into_iter().zip(nodes.into_iter().cycle()) {
-            let batch = Batch {
-                session: self.state.session,
-                is_ordered,
-                n_items: 0,
-            };
+            let batch = Batch { session: self.state.session, is_ordered, n_items: 0 };
             work.push(
                 self.transfer_on(
                     node,
@@ -130,9 +121,7 @@ impl Session<'_> {
         let result = match node == self.node.deps.node {
             true => self.node.transfer(transfer).await,
             false => {
-                self.node
-                    .ask(node, TRANSFER, transfer.encode_to_vec(), TRANSFER_TIME_MAX)
-                    .await
+                self.node.ask(node, TRANSFER, transfer.encode_to_vec(), TRANSFER_TIME_MAX).await
             }
         };
         result.inspect_err(|_| {
@@ -145,12 +134,7 @@ impl Replication {
     /// Sends one batch from this node.
     pub(crate) async fn transfer(self: &Arc<Self>, transfer: Transfer) -> Result<()> {
         let allowed = Duration::from_millis(transfer.pause_max_ms);
-        if !self
-            .saturation
-            .pause(allowed, || self.deps.engine.n_uploads())
-            .await
-            .is_zero()
-        {
+        if !self.saturation.pause(allowed, || self.deps.engine.n_uploads()).await.is_zero() {
             metrics::counter!("lakeport_replication_paused_batches_total", "replica" => transfer.replica.clone()).increment(1);
         }
         let link = self.link(&self.view().await?, &transfer.replica)?;
@@ -181,24 +165,11 @@ impl Replication {
         }
         let (n_items, bytes) = (
             items.len() as u64,
-            items
-                .iter()
-                .filter(|item| item.is_put())
-                .map(|item| item.size)
-                .sum(),
+            items.iter().filter(|item| item.is_put()).map(|item| item.size).sum(),
         );
-        let pacer = Pacer {
-            link: Arc::clone(&link),
-            bandwidth: transfer.bandwidth,
-        };
+        let pacer = Pacer { link: Arc::clone(&link), bandwidth: transfer.bandwidth };
         link.target
-            .apply(
-                Batch {
-                    n_items,
-                    ..transfer.batch
-                },
-                pacer.load_all(Arc::clone(self), items),
-            )
+            .apply(Batch { n_items, ..transfer.batch }, pacer.load_all(Arc::clone(self), items))
             .await?;
         metrics::counter!("lakeport_replication_sent_changes_total", "replica" => transfer.replica.clone()).increment(n_items);
         metrics::counter!("lakeport_replication_sent_bytes_total", "replica" => transfer.replica)
@@ -222,11 +193,7 @@ impl Pacer {
     async fn load(self, node: Arc<Replication>, item: Item) -> Result<Loaded> {
         let mut loaded = node.load(item).await?;
         if self.bandwidth > 0 {
-            loaded.bodies = loaded
-                .bodies
-                .into_iter()
-                .map(|body| self.clone().pace(body))
-                .collect();
+            loaded.bodies = loaded.bodies.into_iter().map(|body| self.clone().pace(body)).collect();
             let bytes = loaded.item.encoded_len();
             self.wait(bytes).await;
         }
@@ -243,16 +210,15 @@ impl Pacer {
     fn pace(self, body: BodyStream) -> BodyStream {
         let pieces = body.flat_map(|bytes| {
             stream::iter(match bytes {
-                Ok(bytes) => bytes
-                    .chunks(PIECE_BYTES)
-                    .map(|piece| Ok(bytes.slice_ref(piece)))
-                    .collect(),
+                Ok(bytes) => {
+                    bytes.chunks(PIECE_BYTES).map(|piece| Ok(bytes.slice_ref(piece))).collect()
+                }
                 Err(error) => vec![Err(error)],
             })
         });
-        Box::pin(pieces.then(move |piece| {
-            self.wait(piece.as_ref().map_or(0, Bytes::len))
-                .map(|()| piece)
-        }))
+        Box::pin(
+            pieces
+                .then(move |piece| self.wait(piece.as_ref().map_or(0, Bytes::len)).map(|()| piece)),
+        )
     }
 }

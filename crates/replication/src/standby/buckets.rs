@@ -20,10 +20,7 @@ impl Standby<'_> {
             .await?;
         match found.id.0 == wanted.id.wrapping_add(self.site.bucket_offset) {
             true => Ok(found),
-            false => Err(Error::failed(format!(
-                "bucket {} is being replaced",
-                wanted.name
-            ))),
+            false => Err(Error::failed(format!("bucket {} is being replaced", wanted.name))),
         }
     }
 
@@ -47,17 +44,11 @@ impl Standby<'_> {
         let own =
             find_bucket(&view, &wanted)?.ok_or_else(|| Error::failed("a new bucket is gone"))?;
 
-        let known = node
-            .bucket_row(&own)
-            .await?
-            .and_then(|row| row.settings)
-            .unwrap_or_default()
-            .keys;
+        let known =
+            node.bucket_row(&own).await?.and_then(|row| row.settings).unwrap_or_default().keys;
         let settings = row.settings.get_or_insert_default();
         for (key, plain) in settings.keys.iter_mut().zip(bucket.keys) {
-            let known = known
-                .iter()
-                .find(|known| known.id == key.id && !known.is_forgotten);
+            let known = known.iter().find(|known| known.id == key.id && !known.is_forgotten);
             match (known, <[u8; 32]>::try_from(&plain[..])) {
                 (Some(known), _) => key.wrapped.clone_from(&known.wrapped),
                 (None, Ok(plain)) => {
@@ -66,10 +57,8 @@ impl Standby<'_> {
                 (None, Err(_)) => {}
             }
         }
-        let command = command::Kind::ReplicateBucket(ReplicateBucket {
-            session,
-            bucket: Some(row),
-        });
+        let command =
+            command::Kind::ReplicateBucket(ReplicateBucket { session, bucket: Some(row) });
         if let outcome::Kind::Refused(refused) =
             node.logs.0.propose_index(own.index_group, command).await?
         {
@@ -80,16 +69,10 @@ impl Standby<'_> {
                 refused.detail
             )));
         }
-        sync_settings(&*node.logs.0, &view.range_map(&own)?)
-            .await
-            .map_err(Error::failed)?;
+        sync_settings(&*node.logs.0, &view.range_map(&own)?).await.map_err(Error::failed)?;
         if !own.is_visible() {
-            let finish = FinishCreateBucket {
-                name: own.name,
-                bucket_id: own.id.0,
-            };
-            node.propose(control::command::Kind::FinishCreateBucket(finish))
-                .await?;
+            let finish = FinishCreateBucket { name: own.name, bucket_id: own.id.0 };
+            node.propose(control::command::Kind::FinishCreateBucket(finish)).await?;
         }
         Ok(())
     }

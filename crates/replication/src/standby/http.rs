@@ -31,21 +31,13 @@ const IDLE_MAX: Duration = Duration::from_mins(2);
 impl Replication {
     /// The route for this store's primary.
     pub fn routes(self: &Arc<Self>) -> Router {
-        Router::new()
-            .route(PATH, axum::routing::post(serve))
-            .with_state(Arc::clone(self))
+        Router::new().route(PATH, axum::routing::post(serve)).with_state(Arc::clone(self))
     }
 
     async fn authenticate(&self, headers: &HeaderMap) -> Result<Option<Sealer>> {
-        let given = headers
-            .get(AUTHORIZATION)
-            .map_or(&[][..], |value| value.as_bytes());
+        let given = headers.get(AUTHORIZATION).map_or(&[][..], |value| value.as_bytes());
         for is_current in [false, true] {
-            let view = if is_current {
-                self.view().await?
-            } else {
-                self.recent_view().await?
-            };
+            let view = if is_current { self.view().await? } else { self.recent_view().await? };
             if let Some(key) = self.stored::<String>(&view, SOURCE_KEY)? {
                 let sealer = self.sealer_of(&key.value)?;
                 if verify_slices_are_equal(token_of(&sealer).as_bytes(), given).is_ok() {
@@ -80,11 +72,7 @@ impl Replication {
                 Standby { node: self, site }.apply(batch, items).await?;
                 Ok(wire::Response::default())
             }
-            call => {
-                Standby { node: self, site }
-                    .call(request.session, call)
-                    .await
-            }
+            call => Standby { node: self, site }.call(request.session, call).await,
         }
     }
 }
@@ -95,11 +83,8 @@ async fn serve(State(node): State<Arc<Replication>>, headers: HeaderMap, body: B
         Ok(None) => return StatusCode::UNAUTHORIZED.into_response(),
         Err(_) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
     };
-    let frames = Frames {
-        body: body.into_data_stream(),
-        rest: Bytes::new(),
-        sealer: Arc::clone(&sealer),
-    };
+    let frames =
+        Frames { body: body.into_data_stream(), rest: Bytes::new(), sealer: Arc::clone(&sealer) };
     match Box::pin(node.receive(frames)).await {
         Ok(response) => wire::seal(&sealer, "response", &response).into_response(),
         Err(error) => {
@@ -123,25 +108,16 @@ impl Frames {
     /// At least one byte.
     async fn at_most(&mut self, max: u64) -> Result<Bytes> {
         while self.rest.is_empty() {
-            let next = tokio::time::timeout(IDLE_MAX, self.body.next())
-                .await
-                .ok()
-                .flatten();
+            let next = tokio::time::timeout(IDLE_MAX, self.body.next()).await.ok().flatten();
             self.rest = next
                 .and_then(Result::ok)
                 .ok_or_else(|| Error::failed("the primary stopped sending"))?;
         }
-        Ok(self.rest.split_to(
-            self.rest
-                .len()
-                .min(usize::try_from(max).unwrap_or(usize::MAX)),
-        ))
+        Ok(self.rest.split_to(self.rest.len().min(usize::try_from(max).unwrap_or(usize::MAX))))
     }
 
     async fn exactly(&mut self, length: u64) -> Result<Bytes> {
-        let capacity = usize::try_from(length)
-            .ok()
-            .filter(|_| length <= FRAME_BYTES_MAX);
+        let capacity = usize::try_from(length).ok().filter(|_| length <= FRAME_BYTES_MAX);
         let mut all = BytesMut::with_capacity(capacity.ok_or_else(|| Error::malformed("a frame"))?);
         while (all.len() as u64) < length {
             all.extend_from_slice(&self.at_most(length - all.len() as u64).await?);
@@ -166,21 +142,13 @@ async fn next_item(frames: Arc<Mutex<Frames>>) -> Result<Loaded> {
     let mut frames = frames.lock_owned().await;
     let mut item: Item = frames.message("item").await?;
     let (sizes, mut bodies) = (item.body_sizes(), Vec::new());
-    if sizes
-        .iter()
-        .fold(0u64, |sum, size| sum.saturating_add(*size))
-        <= SMALL_BYTES
-    {
+    if sizes.iter().fold(0u64, |sum, size| sum.saturating_add(*size)) <= SMALL_BYTES {
         for size in sizes {
             bodies.push(body_of(frames.exactly(size).await?));
         }
     } else {
         let frames = Arc::new(Mutex::new(frames));
-        bodies.extend(
-            sizes
-                .into_iter()
-                .map(|size| streamed(Arc::clone(&frames), size)),
-        );
+        bodies.extend(sizes.into_iter().map(|size| streamed(Arc::clone(&frames), size)));
     }
     Ok(Loaded { item, bodies })
 }

@@ -30,16 +30,8 @@ impl Standby<'_> {
     async fn state(&self, lane: i32) -> Result<Response> {
         let site = self.node.view().await?.site()?;
         let checkpoint = checkpoint_of(&site);
-        let state = if lane == Lane::Access as i32 {
-            site.access
-        } else {
-            site.catalog
-        };
-        Ok(Response {
-            state: state.unwrap_or_default(),
-            checkpoint,
-            ..Response::default()
-        })
+        let state = if lane == Lane::Access as i32 { site.access } else { site.catalog };
+        Ok(Response { state: state.unwrap_or_default(), checkpoint, ..Response::default() })
     }
 
     async fn open(&self, lane: i32) -> Result<Response> {
@@ -50,20 +42,13 @@ impl Standby<'_> {
         while session == 0 {
             session = self
                 .node
-                .change_site(Kind::Open(OpenSession {
-                    lane,
-                    site_revision: self.site.revision,
-                }))
+                .change_site(Kind::Open(OpenSession { lane, site_revision: self.site.revision }))
                 .await?;
         }
         if lane == Lane::Catalog as i32 {
             for (_, bucket) in buckets_of(&self.node.view().await?)? {
                 let name = lakeport_types::BucketName::new(bucket.name).map_err(Error::invalid)?;
-                self.node
-                    .deps
-                    .engine
-                    .give_up_uploads(&name, bucket.id, bucket.index_group)
-                    .await?;
+                self.node.deps.engine.give_up_uploads(&name, bucket.id, bucket.index_group).await?;
             }
         }
         let mut response = self.state(lane).await?;
@@ -75,17 +60,12 @@ impl Standby<'_> {
         let view = self.node.recent_view().await?;
         if rows.feature_level > crate::node::map_of(&view)?.cluster.feature_level {
             return Err(Error::conflict(
-                format!(
-                    "this store is below its source's feature level {}",
-                    rows.feature_level
-                ),
+                format!("this store is below its source's feature level {}", rows.feature_level),
                 "upgrade all its nodes, and reset its setting feature_level.hold",
             ));
         }
         let own = SiteRows::new(self.node, &view, None)?;
-        rows.commit
-            .iter_mut()
-            .for_each(|counters| own.import_counters(counters));
+        rows.commit.iter_mut().for_each(|counters| own.import_counters(counters));
         let mut command = ReplicateRows {
             lane: rows.lane,
             state: Some(rows.state),
@@ -136,21 +116,16 @@ impl Target for Standby<'_> {
                 node.change_site(Kind::Checkpoint(save)).await?;
             }
             Call::ListBuckets(()) => {
-                response.buckets = buckets_of(&node.view().await?)?
-                    .into_iter()
-                    .map(|(bucket, _)| bucket)
-                    .collect()
+                response.buckets =
+                    buckets_of(&node.view().await?)?.into_iter().map(|(bucket, _)| bucket).collect()
             }
             Call::PutBucket(bucket) => self.put_bucket(session, *bucket).await?,
-            Call::BucketDigest(bucket) => response
-                .digests
-                .extend(node.export_bucket(&bucket).await?.map(bucket_digest)),
+            Call::BucketDigest(bucket) => {
+                response.digests.extend(node.export_bucket(&bucket).await?.map(bucket_digest))
+            }
             Call::DropBucket(bucket) => {
                 self.check_session(session)?;
-                node.deps
-                    .engine
-                    .delete_replica_bucket(&self.handle(&bucket).await?.name)
-                    .await?;
+                node.deps.engine.delete_replica_bucket(&self.handle(&bucket).await?.name).await?;
             }
             Call::Scan(scan) => return node.scan(&scan).await,
             Call::Probe(probe) => response.digests = node.probe(probe).await?.digests,
@@ -162,9 +137,6 @@ impl Target for Standby<'_> {
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {
         self.check_session(batch.session)?;
-        apply_each(&batch, items, |loaded| {
-            self.apply_one(batch.session, loaded).boxed()
-        })
-        .await
+        apply_each(&batch, items, |loaded| self.apply_one(batch.session, loaded).boxed()).await
     }
 }

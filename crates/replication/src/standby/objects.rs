@@ -30,19 +30,9 @@ impl Standby<'_> {
         Loaded { item, mut bodies }: Loaded,
     ) -> Result<()> {
         let action = Action::try_from(item.action).map_err(|_| Error::malformed("an item"))?;
-        let Item {
-            bucket,
-            key,
-            commit_order,
-            object,
-            parts,
-            ..
-        } = item;
-        let origin = Some(Origin {
-            session,
-            replaces_null: action == Action::Repair,
-            ..Origin::default()
-        });
+        let Item { bucket, key, commit_order, object, parts, .. } = item;
+        let origin =
+            Some(Origin { session, replaces_null: action == Action::Repair, ..Origin::default() });
         let write = Write {
             engine: &self.node.deps.engine,
             bucket: self.handle(&bucket).await?,
@@ -62,9 +52,7 @@ impl Standby<'_> {
                 write.single(&object, part::Body::Inline(bytes), None).await
             }
             Some(body::Kind::Striped(striped)) => {
-                write
-                    .single(&object, part::Body::Striped(striped), bodies.pop())
-                    .await
+                write.single(&object, part::Body::Striped(striped), bodies.pop()).await
             }
             Some(body::Kind::Multipart(_)) => {
                 let upload_id = Bytes::copy_from_slice(&self.node.random::<16>());
@@ -143,22 +131,14 @@ impl Write<'_> {
                 bucket_id: self.bucket.id.0,
                 range_epoch: INITIAL_RANGE_EPOCH,
                 key: self.key.clone(),
-                object: Some(ObjectVersion {
-                    body: Some(Body { kind }),
-                    ..object.clone()
-                }),
+                object: Some(ObjectVersion { body: Some(Body { kind }), ..object.clone() }),
                 exemption: Exemption::Quota.into(),
                 origin: self.origin.clone(),
                 ..CommitVersion::default()
             })
         };
-        self.store(
-            object,
-            object.has_crc64nvme.then_some(object.crc64nvme),
-            (body, bytes),
-            &make,
-        )
-        .await
+        self.store(object, object.has_crc64nvme.then_some(object.crc64nvme), (body, bytes), &make)
+            .await
     }
 
     async fn multipart(
@@ -182,16 +162,9 @@ impl Write<'_> {
         bodies.reverse();
         for mut part in parts {
             let body = part.body.take().ok_or_else(|| Error::malformed("a part"))?;
-            let bytes = if matches!(body, part::Body::Striped(_)) {
-                bodies.pop()
-            } else {
-                None
-            };
+            let bytes = if matches!(body, part::Body::Striped(_)) { bodies.pop() } else { None };
             let make = |stored| {
-                let part = Some(Part {
-                    body: Some(stored),
-                    ..part.clone()
-                });
+                let part = Some(Part { body: Some(stored), ..part.clone() });
                 Command::CommitPart(CommitPart {
                     bucket_id,
                     range_epoch,
@@ -200,18 +173,9 @@ impl Write<'_> {
                     part,
                 })
             };
-            self.store(
-                &object,
-                part.has_crc64nvme.then_some(part.crc64nvme),
-                (body, bytes),
-                &make,
-            )
-            .await?;
-            named.push(NamedPart {
-                number: part.number,
-                etag: part.etag,
-                checksums: Vec::new(),
-            });
+            self.store(&object, part.has_crc64nvme.then_some(part.crc64nvme), (body, bytes), &make)
+                .await?;
+            named.push(NamedPart { number: part.number, etag: part.etag, checksums: Vec::new() });
         }
         self.commit(Command::CompleteUpload(CompleteUpload {
             bucket_id,

@@ -61,13 +61,8 @@ impl Archive {
             .location
             .clone()
             .ok_or_else(|| Error::invalid("name the copy's bucket and its key"))?;
-        let authorities = node
-            .deps
-            .ca_file
-            .as_ref()
-            .map(std::fs::read)
-            .transpose()
-            .map_err(Error::failed)?;
+        let authorities =
+            node.deps.ca_file.as_ref().map(std::fs::read).transpose().map_err(Error::failed)?;
         let (store, prefix) =
             Repository::connect(&location, authorities.as_deref()).map_err(Error::invalid)?;
         Ok(Self {
@@ -83,10 +78,7 @@ impl Archive {
     }
 
     pub(crate) fn path(&self, name: &str) -> Path {
-        self.prefix
-            .parts()
-            .chain(Path::from(name).parts())
-            .collect()
+        self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
 
     fn failure(&self, error: &object_store::Error) -> Error {
@@ -95,12 +87,12 @@ impl Archive {
             |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
         let cause = match element("Code").zip(element("Message")) {
             Some((code, message)) => format!("{code}: {message}"),
-            None => std::iter::successors(Some(error as &dyn std::error::Error), |error| {
-                error.source()
-            })
-            .last()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+            None => {
+                std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source())
+                    .last()
+                    .map(ToString::to_string)
+                    .unwrap_or_default()
+            }
         };
         Error::failed(format!(
             "{} at {}: {cause}",
@@ -134,15 +126,11 @@ impl Archive {
 
     /// A message is sealed for its name, so none can take the place of another.
     pub(crate) async fn read<M: Message + Default>(&self, name: &str) -> Result<Option<M>> {
-        self.get(name)
-            .await?
-            .map(|sealed| wire::open(&self.sealer, name, &sealed))
-            .transpose()
+        self.get(name).await?.map(|sealed| wire::open(&self.sealer, name, &sealed)).transpose()
     }
 
     pub(crate) async fn write(&self, name: &str, message: &impl Message) -> Result<()> {
-        self.put(name, wire::seal(&self.sealer, name, message))
-            .await
+        self.put(name, wire::seal(&self.sealer, name, message)).await
     }
 
     /// Names in a folder, at any depth.
@@ -150,19 +138,14 @@ impl Archive {
         let folder = self.path(folder);
         let mut listing = match after.is_empty() {
             true => self.store.list(Some(&folder)),
-            false => self
-                .store
-                .list_with_offset(Some(&folder), &self.path(after)),
+            false => self.store.list_with_offset(Some(&folder), &self.path(after)),
         };
         let mut names = Vec::new();
         while names.len() < max
             && let Some(object) = listing.next().await
         {
             let path = object.map_err(|error| self.failure(&error))?.location;
-            let name = path
-                .as_ref()
-                .strip_prefix(self.prefix.as_ref())
-                .unwrap_or_default();
+            let name = path.as_ref().strip_prefix(self.prefix.as_ref()).unwrap_or_default();
             names.push(name.trim_start_matches('/').to_owned());
         }
         Ok(names)
@@ -189,34 +172,23 @@ impl Archive {
 
     async fn read_all<M: Message + Default>(&self, names: &[String]) -> Result<Vec<M>> {
         let work = names.iter().map(|name| self.read(name).boxed()).collect();
-        Ok(run_all(ITEMS_AT_ONCE, work)
-            .await?
-            .into_iter()
-            .flatten()
-            .collect())
+        Ok(run_all(ITEMS_AT_ONCE, work).await?.into_iter().flatten().collect())
     }
 
     pub(crate) async fn buckets(&self) -> Result<Vec<Bucket>> {
-        self.read_all(&self.list("buckets", "", usize::MAX).await?)
-            .await
+        self.read_all(&self.list("buckets", "", usize::MAX).await?).await
     }
 
     /// It reveals no key, and spreads the objects over folders for services that keep them in a file system.
     fn version_name(&self, item: &Item) -> String {
-        let hash = blake3::keyed_hash(
-            self.sealer.derive("copy names").expose(),
-            item.key.as_bytes(),
-        )
-        .to_hex();
+        let hash =
+            blake3::keyed_hash(self.sealer.derive("copy names").expose(), item.key.as_bytes())
+                .to_hex();
         format!("{}/{}-{:016x}", &hash[..3], &hash[3..32], item.commit_order)
     }
 
     fn record_name(&self, item: &Item) -> String {
-        format!(
-            "{}/{}",
-            records(&item.bucket, item.class),
-            self.version_name(item)
-        )
+        format!("{}/{}", records(&item.bucket, item.class), self.version_name(item))
     }
 
     /// The names of the chunks of each body.
@@ -227,11 +199,7 @@ impl Archive {
                 .map(|chunk| format!("{stem}.{body}.{chunk}"))
                 .collect()
         };
-        item.body_sizes()
-            .into_iter()
-            .enumerate()
-            .map(chunks)
-            .collect()
+        item.body_sizes().into_iter().enumerate().map(chunks).collect()
     }
 
     /// A record with its bodies.
@@ -244,10 +212,7 @@ impl Archive {
                     .map_err(body_error),
             )
         };
-        Loaded {
-            bodies: self.chunk_names(&mut item).into_iter().map(read).collect(),
-            item,
-        }
+        Loaded { bodies: self.chunk_names(&mut item).into_iter().map(read).collect(), item }
     }
 
     async fn chunk(self, name: String) -> Result<Bytes> {
@@ -265,11 +230,7 @@ impl Archive {
             {
                 buffer.extend_from_slice(&bytes?);
             }
-            self.put(
-                &name,
-                buffer.split_to(buffer.len().min(CHUNK_BYTES)).freeze(),
-            )
-            .await?;
+            self.put(&name, buffer.split_to(buffer.len().min(CHUNK_BYTES)).freeze()).await?;
         }
         Ok(())
     }
@@ -308,11 +269,7 @@ impl Archive {
             )
             .await?;
         let next = names.get(SCAN_PAGE - 1).cloned().unwrap_or_default().into();
-        Ok(Response {
-            items: self.read_all(&names).await?,
-            next,
-            ..Response::default()
-        })
+        Ok(Response { items: self.read_all(&names).await?, next, ..Response::default() })
     }
 
     async fn digest(&self, item: Item, with_data: bool) -> Result<Bytes> {
@@ -359,8 +316,7 @@ impl Target for Archive {
                 response.buckets = self.buckets().await?.iter().map(BucketRef::from).collect()
             }
             Call::PutBucket(bucket) => {
-                self.write(&bucket_name(bucket.row.bucket_id), &*bucket)
-                    .await?
+                self.write(&bucket_name(bucket.row.bucket_id), &*bucket).await?
             }
             Call::BucketDigest(bucket) => response
                 .digests

@@ -30,10 +30,7 @@ impl Archive {
     pub(crate) async fn rows(&self, lane: &CopyLane) -> Result<BTreeMap<Bytes, Bytes>> {
         let mut all = BTreeMap::new();
         for names in lane.segments.chunks(ITEMS_AT_ONCE) {
-            let work = names
-                .iter()
-                .map(|name| self.read::<Rows>(name).boxed())
-                .collect();
+            let work = names.iter().map(|name| self.read::<Rows>(name).boxed()).collect();
             for segment in run_all(ITEMS_AT_ONCE, work).await? {
                 for row in segment
                     .ok_or_else(|| Error::failed("a segment of the copy's metadata is missing"))?
@@ -51,28 +48,15 @@ impl Archive {
 
     pub(super) async fn row_digests(&self, lane: Lane) -> Result<Vec<ReplicatedRow>> {
         let rows = self.rows(&self.lane(lane).await?).await?;
-        rows.into_iter()
-            .map(|(key, value)| digest(key, value))
-            .collect()
+        rows.into_iter().map(|(key, value)| digest(key, value)).collect()
     }
 
     async fn write_segment(&self, lane: Lane, rows: Vec<ReplicatedRow>) -> Result<Option<String>> {
         if rows.is_empty() {
             return Ok(None);
         }
-        let name = format!(
-            "rows/{}/{:016x}",
-            name_of(lane),
-            self.gateway.random().next_u64()
-        );
-        self.write(
-            &name,
-            &Rows {
-                rows,
-                ..Rows::default()
-            },
-        )
-        .await?;
+        let name = format!("rows/{}/{:016x}", name_of(lane), self.gateway.random().next_u64());
+        self.write(&name, &Rows { rows, ..Rows::default() }).await?;
         Ok(Some(name))
     }
 
@@ -89,9 +73,7 @@ impl Archive {
             counters,
             ..self.lane(lane).await?
         };
-        stored
-            .segments
-            .extend(self.staged.lock().remove(&lane).unwrap_or_default());
+        stored.segments.extend(self.staged.lock().remove(&lane).unwrap_or_default());
         self.write(name_of(lane), &stored).await?;
         match stored.segments.len() as u64 > 2 * stored.n_compacted + SEGMENTS_MAX {
             true => self.compact(lane, stored).await,
@@ -100,25 +82,19 @@ impl Archive {
     }
 
     async fn compact(&self, lane: Lane, mut stored: CopyLane) -> Result<()> {
-        let mut rows = self.rows(&stored).await?.into_iter().map(|(key, value)| {
-            Ok(ReplicatedRow {
-                key,
-                value: Some(value),
-            })
-        });
-        let former = self
-            .list(&format!("rows/{}", name_of(lane)), "", usize::MAX)
-            .await?;
+        let mut rows = self
+            .rows(&stored)
+            .await?
+            .into_iter()
+            .map(|(key, value)| Ok(ReplicatedRow { key, value: Some(value) }));
+        let former = self.list(&format!("rows/{}", name_of(lane)), "", usize::MAX).await?;
         stored.segments.clear();
         while let Some(name) = self.write_segment(lane, take_page(&mut rows)?.0).await? {
             stored.segments.push(name);
         }
         stored.n_compacted = stored.segments.len() as u64;
         self.write(name_of(lane), &stored).await?;
-        let work = former
-            .iter()
-            .map(|name| self.delete(name).boxed())
-            .collect();
+        let work = former.iter().map(|name| self.delete(name).boxed()).collect();
         run_all(ITEMS_AT_ONCE, work).await.map(drop)
     }
 }

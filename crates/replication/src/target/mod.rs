@@ -45,8 +45,5 @@ pub(crate) fn apply_each<'a>(
 }
 
 pub(crate) fn body_error(error: Error) -> BodyError {
-    BodyError::Source {
-        what: error.message,
-        class: ErrorClass::Unavailable,
-    }
+    BodyError::Source { what: error.message, class: ErrorClass::Unavailable }
 }

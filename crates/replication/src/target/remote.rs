@@ -38,10 +38,7 @@ const _: () = assert!(SMALL_BYTES <= READ_AHEAD_BYTES as u64);
 
 /// Lets a standby refuse a stranger before it reads a body.
 pub(crate) fn token_of(sealer: &Sealer) -> String {
-    format!(
-        "Bearer {}",
-        hex::encode(sealer.derive("replication token").expose())
-    )
+    format!("Bearer {}", hex::encode(sealer.derive("replication token").expose()))
 }
 
 pub(crate) struct Remote {
@@ -103,16 +100,9 @@ impl Remote {
     }
 
     async fn send(&self, request: reqwest::RequestBuilder) -> Result<(http::StatusCode, Bytes)> {
-        let mut response = request
-            .send()
-            .await
-            .map_err(|error| self.unreachable(error))?;
+        let mut response = request.send().await.map_err(|error| self.unreachable(error))?;
         let mut body = BytesMut::new();
-        while let Some(bytes) = response
-            .chunk()
-            .await
-            .map_err(|error| self.unreachable(error))?
-        {
+        while let Some(bytes) = response.chunk().await.map_err(|error| self.unreachable(error))? {
             body.extend_from_slice(&bytes);
             if body.len() > RESPONSE_BYTES_MAX {
                 return Err(Error::malformed("the standby's response"));
@@ -126,25 +116,16 @@ impl Remote {
             Call::Probe(probe) if probe.with_data => READING_MAX,
             _ => SILENCE_MAX,
         };
-        let request = Request {
-            protocol: PROTOCOL,
-            epoch: self.epoch,
-            session,
-            call: Some(call),
-        };
+        let request = Request { protocol: PROTOCOL, epoch: self.epoch, session, call: Some(call) };
         let heard = Arc::new(Mutex::new(Instant::now()));
         let taken = Arc::clone(&heard);
-        let body = frame(&self.sealer, "request", &request)
-            .chain(rest)
-            .map(move |bytes| {
-                *taken.lock() = Instant::now();
-                bytes
-            });
+        let body = frame(&self.sealer, "request", &request).chain(rest).map(move |bytes| {
+            *taken.lock() = Instant::now();
+            bytes
+        });
         let token = outbound::authorization(&token_of(&self.sealer)).map_err(Error::invalid)?;
-        let request = self
-            .client
-            .post(format!("{}{PATH}", self.endpoint))
-            .header(AUTHORIZATION, token);
+        let request =
+            self.client.post(format!("{}{PATH}", self.endpoint)).header(AUTHORIZATION, token);
         let mut sent = Box::pin(self.send(request.body(reqwest::Body::wrap_stream(body))));
         let (status, body) = loop {
             let deadline = *heard.lock() + patience;
@@ -185,15 +166,8 @@ impl Remote {
             format!("{}{}", api::BASE, api::ATTACH_STANDBY.path),
             serde_json::to_vec(spec).map_err(Error::invalid)?,
         );
-        let date = sigv4::verify::amz_date(now)
-            .chars()
-            .take("YYYYMMDD".len())
-            .collect();
-        let scope = sigv4::Scope {
-            date,
-            region: "us-east-1".to_owned(),
-            service: "s3".to_owned(),
-        };
+        let date = sigv4::verify::amz_date(now).chars().take("YYYYMMDD".len()).collect();
+        let scope = sigv4::Scope { date, region: "us-east-1".to_owned(), service: "s3".to_owned() };
         let (key, host) = (
             sigv4::keys::derive(&address.secret_key, &scope),
             self.endpoint.split_once("://").unwrap_or_default().1,
@@ -259,12 +233,7 @@ impl Target for Remote {
 fn encode_all(sealer: Arc<Sealer>, items: Items) -> BodyStream {
     let room = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
     let encoded = items.then(move |loaded| encode(Arc::clone(&sealer), Arc::clone(&room), loaded));
-    Box::pin(
-        encoded
-            .try_buffered(ITEMS_AT_ONCE / 2)
-            .map_err(body_error)
-            .try_flatten(),
-    )
+    Box::pin(encoded.try_buffered(ITEMS_AT_ONCE / 2).map_err(body_error).try_flatten())
 }
 
 #[cfg(test)]
@@ -289,17 +258,9 @@ mod tests {
                 size: READ_AHEAD_BYTES as u64 / 4,
                 ..Striped::default()
             }));
-            let object = Some(ObjectVersion {
-                body: Some(Body { kind }),
-                ..ObjectVersion::default()
-            });
-            Ok(Loaded {
-                item: wire::Item {
-                    object,
-                    ..wire::Item::default()
-                },
-                bodies: vec![read],
-            })
+            let object =
+                Some(ObjectVersion { body: Some(Body { kind }), ..ObjectVersion::default() });
+            Ok(Loaded { item: wire::Item { object, ..wire::Item::default() }, bodies: vec![read] })
         });
         let sealer = Sealer::new(&Secret::new([7; 32]), Arc::new(SeededRandom::new(1)));
         let mut request = encode_all(Arc::new(sealer), Box::pin(stream::iter(items)));

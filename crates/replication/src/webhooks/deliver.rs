@@ -34,10 +34,7 @@ struct Event {
 impl Event {
     /// `EventName` and `Key` are what receivers that were written for MinIO read.
     fn new(name: &str, subject: String, record: &Value) -> Self {
-        Self {
-            body: json!({ "EventName": name, "Key": subject, "Records": [record] }),
-            subject,
-        }
+        Self { body: json!({ "EventName": name, "Key": subject, "Records": [record] }), subject }
     }
 
     fn of_lakeport(
@@ -46,11 +43,7 @@ impl Event {
         (stamp_ms, sequence): (u64, u64),
         fields: &Value,
     ) -> Self {
-        let noun = if name.starts_with("Share:") {
-            "share"
-        } else {
-            "table"
-        };
+        let noun = if name.starts_with("Share:") { "share" } else { "table" };
         let record = json!({
             "eventVersion": "1.0",
             "eventSource": "lakeport",
@@ -79,11 +72,7 @@ impl Replication {
             }
             sleep(PAUSE_MAX).await;
         };
-        let delivery = Delivery {
-            node: &self,
-            webhook: &webhook,
-            client,
-        };
+        let delivery = Delivery { node: &self, webhook: &webhook, client };
         loop {
             let result = Box::pin(delivery.round()).await;
             self.note_result(&webhook.id, LANES, result.err().as_ref());
@@ -104,11 +93,7 @@ impl Delivery<'_> {
         self.control_events(view).await?;
         let mut reader = Reader::new(logs, at.clone(), heads.positions());
         while is_due && let Some(page) = reader.next().await? {
-            let events = page
-                .changes
-                .iter()
-                .flat_map(|change| self.events_of(change))
-                .collect();
+            let events = page.changes.iter().flat_map(|change| self.events_of(change)).collect();
             self.post_all(events).await;
             logs.advance(id, &at, reader.positions()).await?;
             at.clone_from(reader.positions());
@@ -117,10 +102,7 @@ impl Delivery<'_> {
     }
 
     fn events_of(&self, change: &Change) -> Vec<Event> {
-        let rules = change
-            .rules
-            .iter()
-            .filter(|rule| rule.target == self.webhook.id);
+        let rules = change.rules.iter().filter(|rule| rule.target == self.webhook.id);
         let mut events: Vec<Event> = rules
             .map(|rule| {
                 let record = s3_event::record(change, &rule.id, &self.node.deps.region);
@@ -181,21 +163,15 @@ impl Delivery<'_> {
                 position: last.number,
                 n_dropped: 0,
             };
-            self.node
-                .change_site(site_command::Kind::Cursor(cursor))
-                .await?;
+            self.node.change_site(site_command::Kind::Cursor(cursor)).await?;
         }
         Ok(())
     }
 
     /// Returns when the webhook has accepted them all.
     async fn post_all(&self, events: Vec<Event>) {
-        let lanes = lanes(LANES, events, |event| &event.subject)
-            .into_iter()
-            .enumerate();
-        let lanes: Vec<_> = lanes
-            .map(|(lane, events)| self.post_in_order(lane, events))
-            .collect();
+        let lanes = lanes(LANES, events, |event| &event.subject).into_iter().enumerate();
+        let lanes: Vec<_> = lanes.map(|(lane, events)| self.post_in_order(lane, events)).collect();
         futures::future::join_all(lanes).await;
     }
 
@@ -207,8 +183,7 @@ impl Delivery<'_> {
             let mut pause = POLL_EVERY;
             while let Err(why) = self.post(&event.body).await {
                 count("failed");
-                self.node
-                    .note_result(&self.webhook.id, lane, Some(&Error::failed(why)));
+                self.node.note_result(&self.webhook.id, lane, Some(&Error::failed(why)));
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);
             }
@@ -218,18 +193,13 @@ impl Delivery<'_> {
     }
 
     async fn post(&self, body: &Value) -> Result<(), String> {
-        let mut request = self
-            .client
-            .post(&self.webhook.value.url)
-            .timeout(REQUEST_TIME_MAX)
-            .json(body);
+        let mut request =
+            self.client.post(&self.webhook.value.url).timeout(REQUEST_TIME_MAX).json(body);
         if let Some(token) = &self.webhook.value.token {
             request = request.header(AUTHORIZATION, outbound::authorization(token)?);
         }
-        let mut response = request
-            .send()
-            .await
-            .map_err(|error| outbound::causes(&error.without_url()))?;
+        let mut response =
+            request.send().await.map_err(|error| outbound::causes(&error.without_url()))?;
         // So that the connection is used again.
         while let Ok(Some(_)) = response.chunk().await {}
         match response.status() {

@@ -24,14 +24,10 @@ pub(crate) fn describe(
     heads: &Heads,
     webhook: &Stored<WebhookSpec>,
 ) -> Result<Webhook> {
-    let control = view
-        .cursors()?
-        .into_iter()
-        .find(|cursor| cursor.name == webhook.id);
+    let control = view.cursors()?.into_iter().find(|cursor| cursor.name == webhook.id);
     let last = view.counters().log.unwrap_or_default().last;
-    let (backlog, dropped) = control.map_or((0, 0), |cursor| {
-        (last.saturating_sub(cursor.position), cursor.n_dropped)
-    });
+    let (backlog, dropped) =
+        control.map_or((0, 0), |cursor| (last.saturating_sub(cursor.position), cursor.n_dropped));
     Ok(Webhook {
         name: webhook.name().to_owned(),
         arn: format!("arn:lakeport:sqs::{}:webhook", webhook.name()),
@@ -40,10 +36,7 @@ pub(crate) fn describe(
         shares: webhook.value.shares,
         backlog: backlog + heads.backlog_of(&webhook.id),
         dropped: dropped
-            + heads
-                .cursors(&webhook.id)
-                .map(|(_, cursor)| cursor.n_dropped)
-                .sum::<u64>(),
+            + heads.cursors(&webhook.id).map(|(_, cursor)| cursor.n_dropped).sum::<u64>(),
         error: None,
     })
 }
@@ -65,13 +58,8 @@ impl Replication {
                 let (heads, progress) =
                     (self.logs.heads(&view).await?, self.leader_progress().await?);
                 for webhook in &stored {
-                    let error = progress
-                        .get(&webhook.id)
-                        .and_then(crate::peers::Progress::error);
-                    list.webhooks.push(Webhook {
-                        error,
-                        ..describe(&view, &heads, webhook)?
-                    });
+                    let error = progress.get(&webhook.id).and_then(crate::peers::Progress::error);
+                    list.webhooks.push(Webhook { error, ..describe(&view, &heads, webhook)? });
                 }
             }
             Ok(list)
@@ -92,16 +80,10 @@ impl Replication {
             outbound::validate("webhook", &spec.url, spec.token.as_deref())
                 .map_err(Error::invalid)?;
             let view = self.upgraded_view().await?;
-            if self
-                .stored_webhooks(&view)?
-                .iter()
-                .filter(|other| other.name() != name)
-                .count()
+            if self.stored_webhooks(&view)?.iter().filter(|other| other.name() != name).count()
                 >= WEBHOOKS_MAX
             {
-                return Err(Error::invalid(format!(
-                    "a store has at most {WEBHOOKS_MAX} webhooks"
-                )));
+                return Err(Error::invalid(format!("a store has at most {WEBHOOKS_MAX} webhooks")));
             }
             let id = format!("{EVENT_TARGET_PREFIX}{name}");
             let heads = self.logs.heads(&view).await?;
@@ -138,8 +120,7 @@ impl Replication {
                 }
             }
             self.store(removal(&id), None).await?;
-            self.remove_unused_cursors(&self.logs.heads(&view).await?)
-                .await
+            self.remove_unused_cursors(&self.logs.heads(&view).await?).await
         })
     }
 
@@ -151,25 +132,14 @@ impl Replication {
         (id, spec): (&str, &WebhookSpec),
         is_new: bool,
     ) -> Result<()> {
-        let scope = i32::from(if spec.tables {
-            LogScope::Commits
-        } else {
-            LogScope::Rules
-        });
+        let scope = i32::from(if spec.tables { LogScope::Commits } else { LogScope::Rules });
         for (group, head) in &heads.0 {
             let cursor = match head.cursors.iter().find(|cursor| cursor.name == id) {
                 Some(known) if known.scope == scope => continue,
-                Some(known) => LogCursor {
-                    scope,
-                    ..known.clone()
-                },
+                Some(known) => LogCursor { scope, ..known.clone() },
                 None => LogCursor {
                     name: id.to_owned(),
-                    position: if is_new {
-                        head.log.unwrap_or_default().last
-                    } else {
-                        0
-                    },
+                    position: if is_new { head.log.unwrap_or_default().last } else { 0 },
                     scope,
                     n_dropped: 0,
                 },
@@ -177,10 +147,8 @@ impl Replication {
             self.logs.change(*group, Kind::Put(cursor)).await?;
         }
         let position = view.counters().log.unwrap_or_default().last;
-        let change = match (
-            spec.tables || spec.shares,
-            crate::status::control_position(view, id)?,
-        ) {
+        let change = match (spec.tables || spec.shares, crate::status::control_position(view, id)?)
+        {
             (true, None) => site_command::Kind::Cursor(ControlCursor {
                 name: id.to_owned(),
                 position,

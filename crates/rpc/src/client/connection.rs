@@ -87,28 +87,18 @@ impl Connection {
                     }
                     drop(is_open);
                 });
-                Ok(Self {
-                    requests,
-                    open,
-                    beside: None,
-                })
+                Ok(Self { requests, open, beside: None })
             };
             match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
                 Ok(opened) => opened,
-                Err(_) => Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "timed out connecting",
-                )),
+                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out connecting")),
             }
         })
     }
 
     /// The same for one call whose frames may have large bodies.
     pub(super) fn for_shards(self) -> Self {
-        Self {
-            beside: Some(Beside::default()),
-            ..self
-        }
+        Self { beside: Some(Beside::default()), ..self }
     }
 
     pub(super) fn beside(&self) -> Option<Beside> {

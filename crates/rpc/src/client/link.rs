@@ -44,10 +44,7 @@ impl NoConnection {
     }
 
     pub(super) fn because(reason: &str) -> Self {
-        Self {
-            reason: reason.to_owned(),
-            is_refused: false,
-        }
+        Self { reason: reason.to_owned(), is_refused: false }
     }
 
     fn silent() -> Self {
@@ -101,10 +98,7 @@ impl Link {
             let opened = open.await.map_err(|error| NoConnection::of(&error));
             match &opened {
                 Ok(connection) => {
-                    *slot = Slot {
-                        connection: Some(connection.clone()),
-                        failed: None,
-                    };
+                    *slot = Slot { connection: Some(connection.clone()), failed: None };
                 }
                 Err(failure) => slot.failed = Some((Instant::now(), failure.clone())),
             }

@@ -176,13 +176,7 @@ impl Peers {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
-        let answer = self.ask(
-            to,
-            lane.into(),
-            (service, method),
-            Sent::Frame(request),
-            allowed,
-        );
+        let answer = self.ask(to, lane.into(), (service, method), Sent::Frame(request), allowed);
         answer.await.map(Frame::from)
     }
 
@@ -199,13 +193,7 @@ impl Peers {
         request: Frame,
         allowed: Duration,
     ) -> Result<AlignedFrame, Error> {
-        let answer = self.ask(
-            to,
-            route.into(),
-            (service, method),
-            Sent::Frame(request),
-            allowed,
-        );
+        let answer = self.ask(to, route.into(), (service, method), Sent::Frame(request), allowed);
         answer.await.map(AlignedFrame::from)
     }
 
@@ -326,10 +314,8 @@ impl Peers {
                 let failure = NoConnection::because(reason);
                 unreachable(address.to_owned(), failure)
             };
-            let (name, tls) = self
-                .tls
-                .joining_client()
-                .ok_or_else(|| failed("this node has no join secret"))?;
+            let (name, tls) =
+                self.tls.joining_client().ok_or_else(|| failed("this node has no join secret"))?;
             let opening = Connection::open(address, name, tls, Pulse::new(), QUICK_PINGS);
             let connection = match timeout_at(call.deadline, opening).await {
                 Ok(opened) => opened.map_err(|e| failed(&why_not_joined(&e)))?,
@@ -391,12 +377,7 @@ impl Peers {
 
 impl<'a> Call<'a> {
     fn new(kind: &'static str, service: &'a str, method: &'a str, allowed: Duration) -> Self {
-        Self {
-            kind,
-            service,
-            method,
-            deadline: Instant::now() + allowed,
-        }
+        Self { kind, service, method, deadline: Instant::now() + allowed }
     }
 
     async fn unary(
@@ -444,10 +425,9 @@ impl<'a> Call<'a> {
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(Error::of_status(peer, &status)),
-            Err(_) => Err(Error::Lost {
-                peer,
-                reason: "timed out waiting for the response".to_owned(),
-            }),
+            Err(_) => {
+                Err(Error::Lost { peer, reason: "timed out waiting for the response".to_owned() })
+            }
         }
     }
 }

@@ -80,10 +80,7 @@ impl Pool {
                 framed::read(&mut stream).await?;
                 Ok::<_, io::Error>(stream)
             };
-            match timeout(CONNECT_TIMEOUT, accepted)
-                .await
-                .unwrap_or_else(|late| Err(late.into()))
-            {
+            match timeout(CONNECT_TIMEOUT, accepted).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(stream) => {
                     run(stream, &pool).await;
                 }

@@ -51,9 +51,7 @@ impl Pulse {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_millis())
-            .unwrap_or(u64::MAX)
-            .saturating_add(1)
+        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
 
     /// Something arrived.
@@ -64,8 +62,7 @@ impl Pulse {
         if requested > heard && took <= 2 * SLOWEST_MS {
             let before = self.slowest_ms.load(Ordering::Relaxed);
             let slowest = took.max(before - before / 8);
-            self.slowest_ms
-                .store(slowest.min(SLOWEST_MS), Ordering::Relaxed);
+            self.slowest_ms.store(slowest.min(SLOWEST_MS), Ordering::Relaxed);
         }
     }
 
@@ -217,10 +214,7 @@ mod tests {
         let requested = Instant::now();
         waiting.await;
         let after = requested.elapsed();
-        assert!(
-            after >= SILENT_AFTER && after < SILENT_AFTER * 2,
-            "{after:?}"
-        );
+        assert!(after >= SILENT_AFTER && after < SILENT_AFTER * 2, "{after:?}");
     }
 
     /// On a line of 1 Mbit/s megabytes lay ahead of the pings, and the node behind it was taken for gone.

@@ -26,20 +26,12 @@ pub struct Route {
 impl Route {
     /// For a call that changes nothing. It takes a framed connection if one is idle. If none is,
     /// or that fails, it takes [`Lane::Bulk`], so **the peer may see it twice**.
-    pub const SHARD_READ: Self = Self {
-        lane: Lane::Bulk,
-        key: None,
-        prefers_framed: true,
-    };
+    pub const SHARD_READ: Self = Self { lane: Lane::Bulk, key: None, prefers_framed: true };
 }
 
 impl From<Lane> for Route {
     fn from(lane: Lane) -> Self {
-        Self {
-            lane,
-            key: None,
-            prefers_framed: false,
-        }
+        Self { lane, key: None, prefers_framed: false }
     }
 }
 
@@ -47,10 +39,7 @@ impl Lane {
     /// Calls with the same key take the same connection. Small ones that begin together then share network writes and
     /// wake-ups.
     pub fn keyed(self, key: u64) -> Route {
-        Route {
-            key: Some(key),
-            ..Route::from(self)
-        }
+        Route { key: Some(key), ..Route::from(self) }
     }
 
     /// One TCP stream carries 3 to 5 GB/s at best and uses one core; several keep a lost packet from

@@ -32,10 +32,8 @@ pub(super) async fn answer(
     };
     let Some(service) = services.get(name) else {
         // A node that starts offers its services one after the other.
-        return Status::from(Refusal::NotNow(format!(
-            "service {name} has not started yet"
-        )))
-        .into_http();
+        return Status::from(Refusal::NotNow(format!("service {name} has not started yet")))
+            .into_http();
     };
     let method = method.to_owned();
     let beside = is_bulk.then(Beside::default);
@@ -98,15 +96,12 @@ async fn finish(
     match tokio::time::timeout(allowed, work).await {
         Ok(Ok(frame)) => Ok(Answer::new(frame)),
         Ok(Err(refusal)) => Err(refusal.into()),
-        Err(_) => Err(Status::deadline_exceeded(
-            "the caller's deadline has passed",
-        )),
+        Err(_) => Err(Status::deadline_exceeded("the caller's deadline has passed")),
     }
 }
 
 fn allowed<T>(message: &Message<T>) -> Duration {
     let text = message.metadata().get(ALLOWED);
     let ms = text.and_then(|value| value.to_str().ok()?.parse().ok());
-    ms.map_or(ALLOWED_DEFAULT, Duration::from_millis)
-        .min(ALLOWED_MAX)
+    ms.map_or(ALLOWED_DEFAULT, Duration::from_millis).min(ALLOWED_MAX)
 }

@@ -35,15 +35,9 @@ pub(super) async fn serve(
         };
         check_member()?;
         let request = Request::decode(frame.into()).ok_or(io::ErrorKind::InvalidData)?;
-        let service = services
-            .get(&request.service)
-            .ok_or(io::ErrorKind::NotFound)?;
-        let call = service.call(
-            Caller::Node(node),
-            &request.method,
-            request.frame,
-            request.allowed,
-        );
+        let service = services.get(&request.service).ok_or(io::ErrorKind::NotFound)?;
+        let call =
+            service.call(Caller::Node(node), &request.method, request.frame, request.allowed);
         let respond = async {
             let response = tokio::select! {
                 biased;

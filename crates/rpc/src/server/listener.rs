@@ -88,13 +88,7 @@ impl Server {
         services: Services,
         admit: Admit,
     ) -> io::Result<Self> {
-        Ok(Self {
-            socket: TcpListener::bind(address).await?,
-            settings,
-            tls,
-            services,
-            admit,
-        })
+        Ok(Self { socket: TcpListener::bind(address).await?, settings, tls, services, admit })
     }
 
     /// The address in use, with the port the system chose when 0 was asked for.
@@ -178,11 +172,7 @@ impl Connection {
         let handshake = tokio::time::timeout(self.settings.handshake_timeout, self.greet(stream));
         match handshake.await {
             Ok(Ok((caller, protocol, mut stream))) => {
-                let bulk = self
-                    .settings
-                    .bulk
-                    .clone()
-                    .filter(|_| protocol != Protocol::Quick);
+                let bulk = self.settings.bulk.clone().filter(|_| protocol != Protocol::Quick);
                 if let Some(bulk) = &bulk
                     && let Err(error) = move_socket(stream.get_mut().0.get_mut(), bulk)
                 {

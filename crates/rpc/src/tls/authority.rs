@@ -33,10 +33,7 @@ impl Authority {
     /// # Errors
     /// When the library can't make one.
     pub fn new(name: &str) -> Result<Self, TlsError> {
-        Ok(Self {
-            name: name.to_owned(),
-            key: KeyPair::generate()?,
-        })
+        Ok(Self { name: name.to_owned(), key: KeyPair::generate()? })
     }
 
     /// The authority of a name and a key in PKCS #8 form.
@@ -44,10 +41,7 @@ impl Authority {
     /// # Errors
     /// When that is no key.
     pub fn from_key(name: &str, pkcs8: &[u8]) -> Result<Self, TlsError> {
-        Ok(Self {
-            name: name.to_owned(),
-            key: KeyPair::try_from(pkcs8)?,
-        })
+        Ok(Self { name: name.to_owned(), key: KeyPair::try_from(pkcs8)? })
     }
 
     /// The key in PKCS #8 form.
@@ -76,18 +70,13 @@ impl Authority {
         params.distinguished_name = common_name(host);
         params.not_before = now - SKEW;
         params.not_after = now + VALID;
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate()?;
         let issuer = Issuer::new(self.params(), &self.key);
         let certificate = params.signed_by(&key, &issuer)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-        Ok(Certified {
-            chain: vec![certificate.der().clone()],
-            key: key.into(),
-        })
+        Ok(Certified { chain: vec![certificate.der().clone()], key: key.into() })
     }
 }
 

@@ -56,13 +56,8 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     pub(crate) fn of(hello: &ClientHello<'_>) -> Self {
-        let offers = |name: &[u8]| {
-            hello
-                .alpn()
-                .into_iter()
-                .flatten()
-                .any(|offered| offered == name)
-        };
+        let offers =
+            |name: &[u8]| hello.alpn().into_iter().flatten().any(|offered| offered == name);
         if offers(FRAMED) {
             Self::Framed
         } else if offers(BULK) {
@@ -109,10 +104,8 @@ impl Tls {
     pub fn allow_joining(&self, secret: &JoinSecret, now: TimestampMs) -> Result<(), TlsError> {
         let authority = secret.authority()?;
         let ends = Ends::new(&[&authority], &authority.certify(JOINING, now)?)?;
-        self.current.rcu(|current| Current {
-            joining: Some(ends.clone()),
-            ..Current::clone(current)
-        });
+        self.current
+            .rcu(|current| Current { joining: Some(ends.clone()), ..Current::clone(current) });
         Ok(())
     }
 
@@ -132,10 +125,7 @@ impl Tls {
         let certified = first.certify(&node_name(cluster, node), now)?;
         let ends = Ends::new(authorities, &certified)?;
         self.current.rcu(|current| Current {
-            member: Some(Member {
-                cluster,
-                ends: ends.clone(),
-            }),
+            member: Some(Member { cluster, ends: ends.clone() }),
             ..Current::clone(current)
         });
         Ok(())
@@ -149,10 +139,7 @@ impl Tls {
             return Some((CallerKind::Joining, Arc::clone(&ends.server)));
         }
         let member = current.member.as_ref()?;
-        Some((
-            CallerKind::Node(member.cluster),
-            Arc::clone(&member.ends.server),
-        ))
+        Some((CallerKind::Node(member.cluster), Arc::clone(&member.ends.server)))
     }
 
     /// How to call a node of our cluster, for shards or for anything else.
@@ -259,9 +246,7 @@ mod tests {
         let cluster = ClusterId(Uuid::from_u128(77));
         let authority = Authority::new("test").unwrap();
         let now = TimestampMs(1_800_000_000_000);
-        let made = authority
-            .certify(&node_name(cluster, NodeId(12)), now)
-            .unwrap();
+        let made = authority.certify(&node_name(cluster, NodeId(12)), now).unwrap();
         let certificate = &made.chain[0];
         assert_eq!(node_of_certificate(cluster, certificate), Some(NodeId(12)));
         let other = ClusterId(Uuid::from_u128(78));

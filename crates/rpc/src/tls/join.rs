@@ -89,12 +89,7 @@ mod tests {
 
     #[test]
     fn guessable_secrets_are_refused() {
-        for weak in [
-            "",
-            "minioadmin",
-            "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa",
-            "0123456789abcdef",
-        ] {
+        for weak in ["", "minioadmin", "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", "0123456789abcdef"] {
             assert!(JoinSecret::new(weak).is_err(), "{weak}");
         }
         assert!(JoinSecret::new("3f1c9a0d5b7e2468ace013579bdf8642").is_ok());

@@ -39,19 +39,13 @@ async fn nobody_waits_for_a_node_that_fell_silent() {
 
     line.cut();
     let error = echo(&peers).await.unwrap_err();
-    assert!(
-        matches!(error, Error::Lost { .. }),
-        "it may have acted: {error}"
-    );
+    assert!(matches!(error, Error::Lost { .. }), "it may have acted: {error}");
     assert!(peers.is_away(THERE).await);
     let error = echo(&peers).await.unwrap_err();
     assert!(error.is_undone(), "it was asked again: {error}");
 
     // Silence is no proof of an end.
-    let gone = tokio::time::timeout(
-        std::time::Duration::from_millis(300),
-        peers.until_gone(THERE),
-    );
+    let gone = tokio::time::timeout(std::time::Duration::from_millis(300), peers.until_gone(THERE));
     assert!(gone.await.is_err());
 
     line.repair();

@@ -89,12 +89,7 @@ impl Pair {
         peers.set_address(THERE, &line.address.to_string());
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.serve(async { stopped.await.unwrap_or_default() }));
-        Self {
-            peers,
-            probe,
-            line,
-            server: Some((stop, serving)),
-        }
+        Self { peers, probe, line, server: Some((stop, serving)) }
     }
 
     /// With one idle framed connection, which is also the limit.
@@ -122,13 +117,7 @@ impl Pair {
 
     /// The calls of each framed connection that has had several.
     fn framed_calls(&self) -> Vec<usize> {
-        self.probe
-            .calls_by_task
-            .lock()
-            .values()
-            .copied()
-            .filter(|n| *n > 1)
-            .collect()
+        self.probe.calls_by_task.lock().values().copied().filter(|n| *n > 1).collect()
     }
 
     async fn burst(&self) {
@@ -175,15 +164,8 @@ async fn calls_beyond_the_limit_of_either_end_use_grpc() {
 
 #[tokio::test]
 async fn a_refusal_keeps_its_reason() {
-    let error = Pair::connected()
-        .await
-        .read("refuse", 1, LONG)
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(&error, Error::Refused { reason, .. } if reason.contains("busy")),
-        "{error}"
-    );
+    let error = Pair::connected().await.read("refuse", 1, LONG).await.unwrap_err();
+    assert!(matches!(&error, Error::Refused { reason, .. } if reason.contains("busy")), "{error}");
 }
 
 #[tokio::test]
@@ -206,10 +188,7 @@ async fn a_cancelled_or_late_call_ends_on_the_server_and_frees_its_slot() {
     pair.until_waiting(0).await;
     pair.until_framed(2).await;
 
-    let error = pair
-        .read("wait", 100, Duration::from_millis(50))
-        .await
-        .unwrap_err();
+    let error = pair.read("wait", 100, Duration::from_millis(50)).await.unwrap_err();
     assert!(matches!(error, Error::Lost { .. }), "{error}");
     pair.until_waiting(0).await;
     pair.until_framed(3).await;
@@ -220,10 +199,7 @@ async fn connections_to_a_silent_peer_are_replaced() {
     let pair = Arc::new(Pair::with_limits(3, 8).await);
     pair.until_framed(3).await;
     pair.line.cut();
-    let error = timeout(LONG, pair.read("echo", 1, 2 * LONG))
-        .await
-        .unwrap()
-        .unwrap_err();
+    let error = timeout(LONG, pair.read("echo", 1, 2 * LONG)).await.unwrap().unwrap_err();
     assert!(matches!(error, Error::Lost { .. }), "{error}");
     pair.line.repair();
     until_heard(&pair.peers).await;
@@ -246,15 +222,9 @@ async fn a_stop_finishes_open_calls_and_closes_idle_connections() {
     let stopping = async {
         pair.until_waiting(1).await;
         drop(stop);
-        assert!(
-            timeout(Duration::from_millis(100), &mut serving)
-                .await
-                .is_err()
-        );
+        assert!(timeout(Duration::from_millis(100), &mut serving).await.is_err());
         pair.probe.release.send_replace(());
         timeout(LONG, serving).await.unwrap().unwrap();
     };
-    tokio::join!(pair.read("wait", 1 << 20, LONG), stopping)
-        .0
-        .unwrap();
+    tokio::join!(pair.read("wait", 1 << 20, LONG), stopping).0.unwrap();
 }

@@ -49,11 +49,8 @@ async fn many_calls_given_up_end_no_other() {
         stands_still: parking_lot::Mutex::new(stands_still),
         is_still: Arc::clone(&is_still),
     });
-    let process = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
+    let process =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let tls = node(THERE, &authority);
     let bound = process.spawn(async move {
         let services = Services::default();

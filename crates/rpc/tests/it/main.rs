@@ -1,9 +1,5 @@
 //! Calls between nodes as the crates above make them, over real sockets.
-#![allow(
-    unreachable_pub,
-    clippy::unwrap_used,
-    reason = "helpers of a test binary"
-)]
+#![allow(unreachable_pub, clippy::unwrap_used, reason = "helpers of a test binary")]
 
 mod away;
 mod bodies;

@@ -70,9 +70,7 @@ async fn a_node_is_who_the_authority_of_this_cluster_says() {
     let elsewhere = Tls::new();
     let now = SystemClock::new().wall();
     let cluster = ClusterId(Uuid::from_u128(2));
-    elsewhere
-        .be_node(cluster, NodeId(1), &[&authority], now)
-        .unwrap();
+    elsewhere.be_node(cluster, NodeId(1), &[&authority], now).unwrap();
     let elsewhere = ask(elsewhere, &address).await;
     assert!(elsewhere.is_err(), "another cluster: {elsewhere:?}");
 

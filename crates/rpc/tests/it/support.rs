@@ -56,11 +56,8 @@ impl Drop for Process {
 
 /// Starts the process of [`THERE`].
 pub(crate) async fn process(authority: &Authority, address: SocketAddr) -> (Process, SocketAddr) {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let tls = node(THERE, authority);
     let bound = runtime.spawn(async move {
         let services = Services::default();

@@ -49,13 +49,9 @@ impl Authenticator {
         } else if has(["awsaccesskeyid", "signature"]) {
             self.check_v2()?;
             let signature = STANDARD.decode(field("signature")?).unwrap_or_default();
-            let credential = self
-                .form_credential(field("awsaccesskeyid")?, fields)
-                .await?;
-            let key = Key::new(
-                HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-                credential.secret.expose().as_bytes(),
-            );
+            let credential = self.form_credential(field("awsaccesskeyid")?, fields).await?;
+            let key =
+                Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
             (credential, key, signature)
         } else {
             let signer = self.anonymous(target).await;
@@ -70,20 +66,11 @@ impl Authenticator {
         hmac::verify(&key, encoded.as_bytes(), &signature)
             .map_err(|_| s3_error!(SignatureDoesNotMatch))?;
         let policy = Policy::parse(encoded, self.gateway.clock().wall())?;
-        Ok((
-            Signer {
-                principal: credential.principal,
-                is_v2_url: false,
-            },
-            Some(policy),
-        ))
+        Ok((Signer { principal: credential.principal, is_v2_url: false }, Some(policy)))
     }
 
     async fn form_credential(&self, access_key: &str, fields: &Fields) -> S3Result<Credential> {
         let token = fields.get("x-amz-security-token").map(String::as_str);
-        self.gateway
-            .credential(access_key, token)
-            .await
-            .map_err(from_auth)
+        self.gateway.credential(access_key, token).await.map_err(from_auth)
     }
 }

@@ -54,11 +54,7 @@ pub(crate) struct Authenticator {
 
 impl Authenticator {
     pub(crate) fn new(gateway: Arc<Gateway>, accepts_v2: bool) -> Self {
-        Self {
-            gateway,
-            keys: KeyCache::new(),
-            accepts_v2,
-        }
+        Self { gateway, keys: KeyCache::new(), accepts_v2 }
     }
 
     /// Verifies the signature, moves the headers of the query into `parts.headers`, and removes the
@@ -70,14 +66,8 @@ impl Authenticator {
         target: &Target,
     ) -> S3Result<Option<Authenticated>> {
         if let Some(console) = parts.extensions.get::<ConsoleCaller>() {
-            let signer = Signer {
-                principal: console.principal.clone(),
-                is_v2_url: false,
-            };
-            return Ok(Some(Authenticated {
-                signer,
-                chunks: None,
-            }));
+            let signer = Signer { principal: console.principal.clone(), is_v2_url: false };
+            return Ok(Some(Authenticated { signer, chunks: None }));
         }
         let has = |name| parameter(query, name).is_some();
         let authorization = parts.headers.get(AUTHORIZATION);
@@ -90,10 +80,7 @@ impl Authenticator {
                     return Ok(None);
                 };
                 hoist(query, &mut parts.headers)?;
-                return Ok(Some(Authenticated {
-                    signer,
-                    chunks: None,
-                }));
+                return Ok(Some(Authenticated { signer, chunks: None }));
             }
         };
         if is_v2 {
@@ -112,15 +99,9 @@ impl Authenticator {
     }
 
     async fn anonymous(&self, target: &Target) -> Option<Signer> {
-        let is_admitted = Box::pin(
-            self.gateway
-                .admits_anonymous(target.bucket.as_ref()?.as_str()),
-        )
-        .await;
-        is_admitted.then_some(Signer {
-            principal: Principal::Anonymous,
-            is_v2_url: false,
-        })
+        let is_admitted =
+            Box::pin(self.gateway.admits_anonymous(target.bucket.as_ref()?.as_str())).await;
+        is_admitted.then_some(Signer { principal: Principal::Anonymous, is_v2_url: false })
     }
 
     fn check_v2(&self) -> S3Result<()> {

@@ -74,10 +74,7 @@ pub(super) async fn verify(
         false => from_header(&parts.headers, now_s)?,
     };
     let credential = auth.credential(&claim.access_key, &parts.headers).await?;
-    let key = Key::new(
-        HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-        credential.secret.expose().as_bytes(),
-    );
+    let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
     let signature = STANDARD.decode(&claim.signature).unwrap_or_default();
     let (head, subresources) = (signed_head(parts, &claim.time), subresources(query)?);
     let signs = |path: &str| {
@@ -99,10 +96,7 @@ pub(super) async fn verify(
         ));
     }
     Ok(Authenticated {
-        signer: Signer {
-            principal: credential.principal,
-            is_v2_url: is_url,
-        },
+        signer: Signer { principal: credential.principal, is_v2_url: is_url },
         chunks: None,
     })
 }
@@ -116,10 +110,7 @@ fn from_query(query: &[(String, String)], now_s: u64) -> S3Result<Claim> {
         ));
     };
     let end: i128 = expires.parse().map_err(|_| {
-        s3_error!(
-            AccessDenied,
-            "Expires must be a time in seconds since the epoch"
-        )
+        s3_error!(AccessDenied, "Expires must be a time in seconds since the epoch")
     })?;
     if end < i128::from(now_s) {
         return Err(expired());
@@ -136,27 +127,19 @@ fn from_header(headers: &HeaderMap, now_s: u64) -> S3Result<Claim> {
     let authorization = joined(headers, "authorization").unwrap_or_default();
     let fields = authorization.strip_prefix("AWS ");
     let (access_key, signature) =
-        fields
-            .and_then(|text| text.rsplit_once(':'))
-            .ok_or_else(|| {
-                s3_error!(
-                    InvalidArgument,
-                    "The Authorization header must be 'AWS AccessKeyId:Signature'"
-                )
-            })?;
+        fields.and_then(|text| text.rsplit_once(':')).ok_or_else(|| {
+            s3_error!(
+                InvalidArgument,
+                "The Authorization header must be 'AWS AccessKeyId:Signature'"
+            )
+        })?;
     // x-amz-date is signed among the x-amz- headers, and replaces Date.
     let amz_date = joined(headers, "x-amz-date");
     let time = joined(headers, "date").filter(|_| amz_date.is_none());
-    let signed_at = amz_date
-        .as_ref()
-        .or(time.as_ref())
-        .and_then(|text| parse_date(text));
+    let signed_at = amz_date.as_ref().or(time.as_ref()).and_then(|text| parse_date(text));
     let signed_at_s = signed_at.and_then(|at| u64::try_from(at.unix_timestamp()).ok());
     let signed_at_s = signed_at_s.ok_or_else(|| {
-        s3_error!(
-            AccessDenied,
-            "AWS authentication requires a valid Date or x-amz-date header"
-        )
+        s3_error!(AccessDenied, "AWS authentication requires a valid Date or x-amz-date header")
     })?;
     if signed_at_s.abs_diff(now_s) > MAX_SKEW_S {
         return Err(from_auth(AuthError::TimeSkewed));

@@ -44,16 +44,12 @@ pub(super) async fn verify(
         ));
     }
     check_all_signed(&claim, &parts.headers, hoisted)?;
-    claim
-        .check_time(auth.gateway.clock().wall())
-        .map_err(|error| match error {
-            AuthError::Expired => expired(),
-            error => from_auth(error),
-        })?;
+    claim.check_time(auth.gateway.clock().wall()).map_err(|error| match error {
+        AuthError::Expired => expired(),
+        error => from_auth(error),
+    })?;
     let credential = auth.credential(&claim.access_key, &parts.headers).await?;
-    let key = auth
-        .keys
-        .get(&claim.access_key, &credential.secret, &claim.scope);
+    let key = auth.keys.get(&claim.access_key, &credential.secret, &claim.scope);
 
     if !is_url && !parts.headers.contains_key(CONTENT_SHA256) {
         assume_empty_payload(&mut parts.headers)?;
@@ -75,10 +71,7 @@ pub(super) async fn verify(
     }
     let is_chunked = !is_url && hash.is_some_and(|hash| hash.starts_with("STREAMING-AWS4-"));
     Ok(Authenticated {
-        signer: Signer {
-            principal: credential.principal,
-            is_v2_url: false,
-        },
+        signer: Signer { principal: credential.principal, is_v2_url: false },
         chunks: is_chunked.then(|| ChunkVerifier {
             key,
             scope: format!("{}\n{}", claim.amz_date, claim.scope.text()),
@@ -89,9 +82,7 @@ pub(super) async fn verify(
 
 /// Older versions of curl omit the payload hash. That is accepted for a request without a body.
 fn assume_empty_payload(headers: &mut HeaderMap) -> S3Result<()> {
-    let has_length = headers
-        .get(CONTENT_LENGTH)
-        .is_some_and(|length| length != "0");
+    let has_length = headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0");
     if has_length || headers.contains_key(TRANSFER_ENCODING) {
         return Err(s3_error!(
             InvalidRequest,
@@ -113,15 +104,7 @@ fn matches_any(
 ) -> S3Result<bool> {
     let value = |name: &str| {
         // HTTP/2 carries the host in the authority.
-        let authority = || {
-            Some(
-                parts
-                    .uri
-                    .authority()
-                    .filter(|_| name == "host")?
-                    .to_string(),
-            )
-        };
+        let authority = || Some(parts.uri.authority().filter(|_| name == "host")?.to_string());
         let value = joined(&parts.headers, name).or_else(authority);
         let words: Vec<&str> = value.iter().flat_map(|v| v.split_whitespace()).collect();
         words.join(" ")

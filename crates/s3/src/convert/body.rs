@@ -30,10 +30,7 @@ impl<S: Stream + Unpin> Stream for Exclusive<S> {
     type Item = S::Item;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<S::Item>> {
-        let stream = self
-            .0
-            .get_mut()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let stream = self.0.get_mut().unwrap_or_else(std::sync::PoisonError::into_inner);
         stream.poll_next_unpin(cx)
     }
 }
@@ -86,10 +83,7 @@ pub(crate) fn length(headers: &HeaderMap, content_length: Option<i64>) -> S3Resu
     if let Some(decoded) = headers.get("x-amz-decoded-content-length") {
         let length = decoded.to_str().ok().and_then(|text| text.parse().ok());
         return length.map(Some).ok_or_else(|| {
-            s3_error!(
-                InvalidArgument,
-                "x-amz-decoded-content-length is not a number"
-            )
+            s3_error!(InvalidArgument, "x-amz-decoded-content-length is not a number")
         });
     }
     if is_streaming(headers) {
@@ -107,9 +101,7 @@ pub(crate) fn length(headers: &HeaderMap, content_length: Option<i64>) -> S3Resu
 }
 
 fn is_streaming(headers: &HeaderMap) -> bool {
-    headers
-        .get("x-amz-content-sha256")
-        .is_some_and(|v| v.as_bytes().starts_with(b"STREAMING-"))
+    headers.get("x-amz-content-sha256").is_some_and(|v| v.as_bytes().starts_with(b"STREAMING-"))
 }
 
 /// Everything the client gave to check the body by, in headers and announced trailers.
@@ -133,10 +125,8 @@ pub(crate) fn checks<T>(
         .map(|name| ChecksumAlgorithm::from(String::from_utf8_lossy(name.as_bytes()).into_owned()));
     for algorithm in algorithm.into_iter().chain(&sdk) {
         let algorithm = named(algorithm)?;
-        let announced = late
-            .iter()
-            .flat_map(|l| &l.algorithms)
-            .chain(expected.iter().map(|(a, _)| a));
+        let announced =
+            late.iter().flat_map(|l| &l.algorithms).chain(expected.iter().map(|(a, _)| a));
         if announced.clone().next().is_some() && !announced.clone().any(|a| *a == algorithm) {
             return Err(s3_error!(
                 InvalidRequest,
@@ -145,12 +135,7 @@ pub(crate) fn checks<T>(
         }
         also.push(algorithm);
     }
-    Ok(BodyChecks {
-        md5,
-        expected,
-        also,
-        late,
-    })
+    Ok(BodyChecks { md5, expected, also, late })
 }
 
 fn late_checks(headers: &HeaderMap, trailers: Option<Trailers>) -> S3Result<Option<LateChecks>> {
@@ -159,18 +144,11 @@ fn late_checks(headers: &HeaderMap, trailers: Option<Trailers>) -> S3Result<Opti
     };
     let announced = announced.to_str().unwrap_or_default().to_ascii_lowercase();
     let mut algorithms: Vec<(Algorithm, &'static str)> = Vec::new();
-    for name in announced
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
+    for name in announced.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         match HEADERS.iter().find(|(_, header)| *header == name) {
             Some((algorithm, header)) => algorithms.push((*algorithm, *header)),
             None if name.starts_with("x-amz-checksum-") => {
-                return Err(s3_error!(
-                    NotImplemented,
-                    "this checksum algorithm is not supported"
-                ));
+                return Err(s3_error!(NotImplemented, "this checksum algorithm is not supported"));
             }
             None => {
                 return Err(s3_error!(
@@ -184,17 +162,11 @@ fn late_checks(headers: &HeaderMap, trailers: Option<Trailers>) -> S3Result<Opti
         return Ok(None);
     }
     let Some(trailers) = trailers else {
-        return Err(s3_error!(
-            InvalidRequest,
-            "trailing checksums require aws-chunked encoding"
-        ));
+        return Err(s3_error!(InvalidRequest, "trailing checksums require aws-chunked encoding"));
     };
     let wanted = algorithms.clone();
     Ok(Some(LateChecks {
-        algorithms: algorithms
-            .into_iter()
-            .map(|(algorithm, _)| algorithm)
-            .collect(),
+        algorithms: algorithms.into_iter().map(|(algorithm, _)| algorithm).collect(),
         values: Box::new(move || read_trailers(&trailers, &wanted)),
     }))
 }
@@ -203,21 +175,16 @@ fn read_trailers(
     trailers: &Trailers,
     wanted: &[(Algorithm, &'static str)],
 ) -> Result<Vec<(Algorithm, Vec<u8>)>, BodyError> {
-    let malformed = |what: &str| BodyError::Malformed {
-        what: what.to_owned(),
-    };
+    let malformed = |what: &str| BodyError::Malformed { what: what.to_owned() };
     let map = trailers
         .0
         .get()
         .ok_or_else(|| malformed("the trailer declared in x-amz-trailer is missing"))?;
     let mut values = Vec::with_capacity(wanted.len());
     for (algorithm, name) in wanted {
-        let text = map
-            .get(*name)
-            .and_then(|v| v.to_str().ok())
-            .ok_or_else(|| {
-                malformed("the checksum declared in x-amz-trailer is not in the trailer")
-            })?;
+        let text = map.get(*name).and_then(|v| v.to_str().ok()).ok_or_else(|| {
+            malformed("the checksum declared in x-amz-trailer is not in the trailer")
+        })?;
         let value = parse(*algorithm, text).map_err(|_| {
             malformed("the checksum in the trailer is not a valid base64-encoded digest")
         })?;

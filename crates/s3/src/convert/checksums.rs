@@ -30,12 +30,7 @@ pub(crate) fn parse(algorithm: Algorithm, text: &str) -> S3Result<Vec<u8>> {
     let bytes = STANDARD.decode(text.trim()).ok();
     bytes
         .filter(|bytes| bytes.len() == algorithm.digest_len())
-        .ok_or_else(|| {
-            s3_error!(
-                InvalidRequest,
-                "Value for a x-amz-checksum- header is invalid."
-            )
-        })
+        .ok_or_else(|| s3_error!(InvalidRequest, "Value for a x-amz-checksum- header is invalid."))
 }
 
 /// A Content-MD5.
@@ -46,18 +41,12 @@ pub(crate) fn parse_md5(text: &str) -> Option<[u8; 16]> {
 /// The checksums in the headers of a request. S3 takes one at the most.
 pub(crate) fn header_checksums(headers: &HeaderMap) -> S3Result<Vec<(Algorithm, Vec<u8>)>> {
     if UNSUPPORTED.iter().any(|name| headers.contains_key(*name)) {
-        return Err(s3_error!(
-            NotImplemented,
-            "this checksum algorithm is not supported"
-        ));
+        return Err(s3_error!(NotImplemented, "this checksum algorithm is not supported"));
     }
     let mut found = Vec::new();
     for (algorithm, name) in HEADERS {
         if let Some(value) = headers.get(name) {
-            found.push((
-                algorithm,
-                parse(algorithm, value.to_str().unwrap_or_default())?,
-            ));
+            found.push((algorithm, parse(algorithm, value.to_str().unwrap_or_default())?));
         }
     }
     if found.len() > 1 {
@@ -71,20 +60,13 @@ pub(crate) fn header_checksums(headers: &HeaderMap) -> S3Result<Vec<(Algorithm, 
 
 /// The algorithm a client names.
 pub(crate) fn named(algorithm: &ChecksumAlgorithm) -> S3Result<Algorithm> {
-    by_name(algorithm.as_str()).ok_or_else(|| {
-        s3_error!(
-            InvalidRequest,
-            "Checksum algorithm provided is unsupported."
-        )
-    })
+    by_name(algorithm.as_str())
+        .ok_or_else(|| s3_error!(InvalidRequest, "Checksum algorithm provided is unsupported."))
 }
 
 /// An algorithm by S3's name of it.
 pub(crate) fn by_name(name: &str) -> Option<Algorithm> {
-    HEADERS
-        .iter()
-        .map(|(algorithm, _)| *algorithm)
-        .find(|a| name.eq_ignore_ascii_case(s3_name(*a)))
+    HEADERS.iter().map(|(algorithm, _)| *algorithm).find(|a| name.eq_ignore_ascii_case(s3_name(*a)))
 }
 
 /// S3's name of an algorithm.
@@ -109,17 +91,12 @@ pub(crate) fn print(checksum: &ObjectChecksum) -> String {
 
 /// The value of one algorithm among checksums, as S3 writes it.
 pub(crate) fn of(checksums: &[ObjectChecksum], algorithm: Algorithm) -> Option<String> {
-    checksums
-        .iter()
-        .find(|c| c.algorithm == algorithm)
-        .map(print)
+    checksums.iter().find(|c| c.algorithm == algorithm).map(print)
 }
 
 /// The algorithms of checksums, as listings show them; `None` when there are none.
 pub(crate) fn algorithms(checksums: &[ObjectChecksum]) -> Option<Vec<ChecksumAlgorithm>> {
-    let names = checksums
-        .iter()
-        .map(|c| ChecksumAlgorithm::from_static(s3_name(c.algorithm)));
+    let names = checksums.iter().map(|c| ChecksumAlgorithm::from_static(s3_name(c.algorithm)));
     (!checksums.is_empty()).then(|| names.collect())
 }
 
@@ -159,24 +136,14 @@ mod tests {
             for (name, value) in pairs {
                 headers.insert(*name, value.parse().unwrap());
             }
-            assert_eq!(
-                header_checksums(&headers).ok().map(|c| c.len()),
-                expected,
-                "{pairs:?}"
-            );
+            assert_eq!(header_checksums(&headers).ok().map(|c| c.len()), expected, "{pairs:?}");
         };
         check(&[], Some(0));
         check(&[("x-amz-checksum-crc32", "AAAAAA==")], Some(1));
         check(&[("x-amz-checksum-crc32", "AAAA")], None);
         check(&[("x-amz-checksum-crc32", "not base64")], None);
         check(&[("x-amz-checksum-sha512", "AAAA")], None);
-        check(
-            &[
-                ("x-amz-checksum-crc32", "AAAAAA=="),
-                ("x-amz-checksum-crc32c", "AAAAAA=="),
-            ],
-            None,
-        );
+        check(&[("x-amz-checksum-crc32", "AAAAAA=="), ("x-amz-checksum-crc32c", "AAAAAA==")], None);
     }
 
     #[test]

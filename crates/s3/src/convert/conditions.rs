@@ -29,19 +29,14 @@ pub(crate) fn copy_destination(headers: &http::HeaderMap) -> S3Result<Preconditi
         let Some(value) = headers.get(&name) else {
             return Ok(None);
         };
-        ETagCondition::parse_http_header(value.as_bytes())
-            .map(Some)
-            .map_err(|_| {
-                S3Error::with_message(
-                    S3ErrorCode::InvalidArgument,
-                    format!("{name} is not a valid ETag"),
-                )
-            })
+        ETagCondition::parse_http_header(value.as_bytes()).map(Some).map_err(|_| {
+            S3Error::with_message(
+                S3ErrorCode::InvalidArgument,
+                format!("{name} is not a valid ETag"),
+            )
+        })
     };
-    Ok(write(
-        read(http::header::IF_MATCH)?.as_ref(),
-        read(http::header::IF_NONE_MATCH)?.as_ref(),
-    ))
+    Ok(write(read(http::header::IF_MATCH)?.as_ref(), read(http::header::IF_NONE_MATCH)?.as_ref()))
 }
 
 /// The four conditions of a read.

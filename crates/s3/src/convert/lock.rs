@@ -61,10 +61,7 @@ pub(crate) fn of_write(headers: &HeaderMap) -> S3Result<Option<ObjectLock>> {
             lock.retain_until_ms = from_timestamp(&until.into()).0;
         }
         _ => {
-            return Err(s3_error!(
-                InvalidArgument,
-                "{MODE} and {UNTIL} must both be supplied."
-            ));
+            return Err(s3_error!(InvalidArgument, "{MODE} and {UNTIL} must both be supplied."));
         }
     }
     if let Some(hold) = joined(headers, LEGAL_HOLD) {

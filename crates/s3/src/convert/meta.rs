@@ -71,10 +71,7 @@ pub(crate) fn build<T>(
     user_metadata.sort();
     let bytes: usize = user_metadata.iter().map(|(n, v)| n.len() + v.len()).sum();
     if bytes > USER_METADATA_MAX {
-        return Err(s3_error!(
-            MetadataTooLarge,
-            "user metadata is larger than 2 KB"
-        ));
+        return Err(s3_error!(MetadataTooLarge, "user metadata is larger than 2 KB"));
     }
     let storage_class = match storage_class.map(StorageClass::as_str) {
         None | Some("STANDARD") => String::new(),
@@ -110,10 +107,7 @@ fn without_framing(text: &str) -> Option<String> {
 
 /// A stored header.
 pub(crate) fn header(headers: &[(String, String)], name: &str) -> Option<String> {
-    headers
-        .iter()
-        .find(|(n, _)| n == name)
-        .map(|(_, value)| value.clone())
+    headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.clone())
 }
 
 /// A stored Expires.
@@ -140,10 +134,7 @@ pub(crate) fn tags_of(set: Vec<Tag>, max: usize) -> S3Result<Vec<(String, String
 /// Tags as a document writes them.
 pub(crate) fn to_tags(tags: &[(String, String)]) -> Vec<Tag> {
     tags.iter()
-        .map(|(key, value)| Tag {
-            key: Some(key.clone()),
-            value: Some(value.clone()),
-        })
+        .map(|(key, value)| Tag { key: Some(key.clone()), value: Some(value.clone()) })
         .collect()
 }
 
@@ -162,10 +153,7 @@ fn check_tags(mut tags: Vec<(String, String)>, max: usize) -> S3Result<Vec<(Stri
             ));
         }
         if tags[..at].iter().any(|(other, _)| other == key) {
-            return Err(s3_error!(
-                InvalidTag,
-                "Cannot provide multiple Tags with the same key"
-            ));
+            return Err(s3_error!(InvalidTag, "Cannot provide multiple Tags with the same key"));
         }
     }
     tags.sort();
@@ -193,10 +181,7 @@ mod tests {
     #[test]
     fn tag_rules() {
         assert_eq!(parse_tagging("a=1&b=x+y").unwrap().len(), 2);
-        assert_eq!(
-            parse_tagging("a=x+y").unwrap(),
-            [("a".to_owned(), "x y".to_owned())]
-        );
+        assert_eq!(parse_tagging("a=x+y").unwrap(), [("a".to_owned(), "x y".to_owned())]);
         let sorted = parse_tagging("foo=bar&bar").unwrap();
         assert_eq!(sorted[0], ("bar".to_owned(), String::new()));
         assert!(parse_tagging("a=1&a=2").is_err());

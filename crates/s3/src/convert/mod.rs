@@ -16,9 +16,7 @@ use time::OffsetDateTime;
 /// A time as S3 writes it: whole seconds in headers, so that Last-Modified and conditions agree.
 pub(crate) fn timestamp(ms: TimestampMs) -> Timestamp {
     let nanos = i128::from(ms.0) * 1_000_000;
-    OffsetDateTime::from_unix_timestamp_nanos(nanos)
-        .unwrap_or(OffsetDateTime::UNIX_EPOCH)
-        .into()
+    OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH).into()
 }
 
 /// A time a client gave.
@@ -34,10 +32,7 @@ pub(crate) fn etag(text: &str) -> ETag {
 
 /// The owner as listings show it.
 pub(crate) fn owner(name: &str) -> Owner {
-    Owner {
-        display_name: Some(name.to_owned()),
-        id: Some(name.to_owned()),
-    }
+    Owner { display_name: Some(name.to_owned()), id: Some(name.to_owned()) }
 }
 
 /// A number S3 writes signed.

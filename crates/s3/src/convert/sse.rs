@@ -60,15 +60,11 @@ pub(crate) fn wants_bucket_key(headers: &HeaderMap) -> bool {
 pub(crate) fn managed(algorithm: &str, key_id: Option<String>) -> S3Result<Sse> {
     match (algorithm, key_id.filter(|id| !id.is_empty())) {
         ("aws:kms", key_id) => Ok(Sse::Kms(key_id.unwrap_or_default())),
-        (_, Some(_)) => Err(s3_error!(
-            InvalidArgument,
-            "A KMS key ID requires the encryption method aws:kms."
-        )),
+        (_, Some(_)) => {
+            Err(s3_error!(InvalidArgument, "A KMS key ID requires the encryption method aws:kms."))
+        }
         ("AES256", None) => Ok(Sse::S3),
-        _ => Err(s3_error!(
-            InvalidArgument,
-            "The encryption method must be AES256 or aws:kms."
-        )),
+        _ => Err(s3_error!(InvalidArgument, "The encryption method must be AES256 or aws:kms.")),
     }
 }
 
@@ -98,11 +94,7 @@ fn key_in(headers: &HeaderMap, names: [&str; 3]) -> S3Result<Option<CustomerKey>
         [None, None, None] => return Ok(None),
         [Some(algorithm), Some(key), Some(md5)] => [algorithm, key, md5],
         _ => {
-            return Err(s3_error!(
-                InvalidArgument,
-                "SSE-C requires all of {}.",
-                names.join(", ")
-            ));
+            return Err(s3_error!(InvalidArgument, "SSE-C requires all of {}.", names.join(", ")));
         }
     };
     if algorithm != "AES256" {
@@ -111,22 +103,15 @@ fn key_in(headers: &HeaderMap, names: [&str; 3]) -> S3Result<Option<CustomerKey>
             "The algorithm of SSE-C must be AES256."
         ));
     }
-    let key: Option<[u8; 32]> = STANDARD
-        .decode(key)
-        .ok()
-        .and_then(|key| key.try_into().ok());
+    let key: Option<[u8; 32]> = STANDARD.decode(key).ok().and_then(|key| key.try_into().ok());
     let key = key.ok_or_else(|| {
-        s3_error!(
-            InvalidArgument,
-            "The SSE-C key must be 256 bits, base64-encoded."
-        )
+        s3_error!(InvalidArgument, "The SSE-C key must be 256 bits, base64-encoded.")
     })?;
     match STANDARD.encode(Md5::digest(&key).0) == md5 {
         true => Ok(Some(CustomerKey(Secret::new(key)))),
-        false => Err(s3_error!(
-            InvalidArgument,
-            "The MD5 of the SSE-C key does not match the key."
-        )),
+        false => {
+            Err(s3_error!(InvalidArgument, "The MD5 of the SSE-C key does not match the key."))
+        }
     }
 }
 
@@ -134,10 +119,9 @@ fn key_in(headers: &HeaderMap, names: [&str; 3]) -> S3Result<Option<CustomerKey>
 pub(crate) fn names(encryption: &Encryption) -> Option<(&'static str, Option<&str>)> {
     match encryption.mode() {
         EncryptionMode::SseS3 => Some(("AES256", None)),
-        EncryptionMode::SseKms => Some((
-            "aws:kms",
-            Some(encryption.kms_key_id.as_str()).filter(|id| !id.is_empty()),
-        )),
+        EncryptionMode::SseKms => {
+            Some(("aws:kms", Some(encryption.kms_key_id.as_str()).filter(|id| !id.is_empty())))
+        }
         EncryptionMode::SseC | EncryptionMode::Unspecified => None,
     }
 }
@@ -150,19 +134,11 @@ pub(crate) fn response(encryption: Option<&Encryption>, request: &HeaderMap) -> 
         Some(Some((algorithm, key_id))) => {
             set(&mut headers, ALGORITHM, Some(algorithm));
             set(&mut headers, KMS_KEY, key_id);
-            set(
-                &mut headers,
-                BUCKET_KEY,
-                wants_bucket_key(request).then_some("true"),
-            );
+            set(&mut headers, BUCKET_KEY, wants_bucket_key(request).then_some("true"));
         }
         Some(None) => {
             set(&mut headers, CUSTOMER[0], Some("AES256"));
-            set(
-                &mut headers,
-                CUSTOMER[2],
-                joined(request, CUSTOMER[2]).as_deref(),
-            );
+            set(&mut headers, CUSTOMER[2], joined(request, CUSTOMER[2]).as_deref());
         }
     }
     headers

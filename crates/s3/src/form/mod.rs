@@ -80,41 +80,24 @@ pub(crate) async fn prepare(
             "POST a form to the URL of the bucket, without a key or a query."
         ));
     }
-    let bucket = target
-        .bucket
-        .as_ref()
-        .ok_or_else(|| s3_error!(NoSuchBucket))?
-        .as_str();
+    let bucket = target.bucket.as_ref().ok_or_else(|| s3_error!(NoSuchBucket))?.as_str();
     let idle = Timeouts::of(&parts.extensions).body;
     let reading = timeout(idle, read_fields(&parts.headers, body));
-    let (mut fields, file) = receiving(reading)
-        .await
-        .map_err(|_| from_body(BodyError::Idle))??;
-    if fields
-        .insert("bucket".to_owned(), bucket.to_owned())
-        .is_some_and(|sent| sent != bucket)
-    {
+    let (mut fields, file) = receiving(reading).await.map_err(|_| from_body(BodyError::Idle))??;
+    if fields.insert("bucket".to_owned(), bucket.to_owned()).is_some_and(|sent| sent != bucket) {
         return Err(s3_error!(
             AccessDenied,
             "The field 'bucket' names another bucket than the URL."
         ));
     }
     let key = fields.get_mut("key").ok_or_else(|| {
-        s3_error!(
-            InvalidArgument,
-            "Bucket POST must contain a field named 'key' before the file."
-        )
+        s3_error!(InvalidArgument, "Bucket POST must contain a field named 'key' before the file.")
     })?;
-    let file_name = file
-        .file_name()
-        .and_then(|path| path.rsplit(['/', '\\']).next());
+    let file_name = file.file_name().and_then(|path| path.rsplit(['/', '\\']).next());
     *key = key.replace("${filename}", file_name.unwrap_or_default());
     let key = crate::convert::names::key(key)?;
     let (signer, policy) = auth.authenticate_form(&fields, target).await?;
-    policy
-        .as_ref()
-        .map(|policy| policy.check(&fields))
-        .transpose()?;
+    policy.as_ref().map(|policy| policy.check(&fields)).transpose()?;
     if let Some(kind) = file_type(&file, policy.as_ref()) {
         fields.entry("content-type".to_owned()).or_insert(kind);
     }
@@ -123,15 +106,9 @@ pub(crate) async fn prepare(
         Some(_) => format!("/{}", encode_path(key.as_str())),
         None => format!("/{bucket}/{}", encode_path(key.as_str())),
     };
-    let is_secure = parts
-        .extensions
-        .get::<RequestInfo>()
-        .is_some_and(|info| info.secure);
+    let is_secure = parts.extensions.get::<RequestInfo>().is_some_and(|info| info.secure);
     let host = crate::wire::host(&parts.headers, &parts.uri).unwrap_or_default();
-    let location = format!(
-        "{}://{host}{path}",
-        if is_secure { "https" } else { "http" }
-    );
+    let location = format!("{}://{host}{path}", if is_secure { "https" } else { "http" });
     let mut uri = parts.uri.into_parts();
     uri.path_and_query = Some(path.parse().map_err(|_| s3_error!(InvalidURI))?);
     parts.uri = Uri::from_parts(uri).map_err(|_| s3_error!(InvalidURI))?;
@@ -183,31 +160,16 @@ async fn with_file(
         }
         Ok(true)
     };
-    if receiving(timeout(idle, read_ahead))
-        .await
-        .unwrap_or(Ok(false))
-        .map_err(from_body)?
-    {
+    if receiving(timeout(idle, read_ahead)).await.unwrap_or(Ok(false)).map_err(from_body)? {
         parts.headers.insert(CONTENT_LENGTH, size.into());
     }
     let body = StreamBody::new(stream::iter(first).chain(file).map_ok(Frame::data));
-    Ok(Request::from_parts(
-        parts,
-        s3s::Body::http_body_unsync(body),
-    ))
+    Ok(Request::from_parts(parts, s3s::Body::http_body_unsync(body)))
 }
 
 fn malformed(error: impl std::fmt::Display) -> S3Error {
-    let why: String = error
-        .to_string()
-        .chars()
-        .filter(|c| !c.is_control())
-        .take(200)
-        .collect();
-    s3_error!(
-        MalformedPOSTRequest,
-        "The body is not well-formed multipart/form-data: {why}"
-    )
+    let why: String = error.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
+    s3_error!(MalformedPOSTRequest, "The body is not well-formed multipart/form-data: {why}")
 }
 
 /// Reads up to the file. Fields after it are ignored, as in S3.
@@ -234,16 +196,10 @@ async fn read_fields(headers: &HeaderMap, body: Incoming) -> S3Result<(Fields, F
         let value =
             String::from_utf8(value.into()).map_err(|_| malformed("a field is not UTF-8"))?;
         if fields.insert(name, value).is_some() {
-            return Err(s3_error!(
-                InvalidArgument,
-                "A field of the form is repeated."
-            ));
+            return Err(s3_error!(InvalidArgument, "A field of the form is repeated."));
         }
     }
-    Err(s3_error!(
-        InvalidArgument,
-        "POST requires exactly one file, in a field named 'file'."
-    ))
+    Err(s3_error!(InvalidArgument, "POST requires exactly one file, in a field named 'file'."))
 }
 
 /// `multer` buffers whatever is ready, and everything up to the next boundary of a field. This bounds both.
@@ -273,20 +229,17 @@ fn limited(
     sizes: RangeInclusive<u64>,
 ) -> impl Stream<Item = Result<Bytes, BodyError>> + Send {
     let (least, most) = sizes.into_inner();
-    stream::try_unfold(
-        (file, 0),
-        move |(mut file, size): (Field<'static>, u64)| async move {
-            let incomplete = |_| BodyError::Malformed {
-                what: "the file does not end with the form's boundary".to_owned(),
-            };
-            match file.chunk().await.map_err(incomplete)? {
-                Some(piece) if size + piece.len() as u64 > most => Err(BodyError::TooLarge),
-                Some(piece) => Ok(Some((piece.clone(), (file, size + piece.len() as u64)))),
-                None if size < least => Err(BodyError::TooSmall),
-                None => Ok(None),
-            }
-        },
-    )
+    stream::try_unfold((file, 0), move |(mut file, size): (Field<'static>, u64)| async move {
+        let incomplete = |_| BodyError::Malformed {
+            what: "the file does not end with the form's boundary".to_owned(),
+        };
+        match file.chunk().await.map_err(incomplete)? {
+            Some(piece) if size + piece.len() as u64 > most => Err(BodyError::TooLarge),
+            Some(piece) => Ok(Some((piece.clone(), (file, size + piece.len() as u64)))),
+            None if size < least => Err(BodyError::TooSmall),
+            None => Ok(None),
+        }
+    })
 }
 
 /// The headers of the PutObject. Those of the POST itself are not signed, so they say nothing about the object.
@@ -300,9 +253,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> S3Result<HeaderMap> {
             "acl" | "x-amz-acl" => ("x-amz-acl", value.clone()),
             "tagging" => ("x-amz-tagging", tagging(value)?),
             name if meta::is_stored(name)
-                || HEADER_PREFIXES
-                    .iter()
-                    .any(|prefix| name.starts_with(prefix)) =>
+                || HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) =>
             {
                 (name, value.clone())
             }
@@ -314,12 +265,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> S3Result<HeaderMap> {
             }
             _ => continue,
         };
-        let invalid = || {
-            s3_error!(
-                InvalidArgument,
-                "The field {field:?} is not a valid header."
-            )
-        };
+        let invalid = || s3_error!(InvalidArgument, "The field {field:?} is not a valid header.");
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
         headers
             .try_insert(name, HeaderValue::try_from(value).map_err(|_| invalid())?)
@@ -330,13 +276,9 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> S3Result<HeaderMap> {
 
 /// A tagging document as the header.
 fn tagging(xml: &str) -> S3Result<String> {
-    let document = Document(crate::xml::simplify(Bytes::copy_from_slice(
-        xml.as_bytes(),
-    ))?);
+    let document = Document(crate::xml::simplify(Bytes::copy_from_slice(xml.as_bytes()))?);
     let tags = meta::tags_of(document.parse::<Tagging>()?.tag_set, meta::TAGS_MAX)?;
-    let pairs: Vec<String> = tags
-        .iter()
-        .map(|(key, value)| format!("{}={}", encode(key), encode(value)))
-        .collect();
+    let pairs: Vec<String> =
+        tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
     Ok(pairs.join("&"))
 }

@@ -12,13 +12,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Fields that need no condition: the signature itself, and checksums, which can only make an upload fail.
-const UNCHECKED: [&str; 5] = [
-    "policy",
-    "signature",
-    "x-amz-signature",
-    "awsaccesskeyid",
-    "x-amz-security-token",
-];
+const UNCHECKED: [&str; 5] =
+    ["policy", "signature", "x-amz-signature", "awsaccesskeyid", "x-amz-security-token"];
 const UNCHECKED_PREFIXES: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 
 struct Condition {
@@ -32,9 +27,9 @@ impl Condition {
     fn holds(&self, sent: &str) -> bool {
         match self.is_prefix {
             // A browser uses the last type of a list.
-            true if self.field == "content-type" => sent
-                .split(',')
-                .all(|kind| kind.trim().starts_with(&self.value)),
+            true if self.field == "content-type" => {
+                sent.split(',').all(|kind| kind.trim().starts_with(&self.value))
+            }
             true => sent.starts_with(&self.value),
             false => sent == self.value,
         }
@@ -78,19 +73,14 @@ impl Policy {
         let document: Value = serde_json::from_slice(&json)
             .or_else(|_| unescaped())
             .map_err(|_| invalid("it is not JSON"))?;
-        let expiration = document["expiration"]
-            .as_str()
-            .filter(|text| text.contains('T'));
+        let expiration = document["expiration"].as_str().filter(|text| text.contains('T'));
         let expiration = expiration.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
         let expiration =
             expiration.ok_or_else(|| invalid("'expiration' must be a time in ISO 8601"))?;
         let listed = document["conditions"]
             .as_array()
             .ok_or_else(|| invalid("'conditions' must be a list"))?;
-        let mut policy = Self {
-            conditions: Vec::new(),
-            sizes: 0..=u64::MAX,
-        };
+        let mut policy = Self { conditions: Vec::new(), sizes: 0..=u64::MAX };
         for condition in listed {
             policy.add(condition).ok_or_else(|| {
                 invalid("a condition must be {FIELD: VALUE}, [\"eq\" or \"starts-with\", $FIELD, VALUE] or [\"content-length-range\", MIN, MAX]")
@@ -105,17 +95,11 @@ impl Policy {
     fn add(&mut self, condition: &Value) -> Option<()> {
         let mut add = |field: &str, value: &Value, is_prefix| {
             let value = value.as_str()?.to_owned();
-            self.conditions.push(Condition {
-                field: field.to_ascii_lowercase(),
-                value,
-                is_prefix,
-            });
+            self.conditions.push(Condition { field: field.to_ascii_lowercase(), value, is_prefix });
             Some(())
         };
         if let Some(fields) = condition.as_object().filter(|fields| !fields.is_empty()) {
-            return fields
-                .iter()
-                .try_for_each(|(field, value)| add(field, value, false));
+            return fields.iter().try_for_each(|(field, value)| add(field, value, false));
         }
         let [operator, first, second] = &condition.as_array()?[..] else {
             return None;
@@ -134,13 +118,8 @@ impl Policy {
 
     /// Whether the conditions on the content type hold for this one; `None` if there are none.
     pub(super) fn allows_type(&self, kind: &str) -> Option<bool> {
-        let on_type = self
-            .conditions
-            .iter()
-            .filter(|condition| condition.field == "content-type");
-        on_type
-            .map(|condition| condition.holds(kind))
-            .reduce(|all, holds| all && holds)
+        let on_type = self.conditions.iter().filter(|condition| condition.field == "content-type");
+        on_type.map(|condition| condition.holds(kind)).reduce(|all, holds| all && holds)
     }
 
     /// Checks that every condition holds, and that every field has one.
@@ -148,20 +127,13 @@ impl Policy {
         for condition in &self.conditions {
             let field = &condition.field;
             if !condition.holds(fields.get(field).map_or("", String::as_str)) {
-                return Err(denied(&format!(
-                    "Policy Condition failed for the field {field:?}"
-                )));
+                return Err(denied(&format!("Policy Condition failed for the field {field:?}")));
             }
         }
         let is_covered = |name: &&String| {
             UNCHECKED.contains(&name.as_str())
-                || UNCHECKED_PREFIXES
-                    .iter()
-                    .any(|prefix| name.starts_with(prefix))
-                || self
-                    .conditions
-                    .iter()
-                    .any(|condition| condition.field == **name)
+                || UNCHECKED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+                || self.conditions.iter().any(|condition| condition.field == **name)
         };
         match fields.keys().find(|name| !is_covered(name)) {
             Some(name) => Err(denied(&format!("it has no condition on {name:?}"))),

@@ -21,9 +21,7 @@ impl Success {
     /// As in S3, an invalid status or URL counts as none.
     pub(super) fn of(fields: &Fields, location: String) -> Self {
         let field = |name: &str| fields.get(name).cloned().unwrap_or_default();
-        let redirect = fields
-            .get("success_action_redirect")
-            .or_else(|| fields.get("redirect"));
+        let redirect = fields.get("success_action_redirect").or_else(|| fields.get("redirect"));
         Self {
             redirect: redirect
                 .and_then(|url| Url::parse(url).ok())
@@ -44,19 +42,10 @@ impl Success {
         if !response.status().is_success() {
             return;
         }
-        let Self {
-            redirect,
-            mut status,
-            bucket,
-            key,
-            mut location,
-        } = self;
+        let Self { redirect, mut status, bucket, key, mut location } = self;
         let etag = joined(response.headers(), "etag").unwrap_or_default();
         if let Some(mut url) = redirect {
-            let own = url
-                .query()
-                .map(|query| format!("{query}&"))
-                .unwrap_or_default();
+            let own = url.query().map(|query| format!("{query}&")).unwrap_or_default();
             url.set_query(Some(&format!(
                 "{own}bucket={bucket}&key={}&etag={}",
                 encode(&key),

@@ -35,11 +35,7 @@ pub(crate) async fn put_bucket(
     let canned = input.acl.map(|acl| acl.as_str().to_owned());
     let canned = canned.map(ObjectCannedACL::from);
     check_change(api, &bucket, canned.as_ref()).await?;
-    check(
-        canned.as_ref(),
-        input.access_control_policy.as_ref(),
-        &bucket.owner,
-    )?;
+    check(canned.as_ref(), input.access_control_policy.as_ref(), &bucket.owner)?;
     Ok(S3Response::new(PutBucketAclOutput {}))
 }
 
@@ -102,10 +98,7 @@ const PUBLIC: [&str; 3] = [
 ];
 
 fn unsupported() -> S3Error {
-    s3_error!(
-        NotImplemented,
-        "the only supported ACL is 'private'; grant access with policies"
-    )
+    s3_error!(NotImplemented, "the only supported ACL is 'private'; grant access with policies")
 }
 
 fn disabled() -> S3Error {
@@ -117,9 +110,7 @@ fn disabled() -> S3Error {
 
 async fn check_not_blocked(api: &Operations, bucket: &BucketHandle, canned: &str) -> S3Result<()> {
     match PUBLIC.contains(&canned)
-        && public_access_block(api, bucket.name.as_str())
-            .await?
-            .block_public_acls
+        && public_access_block(api, bucket.name.as_str()).await?.block_public_acls
     {
         true => Err(s3_error!(
             AccessDenied,
@@ -173,12 +164,8 @@ pub(super) async fn check_upload(
         ..Context::default()
     };
     let resource = object_resource(bucket.name.as_str(), key);
-    let is_public = api.gateway.allows(
-        &Principal::Anonymous,
-        Action::GetObject,
-        &resource,
-        &context,
-    );
+    let is_public =
+        api.gateway.allows(&Principal::Anonymous, Action::GetObject, &resource, &context);
     match is_public.await.map_err(from_denied)? {
         true => Ok(()),
         false => Err(s3_error!(
@@ -215,21 +202,12 @@ fn check(
         ));
     }
     let is_owners = policy.is_none_or(|policy| {
-        policy
-            .grants
-            .as_deref()
-            .unwrap_or_default()
-            .iter()
-            .all(|grant| {
-                let grantee = grant.grantee.as_ref();
-                let permission = grant.permission.as_ref().map(Permission::as_str);
-                grantee.and_then(|g| g.id.as_deref()) == Some(name)
-                    && permission == Some(Permission::FULL_CONTROL)
-            })
-            && policy
-                .grants
-                .as_deref()
-                .is_some_and(|grants| !grants.is_empty())
+        policy.grants.as_deref().unwrap_or_default().iter().all(|grant| {
+            let grantee = grant.grantee.as_ref();
+            let permission = grant.permission.as_ref().map(Permission::as_str);
+            grantee.and_then(|g| g.id.as_deref()) == Some(name)
+                && permission == Some(Permission::FULL_CONTROL)
+        }) && policy.grants.as_deref().is_some_and(|grants| !grants.is_empty())
     });
     let new_owner = policy.and_then(|policy| policy.owner.as_ref()?.id.as_deref());
     if !is_owners || new_owner.is_some_and(|id| !id.is_empty() && id != name) {
@@ -244,10 +222,7 @@ mod tests {
 
     #[test]
     fn only_the_owner_has_control() {
-        let policy = |grants: Vec<Grant>| AccessControlPolicy {
-            grants: Some(grants),
-            owner: None,
-        };
+        let policy = |grants: Vec<Grant>| AccessControlPolicy { grants: Some(grants), owner: None };
         let canned = |name: &str| ObjectCannedACL::from(name.to_owned());
         let own = policy(full_control("alice"));
         assert!(check(None, Some(&own), "alice").is_ok());

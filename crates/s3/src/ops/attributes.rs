@@ -35,10 +35,7 @@ pub(crate) async fn run(
         .map(str::trim)
         .collect();
     if requested.iter().any(|name| !KNOWN.contains(name)) {
-        return Err(s3_error!(
-            InvalidArgument,
-            "Invalid attribute name specified."
-        ));
+        return Err(s3_error!(InvalidArgument, "Invalid attribute name specified."));
     }
     let wants = |name: &str| requested.contains(&name);
     if input.object_attributes.is_empty() {
@@ -66,15 +63,9 @@ pub(crate) async fn run(
     };
     let found = api.engine.attributes(&request).await.map_err(from_engine)?;
     let info = &found.info;
-    check_customer_key(
-        info.encryption.as_ref(),
-        sse::of_read(&req.headers)?.as_ref(),
-    )
-    .map_err(from_engine)?;
-    let mut checksum = Checksum {
-        checksum_type: kind(&info.checksums),
-        ..Checksum::default()
-    };
+    check_customer_key(info.encryption.as_ref(), sse::of_read(&req.headers)?.as_ref())
+        .map_err(from_engine)?;
+    let mut checksum = Checksum { checksum_type: kind(&info.checksums), ..Checksum::default() };
     fill_checksums!(checksum, &info.checksums);
     let is_versioned =
         !info.is_null_version || bucket.versioning != lakeport_object::Versioning::Unversioned;

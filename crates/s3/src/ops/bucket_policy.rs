@@ -23,20 +23,12 @@ fn failed(error: impl Into<MetadataError>) -> S3Error {
 }
 
 async fn view(api: &Operations) -> S3Result<ControlView> {
-    api.gateway
-        .metadata()
-        .control(Freshness::Linearizable)
-        .await
-        .map_err(failed)
+    api.gateway.metadata().control(Freshness::Linearizable).await.map_err(failed)
 }
 
 async fn read(api: &Operations, bucket: &str) -> S3Result<BucketAccessRow> {
     handle(api, bucket).await?;
-    Ok(view(api)
-        .await?
-        .bucket_access(bucket)
-        .map_err(failed)?
-        .unwrap_or_default())
+    Ok(view(api).await?.bucket_access(bucket).map_err(failed)?.unwrap_or_default())
 }
 
 async fn change(
@@ -68,12 +60,8 @@ async fn change(
             access: Some(access),
             based_on: there.map_or_else(basis_absent, |row| basis_revision(row.revision)),
         });
-        let outcome::Kind::Refused(refused) = api
-            .gateway
-            .metadata()
-            .propose_control(put)
-            .await
-            .map_err(failed)?
+        let outcome::Kind::Refused(refused) =
+            api.gateway.metadata().propose_control(put).await.map_err(failed)?
         else {
             // So that this node's next request sees the change. If the read fails, older views expire by themselves.
             let _ = view(api).await;
@@ -86,9 +74,7 @@ async fn change(
             _ => return Err(s3_error!(InvalidRequest, "{}", refused.detail)),
         }
     }
-    Err(slow_down(
-        "the bucket's policy was modified concurrently, try again",
-    ))
+    Err(slow_down("the bucket's policy was modified concurrently, try again"))
 }
 
 /// A bucket's public access block; without one, nothing is blocked.
@@ -96,10 +82,7 @@ pub(crate) async fn public_access_block(
     api: &Operations,
     bucket: &str,
 ) -> S3Result<PublicAccessBlock> {
-    Ok(read(api, bucket)
-        .await?
-        .public_access_block
-        .unwrap_or_default())
+    Ok(read(api, bucket).await?.public_access_block.unwrap_or_default())
 }
 
 pub(crate) async fn get(
@@ -108,14 +91,9 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetBucketPolicyOutput>> {
     let policy = read(api, &req.input.bucket).await?.policy;
     if policy.is_empty() {
-        return Err(s3_error!(
-            NoSuchBucketPolicy,
-            "The bucket policy does not exist"
-        ));
+        return Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"));
     }
-    let mut response = S3Response::new(GetBucketPolicyOutput {
-        policy: Some(policy),
-    });
+    let mut response = S3Response::new(GetBucketPolicyOutput { policy: Some(policy) });
     response.extensions.insert(Json);
     Ok(response)
 }
@@ -141,9 +119,7 @@ pub(crate) async fn put(
     }
     let edit = |access: &mut BucketAccessRow| {
         if parsed.is_public()
-            && access
-                .public_access_block
-                .is_some_and(|block| block.block_public_policy)
+            && access.public_access_block.is_some_and(|block| block.block_public_policy)
         {
             return Err(s3_error!(
                 AccessDenied,
@@ -199,9 +175,7 @@ pub(crate) async fn status(
     let is_public =
         BucketPolicy::parse(&policy, &req.input.bucket).is_ok_and(|policy| policy.is_public());
     Ok(S3Response::new(GetBucketPolicyStatusOutput {
-        policy_status: Some(PolicyStatus {
-            is_public: Some(is_public),
-        }),
+        policy_status: Some(PolicyStatus { is_public: Some(is_public) }),
     }))
 }
 
@@ -209,16 +183,13 @@ pub(crate) async fn get_block(
     api: &Operations,
     req: S3Request<GetPublicAccessBlockInput>,
 ) -> S3Result<S3Response<GetPublicAccessBlockOutput>> {
-    let block = read(api, &req.input.bucket)
-        .await?
-        .public_access_block
-        .ok_or_else(|| {
-            custom(
-                "NoSuchPublicAccessBlockConfiguration",
-                404,
-                "The public access block configuration was not found".to_owned(),
-            )
-        })?;
+    let block = read(api, &req.input.bucket).await?.public_access_block.ok_or_else(|| {
+        custom(
+            "NoSuchPublicAccessBlockConfiguration",
+            404,
+            "The public access block configuration was not found".to_owned(),
+        )
+    })?;
     Ok(S3Response::new(GetPublicAccessBlockOutput {
         public_access_block_configuration: Some(PublicAccessBlockConfiguration {
             block_public_acls: Some(block.block_public_acls),

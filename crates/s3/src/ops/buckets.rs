@@ -36,10 +36,7 @@ pub(crate) async fn handle(
 /// The current settings of a bucket.
 pub(crate) async fn settings(api: &Operations, name: &str) -> S3Result<BucketSettings> {
     let bucket = handle(api, name).await?;
-    api.engine
-        .bucket_settings(&bucket)
-        .await
-        .map_err(from_engine)
+    api.engine.bucket_settings(&bucket).await.map_err(from_engine)
 }
 
 /// Changes a setting. Every node applies it when this returns.
@@ -49,10 +46,7 @@ pub(crate) async fn configure(
     change: SettingsChange,
 ) -> S3Result<()> {
     let bucket = handle(api, name).await?;
-    api.engine
-        .configure_bucket(&bucket, change)
-        .await
-        .map_err(from_engine)
+    api.engine.configure_bucket(&bucket, change).await.map_err(from_engine)
 }
 
 /// Stores or removes a configuration document.
@@ -96,10 +90,7 @@ pub(crate) async fn list(
     };
     let prefix = input.prefix.clone().unwrap_or_default();
     let after = input.continuation_token.as_deref();
-    let region = input
-        .bucket_region
-        .as_ref()
-        .filter(|region| !region.is_empty());
+    let region = input.bucket_region.as_ref().filter(|region| !region.is_empty());
     let shows_region = input.max_buckets.is_some()
         || input.prefix.is_some()
         || after.is_some()
@@ -143,10 +134,7 @@ async fn visible(
 ) -> S3Result<BucketPage> {
     let me = s3_caller.principal.name();
     // The prefix of this request is one of buckets; conditions ask about one of keys.
-    let context = Context {
-        prefix: None,
-        ..s3_caller.context.clone()
-    };
+    let context = Context { prefix: None, ..s3_caller.context.clone() };
     let mut page = BucketPage::default();
     let mut after = after.map(str::to_owned);
     for _ in 0..SLICES_MAX {
@@ -185,10 +173,7 @@ pub(crate) async fn delete(
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
     let name = names::bucket(&req.input.bucket).map_err(|_| s3_error!(NoSuchBucket))?;
     api.engine.delete_bucket(&name).await.map_err(from_engine)?;
-    Ok(S3Response::with_status(
-        DeleteBucketOutput {},
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(DeleteBucketOutput {}, http::StatusCode::NO_CONTENT))
 }
 
 pub(crate) async fn head(
@@ -209,9 +194,7 @@ pub(crate) async fn location(
     handle(api, &req.input.bucket).await?;
     // us-east-1 is written as an empty constraint (S3).
     let constraint = (api.region != "us-east-1").then(|| api.region.clone().into());
-    Ok(S3Response::new(GetBucketLocationOutput {
-        location_constraint: constraint,
-    }))
+    Ok(S3Response::new(GetBucketLocationOutput { location_constraint: constraint }))
 }
 
 pub(crate) async fn get_versioning(
@@ -219,11 +202,7 @@ pub(crate) async fn get_versioning(
     req: S3Request<GetBucketVersioningInput>,
 ) -> S3Result<S3Response<GetBucketVersioningOutput>> {
     let bucket = handle(api, &req.input.bucket).await?;
-    let settings = api
-        .engine
-        .bucket_settings(&bucket)
-        .await
-        .map_err(from_engine)?;
+    let settings = api.engine.bucket_settings(&bucket).await.map_err(from_engine)?;
     let status = match settings.versioning {
         Versioning::Unversioned => None,
         Versioning::Enabled => Some(BucketVersioningStatus::ENABLED),
@@ -247,28 +226,17 @@ pub(crate) async fn put_versioning(
         check_versioning_elements(document)?;
     }
     let configuration = req.input.versioning_configuration;
-    if configuration
-        .mfa_delete
-        .as_ref()
-        .is_some_and(|m| m.as_str() == MFADelete::ENABLED)
-    {
+    if configuration.mfa_delete.as_ref().is_some_and(|m| m.as_str() == MFADelete::ENABLED) {
         return Err(s3_error!(
             NotImplemented,
             "MFA delete is not supported. Protect versions with Object Lock."
         ));
     }
-    let versioning = match configuration
-        .status
-        .as_ref()
-        .map(BucketVersioningStatus::as_str)
-    {
+    let versioning = match configuration.status.as_ref().map(BucketVersioningStatus::as_str) {
         Some(BucketVersioningStatus::ENABLED) => Versioning::Enabled,
         Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
         _ => {
-            return Err(s3_error!(
-                MalformedXML,
-                "Status must be Enabled or Suspended"
-            ));
+            return Err(s3_error!(MalformedXML, "Status must be Enabled or Suspended"));
         }
     };
     api.engine
@@ -276,13 +244,7 @@ pub(crate) async fn put_versioning(
         .await
         .map_err(from_engine)?;
     if configuration.mfa_delete.is_some() && has_protection_level(api).await? {
-        put_document(
-            api,
-            &req.input.bucket,
-            MFA_DELETE_DISABLED,
-            Some(Document::EMPTY),
-        )
-        .await?;
+        put_document(api, &req.input.bucket, MFA_DELETE_DISABLED, Some(Document::EMPTY)).await?;
     }
     Ok(S3Response::new(PutBucketVersioningOutput {}))
 }
@@ -303,8 +265,5 @@ fn check_versioning_elements(document: &Document) -> S3Result<()> {
 
 /// The resource of an object, for further questions of an operation.
 pub(crate) fn object_resource(bucket: &str, key: &str) -> Resource {
-    Resource::Object {
-        bucket: bucket.to_owned(),
-        key: key.to_owned(),
-    }
+    Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() }
 }

@@ -34,20 +34,11 @@ pub(crate) async fn run(
     }
     let input = req.input;
     let bucket = handle(api, &input.bucket).await?;
-    let named_parts = input
-        .multipart_upload
-        .and_then(|m| m.parts)
-        .unwrap_or_default();
+    let named_parts = input.multipart_upload.and_then(|m| m.parts).unwrap_or_default();
     if named_parts.is_empty() {
-        return Err(s3_error!(
-            MalformedXML,
-            "the request must list at least one part"
-        ));
+        return Err(s3_error!(MalformedXML, "the request must list at least one part"));
     }
-    let parts = named_parts
-        .into_iter()
-        .map(named_part)
-        .collect::<S3Result<Vec<_>>>()?;
+    let parts = named_parts.into_iter().map(named_part).collect::<S3Result<Vec<_>>>()?;
     let is_of_others = expected_checksum
         .as_ref()
         .is_some_and(|c| c.composite_parts != 0 && c.composite_parts as usize != parts.len());
@@ -66,9 +57,7 @@ pub(crate) async fn run(
         parts,
         precondition: over.precondition(),
         expected_checksum,
-        expected_size: input
-            .mpu_object_size
-            .map(|n| u64::try_from(n).unwrap_or(u64::MAX)),
+        expected_size: input.mpu_object_size.map(|n| u64::try_from(n).unwrap_or(u64::MAX)),
     };
     apply_checksum_type(api, &mut request, input.checksum_type.as_ref()).await?;
     let again = (origin.is_none() && over.may_repeat()).then(|| request.clone());
@@ -94,18 +83,12 @@ pub(crate) async fn run(
         ..CompleteMultipartUploadOutput::default()
     };
     fill_checksums!(output, &done.checksums);
-    Ok(S3Response::with_headers(
-        output,
-        sse::response(done.encryption.as_ref(), &req.headers),
-    ))
+    Ok(S3Response::with_headers(output, sse::response(done.encryption.as_ref(), &req.headers)))
 }
 
 /// The URL of the object, as the client addressed it.
 fn location<T>(req: &S3Request<T>) -> String {
-    let is_secure = req
-        .extensions
-        .get::<RequestInfo>()
-        .is_some_and(|info| info.secure);
+    let is_secure = req.extensions.get::<RequestInfo>().is_some_and(|info| info.secure);
     let scheme = if is_secure { "https" } else { "http" };
     let host = crate::wire::host(&req.headers, &req.uri).unwrap_or_default();
     format!("{scheme}://{host}{}", req.uri.path())
@@ -158,16 +141,10 @@ fn object_checksum(headers: &http::HeaderMap) -> S3Result<Option<ObjectChecksum>
         let text = headers.get(name).and_then(|value| value.to_str().ok());
         if let Some((digest, n)) = text.and_then(|text| text.rsplit_once('-')) {
             composite_parts = n.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
-                s3_error!(
-                    InvalidRequest,
-                    "Value for a x-amz-checksum- header is invalid."
-                )
+                s3_error!(InvalidRequest, "Value for a x-amz-checksum- header is invalid.")
             })?;
             let digest = http::HeaderValue::from_str(digest).map_err(|_| {
-                s3_error!(
-                    InvalidRequest,
-                    "a part's checksum is not a valid base64-encoded digest"
-                )
+                s3_error!(InvalidRequest, "a part's checksum is not a valid base64-encoded digest")
             })?;
             headers.insert(name, digest);
         }
@@ -181,12 +158,8 @@ fn object_checksum(headers: &http::HeaderMap) -> S3Result<Option<ObjectChecksum>
 }
 
 fn named_part(part: CompletedPart) -> S3Result<NamedPart> {
-    let number = part
-        .part_number
-        .ok_or_else(|| s3_error!(MalformedXML, "a part has no number"))?;
-    let etag = part
-        .e_tag
-        .ok_or_else(|| s3_error!(MalformedXML, "a part has no ETag"))?;
+    let number = part.part_number.ok_or_else(|| s3_error!(MalformedXML, "a part has no number"))?;
+    let etag = part.e_tag.ok_or_else(|| s3_error!(MalformedXML, "a part has no ETag"))?;
     let given = [
         (Algorithm::Crc32, part.checksum_crc32),
         (Algorithm::Crc32c, part.checksum_crc32c),
@@ -198,19 +171,11 @@ fn named_part(part: CompletedPart) -> S3Result<NamedPart> {
     for (algorithm, text) in given {
         if let Some(text) = text {
             let value = Bytes::from(parse(algorithm, &text)?);
-            checksums.push(ObjectChecksum {
-                algorithm,
-                value,
-                composite_parts: 0,
-            });
+            checksums.push(ObjectChecksum { algorithm, value, composite_parts: 0 });
         }
     }
     let number = names::part_number(number).map_err(|_| s3_error!(InvalidPart))?;
-    Ok(NamedPart {
-        number,
-        etag: etag.value().to_owned(),
-        checksums,
-    })
+    Ok(NamedPart { number, etag: etag.value().to_owned(), checksums })
 }
 
 #[cfg(test)]

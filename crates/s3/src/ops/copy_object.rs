@@ -35,21 +35,10 @@ pub(crate) async fn source(
     copy_source: &CopySource,
     expected_owner: Option<&String>,
 ) -> S3Result<NamedSource> {
-    let CopySource::Bucket {
-        bucket,
-        key,
-        version_id,
-    } = copy_source
-    else {
-        return Err(s3_error!(
-            NotImplemented,
-            "x-amz-copy-source must be BUCKET/KEY"
-        ));
+    let CopySource::Bucket { bucket, key, version_id } = copy_source else {
+        return Err(s3_error!(NotImplemented, "x-amz-copy-source must be BUCKET/KEY"));
     };
-    let version_id = version_id
-        .as_ref()
-        .map(ToString::to_string)
-        .filter(|v| !v.is_empty());
+    let version_id = version_id.as_ref().map(ToString::to_string).filter(|v| !v.is_empty());
     let action = match version_id {
         Some(_) => Action::GetObjectVersion,
         None => Action::GetObject,
@@ -151,10 +140,7 @@ pub(crate) async fn run(
         version_id: names::made_version(done.version_id),
         ..CopyObjectOutput::default()
     };
-    Ok(S3Response::with_headers(
-        output,
-        sse::response(done.encryption.as_ref(), &req.headers),
-    ))
+    Ok(S3Response::with_headers(output, sse::response(done.encryption.as_ref(), &req.headers)))
 }
 
 /// Makes a copy keep the metadata of its source and have these headers.
@@ -164,13 +150,10 @@ async fn add_headers(
     added: Vec<(String, String)>,
 ) -> S3Result<()> {
     let mut info = pin_source(api, &mut request.source).await?;
-    info.headers
-        .retain(|(name, _)| meta::header(&added, name).is_none());
+    info.headers.retain(|(name, _)| meta::header(&added, name).is_none());
     info.headers.extend(added);
-    request.replace_metadata = Some(CopyMetadata {
-        headers: info.headers,
-        user_metadata: info.user_metadata,
-    });
+    request.replace_metadata =
+        Some(CopyMetadata { headers: info.headers, user_metadata: info.user_metadata });
     Ok(())
 }
 
@@ -215,10 +198,7 @@ async fn pin_source(api: &Operations, source: &mut Source<'_>) -> S3Result<Objec
     let info = api.engine.head(&lookup).await.map_err(from_engine)?.info;
     // A condition on the date is cancelled by one on the ETag.
     if source.conditions.if_unmodified_since.is_none() {
-        source
-            .conditions
-            .if_match
-            .get_or_insert(EtagSet::Of(vec![info.etag.clone()]));
+        source.conditions.if_match.get_or_insert(EtagSet::Of(vec![info.etag.clone()]));
     }
     Ok(info)
 }
@@ -242,17 +222,11 @@ impl Replaced {
         let mut added = given.headers.clone();
         added.retain(|(name, _)| name == REDIRECT || name == sse::BUCKET_KEY);
         let replaces_metadata = directive(
-            input
-                .metadata_directive
-                .as_ref()
-                .map(MetadataDirective::as_str),
+            input.metadata_directive.as_ref().map(MetadataDirective::as_str),
             "Unknown metadata directive.",
         )?;
         let replaces_tags = directive(
-            input
-                .tagging_directive
-                .as_ref()
-                .map(TaggingDirective::as_str),
+            input.tagging_directive.as_ref().map(TaggingDirective::as_str),
             "Unknown tagging directive.",
         )?;
         let tags = match (replaces_tags, &input.tagging) {
@@ -285,9 +259,6 @@ fn directive(text: Option<&str>, error: &'static str) -> S3Result<bool> {
     match text {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
-        Some(_) => Err(s3s::S3Error::with_message(
-            s3s::S3ErrorCode::InvalidArgument,
-            error,
-        )),
+        Some(_) => Err(s3s::S3Error::with_message(s3s::S3ErrorCode::InvalidArgument, error)),
     }
 }

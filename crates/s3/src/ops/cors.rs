@@ -20,14 +20,9 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetBucketCorsOutput>> {
     let rules = stored(&settings(api, &req.input.bucket).await?)?;
     let rules = rules.ok_or_else(|| {
-        s3_error!(
-            NoSuchCORSConfiguration,
-            "The CORS configuration does not exist"
-        )
+        s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist")
     })?;
-    Ok(S3Response::new(GetBucketCorsOutput {
-        cors_rules: Some(rules),
-    }))
+    Ok(S3Response::new(GetBucketCorsOutput { cors_rules: Some(rules) }))
 }
 
 pub(crate) async fn put(
@@ -36,9 +31,8 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketCorsOutput>> {
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
     let configuration = &req.input.cors_configuration;
-    let document = Document::write("CORSConfiguration", |writer| {
-        configuration.serialize_content(writer)
-    })?;
+    let document =
+        Document::write("CORSConfiguration", |writer| configuration.serialize_content(writer))?;
     if !(1..=RULES_MAX).contains(&configuration.cors_rules.len())
         || document.0.len() > DOCUMENT_BYTES_MAX
     {
@@ -70,37 +64,23 @@ fn validate(rule: &CORSRule) -> S3Result<()> {
             "A rule needs an AllowedMethod and an AllowedOrigin, and no negative MaxAgeSeconds."
         ));
     }
-    if !rule
-        .allowed_methods
-        .iter()
-        .all(|method| METHODS.contains(&method.as_str()))
-    {
+    if !rule.allowed_methods.iter().all(|method| METHODS.contains(&method.as_str())) {
         return Err(s3_error!(
             InvalidRequest,
             "AllowedMethod must be one of {}.",
             METHODS.join(", ")
         ));
     }
-    let mut patterns = rule
-        .allowed_origins
-        .iter()
-        .chain(rule.allowed_headers.iter().flatten());
+    let mut patterns = rule.allowed_origins.iter().chain(rule.allowed_headers.iter().flatten());
     if patterns.any(|pattern| pattern.is_empty() || pattern.matches('*').count() > 1) {
         return Err(s3_error!(
             InvalidRequest,
             "AllowedOrigin and AllowedHeader can't be empty or have more than one wildcard."
         ));
     }
-    match rule
-        .expose_headers
-        .iter()
-        .flatten()
-        .all(|name| http::HeaderName::try_from(name).is_ok())
+    match rule.expose_headers.iter().flatten().all(|name| http::HeaderName::try_from(name).is_ok())
     {
         true => Ok(()),
-        false => Err(s3_error!(
-            InvalidRequest,
-            "ExposeHeader must be the name of a header."
-        )),
+        false => Err(s3_error!(InvalidRequest, "ExposeHeader must be the name of a header.")),
     }
 }

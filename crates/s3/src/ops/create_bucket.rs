@@ -29,32 +29,21 @@ pub(crate) async fn run(
         input.object_lock_enabled_for_bucket == Some(true),
     );
     if !tags.is_empty() {
-        s3_caller
-            .authorize(&api.gateway, Action::PutBucketTagging, &bucket)
-            .await?;
+        s3_caller.authorize(&api.gateway, Action::PutBucketTagging, &bucket).await?;
     }
     if object_lock {
-        for action in [
-            Action::PutBucketObjectLockConfiguration,
-            Action::PutBucketVersioning,
-        ] {
+        for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
             s3_caller.authorize(&api.gateway, action, &bucket).await?;
         }
     }
-    let mut ownership = match input
-        .object_ownership
-        .as_ref()
-        .map(ownership::validated)
-        .transpose()?
-    {
-        Some(value) if has_protection_level(api).await? => Some(value),
-        _ => None,
-    };
+    let mut ownership =
+        match input.object_ownership.as_ref().map(ownership::validated).transpose()? {
+            Some(value) if has_protection_level(api).await? => Some(value),
+            _ => None,
+        };
     if ownership.is_some() {
         let (action, context) = (Action::PutBucketOwnershipControls, &s3_caller.context);
-        let refusal = api
-            .gateway
-            .refuse_if_denied(&s3_caller.principal, action, &bucket, context);
+        let refusal = api.gateway.refuse_if_denied(&s3_caller.principal, action, &bucket, context);
         refusal.await.map_err(from_denied)?;
     }
     // In this region S3 lets an owner create a bucket again, which changes nothing. That must not
@@ -83,9 +72,7 @@ pub(crate) async fn run(
     if let Some(value) = ownership {
         ownership::store(api, &input.bucket, value).await?;
     }
-    Ok(S3Response::new(CreateBucketOutput {
-        location: Some(format!("/{}", input.bucket)),
-    }))
+    Ok(S3Response::new(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }))
 }
 
 fn check_input(api: &Operations, input: &CreateBucketInput) -> S3Result<()> {

@@ -30,14 +30,9 @@ pub(crate) async fn run(
         precondition.if_match_modified_s = from_timestamp(at).secs();
     }
     let object = object_resource(&input.bucket, &input.key);
-    let bypass_governance = bypasses(
-        api,
-        &s3_caller,
-        input.bypass_governance_retention,
-        &object,
-        &s3_caller.context,
-    )
-    .await?;
+    let bypass_governance =
+        bypasses(api, &s3_caller, input.bypass_governance_retention, &object, &s3_caller.context)
+            .await?;
     let request = DeleteRequest {
         bucket: &bucket,
         item: DeleteItem {
@@ -60,8 +55,5 @@ pub(crate) async fn run(
         version_id: (!deleted.version_id.is_empty()).then_some(deleted.version_id),
         ..DeleteObjectOutput::default()
     };
-    Ok(S3Response::with_status(
-        output,
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }

@@ -23,32 +23,21 @@ pub(crate) async fn run(
     let input = req.input;
     let requested = input.delete.objects;
     if requested.is_empty() || requested.len() > KEYS_MAX {
-        return Err(s3_error!(
-            MalformedXML,
-            "the request must list 1 to 1000 keys"
-        ));
+        return Err(s3_error!(MalformedXML, "the request must list 1 to 1000 keys"));
     }
     let bucket = handle(api, &input.bucket).await?;
     let mut errors = Vec::new();
     let mut admitted = Vec::with_capacity(requested.len());
     for object in requested {
-        match admit(
-            api,
-            &s3_caller,
-            &input.bucket,
-            &object,
-            input.bypass_governance_retention,
-        )
-        .await
+        match admit(api, &s3_caller, &input.bucket, &object, input.bypass_governance_retention)
+            .await
         {
             Ok(item) => admitted.push((object, item)),
             Err(error) => errors.push(entry_error(&object, &error)),
         }
     }
-    let objects: Vec<_> = admitted
-        .iter()
-        .map(|(_, item)| (&item.key, item.version_id.as_deref()))
-        .collect();
+    let objects: Vec<_> =
+        admitted.iter().map(|(_, item)| (&item.key, item.version_id.as_deref())).collect();
     let checked = api.protection.check_deletes(&bucket, &objects).await;
     let (mut allowed, mut items) = (Vec::new(), Vec::new());
     for ((object, item), checked) in admitted.into_iter().zip(checked) {
@@ -61,11 +50,7 @@ pub(crate) async fn run(
         }
     }
     let owner = s3_caller.principal.name();
-    let outcomes = api
-        .engine
-        .delete_many(&bucket, items, &owner)
-        .await
-        .map_err(from_engine)?;
+    let outcomes = api.engine.delete_many(&bucket, items, &owner).await.map_err(from_engine)?;
     let mut deleted = Vec::new();
     for (object, outcome) in allowed.into_iter().zip(outcomes) {
         match outcome {
@@ -111,14 +96,9 @@ async fn admit(
         )
         .await
         .map_err(from_denied)?;
-    let bypass_governance = bypasses(
-        api,
-        s3_caller,
-        bypass,
-        &resource,
-        &s3_caller.context_of(version_id.as_ref()),
-    )
-    .await?;
+    let bypass_governance =
+        bypasses(api, s3_caller, bypass, &resource, &s3_caller.context_of(version_id.as_ref()))
+            .await?;
     let mut precondition = Precondition::default();
     if let Some(etag) = &object.e_tag {
         precondition.if_match = vec![etag.value().to_owned()];
@@ -131,12 +111,7 @@ async fn admit(
         precondition.has_if_match_modified = true;
         precondition.if_match_modified_s = from_timestamp(at).secs();
     }
-    Ok(DeleteItem {
-        key: names::key(&object.key)?,
-        version_id,
-        precondition,
-        bypass_governance,
-    })
+    Ok(DeleteItem { key: names::key(&object.key)?, version_id, precondition, bypass_governance })
 }
 
 fn entry_error(object: &ObjectIdentifier, error: &S3Error) -> Error {

@@ -17,9 +17,7 @@ pub(crate) async fn get_acceleration(
     let documents = settings(api, &req.input.bucket).await?.documents;
     let suspended = BucketAccelerateStatus::from_static(BucketAccelerateStatus::SUSPENDED);
     Ok(S3Response::new(GetBucketAccelerateConfigurationOutput {
-        status: documents
-            .contains_key(ACCELERATION_SUSPENDED)
-            .then_some(suspended),
+        status: documents.contains_key(ACCELERATION_SUSPENDED).then_some(suspended),
         ..Default::default()
     }))
 }
@@ -36,13 +34,7 @@ pub(crate) async fn put_acceleration(
         ));
     }
     require_protection_level(api).await?;
-    put_document(
-        api,
-        &req.input.bucket,
-        ACCELERATION_SUSPENDED,
-        Some(Document::EMPTY),
-    )
-    .await?;
+    put_document(api, &req.input.bucket, ACCELERATION_SUSPENDED, Some(Document::EMPTY)).await?;
     Ok(S3Response::new(PutBucketAccelerateConfigurationOutput {}))
 }
 

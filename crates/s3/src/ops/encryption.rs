@@ -37,8 +37,7 @@ impl<'xml> DeserializeContent<'xml> for Rule {
                     rule.bucket_key_enabled = Some(reader.content()?);
                 }
                 b"BlockedEncryptionTypes" => {
-                    rule.blocked
-                        .extend(reader.list_content::<String>("EncryptionType")?);
+                    rule.blocked.extend(reader.list_content::<String>("EncryptionType")?);
                 }
                 _ => return Err(DeError::UnexpectedTagName),
             }
@@ -65,11 +64,7 @@ pub(crate) async fn get(
     let stored = settings(api, &req.input.bucket).await?.default_encryption;
     let stored = stored.ok_or_else(|| {
         let message = "The server side encryption configuration was not found";
-        custom(
-            "ServerSideEncryptionConfigurationNotFoundError",
-            404,
-            message.to_owned(),
-        )
+        custom("ServerSideEncryptionConfigurationNotFoundError", 404, message.to_owned())
     })?;
     let default = sse::names(&stored).map(|(algorithm, key_id)| ServerSideEncryptionByDefault {
         kms_master_key_id: key_id.map(str::to_owned),
@@ -132,15 +127,9 @@ pub(crate) async fn put(
         wanted.bucket_key_enabled = rule.bucket_key_enabled;
     }
     if let Some(default) = &rule.default {
-        let sse = sse::managed(
-            default.sse_algorithm.as_str(),
-            default.kms_master_key_id.clone(),
-        )?;
+        let sse = sse::managed(default.sse_algorithm.as_str(), default.kms_master_key_id.clone())?;
         // A default that doesn't work would make every upload fail.
-        api.engine
-            .probe_encryption(&sse)
-            .await
-            .map_err(from_engine)?;
+        api.engine.probe_encryption(&sse).await.map_err(from_engine)?;
         (wanted.mode, wanted.kms_key_id) = match sse {
             Sse::Kms(id) => (EncryptionMode::SseKms.into(), id),
             _ => (EncryptionMode::SseS3.into(), String::new()),
@@ -155,11 +144,6 @@ pub(crate) async fn delete(
     api: &Operations,
     req: S3Request<DeleteBucketEncryptionInput>,
 ) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
-    configure(
-        api,
-        &req.input.bucket,
-        SettingsChange::DefaultEncryption(None),
-    )
-    .await?;
+    configure(api, &req.input.bucket, SettingsChange::DefaultEncryption(None)).await?;
     Ok(S3Response::new(DeleteBucketEncryptionOutput {}))
 }

@@ -34,13 +34,8 @@ pub(super) async fn find(
     else {
         return Ok(None);
     };
-    let agent = headers
-        .get(USER_AGENT)
-        .and_then(|agent| agent.to_str().ok());
-    let generated = api
-        .gateway
-        .generated_file(grant, key, agent.unwrap_or_default())
-        .await;
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    let generated = api.gateway.generated_file(grant, key, agent.unwrap_or_default()).await;
     let file = generated.map_err(refusal)?;
     let (size, tag) = match &file {
         GeneratedFile::Metadata(bytes) => (bytes.len() as u64, etag(&Md5::digest(bytes).to_hex())),
@@ -54,24 +49,13 @@ pub(super) async fn find(
         last_modified: Some(timestamp(TimestampMs(0))),
         ..HeadObjectOutput::default()
     };
-    let range = range
-        .map(|range| range.resolve(size))
-        .transpose()
-        .map_err(from_engine)?;
+    let range = range.map(|range| range.resolve(size)).transpose().map_err(from_engine)?;
     head.content_range =
         range.map(|range| format!("bytes {}-{}/{size}", range.start, range.end - 1));
     let range = range.unwrap_or(ByteRange::all(size));
     head.content_length = Some(signed(range.len()));
-    let grant = Grant {
-        client: s3_caller.context.source_ip,
-        ..*grant
-    };
-    Ok(Some(Generated {
-        file,
-        range,
-        grant,
-        head,
-    }))
+    let grant = Grant { client: s3_caller.context.source_ip, ..*grant };
+    Ok(Some(Generated { file, range, grant, head }))
 }
 
 fn refusal(class: ErrorClass) -> S3Error {
@@ -100,12 +84,7 @@ impl Generated {
     }
 
     pub(super) async fn into_get(self, api: &Operations) -> S3Result<GetObjectOutput> {
-        let Self {
-            file,
-            range,
-            grant,
-            head,
-        } = self;
+        let Self { file, range, grant, head } = self;
         metrics::counter!("lakeport_s3_bytes_total", "direction" => "out").increment(range.len());
         let body = match file {
             GeneratedFile::Metadata(bytes) => {

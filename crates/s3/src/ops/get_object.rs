@@ -65,9 +65,7 @@ macro_rules! output {
             content_range: content_range(head),
             content_type: content_type.or_else(|| Some("binary/octet-stream".to_owned())),
             e_tag: Some(etag(&info.etag)),
-            expires: $input
-                .response_expires
-                .or_else(|| meta::expires(&info.headers)),
+            expires: $input.response_expires.or_else(|| meta::expires(&info.headers)),
             last_modified: Some(timestamp(info.modified)),
             metadata: Some(info.user_metadata.iter().cloned().collect()),
             parts_count: part.and_then(|part| i32::try_from(part.n_parts).ok()),
@@ -215,20 +213,15 @@ pub(crate) async fn head(
         return Ok(S3Response::new(file.into_head()));
     }
     let head = api.engine.head(&request).await.map_err(from_engine)?;
-    check_customer_key(
-        head.info.encryption.as_ref(),
-        request.conditions.customer_key.as_ref(),
-    )
-    .map_err(from_engine)?;
+    check_customer_key(head.info.encryption.as_ref(), request.conditions.customer_key.as_ref())
+        .map_err(from_engine)?;
     let info = &head.info;
     let output = output!(HeadObjectOutput, bucket, head, input);
     let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
     let mut response = S3Response::with_headers(output, headers);
     if !info.tags.is_empty() {
         // `s3s` knows this header with GetObject only.
-        response
-            .headers
-            .insert("x-amz-tagging-count", info.tags.len().into());
+        response.headers.insert("x-amz-tagging-count", info.tags.len().into());
     }
     Ok(response)
 }
@@ -252,10 +245,7 @@ fn content_range(head: &HeadAnswer) -> Option<String> {
 
 fn range_spec(range: Range) -> RangeSpec {
     match range {
-        Range::Int {
-            first,
-            last: Some(last),
-        } => RangeSpec::FromTo(first, last),
+        Range::Int { first, last: Some(last) } => RangeSpec::FromTo(first, last),
         Range::Int { first, last: None } => RangeSpec::From(first),
         Range::Suffix { length } => RangeSpec::Suffix(length),
     }

@@ -42,9 +42,7 @@ pub(super) async fn origin(
     // Rare, and it would make every request larger.
     Box::pin(async {
         let action = Action::ImportObjects;
-        caller
-            .authorize(&api.gateway, action, &Resource::Server)
-            .await?;
+        caller.authorize(&api.gateway, action, &Resource::Server).await?;
         require_level(api, "Importing a version").await?;
         parse(headers, caller.context.now_ms).map(Some)
     })
@@ -57,12 +55,7 @@ pub(super) fn owner(origin: Option<&Origin>, writer: String) -> String {
 }
 
 pub(super) async fn require_level(api: &Operations, what: &str) -> S3Result<()> {
-    match api
-        .engine
-        .has_level(REPLICATION)
-        .await
-        .map_err(from_engine)?
-    {
+    match api.engine.has_level(REPLICATION).await.map_err(from_engine)? {
         true => Ok(()),
         false => Err(s3_error!(
             InvalidRequest,
@@ -87,10 +80,7 @@ fn parse(headers: &HeaderMap, now_ms: u64) -> S3Result<Origin> {
         Ok(bytes) if is_uuid => bytes,
         _ if id == "null" => Vec::new(),
         _ => {
-            return Err(s3_error!(
-                InvalidArgument,
-                "{VERSION_ID} must be a UUID or null."
-            ));
+            return Err(s3_error!(InvalidArgument, "{VERSION_ID} must be a UUID or null."));
         }
     };
     let etag = joined(headers, ETAG).unwrap_or_default();

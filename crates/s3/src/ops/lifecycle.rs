@@ -55,22 +55,10 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
     let settings = settings(api, &req.input.bucket).await?;
     let rules = stored(&settings)?.ok_or_else(|| {
-        s3_error!(
-            NoSuchLifecycleConfiguration,
-            "The lifecycle configuration does not exist"
-        )
+        s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist")
     })?;
-    let document = Document(
-        settings
-            .documents
-            .get(DOCUMENT)
-            .cloned()
-            .unwrap_or_default(),
-    );
-    let varies = document
-        .children()?
-        .iter()
-        .any(|(name, _)| name == SIZE_VARIES);
+    let document = Document(settings.documents.get(DOCUMENT).cloned().unwrap_or_default());
+    let varies = document.children()?.iter().any(|(name, _)| name == SIZE_VARIES);
     Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
         rules: Some(rules),
         transition_default_minimum_object_size: Some(transition_size(varies)),
@@ -83,9 +71,8 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
     req.extensions.get().map(check_elements).transpose()?;
     let rules = req.input.lifecycle_configuration.map(|all| all.rules);
-    let configuration = BucketLifecycleConfiguration {
-        rules: validated(rules.unwrap_or_default())?,
-    };
+    let configuration =
+        BucketLifecycleConfiguration { rules: validated(rules.unwrap_or_default())? };
     let varies = match req.input.transition_default_minimum_object_size {
         Some(size) if size == transition_size(true) => has_protection_level(api).await?,
         Some(size) if size != transition_size(false) => {
@@ -109,12 +96,7 @@ pub(crate) async fn put(
             "A lifecycle configuration may have at most {DOCUMENT_BYTES_MAX} bytes."
         ));
     }
-    if configuration
-        .rules
-        .iter()
-        .flat_map(rule)
-        .any(|rule| rule.expires_versions())
-    {
+    if configuration.rules.iter().flat_map(rule).any(|rule| rule.expires_versions()) {
         api.engine.require_governance().await.map_err(from_engine)?;
     }
     put_document(api, &req.input.bucket, DOCUMENT, Some(document)).await?;
@@ -128,30 +110,18 @@ pub(crate) async fn delete(
     req: S3Request<DeleteBucketLifecycleInput>,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
     put_document(api, &req.input.bucket, DOCUMENT, None).await?;
-    Ok(S3Response::with_status(
-        DeleteBucketLifecycleOutput {},
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(DeleteBucketLifecycleOutput {}, http::StatusCode::NO_CONTENT))
 }
 
 fn stored(settings: &BucketSettings) -> S3Result<Option<Vec<LifecycleRule>>> {
-    let parse = |xml: &Bytes| {
-        Ok(Document(xml.clone())
-            .parse::<BucketLifecycleConfiguration>()?
-            .rules)
-    };
+    let parse =
+        |xml: &Bytes| Ok(Document(xml.clone()).parse::<BucketLifecycleConfiguration>()?.rules);
     settings.documents.get(DOCUMENT).map(parse).transpose()
 }
 
 /// The lifecycle rules of a bucket. A configuration that can't be read has none.
 pub fn rules(settings: &BucketSettings) -> Vec<Rule> {
-    stored(settings)
-        .ok()
-        .flatten()
-        .unwrap_or_default()
-        .iter()
-        .flat_map(rule)
-        .collect()
+    stored(settings).ok().flatten().unwrap_or_default().iter().flat_map(rule).collect()
 }
 
 /// The rules of a configuration.
@@ -178,10 +148,7 @@ pub(crate) struct RuleCache {
 
 impl Default for RuleCache {
     fn default() -> Self {
-        Self {
-            rules: Cache::new(256),
-            logs: Cache::new(4_096),
-        }
+        Self { rules: Cache::new(256), logs: Cache::new(4_096) }
     }
 }
 
@@ -198,16 +165,8 @@ pub(crate) async fn expiration(
     let header = cache.header(bucket, key, written, tags, false)?;
     // Only objects with a rule come here, and it would make every request larger.
     Box::pin(async move {
-        let view = api
-            .gateway
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await
-            .ok()?;
-        if catalog_table_at(&view, bucket, key, api.gateway.clock().wall())
-            .ok()?
-            .is_some()
-        {
+        let view = api.gateway.metadata().control(Freshness::Confirmed).await.ok()?;
+        if catalog_table_at(&view, bucket, key, api.gateway.clock().wall()).ok()?.is_some() {
             return None;
         }
         match cache.is_in_delta_table(&api.engine, bucket, key).await? {
@@ -257,10 +216,7 @@ impl RuleCache {
         is_in_delta_table: bool,
     ) -> Option<String> {
         let document = bucket.settings.documents.get(DOCUMENT)?;
-        let known = self
-            .rules
-            .get(&bucket.id)
-            .filter(|(parsed, _)| parsed == document);
+        let known = self.rules.get(&bucket.id).filter(|(parsed, _)| parsed == document);
         let (_, rules) = known.unwrap_or_else(|| {
             let entry = (document.clone(), Arc::from(rules(&bucket.settings)));
             self.rules.insert(bucket.id, entry.clone());
@@ -317,15 +273,10 @@ fn validated(mut rules: Vec<LifecycleRule>) -> S3Result<Vec<LifecycleRule>> {
             ));
         }
     }
-    let mut unused = (1..=2 * RULES_MAX)
-        .map(|n| format!("rule-{n}"))
-        .filter(|id| !ids.contains(id));
+    let mut unused =
+        (1..=2 * RULES_MAX).map(|n| format!("rule-{n}")).filter(|id| !ids.contains(id));
     for rule in &mut rules {
-        rule.id = rule
-            .id
-            .take()
-            .filter(|id| !id.is_empty())
-            .or_else(|| unused.next());
+        rule.id = rule.id.take().filter(|id| !id.is_empty()).or_else(|| unused.next());
     }
     Ok(rules)
 }
@@ -342,10 +293,7 @@ fn rule(written: &LifecycleRule) -> S3Result<Rule> {
             ExpirationStatus::ENABLED => true,
             ExpirationStatus::DISABLED => false,
             _ => {
-                return Err(s3_error!(
-                    MalformedXML,
-                    "Status must be Enabled or Disabled."
-                ));
+                return Err(s3_error!(MalformedXML, "Status must be Enabled or Disabled."));
             }
         },
         filter: filter(written)?,
@@ -353,10 +301,7 @@ fn rule(written: &LifecycleRule) -> S3Result<Rule> {
     };
     if let Some(expiration) = &written.expiration {
         rule.removes_markers = expiration.expired_object_delete_marker == Some(true);
-        rule.expiry = match (
-            expiration.days,
-            expiration.date.as_ref().map(from_timestamp),
-        ) {
+        rule.expiry = match (expiration.days, expiration.date.as_ref().map(from_timestamp)) {
             (Some(days), None) => Some(Expiry::Days(positive("Days", days)?)),
             (None, Some(at)) if at.0.is_multiple_of(DAY.as_secs() * 1_000) => {
                 Some(Expiry::Date(at))
@@ -378,16 +323,11 @@ fn rule(written: &LifecycleRule) -> S3Result<Rule> {
         (rule.noncurrent_days, rule.kept_noncurrent) = (Some(days), kept);
     }
     if let Some(abort) = &written.abort_incomplete_multipart_upload {
-        rule.upload_days = Some(positive(
-            "DaysAfterInitiation",
-            abort.days_after_initiation.unwrap_or(0),
-        )?);
+        rule.upload_days =
+            Some(positive("DaysAfterInitiation", abort.days_after_initiation.unwrap_or(0))?);
     }
-    let is_by_prefix = rule.filter
-        == Filter {
-            prefix: rule.filter.prefix.clone(),
-            ..Filter::default()
-        };
+    let is_by_prefix =
+        rule.filter == Filter { prefix: rule.filter.prefix.clone(), ..Filter::default() };
     if !is_by_prefix && (rule.upload_days.is_some() || rule.removes_markers) {
         return Err(s3_error!(
             InvalidRequest,
@@ -399,28 +339,22 @@ fn rule(written: &LifecycleRule) -> S3Result<Rule> {
         || rule.upload_days.is_some()
     {
         true => Ok(rule),
-        false => Err(s3_error!(
-            InvalidRequest,
-            "At least one action needs to be specified in a rule."
-        )),
+        false => {
+            Err(s3_error!(InvalidRequest, "At least one action needs to be specified in a rule."))
+        }
     }
 }
 
 /// Days, and versions to keep. As in MinIO, a number of versions alone limits them whatever their age.
 fn noncurrent_limits(written: &NoncurrentVersionExpiration) -> S3Result<(u32, u32)> {
-    let kept = written
-        .newer_noncurrent_versions
-        .map(|n| positive("NewerNoncurrentVersions", n));
+    let kept = written.newer_noncurrent_versions.map(|n| positive("NewerNoncurrentVersions", n));
     match (written.noncurrent_days, kept.transpose()?) {
         (_, Some(kept)) if kept > KEPT_VERSIONS_MAX => Err(s3_error!(
             InvalidArgument,
             "NewerNoncurrentVersions can be at most {KEPT_VERSIONS_MAX}."
         )),
         (None, Some(kept)) => Ok((0, kept)),
-        (days, kept) => Ok((
-            positive("NoncurrentDays", days.unwrap_or(0))?,
-            kept.unwrap_or(0),
-        )),
+        (days, kept) => Ok((positive("NoncurrentDays", days.unwrap_or(0))?, kept.unwrap_or(0))),
     }
 }
 
@@ -443,30 +377,18 @@ fn filter(rule: &LifecycleRule) -> S3Result<Filter> {
     };
     let larger_than =
         size(outer.object_size_greater_than)?.max(size(and.object_size_greater_than)?);
-    let smaller_than = [
-        size(outer.object_size_less_than)?,
-        size(and.object_size_less_than)?,
-    ]
-    .into_iter()
-    .flatten()
-    .min();
+    let smaller_than = [size(outer.object_size_less_than)?, size(and.object_size_less_than)?]
+        .into_iter()
+        .flatten()
+        .min();
     if smaller_than.is_some_and(|most| most <= larger_than.unwrap_or(0)) {
         return Err(s3_error!(
             InvalidRequest,
             "ObjectSizeLessThan must be greater than ObjectSizeGreaterThan."
         ));
     }
-    let tags = outer
-        .tag
-        .into_iter()
-        .chain(and.tags.into_iter().flatten())
-        .collect();
-    Ok(Filter {
-        prefix,
-        tags: meta::tags_of(tags, meta::TAGS_MAX)?,
-        larger_than,
-        smaller_than,
-    })
+    let tags = outer.tag.into_iter().chain(and.tags.into_iter().flatten()).collect();
+    Ok(Filter { prefix, tags: meta::tags_of(tags, meta::TAGS_MAX)?, larger_than, smaller_than })
 }
 
 #[cfg(test)]
@@ -482,17 +404,12 @@ mod tests {
             "<Filter><And><Prefix>c</Prefix></And></Filter>",
         ];
         let written = filters.map(|filter| format!("<Rule><Status>Enabled</Status>{filter}<Expiration><Days>2</Days></Expiration></Rule>"));
-        let xml = format!(
-            "<LifecycleConfiguration>{}</LifecycleConfiguration>",
-            written.concat()
-        );
+        let xml = format!("<LifecycleConfiguration>{}</LifecycleConfiguration>", written.concat());
         let mut settings = BucketSettings::default();
         assert_eq!(rules(&settings), []);
         settings.documents.insert(DOCUMENT.to_owned(), xml.into());
-        let read: Vec<_> = rules(&settings)
-            .into_iter()
-            .map(|rule| (rule.filter.prefix, rule.expiry))
-            .collect();
+        let read: Vec<_> =
+            rules(&settings).into_iter().map(|rule| (rule.filter.prefix, rule.expiry)).collect();
         assert_eq!(
             read,
             ["a/", "", " b&", "c"].map(|prefix| (prefix.to_owned(), Some(Expiry::Days(2))))

@@ -33,11 +33,7 @@ pub(crate) async fn run(
         version_marker: version_marker.unwrap_or_default(),
         max_keys,
     };
-    let page = api
-        .engine
-        .list_versions(&request)
-        .await
-        .map_err(from_engine)?;
+    let page = api.engine.list_versions(&request).await.map_err(from_engine)?;
     let mut entries = listing::add_metadata(api, &req, &bucket, page.versions, true).await?;
     super::ownership::apply(&bucket, entries.iter_mut().map(|info| &mut info.owner));
     let (next_key, next_version) = match page.next {
@@ -60,12 +56,10 @@ pub(crate) async fn run(
     };
     // Clients rely on one order, by key and newest first: `mc undo` deletes the wrong versions without it.
     listing::response("ListVersionsResult", &summary, |writer| {
-        entries
-            .iter()
-            .try_for_each(|info| match info.delete_marker {
-                true => listing::entry(writer, "DeleteMarker", &marker(info, encoding), info),
-                false => listing::entry(writer, "Version", &version(info, encoding), info),
-            })
+        entries.iter().try_for_each(|info| match info.delete_marker {
+            true => listing::entry(writer, "DeleteMarker", &marker(info, encoding), info),
+            false => listing::entry(writer, "Version", &version(info, encoding), info),
+        })
     })
 }
 

@@ -26,10 +26,9 @@ impl Encoding {
         match requested.map(EncodingType::as_str) {
             None => Ok(Self(false)),
             Some(EncodingType::URL) => Ok(Self(true)),
-            Some(_) => Err(s3_error!(
-                InvalidArgument,
-                "Invalid Encoding Method specified in Request"
-            )),
+            Some(_) => {
+                Err(s3_error!(InvalidArgument, "Invalid Encoding Method specified in Request"))
+            }
         }
     }
 
@@ -39,11 +38,7 @@ impl Encoding {
     }
 
     pub(crate) fn text(self, key: &str) -> String {
-        if self.0 {
-            encode_path(key)
-        } else {
-            key.to_owned()
-        }
+        if self.0 { encode_path(key) } else { key.to_owned() }
     }
 }
 
@@ -58,9 +53,7 @@ pub(crate) fn page_size(requested: Option<i32>) -> S3Result<u32> {
 }
 
 pub(crate) fn prefixes(found: &[String], encoding: Encoding) -> Option<Vec<CommonPrefix>> {
-    let prefixes = found.iter().map(|p| CommonPrefix {
-        prefix: Some(encoding.text(p)),
-    });
+    let prefixes = found.iter().map(|p| CommonPrefix { prefix: Some(encoding.text(p)) });
     (!found.is_empty()).then(|| prefixes.collect())
 }
 
@@ -81,11 +74,7 @@ async fn page<T: Sync>(
         after,
         max_keys,
     };
-    let mut page = api
-        .engine
-        .list_objects(&request)
-        .await
-        .map_err(from_engine)?;
+    let mut page = api.engine.list_objects(&request).await.map_err(from_engine)?;
     page.objects = listing::add_metadata(api, req, &bucket, page.objects, false).await?;
     super::ownership::apply(&bucket, page.objects.iter_mut().map(|info| &mut info.owner));
     Ok(page)
@@ -98,12 +87,7 @@ fn contents(
     with_owner: bool,
 ) -> SerResult {
     page.objects.iter().try_for_each(|info| {
-        listing::entry(
-            writer,
-            "Contents",
-            &object(info, encoding, with_owner),
-            info,
-        )
+        listing::entry(writer, "Contents", &object(info, encoding, with_owner), info)
     })
 }
 
@@ -211,17 +195,10 @@ fn seal_token(after: &str) -> String {
 }
 
 fn open_token(token: &str) -> S3Result<String> {
-    let bytes = token
-        .strip_prefix("1.")
-        .and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
+    let bytes = token.strip_prefix("1.").and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
     bytes
         .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or_else(|| {
-            s3_error!(
-                InvalidArgument,
-                "The continuation token provided is incorrect"
-            )
-        })
+        .ok_or_else(|| s3_error!(InvalidArgument, "The continuation token provided is incorrect"))
 }
 
 #[cfg(test)]

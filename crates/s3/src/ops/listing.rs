@@ -42,10 +42,7 @@ pub(super) async fn add_metadata<T: Sync>(
         .into_iter()
         .map(|entry| with_metadata(api, &s3_caller, bucket, entry, by_version))
         .collect();
-    futures::stream::iter(lookups)
-        .buffered(LOOKUPS)
-        .try_collect()
-        .await
+    futures::stream::iter(lookups).buffered(LOOKUPS).try_collect().await
 }
 
 async fn with_metadata(
@@ -62,19 +59,12 @@ async fn with_metadata(
     };
     let resource = object_resource(bucket.name.as_str(), &entry.key);
     let context = s3_caller.context_of(version_id.as_ref());
-    let sees_metadata = s3_caller
-        .may(&api.gateway, get, &resource, &context)
-        .await?;
-    let sees_tags = s3_caller
-        .may(&api.gateway, get_tags, &resource, &context)
-        .await?;
+    let sees_metadata = s3_caller.may(&api.gateway, get, &resource, &context).await?;
+    let sees_tags = s3_caller.may(&api.gateway, get_tags, &resource, &context).await?;
     if entry.delete_marker || !(sees_metadata || sees_tags) {
         return Ok(entry);
     }
-    let request = GetRequest {
-        version_id,
-        ..GetRequest::new(bucket, names::key(&entry.key)?)
-    };
+    let request = GetRequest { version_id, ..GetRequest::new(bucket, names::key(&entry.key)?) };
     // The whole entry is replaced: the object may have been overwritten since it was listed.
     let mut found = match api.engine.head(&request).await {
         Ok(head) => head.info,
@@ -84,9 +74,7 @@ async fn with_metadata(
         Err(error) => return Err(from_engine(error)),
     };
     found.is_latest = entry.is_latest;
-    found
-        .headers
-        .retain(|(name, _)| name != crate::convert::sse::BUCKET_KEY);
+    found.headers.retain(|(name, _)| name != crate::convert::sse::BUCKET_KEY);
     if !sees_metadata {
         found.headers.clear();
         found.user_metadata.clear();
@@ -128,9 +116,8 @@ pub(super) fn entry(
             return Ok(());
         }
         let tags = info.tags.iter();
-        let tags: Vec<_> = tags
-            .map(|(key, value)| format!("{}={}", encode(key), encode(value)))
-            .collect();
+        let tags: Vec<_> =
+            tags.map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
         writer.content("UserTags", &tags.join("&"))
     })
 }
@@ -140,19 +127,12 @@ fn user_metadata(writer: &mut Writer<'_>, info: &ObjectInfo) -> SerResult {
         writer.content(name, value)?;
     }
     // The name becomes an element name, which allows fewer characters than a header name.
-    let fits = |name: &str| {
-        name.bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-    };
+    let fits = |name: &str| name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     for (name, value) in info.user_metadata.iter().filter(|(name, _)| fits(name)) {
         // MinIO's clients look names up in the spelling of Go's HTTP library.
         let mut element = "X-Amz-Meta-".to_owned();
         for c in name.chars() {
-            element.push(if element.ends_with('-') {
-                c.to_ascii_uppercase()
-            } else {
-                c
-            });
+            element.push(if element.ends_with('-') { c.to_ascii_uppercase() } else { c });
         }
         writer.content(&element, value)?;
     }

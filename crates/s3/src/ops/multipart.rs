@@ -26,10 +26,7 @@ pub(crate) async fn create(
     req: S3Request<CreateMultipartUploadInput>,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
     let s3_caller = S3Caller::of(&req)?;
-    let (tagging, class) = (
-        req.input.tagging.as_deref(),
-        req.input.storage_class.as_ref(),
-    );
+    let (tagging, class) = (req.input.tagging.as_deref(), req.input.storage_class.as_ref());
     let bucket = handle(api, &req.input.bucket).await?;
     let (target, canned) = ((&bucket, req.input.key.as_str()), req.input.acl.as_ref());
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
@@ -38,31 +35,15 @@ pub(crate) async fn create(
     let meta = meta::build(&req, tagging, class, owner)?;
     let input = req.input;
     object_lock::authorize_new(api, &s3_caller, (&input.bucket, &input.key), meta.lock).await?;
-    let checksum = checksum_of(
-        input.checksum_algorithm.as_ref(),
-        input.checksum_type.as_ref(),
-    )?;
+    let checksum = checksum_of(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
     let key = names::key(&input.key)?;
     check_conditions_early(api, &bucket, &key, &req.headers).await?;
-    let request = CreateUpload {
-        bucket: &bucket,
-        key,
-        meta,
-        checksum,
-    };
-    let upload = api
-        .engine
-        .create_upload(request)
-        .await
-        .map_err(from_engine)?;
+    let request = CreateUpload { bucket: &bucket, key, meta, checksum };
+    let upload = api.engine.create_upload(request).await.map_err(from_engine)?;
     // It exists whether or not this finds it.
-    let created = find_upload(&api.engine, &bucket, &names::key(&input.key)?, upload)
-        .await
-        .ok();
-    let headers = sse::response(
-        created.and_then(|upload| upload.encryption).as_ref(),
-        &req.headers,
-    );
+    let created = find_upload(&api.engine, &bucket, &names::key(&input.key)?, upload).await.ok();
+    let headers =
+        sse::response(created.and_then(|upload| upload.encryption).as_ref(), &req.headers);
     let output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: checksum.map(|(a, _)| ChecksumAlgorithm::from_static(s3_name(a))),
@@ -77,10 +58,7 @@ pub(crate) async fn create(
 /// The response headers for the encryption of the upload that [`crate::access`] has looked up.
 pub(super) fn encryption_headers<T>(req: &S3Request<T>) -> http::HeaderMap {
     let upload = req.extensions.get::<UploadEntry>();
-    sse::response(
-        upload.and_then(|upload| upload.encryption.as_ref()),
-        &req.headers,
-    )
+    sse::response(upload.and_then(|upload| upload.encryption.as_ref()), &req.headers)
 }
 
 /// MinIO's clients send `If-Match` and `If-None-Match` when they start an upload. They are evaluated
@@ -115,13 +93,7 @@ pub(crate) async fn find_upload(
     key: &ObjectKey,
     upload: UploadId,
 ) -> Result<UploadEntry, Error> {
-    let request = ListParts {
-        bucket,
-        key: key.clone(),
-        upload,
-        after: 0,
-        max_parts: 0,
-    };
+    let request = ListParts { bucket, key: key.clone(), upload, after: 0, max_parts: 0 };
     Ok(engine.list_parts(&request).await?.upload)
 }
 
@@ -151,11 +123,7 @@ fn checksum_of(
             ));
         }
     };
-    let is_possible = if full {
-        !is_sha
-    } else {
-        algorithm != Algorithm::Crc64Nvme
-    };
+    let is_possible = if full { !is_sha } else { algorithm != Algorithm::Crc64Nvme };
     if !is_possible {
         return Err(s3_error!(
             InvalidRequest,
@@ -179,11 +147,8 @@ pub(crate) async fn upload_part(
 ) -> S3Result<S3Response<UploadPartOutput>> {
     let s3_caller = S3Caller::of(&req)?;
     let bucket = handle(api, &req.input.bucket).await?;
-    let checks = body::checks(
-        &req,
-        req.input.content_md5.as_ref(),
-        req.input.checksum_algorithm.as_ref(),
-    )?;
+    let checks =
+        body::checks(&req, req.input.content_md5.as_ref(), req.input.checksum_algorithm.as_ref())?;
     let request = PutPart {
         bucket: &bucket,
         key: names::key(&req.input.key)?,
@@ -196,16 +161,10 @@ pub(crate) async fn upload_part(
     let sent = body::stream(req.input.body.take());
     let place = (req.input.bucket.as_str(), req.input.key.as_str());
     let stream = body::watched(&api.gateway, &s3_caller, place, sent);
-    let done = api
-        .engine
-        .put_part(request, stream)
-        .await
-        .map_err(from_engine)?;
+    let done = api.engine.put_part(request, stream).await.map_err(from_engine)?;
     metrics::counter!("lakeport_s3_bytes_total", "direction" => "in").increment(done.size);
-    let mut output = UploadPartOutput {
-        e_tag: Some(etag(&done.etag)),
-        ..UploadPartOutput::default()
-    };
+    let mut output =
+        UploadPartOutput { e_tag: Some(etag(&done.etag)), ..UploadPartOutput::default() };
     fill_checksums!(output, &done.checksums);
     Ok(S3Response::with_headers(output, encryption_headers(&req)))
 }
@@ -224,15 +183,9 @@ pub(crate) async fn abort(
             return Err(s3_error!(PreconditionFailed));
         }
     }
-    api.engine
-        .abort_upload(&bucket, &key, upload)
-        .await
-        .map_err(from_engine)?;
+    api.engine.abort_upload(&bucket, &key, upload).await.map_err(from_engine)?;
     let output = AbortMultipartUploadOutput::default();
-    Ok(S3Response::with_status(
-        output,
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }
 
 pub(crate) async fn list_parts(
@@ -253,9 +206,7 @@ pub(crate) async fn list_parts(
     };
     let page = api.engine.list_parts(&request).await.map_err(from_engine)?;
     let upload = &page.upload;
-    let next = page
-        .next_after
-        .or_else(|| page.parts.last().map(|p| p.number));
+    let next = page.next_after.or_else(|| page.parts.last().map(|p| p.number));
     Ok(S3Response::new(ListPartsOutput {
         bucket: Some(input.bucket),
         checksum_algorithm: upload
@@ -289,10 +240,7 @@ fn part(entry: &PartEntry) -> Part {
 }
 
 fn initiator(name: &str) -> Initiator {
-    Initiator {
-        display_name: Some(name.to_owned()),
-        id: Some(name.to_owned()),
-    }
+    Initiator { display_name: Some(name.to_owned()), id: Some(name.to_owned()) }
 }
 
 fn storage_class_or_standard(class: &str) -> Option<StorageClass> {
@@ -316,11 +264,7 @@ pub(crate) async fn list_uploads(
         upload_marker: marker.map(names::upload).transpose()?.map(UploadId),
         max_uploads,
     };
-    let page = api
-        .engine
-        .list_uploads(&request)
-        .await
-        .map_err(from_engine)?;
+    let page = api.engine.list_uploads(&request).await.map_err(from_engine)?;
     let is_truncated = page.next.is_some();
     let (next_key, next_upload) = match page.next {
         Some((key, upload)) => (Some(key), upload),
@@ -339,10 +283,7 @@ pub(crate) async fn list_uploads(
         prefix: Some(encoding.text(input.prefix.as_deref().unwrap_or_default())),
         upload_id_marker: input.upload_id_marker,
         uploads: Some(
-            page.uploads
-                .into_iter()
-                .map(|u| upload_entry(&bucket, u, encoding))
-                .collect(),
+            page.uploads.into_iter().map(|u| upload_entry(&bucket, u, encoding)).collect(),
         ),
         ..ListMultipartUploadsOutput::default()
     }))
@@ -369,17 +310,14 @@ mod tests {
 
     #[test]
     fn checksum_kinds() {
-        let check =
-            |algorithm: Option<&str>, kind: Option<&str>, expected: Option<Option<bool>>| {
-                let algorithm = algorithm.map(|a| ChecksumAlgorithm::from(a.to_owned()));
-                let kind = kind.map(|k| ChecksumType::from(k.to_owned()));
-                let got = checksum_of(algorithm.as_ref(), kind.as_ref()).ok();
-                assert_eq!(
-                    got.map(|c| c.map(|(_, full)| full)),
-                    expected,
-                    "{algorithm:?} {kind:?}"
-                );
-            };
+        let check = |algorithm: Option<&str>,
+                     kind: Option<&str>,
+                     expected: Option<Option<bool>>| {
+            let algorithm = algorithm.map(|a| ChecksumAlgorithm::from(a.to_owned()));
+            let kind = kind.map(|k| ChecksumType::from(k.to_owned()));
+            let got = checksum_of(algorithm.as_ref(), kind.as_ref()).ok();
+            assert_eq!(got.map(|c| c.map(|(_, full)| full)), expected, "{algorithm:?} {kind:?}");
+        };
         check(None, None, Some(None));
         check(Some("CRC32"), None, Some(Some(false)));
         check(Some("CRC64NVME"), None, Some(Some(true)));

@@ -36,14 +36,10 @@ pub(crate) async fn get(
     api: &Operations,
     req: S3Request<GetBucketNotificationConfigurationInput>,
 ) -> S3Result<S3Response<GetBucketNotificationConfigurationOutput>> {
-    let stored = settings(api, &req.input.bucket)
-        .await?
-        .documents
-        .get(NOTIFICATION_DOCUMENT)
-        .cloned();
-    let stored = stored
-        .map(|xml| Document(xml).parse::<NotificationConfiguration>())
-        .transpose()?;
+    let stored =
+        settings(api, &req.input.bucket).await?.documents.get(NOTIFICATION_DOCUMENT).cloned();
+    let stored =
+        stored.map(|xml| Document(xml).parse::<NotificationConfiguration>()).transpose()?;
     Ok(S3Response::new(GetBucketNotificationConfigurationOutput {
         queue_configurations: stored.and_then(|stored| stored.queue_configurations),
         ..Default::default()
@@ -66,11 +62,7 @@ pub(crate) async fn put(
     }
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
     require_change_log(&api.engine).await?;
-    let view = api
-        .gateway
-        .metadata()
-        .control(Freshness::Linearizable)
-        .await;
+    let view = api.gateway.metadata().control(Freshness::Linearizable).await;
     let (view, mut rules) = (view.map_err(|error| from_engine(error.into()))?, Vec::new());
     let too_large = || {
         s3_error!(
@@ -129,31 +121,22 @@ fn rule_of(view: &ControlView, queue: &QueueConfiguration) -> S3Result<Notificat
         ..NotificationRule::default()
     };
     if rule.id.len() > ID_BYTES_MAX {
-        return Err(s3_error!(
-            InvalidArgument,
-            "The Id of a rule may have {ID_BYTES_MAX} bytes."
-        ));
+        return Err(s3_error!(InvalidArgument, "The Id of a rule may have {ID_BYTES_MAX} bytes."));
     }
-    let filters = queue
-        .filter
-        .as_ref()
-        .and_then(|filter| filter.key.as_ref()?.filter_rules.as_ref());
+    let filters =
+        queue.filter.as_ref().and_then(|filter| filter.key.as_ref()?.filter_rules.as_ref());
     for filter in filters.into_iter().flatten() {
-        let place = match filter
-            .name
-            .as_ref()
-            .map(|name| name.as_str().to_ascii_lowercase())
-            .as_deref()
-        {
-            Some("prefix") if rule.prefix.is_empty() => &mut rule.prefix,
-            Some("suffix") if rule.suffix.is_empty() => &mut rule.suffix,
-            _ => {
-                return Err(s3_error!(
-                    InvalidArgument,
-                    "A filter may have one rule named prefix and one named suffix."
-                ));
-            }
-        };
+        let place =
+            match filter.name.as_ref().map(|name| name.as_str().to_ascii_lowercase()).as_deref() {
+                Some("prefix") if rule.prefix.is_empty() => &mut rule.prefix,
+                Some("suffix") if rule.suffix.is_empty() => &mut rule.suffix,
+                _ => {
+                    return Err(s3_error!(
+                        InvalidArgument,
+                        "A filter may have one rule named prefix and one named suffix."
+                    ));
+                }
+            };
         *place = filter.value.clone().unwrap_or_default();
     }
     Ok(rule)

@@ -27,16 +27,13 @@ pub(crate) async fn get_configuration(
     api: &Operations,
     req: S3Request<GetObjectLockConfigurationInput>,
 ) -> S3Result<S3Response<GetObjectLockConfigurationOutput>> {
-    let stored = settings(api, &req.input.bucket)
-        .await?
-        .object_lock
-        .ok_or_else(|| {
-            custom(
-                "ObjectLockConfigurationNotFoundError",
-                404,
-                "Object Lock configuration does not exist for this bucket".to_owned(),
-            )
-        })?;
+    let stored = settings(api, &req.input.bucket).await?.object_lock.ok_or_else(|| {
+        custom(
+            "ObjectLockConfigurationNotFoundError",
+            404,
+            "Object Lock configuration does not exist for this bucket".to_owned(),
+        )
+    })?;
     let period = |n: u32| i32::try_from(n).ok().filter(|n| *n > 0);
     let rule = lock::mode_name(stored.mode()).map(|mode| ObjectLockRule {
         default_retention: Some(DefaultRetention {
@@ -47,10 +44,7 @@ pub(crate) async fn get_configuration(
     });
     let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
     Ok(S3Response::new(GetObjectLockConfigurationOutput {
-        object_lock_configuration: Some(ObjectLockConfiguration {
-            object_lock_enabled,
-            rule,
-        }),
+        object_lock_configuration: Some(ObjectLockConfiguration { object_lock_enabled, rule }),
     }))
 }
 
@@ -63,9 +57,7 @@ pub(crate) async fn put_configuration(
         "ObjectLockConfiguration ObjectLockEnabled Rule DefaultRetention Mode Days Years",
     )?;
     let wanted = req.input.object_lock_configuration.unwrap_or_default();
-    if wanted
-        .object_lock_enabled
-        .is_none_or(|status| status.as_str() != ObjectLockEnabled::ENABLED)
+    if wanted.object_lock_enabled.is_none_or(|status| status.as_str() != ObjectLockEnabled::ENABLED)
     {
         return Err(s3_error!(
             MalformedXML,
@@ -76,20 +68,13 @@ pub(crate) async fn put_configuration(
         .rule
         .map(|rule| default_retention(&rule.default_retention.unwrap_or_default()))
         .transpose()?;
-    configure(
-        api,
-        &req.input.bucket,
-        SettingsChange::ObjectLock(default.unwrap_or_default()),
-    )
-    .await?;
+    configure(api, &req.input.bucket, SettingsChange::ObjectLock(default.unwrap_or_default()))
+        .await?;
     Ok(S3Response::new(PutObjectLockConfigurationOutput::default()))
 }
 
 fn default_retention(wanted: &DefaultRetention) -> S3Result<LockConfiguration> {
-    let mode = wanted
-        .mode
-        .as_ref()
-        .and_then(|mode| lock::parse_mode(mode.as_str()));
+    let mode = wanted.mode.as_ref().and_then(|mode| lock::parse_mode(mode.as_str()));
     let mode =
         mode.ok_or_else(|| s3_error!(MalformedXML, "Mode must be GOVERNANCE or COMPLIANCE."))?;
     let period = |n: i32, most: u32| {
@@ -105,17 +90,10 @@ fn default_retention(wanted: &DefaultRetention) -> S3Result<LockConfiguration> {
         (Some(days), None) => (period(days, DAYS_MAX)?, 0),
         (None, Some(years)) => (0, period(years, YEARS_MAX)?),
         _ => {
-            return Err(s3_error!(
-                MalformedXML,
-                "A default retention has either Days or Years."
-            ));
+            return Err(s3_error!(MalformedXML, "A default retention has either Days or Years."));
         }
     };
-    Ok(LockConfiguration {
-        mode: mode.into(),
-        days,
-        years,
-    })
+    Ok(LockConfiguration { mode: mode.into(), days, years })
 }
 
 async fn read(
@@ -124,23 +102,13 @@ async fn read(
     key: &str,
     version: Option<&String>,
 ) -> S3Result<ObjectLock> {
-    settings(api, bucket)
-        .await?
-        .object_lock
-        .ok_or_else(|| from_engine(Error::LOCK_NOT_ENABLED))?;
+    settings(api, bucket).await?.object_lock.ok_or_else(|| from_engine(Error::LOCK_NOT_ENABLED))?;
     let bucket = handle(api, bucket).await?;
     let request = GetRequest {
         version_id: names::version(version),
         ..GetRequest::new(&bucket, names::key(key)?)
     };
-    Ok(api
-        .engine
-        .head(&request)
-        .await
-        .map_err(from_engine)?
-        .info
-        .lock
-        .unwrap_or_default())
+    Ok(api.engine.head(&request).await.map_err(from_engine)?.info.lock.unwrap_or_default())
 }
 
 async fn write(
@@ -149,11 +117,8 @@ async fn write(
     lock: ObjectLock,
     bypass: bool,
 ) -> S3Result<()> {
-    let (bucket, key, version) = (
-        handle(api, bucket).await?,
-        names::key(key)?,
-        names::version(version),
-    );
+    let (bucket, key, version) =
+        (handle(api, bucket).await?, names::key(key)?, names::version(version));
     let mut change = LockChange {
         bucket: bucket.name.to_string(),
         bucket_id: bucket.id.0,
@@ -165,9 +130,7 @@ async fn write(
     };
     audit::lock(change.clone());
     audit::before_change().await;
-    let set = api
-        .engine
-        .set_object_lock(&bucket, &key, version.as_deref(), lock, bypass);
+    let set = api.engine.set_object_lock(&bucket, &key, version.as_deref(), lock, bypass);
     change.version_id = Some(set.await.map_err(from_engine)?);
     audit::lock(change);
     Ok(())
@@ -185,33 +148,23 @@ pub(crate) async fn get_retention(
     api: &Operations,
     req: S3Request<GetObjectRetentionInput>,
 ) -> S3Result<S3Response<GetObjectRetentionOutput>> {
-    let stored = read(
-        api,
-        &req.input.bucket,
-        &req.input.key,
-        req.input.version_id.as_ref(),
-    )
-    .await?;
+    let stored =
+        read(api, &req.input.bucket, &req.input.key, req.input.version_id.as_ref()).await?;
     let retention = ObjectLockRetention {
         mode: Some(ObjectLockRetentionMode::from_static(
             lock::mode_name(stored.mode()).ok_or_else(no_lock)?,
         )),
         retain_until_date: Some(timestamp(TimestampMs(stored.retain_until_ms))),
     };
-    Ok(S3Response::new(GetObjectRetentionOutput {
-        retention: Some(retention),
-    }))
+    Ok(S3Response::new(GetObjectRetentionOutput { retention: Some(retention) }))
 }
 
 /// The retention of a PutObjectRetention. One without mode and date removes it.
 pub(crate) fn requested_retention(document: Option<&Document>) -> S3Result<ObjectLock> {
     Document::check_elements(document, "Retention Mode RetainUntilDate")?;
     let wanted: ObjectLockRetention = document.ok_or_else(|| s3_error!(MalformedXML))?.parse()?;
-    let mode = wanted
-        .mode
-        .as_ref()
-        .map(ObjectLockRetentionMode::as_str)
-        .filter(|mode| !mode.is_empty());
+    let mode =
+        wanted.mode.as_ref().map(ObjectLockRetentionMode::as_str).filter(|mode| !mode.is_empty());
     match (mode.map(lock::parse_mode), wanted.retain_until_date) {
         (None, None) => Ok(ObjectLock::default()),
         (Some(Some(mode)), Some(until)) => Ok(ObjectLock {
@@ -234,21 +187,10 @@ pub(crate) async fn put_retention(
     let wanted = requested_retention(req.extensions.get())?;
     check_future(&s3_caller, &wanted)?;
     let object = object_resource(&input.bucket, &input.key);
-    let bypass = bypasses(
-        api,
-        &s3_caller,
-        input.bypass_governance_retention,
-        &object,
-        &s3_caller.context,
-    )
-    .await?;
-    write(
-        api,
-        (&input.bucket, &input.key, input.version_id.as_ref()),
-        wanted,
-        bypass,
-    )
-    .await?;
+    let bypass =
+        bypasses(api, &s3_caller, input.bypass_governance_retention, &object, &s3_caller.context)
+            .await?;
+    write(api, (&input.bucket, &input.key, input.version_id.as_ref()), wanted, bypass).await?;
     Ok(S3Response::new(PutObjectRetentionOutput::default()))
 }
 
@@ -256,34 +198,22 @@ pub(crate) async fn get_hold(
     api: &Operations,
     req: S3Request<GetObjectLegalHoldInput>,
 ) -> S3Result<S3Response<GetObjectLegalHoldOutput>> {
-    let stored = read(
-        api,
-        &req.input.bucket,
-        &req.input.key,
-        req.input.version_id.as_ref(),
-    )
-    .await?;
+    let stored =
+        read(api, &req.input.bucket, &req.input.key, req.input.version_id.as_ref()).await?;
     let status = ObjectLockLegalHoldStatus::from_static(
         lock::hold_name(stored.legal_hold()).ok_or_else(no_lock)?,
     );
     Ok(S3Response::new(GetObjectLegalHoldOutput {
-        legal_hold: Some(ObjectLockLegalHold {
-            status: Some(status),
-        }),
+        legal_hold: Some(ObjectLockLegalHold { status: Some(status) }),
     }))
 }
 
 /// The legal hold of a PutObjectLegalHold.
 pub(crate) fn requested_hold(document: Option<&Document>) -> S3Result<ObjectLock> {
     let wanted: ObjectLockLegalHold = document.ok_or_else(|| s3_error!(MalformedXML))?.parse()?;
-    let hold = wanted
-        .status
-        .and_then(|status| lock::parse_hold(status.as_str()));
+    let hold = wanted.status.and_then(|status| lock::parse_hold(status.as_str()));
     let hold = hold.ok_or_else(|| s3_error!(MalformedXML, "Status must be ON or OFF."))?;
-    Ok(ObjectLock {
-        legal_hold: hold.into(),
-        ..ObjectLock::default()
-    })
+    Ok(ObjectLock { legal_hold: hold.into(), ..ObjectLock::default() })
 }
 
 pub(crate) async fn put_hold(
@@ -291,13 +221,7 @@ pub(crate) async fn put_hold(
     req: S3Request<PutObjectLegalHoldInput>,
 ) -> S3Result<S3Response<PutObjectLegalHoldOutput>> {
     let (wanted, input) = (requested_hold(req.extensions.get())?, &req.input);
-    write(
-        api,
-        (&input.bucket, &input.key, input.version_id.as_ref()),
-        wanted,
-        false,
-    )
-    .await?;
+    write(api, (&input.bucket, &input.key, input.version_id.as_ref()), wanted, false).await?;
     Ok(S3Response::new(PutObjectLegalHoldOutput::default()))
 }
 
@@ -306,10 +230,7 @@ fn check_future(s3_caller: &S3Caller, wanted: &ObjectLock) -> S3Result<()> {
         || wanted.is_retained(s3_caller.context.now_ms)
     {
         true => Ok(()),
-        false => Err(s3_error!(
-            InvalidArgument,
-            "The retain until date must be in the future."
-        )),
+        false => Err(s3_error!(InvalidArgument, "The retain until date must be in the future.")),
     }
 }
 
@@ -374,11 +295,7 @@ pub(crate) async fn show(
         lock::set_retention(headers, &stored);
     }
     if may(Action::GetObjectLegalHold).await? {
-        set(
-            headers,
-            lock::LEGAL_HOLD,
-            lock::hold_name(stored.legal_hold()),
-        );
+        set(headers, lock::LEGAL_HOLD, lock::hold_name(stored.legal_hold()));
     }
     Ok(())
 }

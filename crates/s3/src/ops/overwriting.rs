@@ -53,14 +53,7 @@ impl<'a> Overwriting<'a> {
             .map_err(from_denied)?;
         let key = names::key(key)?;
         let keeps = keeps || (!own.if_none_match_any && is_protected(api, bucket, &key).await?);
-        Ok(Self {
-            api,
-            s3_caller,
-            bucket,
-            key,
-            own,
-            keeps,
-        })
+        Ok(Self { api, s3_caller, bucket, key, own, keeps })
     }
 
     /// What the first try is held to.
@@ -151,10 +144,8 @@ impl<'a> Overwriting<'a> {
         };
         let is_same = |there: &ObjectInfo| there.etag == source.etag && there.size == source.size;
         request.precondition = self.over_same(error, is_same).await?;
-        request.source.conditions = just(
-            vec![source.etag.clone()],
-            request.source.conditions.customer_key.take(),
-        );
+        request.source.conditions =
+            just(vec![source.etag.clone()], request.source.conditions.customer_key.take());
         let copied = self.api.engine.copy(&request).await;
         copied.map_err(from_second)
     }
@@ -205,19 +196,14 @@ impl<'a> Overwriting<'a> {
         if !is_same(&there) {
             return Err(self.refusal().await);
         }
-        Ok(Precondition {
-            if_match: vec![there.etag],
-            if_match_any: false,
-            ..own.clone()
-        })
+        Ok(Precondition { if_match: vec![there.etag], if_match_any: false, ..own.clone() })
     }
 
     /// That the object has to stay; unless its table has gone a moment ago.
     async fn refusal(&self) -> S3Error {
         let protection = &self.api.protection;
-        if let Err(protected) = protection
-            .check_key(self.bucket.name.as_str(), self.key.as_str())
-            .await
+        if let Err(protected) =
+            protection.check_key(self.bucket.name.as_str(), self.key.as_str()).await
         {
             return from_protected(protected);
         }
@@ -233,11 +219,7 @@ impl<'a> Overwriting<'a> {
 /// look at the log, and covers a file that is written and committed before this write ends.
 async fn is_protected(api: &Operations, bucket: &BucketHandle, key: &ObjectKey) -> S3Result<bool> {
     let (protection, name) = (&api.protection, bucket.name.as_str());
-    if !protection
-        .covers(name, key.as_str())
-        .await
-        .map_err(from_protected)?
-    {
+    if !protection.covers(name, key.as_str()).await.map_err(from_protected)? {
         return Ok(false);
     }
     match api.engine.head(&GetRequest::new(bucket, key.clone())).await {
@@ -288,11 +270,7 @@ fn etag_of(parts: &[NamedPart]) -> String {
 }
 
 fn just(etags: Vec<String>, customer_key: Option<CustomerKey>) -> ReadConditions {
-    ReadConditions {
-        customer_key,
-        if_match: Some(EtagSet::Of(etags)),
-        ..ReadConditions::default()
-    }
+    ReadConditions { customer_key, if_match: Some(EtagSet::Of(etags)), ..ReadConditions::default() }
 }
 
 /// The error of a second try, which rests on an object that was there a moment ago.

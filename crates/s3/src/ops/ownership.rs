@@ -27,11 +27,7 @@ fn stored(settings: &BucketSettings) -> Option<&'static str> {
 
 pub(super) fn validated(wanted: &ObjectOwnership) -> S3Result<&'static str> {
     known(wanted.as_str().as_bytes()).ok_or_else(|| {
-        s3_error!(
-            InvalidArgument,
-            "ObjectOwnership must be one of {}.",
-            VALUES.join(", ")
-        )
+        s3_error!(InvalidArgument, "ObjectOwnership must be one of {}.", VALUES.join(", "))
     })
 }
 
@@ -83,14 +79,10 @@ pub(crate) async fn get(
     req: S3Request<GetBucketOwnershipControlsInput>,
 ) -> S3Result<S3Response<GetBucketOwnershipControlsOutput>> {
     let value = stored(&settings(api, &req.input.bucket).await?).ok_or_else(|| {
-        s3_error!(
-            OwnershipControlsNotFoundError,
-            "The bucket ownership controls were not found"
-        )
+        s3_error!(OwnershipControlsNotFoundError, "The bucket ownership controls were not found")
     })?;
-    let rules = vec![OwnershipControlsRule {
-        object_ownership: ObjectOwnership::from_static(value),
-    }];
+    let rules =
+        vec![OwnershipControlsRule { object_ownership: ObjectOwnership::from_static(value) }];
     Ok(S3Response::new(GetBucketOwnershipControlsOutput {
         ownership_controls: Some(OwnershipControls { rules }),
     }))
@@ -100,15 +92,9 @@ pub(crate) async fn put(
     api: &Operations,
     req: S3Request<PutBucketOwnershipControlsInput>,
 ) -> S3Result<S3Response<PutBucketOwnershipControlsOutput>> {
-    Document::check_elements(
-        req.extensions.get(),
-        "OwnershipControls Rule ObjectOwnership",
-    )?;
+    Document::check_elements(req.extensions.get(), "OwnershipControls Rule ObjectOwnership")?;
     let [rule] = &req.input.ownership_controls.rules[..] else {
-        return Err(s3_error!(
-            MalformedXML,
-            "Ownership controls must have one rule."
-        ));
+        return Err(s3_error!(MalformedXML, "Ownership controls must have one rule."));
     };
     let value = validated(&rule.object_ownership)?;
     require_protection_level(api).await?;

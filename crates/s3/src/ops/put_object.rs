@@ -23,15 +23,9 @@ pub(crate) async fn run(
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
     let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let owner = super::import::owner(origin.as_ref(), owner);
-    let checks = body::checks(
-        &req,
-        req.input.content_md5.as_ref(),
-        req.input.checksum_algorithm.as_ref(),
-    )?;
-    let (tagging, class) = (
-        req.input.tagging.as_deref(),
-        req.input.storage_class.as_ref(),
-    );
+    let checks =
+        body::checks(&req, req.input.content_md5.as_ref(), req.input.checksum_algorithm.as_ref())?;
+    let (tagging, class) = (req.input.tagging.as_deref(), req.input.storage_class.as_ref());
     let meta = meta::build(&req, tagging, class, owner)?;
     let place = (req.input.bucket.as_str(), req.input.key.as_str());
     object_lock::authorize_new(api, &s3_caller, place, meta.lock).await?;
@@ -42,10 +36,7 @@ pub(crate) async fn run(
             "Archives are not extracted on the server (snowball-auto-extract). Upload each file as an object."
         ));
     }
-    let own = conditions::write(
-        req.input.if_match.as_ref(),
-        req.input.if_none_match.as_ref(),
-    );
+    let own = conditions::write(req.input.if_match.as_ref(), req.input.if_none_match.as_ref());
     let over = Overwriting::of(api, &s3_caller, &bucket, &req.input.key, own).await?;
     let request = PutRequest {
         bucket: &bucket,
@@ -60,9 +51,7 @@ pub(crate) async fn run(
     let sent = body::watched(&api.gateway, &s3_caller, place, sent);
     let (stream, content) = over.noted(sent);
     let is_import = origin.is_some();
-    let put = api
-        .engine
-        .put_from(request, stream, Exemption::None, origin);
+    let put = api.engine.put_from(request, stream, Exemption::None, origin);
     let done = match put.await {
         Ok(done) => done,
         Err(error) if is_import => return Err(crate::error::from_engine(error)),
@@ -82,15 +71,8 @@ pub(crate) async fn run(
     };
     fill_checksums!(output, &done.checksums);
     metrics::counter!("lakeport_s3_bytes_total", "direction" => "in").increment(done.size);
-    tracing::trace!(
-        size = signed(done.size),
-        replayed = done.replayed,
-        "object written"
-    );
-    Ok(S3Response::with_headers(
-        output,
-        sse::response(done.encryption.as_ref(), &req.headers),
-    ))
+    tracing::trace!(size = signed(done.size), replayed = done.replayed, "object written");
+    Ok(S3Response::with_headers(output, sse::response(done.encryption.as_ref(), &req.headers)))
 }
 
 /// Uploads by HTML form, which [`crate::form`] turns into PutObject before they get here.
@@ -98,20 +80,15 @@ pub(crate) async fn by_form(
     _: &Operations,
     _: S3Request<PostObjectInput>,
 ) -> S3Result<S3Response<PostObjectOutput>> {
-    Err(s3_error!(
-        MalformedPOSTRequest,
-        "Send the form as multipart/form-data."
-    ))
+    Err(s3_error!(MalformedPOSTRequest, "Send the form as multipart/form-data."))
 }
 
 /// Names the attempt a request belongs to, if the client does.
 pub(crate) fn retry_token<T>(req: &S3Request<T>, principal: &str) -> Option<RetryToken> {
     let id = req.headers.get("amz-sdk-invocation-id")?.to_str().ok()?;
     // A UUID; anything much longer is not one.
-    (!id.is_empty() && id.len() <= 64).then(|| RetryToken {
-        principal: principal.to_owned(),
-        invocation_id: id.to_owned(),
-    })
+    (!id.is_empty() && id.len() <= 64)
+        .then(|| RetryToken { principal: principal.to_owned(), invocation_id: id.to_owned() })
 }
 
 /// Checks a new object's ACL and encryption against the settings of its bucket, and returns its owner.

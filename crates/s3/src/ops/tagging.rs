@@ -21,11 +21,7 @@ pub(crate) async fn get_object(
     let bucket = handle(api, &input.bucket).await?;
     let version = names::version(input.version_id.as_ref());
     let key = names::key(&input.key)?;
-    let found = api
-        .engine
-        .tags(&bucket, &key, version.as_deref())
-        .await
-        .map_err(from_engine)?;
+    let found = api.engine.tags(&bucket, &key, version.as_deref()).await.map_err(from_engine)?;
     Ok(S3Response::new(GetObjectTaggingOutput {
         tag_set: meta::to_tags(&found.tags),
         version_id: rendered(found.version_id),
@@ -38,17 +34,8 @@ pub(crate) async fn put_object(
 ) -> S3Result<S3Response<PutObjectTaggingOutput>> {
     let input = req.input;
     let tags = meta::tags_of(input.tagging.tag_set, OBJECT_TAGS_MAX)?;
-    let version = set(
-        api,
-        &input.bucket,
-        &input.key,
-        input.version_id.as_ref(),
-        &tags,
-    )
-    .await?;
-    Ok(S3Response::new(PutObjectTaggingOutput {
-        version_id: rendered(version),
-    }))
+    let version = set(api, &input.bucket, &input.key, input.version_id.as_ref(), &tags).await?;
+    Ok(S3Response::new(PutObjectTaggingOutput { version_id: rendered(version) }))
 }
 
 pub(crate) async fn delete_object(
@@ -56,21 +43,9 @@ pub(crate) async fn delete_object(
     req: S3Request<DeleteObjectTaggingInput>,
 ) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
     let input = req.input;
-    let version = set(
-        api,
-        &input.bucket,
-        &input.key,
-        input.version_id.as_ref(),
-        &[],
-    )
-    .await?;
-    let output = DeleteObjectTaggingOutput {
-        version_id: rendered(version),
-    };
-    Ok(S3Response::with_status(
-        output,
-        http::StatusCode::NO_CONTENT,
-    ))
+    let version = set(api, &input.bucket, &input.key, input.version_id.as_ref(), &[]).await?;
+    let output = DeleteObjectTaggingOutput { version_id: rendered(version) };
+    Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }
 
 async fn set(
@@ -83,10 +58,7 @@ async fn set(
     let bucket = handle(api, bucket).await?;
     let version = names::version(version);
     let key = names::key(key)?;
-    api.engine
-        .set_tags(&bucket, &key, version.as_deref(), tags)
-        .await
-        .map_err(from_engine)
+    api.engine.set_tags(&bucket, &key, version.as_deref(), tags).await.map_err(from_engine)
 }
 
 fn rendered(version: String) -> Option<String> {
@@ -98,20 +70,14 @@ pub(crate) async fn get_bucket(
     req: S3Request<GetBucketTaggingInput>,
 ) -> S3Result<S3Response<GetBucketTaggingOutput>> {
     let bucket = handle(api, &req.input.bucket).await?;
-    let settings = api
-        .engine
-        .bucket_settings(&bucket)
-        .await
-        .map_err(from_engine)?;
+    let settings = api.engine.bucket_settings(&bucket).await.map_err(from_engine)?;
     if settings.tags.is_empty() {
         let code = S3ErrorCode::Custom("NoSuchTagSet".into());
         let mut error = S3Error::with_message(code, "The TagSet does not exist");
         error.set_status_code(http::StatusCode::NOT_FOUND);
         return Err(error);
     }
-    Ok(S3Response::new(GetBucketTaggingOutput {
-        tag_set: meta::to_tags(&settings.tags),
-    }))
+    Ok(S3Response::new(GetBucketTaggingOutput { tag_set: meta::to_tags(&settings.tags) }))
 }
 
 pub(crate) async fn put_bucket(
@@ -120,10 +86,7 @@ pub(crate) async fn put_bucket(
 ) -> S3Result<S3Response<PutBucketTaggingOutput>> {
     let tags = meta::tags_of(req.input.tagging.tag_set, BUCKET_TAGS_MAX)?;
     set_bucket(api, &req.input.bucket, tags).await?;
-    Ok(S3Response::with_status(
-        PutBucketTaggingOutput {},
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(PutBucketTaggingOutput {}, http::StatusCode::NO_CONTENT))
 }
 
 pub(crate) async fn delete_bucket(
@@ -131,10 +94,7 @@ pub(crate) async fn delete_bucket(
     req: S3Request<DeleteBucketTaggingInput>,
 ) -> S3Result<S3Response<DeleteBucketTaggingOutput>> {
     set_bucket(api, &req.input.bucket, Vec::new()).await?;
-    Ok(S3Response::with_status(
-        DeleteBucketTaggingOutput {},
-        http::StatusCode::NO_CONTENT,
-    ))
+    Ok(S3Response::with_status(DeleteBucketTaggingOutput {}, http::StatusCode::NO_CONTENT))
 }
 
 async fn set_bucket(api: &Operations, bucket: &str, tags: Vec<(String, String)>) -> S3Result<()> {

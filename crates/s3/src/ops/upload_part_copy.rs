@@ -35,11 +35,7 @@ pub(crate) async fn run(
                 sse::source_key(&req.headers)?,
             ),
         },
-        range: input
-            .copy_source_range
-            .as_deref()
-            .map(copy_range)
-            .transpose()?,
+        range: input.copy_source_range.as_deref().map(copy_range).transpose()?,
         bucket: &bucket,
         key: names::key(&input.key)?,
         upload: UploadId(names::upload(&input.upload_id)?),
@@ -63,13 +59,9 @@ pub(crate) async fn run(
 
 /// `bytes=first-last`, both ends given (S3 takes no open ranges here).
 fn copy_range(text: &str) -> S3Result<RangeSpec> {
-    let ends = text
-        .strip_prefix("bytes=")
-        .and_then(|ends| ends.split_once('-'));
+    let ends = text.strip_prefix("bytes=").and_then(|ends| ends.split_once('-'));
     let number = |text: &str| -> Option<u64> {
-        text.bytes()
-            .all(|b| b.is_ascii_digit())
-            .then(|| text.parse().ok())?
+        text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok())?
     };
     ends.and_then(|(first, last)| Some((number(first)?, number(last)?)))
         .filter(|(first, last)| first <= last)

@@ -96,21 +96,12 @@ impl StsError {
     fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         let retry_after =
             (status == StatusCode::SERVICE_UNAVAILABLE).then_some(Duration::from_secs(1));
-        Self {
-            status,
-            code,
-            message: message.into(),
-            retry_after,
-        }
+        Self { status, code, message: message.into(), retry_after }
     }
 
     pub(super) fn internal() -> Self {
         let status = StatusCode::INTERNAL_SERVER_ERROR;
-        Self::new(
-            status,
-            "InternalFailure",
-            "internal error: see the server log",
-        )
+        Self::new(status, "InternalFailure", "internal error: see the server log")
     }
 
     pub(super) fn invalid(message: &str) -> Self {
@@ -132,10 +123,7 @@ impl StsError {
     pub(super) fn throttled(retry_after: Duration) -> Self {
         let message = "too many requests from this address";
         let error = Self::new(StatusCode::TOO_MANY_REQUESTS, "Throttling", message);
-        Self {
-            retry_after: Some(retry_after),
-            ..error
-        }
+        Self { retry_after: Some(retry_after), ..error }
     }
 
     /// The code that clients go by, and the label of the metric.
@@ -182,11 +170,9 @@ impl From<AuthError> for StsError {
             AuthError::Malformed(_) => {
                 Self::new(StatusCode::BAD_REQUEST, "IncompleteSignature", message)
             }
-            error if error.class() == ErrorClass::Unavailable => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "ServiceUnavailable",
-                message,
-            ),
+            error if error.class() == ErrorClass::Unavailable => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
+            }
             error => {
                 tracing::error!(%error, "authentication failed with an internal error");
                 Self::internal()
@@ -200,11 +186,7 @@ impl From<Denied> for StsError {
         match denied.is_unavailable {
             true => {
                 let message = "permissions can't be checked now, try again";
-                Self::new(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "ServiceUnavailable",
-                    message,
-                )
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
             }
             false => Self::new(StatusCode::FORBIDDEN, "AccessDenied", denied.to_string()),
         }

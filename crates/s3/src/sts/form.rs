@@ -23,10 +23,7 @@ pub(super) enum Holder {
     /// Whoever has signed the request.
     Caller,
     /// Whom an identity provider names. Nobody signs.
-    WebIdentity {
-        token: Secret<String>,
-        role_arn: Option<String>,
-    },
+    WebIdentity { token: Secret<String>, role_arn: Option<String> },
 }
 
 /// Asks for temporary credentials.
@@ -66,11 +63,7 @@ impl AssumeRole {
             WEB_IDENTITY => web_identity(&mut fields)?,
             _ => return Err(StsError::unknown_action(&action)),
         };
-        let mut requested = Self {
-            holder,
-            ttl: None,
-            policy: None,
-        };
+        let mut requested = Self { holder, ttl: None, policy: None };
         for (name, value) in fields {
             match name.as_ref() {
                 "DurationSeconds" => requested.ttl = Some(ttl(&value)?),
@@ -95,10 +88,7 @@ fn web_identity(fields: &mut BTreeMap<Cow<'_, str>, Cow<'_, str>>) -> Result<Hol
     }
     let token = take("WebIdentityToken");
     let token = token.ok_or_else(|| StsError::invalid("WebIdentityToken is missing"))?;
-    Ok(Holder::WebIdentity {
-        token: Secret::new(token),
-        role_arn: take("RoleArn"),
-    })
+    Ok(Holder::WebIdentity { token: Secret::new(token), role_arn: take("RoleArn") })
 }
 
 fn ttl(text: &str) -> Result<Duration, StsError> {
@@ -123,17 +113,11 @@ mod tests {
 
     #[test]
     fn what_clients_send() {
-        let plain = || AssumeRole {
-            holder: Holder::Caller,
-            ttl: None,
-            policy: None,
-        };
+        let plain = || AssumeRole { holder: Holder::Caller, ttl: None, policy: None };
         assert_eq!(read(ASSUME), plain());
         let named = "&RoleArn=arn%3Aaws%3Aiam%3A%3A1%3Arole%2Fx&RoleSessionName=a&Policy=";
         assert_eq!(read(&format!("{ASSUME}{named}")), plain());
-        let requested = read(&format!(
-            "{ASSUME}&DurationSeconds=900&Policy=%7B%22a%22%3A+1%7D"
-        ));
+        let requested = read(&format!("{ASSUME}&DurationSeconds=900&Policy=%7B%22a%22%3A+1%7D"));
         assert_eq!(requested.ttl, Some(Duration::from_secs(900)));
         assert_eq!(requested.policy.as_deref(), Some(r#"{"a": 1}"#));
     }
@@ -168,18 +152,9 @@ mod tests {
             let web = format!("{WEB}&WebIdentityToken=x&{narrowing}");
             assert_eq!(code(&web), "ValidationError");
         }
-        assert_eq!(
-            code(&format!("{ASSUME}&Policy=a&Policy=b")),
-            "ValidationError"
-        );
-        assert_eq!(
-            code(&format!("{ASSUME}&DurationSeconds=-1")),
-            "ValidationError"
-        );
-        assert_eq!(
-            code(&format!("{ASSUME}&WebIdentityToken=x")),
-            "ValidationError"
-        );
+        assert_eq!(code(&format!("{ASSUME}&Policy=a&Policy=b")), "ValidationError");
+        assert_eq!(code(&format!("{ASSUME}&DurationSeconds=-1")), "ValidationError");
+        assert_eq!(code(&format!("{ASSUME}&WebIdentityToken=x")), "ValidationError");
         assert_eq!(code(""), "InvalidAction");
         assert_eq!(code("Action=AssumeRole"), "InvalidAction");
         assert_eq!(code("Action=ListRoles&Version=2010-05-08"), "InvalidAction");

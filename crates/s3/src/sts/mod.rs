@@ -121,9 +121,7 @@ impl Sts {
             }
         };
         let context = self.gateway.context(info);
-        self.gateway
-            .authorize(&principal, action, &Resource::Server, &context)
-            .await?;
+        self.gateway.authorize(&principal, action, &Resource::Server, &context).await?;
         let policy = requested.policy.as_deref();
         let made = self.gateway.assume_role(&principal, requested.ttl, policy);
         Ok(Outcome::Issued(Box::new(Issued {

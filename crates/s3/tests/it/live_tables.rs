@@ -57,10 +57,7 @@ async fn another_file_does_not_take_the_place_of_one() {
 async fn nor_does_a_copy() {
     let world = lake().await;
     let copy = async |source: &str, target: &str| {
-        let signer = Signer {
-            copies: Some(source.to_owned()),
-            ..Signer::named("writer")
-        };
+        let signer = Signer { copies: Some(source.to_owned()), ..Signer::named("writer") };
         let now = world.gateway.clock().wall();
         let request = signer.by_header(&world, now, "PUT", target, "");
         request.send(&world, "").await
@@ -112,10 +109,7 @@ async fn what_is_none_of_its_own_is_written_again_and_deleted() {
                 check_done(&world.ask(who, method, &target, &[], body).await);
             }
         }
-        check_refused(
-            &world.ask(who, "DELETE", FILE, &[], "").await,
-            "s3:DeleteObject",
-        );
+        check_refused(&world.ask(who, "DELETE", FILE, &[], "").await, "s3:DeleteObject");
     }
 }
 
@@ -131,9 +125,7 @@ async fn the_root_deletes_them_on_purpose_only() {
     let policy = r#"{"Version":"2012-10-17","Statement":[
         {"Effect":"Allow","Action":"s3:DeleteObject","Resource":"arn:aws:s3:::lake/t/*"}]}"#;
     let root = world.gateway.credential(ROOT, None).await.unwrap();
-    let made = world
-        .gateway
-        .assume_role(&root.principal, None, Some(policy));
+    let made = world.gateway.assume_role(&root.principal, None, Some(policy));
     let signer = Signer::session(&made.await.unwrap());
     let now = world.gateway.clock().wall();
     let request = signer.by_header(&world, now, "DELETE", FILE, "");

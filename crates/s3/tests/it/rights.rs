@@ -16,9 +16,7 @@ async fn with_objects(keys: &[&str]) -> World {
     let world = World::new().await;
     assert_eq!(world.ask(ROOT, "PUT", "/lake", &[], "").await.0, 200);
     for key in keys {
-        let (status, answer) = world
-            .ask(ROOT, "PUT", &format!("/lake/{key}"), &[], "x")
-            .await;
+        let (status, answer) = world.ask(ROOT, "PUT", &format!("/lake/{key}"), &[], "x").await;
         assert_eq!(status, 200, "{answer}");
     }
     world
@@ -39,17 +37,13 @@ async fn a_version_takes_the_right_to_versions() {
 #[tokio::test]
 async fn many_are_deleted_by_the_right_to_each() {
     let world = with_objects(&["tmp/a", "kept"]).await;
-    world
-        .user("cleaner", &[("s3:DeleteObject", "lake/tmp/*")])
-        .await;
+    world.user("cleaner", &[("s3:DeleteObject", "lake/tmp/*")]).await;
     let body = "<Delete><Object><Key>tmp/a</Key></Object><Object><Key>kept</Key></Object></Delete>";
     let mut md5 = Md5::new();
     md5.update(body.as_bytes());
     let md5 = STANDARD.encode(md5.finish().0);
     let headers = [("content-md5", md5.as_str())];
-    let (status, answer) = world
-        .ask("cleaner", "POST", "/lake?delete", &headers, body)
-        .await;
+    let (status, answer) = world.ask("cleaner", "POST", "/lake?delete", &headers, body).await;
     assert_eq!(status, 200, "{answer}");
     assert!(answer.contains("<Deleted><Key>tmp/a</Key>"), "{answer}");
     assert!(answer.contains("AccessDenied"), "{answer}");
@@ -69,9 +63,7 @@ async fn a_table_is_not_deleted_by_way_of_its_bucket() {
     let world = with_objects(&["t/data/1.parquet", "notes"]).await;
     world.table("lake", "t").await;
     world.user("cleaner", &[("s3:*", "*")]).await;
-    let (status, answer) = world
-        .ask("cleaner", "DELETE", "/lake/t/data/1.parquet", &[], "")
-        .await;
+    let (status, answer) = world.ask("cleaner", "DELETE", "/lake/t/data/1.parquet", &[], "").await;
     assert_eq!(status, 403, "{answer}");
     assert!(answer.contains("belongs to a table"), "{answer}");
     let (status, answer) = world.ask("cleaner", "DELETE", "/lake/notes", &[], "").await;
@@ -101,9 +93,7 @@ async fn buckets_are_shown_to_who_may_see_them() {
     };
     assert_eq!(rendered("analyst").await, [false, true, true, true]);
     assert_eq!(rendered(ROOT).await, [true; 4]);
-    let (_, page) = world
-        .ask("analyst", "GET", "/?max-buckets=2", &[], "")
-        .await;
+    let (_, page) = world.ask("analyst", "GET", "/?max-buckets=2", &[], "").await;
     assert!(page.contains("<ContinuationToken>own<"), "{page}");
 }
 
@@ -111,10 +101,7 @@ async fn buckets_are_shown_to_who_may_see_them() {
 /// ends.
 async fn ends(world: &World, action: Action, revoke: impl Future<Output = ()>) -> ErrorKind {
     let found = world.gateway.credential("reader", None).await.unwrap();
-    let object = Resource::Object {
-        bucket: "lake".to_owned(),
-        key: "k".to_owned(),
-    };
+    let object = Resource::Object { bucket: "lake".to_owned(), key: "k".to_owned() };
     let allowed = Allowed {
         principal: found.principal,
         action,
@@ -144,10 +131,8 @@ async fn an_open_body_ends_with_its_key() {
 /// Downloads went on to their end after the policy was gone, and uploads became objects.
 #[tokio::test(start_paused = true)]
 async fn an_open_body_ends_with_the_right_to_it() {
-    for (action, name) in [
-        (Action::GetObject, "s3:GetObject"),
-        (Action::PutObject, "s3:PutObject"),
-    ] {
+    for (action, name) in [(Action::GetObject, "s3:GetObject"), (Action::PutObject, "s3:PutObject")]
+    {
         let world = World::new().await;
         world.user("reader", &[(name, "lake/*")]).await;
         let taken = world.allow("reader", &[("s3:ListBucket", "lake")]);

@@ -38,12 +38,7 @@ pub(crate) struct Signed {
 impl Signer {
     /// Somebody whose secret is their access key.
     pub(crate) fn named(name: &str) -> Self {
-        Self {
-            key: name.to_owned(),
-            secret: name.to_owned(),
-            token: None,
-            copies: None,
-        }
+        Self { key: name.to_owned(), secret: name.to_owned(), token: None, copies: None }
     }
 
     pub(crate) fn session(made: &TemporaryCredentials) -> Self {
@@ -101,11 +96,7 @@ impl Signer {
         );
         headers.remove(0);
         headers.push(("authorization".to_owned(), authorization));
-        Signed {
-            method,
-            target: target.to_owned(),
-            headers,
-        }
+        Signed { method, target: target.to_owned(), headers }
     }
 
     pub(crate) fn by_url(
@@ -119,21 +110,12 @@ impl Signer {
         let scope = Self::scope(now);
         let key = derive(&self.secret, &scope);
         let token = self.token.clone();
-        let token: Vec<_> = token
-            .map(|t| ("X-Amz-Security-Token", t))
-            .into_iter()
-            .collect();
+        let token: Vec<_> = token.map(|t| ("X-Amz-Security-Token", t)).into_iter().collect();
         let host = world.address.to_string();
         let (key_id, ttl) = (&self.key, ttl.as_secs());
         let decoded = percent_decode_str(path).decode_utf8().unwrap();
-        let query = presign_query(
-            &key, key_id, &scope, now, ttl, method, &host, &decoded, &token,
-        );
-        Signed {
-            method,
-            target: format!("{path}?{query}"),
-            headers: vec![],
-        }
+        let query = presign_query(&key, key_id, &scope, now, ttl, method, &host, &decoded, &token);
+        Signed { method, target: format!("{path}?{query}"), headers: vec![] }
     }
 }
 
@@ -210,14 +192,8 @@ async fn both_checks_agree() {
     let (earlier, later) = (TimestampMs(now.0 - 1_000_000), now.plus(HOUR));
     let made = session(&world, "anna").await;
     for signer in [Signer::named("anna"), Signer::session(&made)] {
-        let wrong = Signer {
-            secret: "wrong".to_owned(),
-            ..signer.clone()
-        };
-        let unknown = Signer {
-            key: "nobody".to_owned(),
-            ..signer.clone()
-        };
+        let wrong = Signer { secret: "wrong".to_owned(), ..signer.clone() };
+        let unknown = Signer { key: "nobody".to_owned(), ..signer.clone() };
         let by_header = |at| signer.by_header(&world, at, "GET", KEY, "");
         let by_url = |at| signer.by_url(&world, at, HOUR / 12, "GET", KEY);
         let good = [("header", by_header(now)), ("url", by_url(now))];
@@ -231,14 +207,8 @@ async fn both_checks_agree() {
         }
         for (what, request) in [
             ("wrong secret", wrong.by_header(&world, now, "GET", KEY, "")),
-            (
-                "wrong secret in a url",
-                wrong.by_url(&world, now, HOUR, "GET", KEY),
-            ),
-            (
-                "unknown key",
-                unknown.by_header(&world, now, "GET", KEY, ""),
-            ),
+            ("wrong secret in a url", wrong.by_url(&world, now, HOUR, "GET", KEY)),
+            ("unknown key", unknown.by_header(&world, now, "GET", KEY, "")),
             ("old", by_header(earlier)),
             ("old url", by_url(earlier)),
             ("of tomorrow", by_header(later)),
@@ -262,23 +232,14 @@ async fn both_checks_agree_on_sessions() {
     let now = world.gateway.clock().wall();
     let signer = Signer::session(&session(&world, "anna").await);
     let other = session(&world, "anna").await;
-    let with_token = |token: Option<String>| Signer {
-        token,
-        ..signer.clone()
-    };
+    let with_token = |token: Option<String>| Signer { token, ..signer.clone() };
     let others = other.session_token.expose().clone();
-    let lasting_with_token = Signer {
-        token: signer.token.clone(),
-        ..Signer::named("anna")
-    };
+    let lasting_with_token = Signer { token: signer.token.clone(), ..Signer::named("anna") };
     for (what, signer) in [
         ("no token", with_token(None)),
         ("an empty token", with_token(Some(String::new()))),
         ("another session's token", with_token(Some(others))),
-        (
-            "no token of this store",
-            with_token(Some("AQID".to_owned())),
-        ),
+        ("no token of this store", with_token(Some("AQID".to_owned()))),
         ("a token with a lasting key", lasting_with_token),
     ] {
         let by_header = signer.by_header(&world, now, "GET", KEY, "");
@@ -287,10 +248,7 @@ async fn both_checks_agree_on_sessions() {
         check(&world, &format!("{what}, in a url"), by_url, false).await;
     }
     // Some clients send an empty one when they have none.
-    let empty = Signer {
-        token: Some(String::new()),
-        ..Signer::named("anna")
-    };
+    let empty = Signer { token: Some(String::new()), ..Signer::named("anna") };
     let request = empty.by_header(&world, now, "GET", KEY, "");
     check(&world, "a lasting key with an empty token", request, true).await;
 

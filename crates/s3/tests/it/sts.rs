@@ -105,13 +105,7 @@ async fn refusals_are_said_in_the_form_of_the_service() {
         assert!(answer.contains("<ErrorResponse xmlns="), "{answer}");
     };
     check("nobody", &[], 403, "InvalidClientTokenId").await;
-    check(
-        "anna",
-        &[("DurationSeconds", "899")],
-        400,
-        "ValidationError",
-    )
-    .await;
+    check("anna", &[("DurationSeconds", "899")], 400, "ValidationError").await;
     check("anna", &[("Policy", "{}")], 400, "MalformedPolicyDocument").await;
     let long = " ".repeat(2_049);
     check("anna", &[("Policy", &long)], 400, "PackedPolicyTooLarge").await;
@@ -120,35 +114,20 @@ async fn refusals_are_said_in_the_form_of_the_service() {
 
     let long = form(&[("Policy", &" ".repeat(40_000))]);
     let (status, answer) = post(&world, "anna", &long).await;
-    assert_eq!(
-        (status, element(&answer, "Code").as_str()),
-        (400, "ValidationError")
-    );
-    assert!(
-        element(&answer, "Message").contains("32768 bytes"),
-        "{answer}"
-    );
+    assert_eq!((status, element(&answer, "Code").as_str()), (400, "ValidationError"));
+    assert!(element(&answer, "Message").contains("32768 bytes"), "{answer}");
 
     let (status, answer) = post(&world, "anna", "Action=ListRoles&Version=2010-05-08").await;
-    assert_eq!(
-        (status, element(&answer, "Code").as_str()),
-        (400, "InvalidAction")
-    );
+    assert_eq!((status, element(&answer, "Code").as_str()), (400, "InvalidAction"));
     let unsigned = "POST / HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded\r\n";
     let web = "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken=x";
     let head = format!("{unsigned}content-length: {}\r\n", web.len());
     let in_query = format!("POST /?{web} HTTP/1.1\r\ncontent-length: 0\r\n");
     for (head, body) in [(&head, web), (&in_query, "")] {
         let (status, answer) = world.say(head, body).await;
-        assert_eq!(
-            (status, element(&answer, "Code").as_str()),
-            (400, "InvalidIdentityToken")
-        );
+        assert_eq!((status, element(&answer, "Code").as_str()), (400, "InvalidIdentityToken"));
     }
     let head = format!("{unsigned}content-length: {}\r\n", form(&[]).len());
     let (status, answer) = world.say(&head, &form(&[])).await;
-    assert_eq!(
-        (status, element(&answer, "Code").as_str()),
-        (403, "MissingAuthenticationToken")
-    );
+    assert_eq!((status, element(&answer, "Code").as_str()), (403, "MissingAuthenticationToken"));
 }

@@ -65,10 +65,7 @@ impl World {
         };
         let engine = Engine::new(lakeport_object::Settings::default(), deps);
         let store = Arc::new(lakeport_table_read::EngineTableStore::new(engine.clone()));
-        let settings = lakeport_table_read::Settings {
-            threads: 1,
-            ..Default::default()
-        };
+        let settings = lakeport_table_read::Settings { threads: 1, ..Default::default() };
         let tables =
             lakeport_table_read::TableReader::new(store, settings, table_runtime()).unwrap();
         let api = S3Api::new(engine, Arc::clone(&gateway), tables, S3Settings::default());
@@ -84,27 +81,15 @@ impl World {
             }),
             shutdown,
         ));
-        let world = Self {
-            gateway,
-            metadata,
-            address,
-            _stop: stop,
-        };
+        let world = Self { gateway, metadata, address, _stop: stop };
         world.initialize().await;
         world
     }
 
     async fn initialize(&self) {
-        let node = NodeRow {
-            node_id: 1,
-            feature_level: FEATURE_LEVEL,
-            ..NodeRow::default()
-        };
-        let index_group = IndexGroupRow {
-            index_group: 1,
-            voters: vec![1],
-            ..IndexGroupRow::default()
-        };
+        let node = NodeRow { node_id: 1, feature_level: FEATURE_LEVEL, ..NodeRow::default() };
+        let index_group =
+            IndexGroupRow { index_group: 1, voters: vec![1], ..IndexGroupRow::default() };
         self.propose(command::Kind::Initialize(Initialize {
             cluster_id: Bytes::from_static(&[1; 16]),
             feature_level: FEATURE_LEVEL,
@@ -189,28 +174,18 @@ impl World {
             policies: vec![name.to_owned()],
             ..UserRow::default()
         };
-        self.propose(command::Kind::PutUser(PutUser {
-            user: Some(user),
-            based_on: None,
-        }))
-        .await;
+        self.propose(command::Kind::PutUser(PutUser { user: Some(user), based_on: None })).await;
         let sealer = self.gateway.sealer();
         let ciphertext = sealer.seal(&access_key_purpose(name), name.as_bytes());
         let key = AccessKeyRow {
             access_key_id: name.to_owned(),
             user: name.to_owned(),
-            secret: Some(Sealed {
-                key_id: "1".to_owned(),
-                ciphertext: ciphertext.into(),
-            }),
+            secret: Some(Sealed { key_id: "1".to_owned(), ciphertext: ciphertext.into() }),
             enabled: true,
             ..AccessKeyRow::default()
         };
-        self.propose(command::Kind::PutAccessKey(PutAccessKey {
-            key: Some(key),
-            based_on: None,
-        }))
-        .await;
+        self.propose(command::Kind::PutAccessKey(PutAccessKey { key: Some(key), based_on: None }))
+            .await;
     }
 
     pub(crate) async fn disable_key(&self, name: &str) {

@@ -29,11 +29,7 @@ pub struct LocalShards {
 impl LocalShards {
     /// A store without drives.
     pub fn new(limits: Limits) -> Self {
-        Self {
-            drives: Arc::default(),
-            limits,
-            may_pack: Arc::default(),
-        }
+        Self { drives: Arc::default(), limits, may_pack: Arc::default() }
     }
 
     /// Serves a drive. One of the same id that was served before is let go of, not closed.
@@ -61,8 +57,7 @@ impl LocalShards {
     }
 
     fn slot_to_read(&self, drive: DriveId) -> Result<Arc<Slot>, Answer> {
-        self.slot(drive)
-            .ok_or_else(|| Answer::unknown("the drive is not on this node"))
+        self.slot(drive).ok_or_else(|| Answer::unknown("the drive is not on this node"))
     }
 
     /// Runs a read of a drive: in turn, and not longer than its deadline, the wait included.
@@ -129,18 +124,13 @@ impl ShardStore for LocalShards {
 
     async fn trailer(&self, drive: DriveId, shard: ShardId) -> Result<Trailer, Answer> {
         let deadline = self.limits.read_deadline;
-        self.read_side(drive, "trailer", deadline, async |slot| {
-            slot.drive.trailer(shard).await
-        })
-        .await
+        self.read_side(drive, "trailer", deadline, async |slot| slot.drive.trailer(shard).await)
+            .await
     }
 
     async fn stat(&self, drive: DriveId, shard: ShardId) -> Result<ShardStat, Answer> {
         let deadline = self.limits.read_deadline;
-        self.read_side(drive, "stat", deadline, async |slot| {
-            slot.drive.stat(shard).await
-        })
-        .await
+        self.read_side(drive, "stat", deadline, async |slot| slot.drive.stat(shard).await).await
     }
 
     async fn verify(&self, drive: DriveId, shard: ShardId) -> Result<(), Answer> {
@@ -195,11 +185,7 @@ impl ShardStore for LocalShards {
     }
 
     fn drives(&self) -> Vec<DriveStatus> {
-        self.drives
-            .read()
-            .values()
-            .map(|slot| slot.status())
-            .collect()
+        self.drives.read().values().map(|slot| slot.status()).collect()
     }
 
     fn status(&self, drive: DriveId) -> Option<DriveStatus> {
@@ -216,11 +202,7 @@ pub(super) async fn within<T>(
 ) -> Result<T, Error> {
     match timeout(after, work).await {
         Ok(done) => done.map_err(|e| Error::of_drive(drive, e)),
-        Err(_) => Err(Error::Deadline {
-            drive,
-            operation,
-            after,
-        }),
+        Err(_) => Err(Error::Deadline { drive, operation, after }),
     }
 }
 

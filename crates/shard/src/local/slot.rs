@@ -62,10 +62,7 @@ impl Slot {
     pub(super) fn writer_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         Arc::clone(&self.writers)
             .try_acquire_owned()
-            .map_err(|_| Error::Busy {
-                drive: self.id,
-                limit: self.limits.open_writers,
-            })
+            .map_err(|_| Error::Busy { drive: self.id, limit: self.limits.open_writers })
     }
 }
 

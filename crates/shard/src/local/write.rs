@@ -20,11 +20,7 @@ pub(super) struct LocalWrite {
 
 impl LocalWrite {
     pub(super) fn new(slot: Arc<Slot>, permit: OwnedSemaphorePermit, writer: ShardWriter) -> Self {
-        Self {
-            slot,
-            writer,
-            _permit: permit,
-        }
+        Self { slot, writer, _permit: permit }
     }
 }
 
@@ -40,11 +36,7 @@ impl ShardWrite for LocalWrite {
     }
 
     async fn finish(self: Box<Self>, trailer: Trailer) -> Result<(), Error> {
-        let Self {
-            slot,
-            writer,
-            _permit,
-        } = *self;
+        let Self { slot, writer, _permit } = *self;
         let started = Instant::now();
         let after = slot.limits.flush_deadline;
         let finished = within(slot.id, "finish", after, writer.finish(trailer)).await;

@@ -19,15 +19,13 @@ pub(super) fn put_answer(answer: &Answer) -> wire::No {
         Answer::Corrupt { damage } => Kind::Corrupt(put_damage(*damage)),
         Answer::Unknown { reason } => Kind::Unknown(reason.clone()),
         Answer::Failed { reason } => Kind::Failed(reason.clone()),
-        Answer::OutOfBounds {
-            first_block,
-            n_blocks,
-            shard_len,
-        } => Kind::OutOfBounds(wire::OutOfBounds {
-            first_block: *first_block,
-            n_blocks: *n_blocks,
-            shard_len: *shard_len,
-        }),
+        Answer::OutOfBounds { first_block, n_blocks, shard_len } => {
+            Kind::OutOfBounds(wire::OutOfBounds {
+                first_block: *first_block,
+                n_blocks: *n_blocks,
+                shard_len: *shard_len,
+            })
+        }
     };
     wire::No { kind: Some(kind) }
 }
@@ -62,10 +60,7 @@ fn put_damage(damage: Damage) -> wire::Corrupt {
         Damage::SegmentLost => (Kind::SegmentLost, 0),
         Damage::Map => (Kind::Map, 0),
     };
-    wire::Corrupt {
-        damage: kind.into(),
-        block,
-    }
+    wire::Corrupt { damage: kind.into(), block }
 }
 
 fn take_damage(corrupt: wire::Corrupt) -> Option<Damage> {
@@ -73,9 +68,7 @@ fn take_damage(corrupt: wire::Corrupt) -> Option<Damage> {
     Some(match corrupt.damage() {
         Kind::Header => Damage::Header,
         Kind::Trailer => Damage::Trailer,
-        Kind::Block => Damage::Block {
-            block: corrupt.block,
-        },
+        Kind::Block => Damage::Block { block: corrupt.block },
         Kind::Root => Damage::Root,
         Kind::SegmentLost => Damage::SegmentLost,
         Kind::Map => Damage::Map,
@@ -102,10 +95,9 @@ pub(super) fn take_error(drive: DriveId, failure: wire::Failure) -> Error {
     let failed = |reason: String| Error::Failed { drive, reason };
     match failure.kind {
         Some(Kind::NoSuchDrive(_)) => Error::NoSuchDrive { drive },
-        Some(Kind::Busy(limit)) => Error::Busy {
-            drive,
-            limit: usize::try_from(limit).unwrap_or(usize::MAX),
-        },
+        Some(Kind::Busy(limit)) => {
+            Error::Busy { drive, limit: usize::try_from(limit).unwrap_or(usize::MAX) }
+        }
         Some(Kind::StaleEpoch(seen)) => Error::StaleEpoch { drive, seen },
         Some(Kind::Full(_)) => Error::Full { drive },
         Some(Kind::Misuse(rule)) => failed(format!("misuse: {rule}")),
@@ -155,13 +147,9 @@ pub(super) fn take_status(drive: wire::Drive) -> Result<DriveStatus, Malformed> 
         Condition::Starting => DriveState::Starting,
         Condition::Well => DriveState::Ok,
         Condition::Full => DriveState::Full,
-        Condition::Slow => DriveState::Slow {
-            waiting: Duration::from_millis(drive.waiting_ms),
-        },
+        Condition::Slow => DriveState::Slow { waiting: Duration::from_millis(drive.waiting_ms) },
         Condition::Closed => DriveState::Closed,
-        Condition::Broken => DriveState::Failed {
-            reason: drive.reason,
-        },
+        Condition::Broken => DriveState::Failed { reason: drive.reason },
         // Not well, whatever it is.
         Condition::Unspecified => DriveState::Starting,
     };
@@ -195,11 +183,7 @@ mod tests {
             Answer::corrupt(Damage::Root),
             Answer::unknown("starting"),
             Answer::failed("input/output error"),
-            Answer::OutOfBounds {
-                first_block: 1,
-                n_blocks: 2,
-                shard_len: 3,
-            },
+            Answer::OutOfBounds { first_block: 1, n_blocks: 2, shard_len: 3 },
         ] {
             assert_eq!(take_answer(put_answer(&answer)), answer);
         }
@@ -209,15 +193,9 @@ mod tests {
     #[test]
     fn what_is_not_understood_is_unknown() {
         assert!(!take_answer(wire::No { kind: None }).is_gone());
-        let corrupt = wire::Corrupt {
-            damage: 99,
-            block: 0,
-        };
+        let corrupt = wire::Corrupt { damage: 99, block: 0 };
         let kind = Some(wire::no::Kind::Corrupt(corrupt));
-        assert!(matches!(
-            take_answer(wire::No { kind }),
-            Answer::Unknown { .. }
-        ));
+        assert!(matches!(take_answer(wire::No { kind }), Answer::Unknown { .. }));
     }
 
     #[test]
@@ -228,19 +206,14 @@ mod tests {
             Error::Busy { drive, limit: 3 },
             Error::StaleEpoch { drive, seen: 4 },
             Error::Full { drive },
-            Error::Failed {
-                drive,
-                reason: "gone".into(),
-            },
+            Error::Failed { drive, reason: "gone".into() },
         ] {
             assert_eq!(take_error(drive, put_error(&error)), error);
         }
         for state in [
             DriveState::Ok,
             DriveState::Full,
-            DriveState::Slow {
-                waiting: Duration::from_millis(1_500),
-            },
+            DriveState::Slow { waiting: Duration::from_millis(1_500) },
             DriveState::Failed { reason: "x".into() },
         ] {
             let status = DriveStatus {

@@ -94,11 +94,7 @@ impl ClusterShards {
     }
 
     fn remote(&self, node: NodeId) -> RemoteNode<'_> {
-        RemoteNode {
-            peers: &self.peers,
-            node,
-            limits: &self.limits,
-        }
+        RemoteNode { peers: &self.peers, node, limits: &self.limits }
     }
 
     fn side(&self, drive: DriveId) -> Side<'_> {

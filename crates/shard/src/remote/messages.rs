@@ -38,10 +38,7 @@ pub(super) fn take_shard(shard: Option<wire::Shard>) -> Result<ShardId, Malforme
 }
 
 pub(super) fn put_place(place: ShardPlace) -> wire::Place {
-    wire::Place {
-        placement_group: place.placement_group.0,
-        group_epoch: place.group_epoch,
-    }
+    wire::Place { placement_group: place.placement_group.0, group_epoch: place.group_epoch }
 }
 
 pub(super) fn take_place(place: Option<wire::Place>) -> Result<ShardPlace, Malformed> {
@@ -53,18 +50,12 @@ pub(super) fn take_place(place: Option<wire::Place>) -> Result<ShardPlace, Malfo
 }
 
 pub(super) fn put_stat(stat: ShardStat) -> wire::Stat {
-    wire::Stat {
-        place: Some(put_place(stat.place)),
-        shard_len: stat.shard_len,
-    }
+    wire::Stat { place: Some(put_place(stat.place)), shard_len: stat.shard_len }
 }
 
 pub(super) fn take_stat(stat: Option<wire::Stat>) -> Result<ShardStat, Malformed> {
     let stat = stat.ok_or(Malformed("state"))?;
-    Ok(ShardStat {
-        place: take_place(stat.place)?,
-        shard_len: stat.shard_len,
-    })
+    Ok(ShardStat { place: take_place(stat.place)?, shard_len: stat.shard_len })
 }
 
 pub(super) fn put_purpose(purpose: Purpose) -> wire::Purpose {

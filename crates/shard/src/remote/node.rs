@@ -37,14 +37,10 @@ impl RemoteNode<'_> {
         kind: ask::Kind,
         (route, allowed): (impl Into<Route>, Duration),
     ) -> Result<(reply::Kind, AlignedBuf), String> {
-        let ask = wire::Ask {
-            drive_id: drive.map(drive_bytes).unwrap_or_default(),
-            kind: Some(kind),
-        };
+        let ask =
+            wire::Ask { drive_id: drive.map(drive_bytes).unwrap_or_default(), kind: Some(kind) };
         let request = frame_of(&ask, Bytes::new());
-        let answer = self
-            .peers
-            .call_aligned(self.node, route, (SERVICE, ASK), request, allowed);
+        let answer = self.peers.call_aligned(self.node, route, (SERVICE, ASK), request, allowed);
         let answer = answer.await.map_err(|e| e.to_string())?;
         let reply = wire::Reply::decode(answer.head).map_err(|e| e.to_string())?;
         let kind = reply.kind.ok_or("empty response")?;
@@ -100,11 +96,8 @@ impl RemoteNode<'_> {
         first_block: u64,
         n_blocks: u32,
     ) -> Result<Blocks, Answer> {
-        let read = ask::Kind::Read(wire::Read {
-            shard: Some(put_shard(shard)),
-            first_block,
-            n_blocks,
-        });
+        let read =
+            ask::Kind::Read(wire::Read { shard: Some(put_shard(shard)), first_block, n_blocks });
         let how = (Route::SHARD_READ, self.limits.read_deadline);
         match self.about(drive, read, how).await? {
             (reply::Kind::Blocks(blocks), data) => Ok(Blocks {
@@ -145,8 +138,7 @@ impl RemoteNode<'_> {
 
     pub(super) async fn delete(&self, drive: DriveId, shards: &[ShardId]) -> Result<(), Error> {
         let shards = shards.iter().copied().map(put_shard).collect();
-        self.order(drive, ask::Kind::Delete(wire::Delete { shards }))
-            .await
+        self.order(drive, ask::Kind::Delete(wire::Delete { shards })).await
     }
 
     pub(super) async fn shards_of(
@@ -178,13 +170,11 @@ impl RemoteNode<'_> {
         drive: DriveId,
         epochs: &[(PlacementGroupId, u64)],
     ) -> Result<(), Error> {
-        let epochs = epochs.iter().map(|(group, epoch)| wire::Place {
-            placement_group: group.0,
-            group_epoch: *epoch,
-        });
+        let epochs = epochs
+            .iter()
+            .map(|(group, epoch)| wire::Place { placement_group: group.0, group_epoch: *epoch });
         let epochs = epochs.collect();
-        self.order(drive, ask::Kind::SetEpochs(wire::SetEpochs { epochs }))
-            .await
+        self.order(drive, ask::Kind::SetEpochs(wire::SetEpochs { epochs })).await
     }
 
     /// How its drives are; `None` when it does not say.

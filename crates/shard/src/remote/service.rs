@@ -37,10 +37,7 @@ fn unread(error: &prost::DecodeError) -> Refusal {
 }
 
 pub(super) fn frame_of(message: &impl Message, body: Bytes) -> Frame {
-    Frame {
-        head: Bytes::from(message.encode_to_vec()),
-        body,
-    }
+    Frame { head: Bytes::from(message.encode_to_vec()), body }
 }
 
 fn reply(kind: reply::Kind) -> Frame {
@@ -88,19 +85,14 @@ impl ShardService {
 
     async fn read(&self, drive: DriveId, read: wire::Read) -> Result<Frame, Refusal> {
         let shard = take_shard(read.shard)?;
-        let blocks = self
-            .drives
-            .read(drive, shard, read.first_block, read.n_blocks);
+        let blocks = self.drives.read(drive, shard, read.first_block, read.n_blocks);
         Ok(match blocks.await {
             Ok(blocks) => {
                 let kind = reply::Kind::Blocks(wire::Blocks {
                     hashes: put_hashes(&blocks.hashes),
                     shard_len: blocks.shard_len,
                 });
-                frame_of(
-                    &wire::Reply { kind: Some(kind) },
-                    Bytes::from_owner(blocks.data),
-                )
+                frame_of(&wire::Reply { kind: Some(kind) }, Bytes::from_owner(blocks.data))
             }
             Err(answer) => reply(reply::Kind::No(put_answer(&answer))),
         })
@@ -138,9 +130,7 @@ impl ShardService {
                         shard: Some(put_shard(shard)),
                         stat: Some(put_stat(stat)),
                     });
-                    reply::Kind::Listed(wire::Listed {
-                        found: found.collect(),
-                    })
+                    reply::Kind::Listed(wire::Listed { found: found.collect() })
                 })
             }
             ask::Kind::SetEpochs(set) => {

@@ -78,9 +78,11 @@ impl RemoteWrite {
     /// Begins the call for a shard that is streamed.
     fn open(&mut self) {
         let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
-        let later = stream::unfold(waiting, |mut waiting| async move {
-            Some((waiting.recv().await?, waiting))
-        });
+        let later =
+            stream::unfold(
+                waiting,
+                |mut waiting| async move { Some((waiting.recv().await?, waiting)) },
+            );
         let frames = stream::iter(std::mem::take(&mut self.held)).chain(later);
         let (peers, node) = (Arc::clone(&self.peers), self.node);
         self.pieces = Some(pieces);
@@ -91,19 +93,14 @@ impl RemoteWrite {
     }
 
     fn failed(&self, reason: impl ToString) -> Error {
-        Error::Failed {
-            drive: self.drive,
-            reason: reason.to_string(),
-        }
+        Error::Failed { drive: self.drive, reason: reason.to_string() }
     }
 
     /// Hands a piece on. A cell is the upload's until the connection has taken it: many uploads to a node that takes
     /// little would hold more memory than they may.
     async fn send(&mut self, piece: Frame, is_cell: bool, after: Duration) -> Result<(), Error> {
         let Some(pieces) = &self.pieces else {
-            return Err(Error::Misuse {
-                rule: "a finished shard cannot be appended to",
-            });
+            return Err(Error::Misuse { rule: "a finished shard cannot be appended to" });
         };
         let sending = async {
             pieces.send(piece).await.map_err(drop)?;
@@ -119,11 +116,7 @@ impl RemoteWrite {
                 Ok(()) => Err(self.failed("the remote node closed the shard write")),
                 Err(error) => Err(error),
             },
-            Err(_) => Err(Error::Deadline {
-                drive: self.drive,
-                operation: "append",
-                after,
-            }),
+            Err(_) => Err(Error::Deadline { drive: self.drive, operation: "append", after }),
         }
     }
 
@@ -146,11 +139,7 @@ impl RemoteWrite {
             Ok(Ok(Err(error))) => return Err(self.failed(error)),
             Ok(Err(error)) => return Err(self.failed(error)),
             Err(_) => {
-                return Err(Error::Deadline {
-                    drive,
-                    operation: "finish",
-                    after,
-                });
+                return Err(Error::Deadline { drive, operation: "finish", after });
             }
         };
         let reply = wire::Reply::decode(frame.head).map_err(|e| self.failed(e))?;
@@ -165,9 +154,7 @@ impl RemoteWrite {
 #[async_trait]
 impl ShardWrite for RemoteWrite {
     async fn append(&mut self, data: AlignedBuf, blocks: Vec<Hash>) -> Result<(), Error> {
-        let append = piece::Kind::Append(wire::Append {
-            hashes: put_hashes(&blocks),
-        });
+        let append = piece::Kind::Append(wire::Append { hashes: put_hashes(&blocks) });
         let piece = piece(append, Bytes::from_owner(data));
         if self.answer.is_none() {
             if self.held_cell.is_none()

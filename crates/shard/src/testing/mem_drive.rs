@@ -55,11 +55,7 @@ impl MemDrive {
         let from = usize::try_from(first).unwrap_or(usize::MAX);
         let to = from.saturating_add(n as usize).min(found.hashes.len());
         if n > MAX_READ_BLOCKS || from >= to {
-            return Err(Answer::OutOfBounds {
-                first_block: first,
-                n_blocks: n,
-                shard_len,
-            });
+            return Err(Answer::OutOfBounds { first_block: first, n_blocks: n, shard_len });
         }
         let end = (to * BLOCK).min(found.data.len());
         Ok(Blocks {
@@ -80,9 +76,7 @@ impl MemDrive {
         for (number, bytes) in blocks {
             let hash = block_hash(&shard.write, shard.index, number as u64, bytes);
             if found.hashes.get(number) != Some(&hash) {
-                return Err(Answer::corrupt(Damage::Block {
-                    block: number as u64,
-                }));
+                return Err(Answer::corrupt(Damage::Block { block: number as u64 }));
             }
         }
         let len = found.data.len() as u64;
@@ -94,9 +88,7 @@ impl MemDrive {
     }
 
     pub(super) fn stat(&self, shard: ShardId) -> Result<ShardStat, Answer> {
-        self.find(shard).map(|found| ShardStat {
-            place: found.place,
-            shard_len: found.data.len() as u64,
-        })
+        self.find(shard)
+            .map(|found| ShardStat { place: found.place, shard_len: found.data.len() as u64 })
     }
 }

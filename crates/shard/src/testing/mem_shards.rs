@@ -32,10 +32,7 @@ impl MemShards {
 
     /// Adds an empty drive, or empties one.
     pub fn add(&self, drive: DriveId) {
-        let fresh = MemDrive {
-            capacity: CAPACITY,
-            ..MemDrive::default()
-        };
+        let fresh = MemDrive { capacity: CAPACITY, ..MemDrive::default() };
         self.drives.lock().insert(drive, fresh);
     }
 
@@ -91,8 +88,7 @@ impl MemShards {
 
     /// Forgets a shard without a trace.
     pub fn lose(&self, drive: DriveId, shard: ShardId) -> bool {
-        self.with(drive, |d| d.shards.remove(&shard).is_some())
-            .unwrap_or(false)
+        self.with(drive, |d| d.shards.remove(&shard).is_some()).unwrap_or(false)
     }
 
     /// What a drive was asked to do.
@@ -136,9 +132,7 @@ impl MemShards {
         shard: ShardId,
         read: impl FnOnce(&mut MemDrive, ShardId, Option<ReadFault>) -> Result<T, Answer>,
     ) -> Result<T, Answer> {
-        let fault = self
-            .with(drive, |d| d.fault_of(shard))
-            .ok_or_else(no_such_drive)?;
+        let fault = self.with(drive, |d| d.fault_of(shard)).ok_or_else(no_such_drive)?;
         match fault {
             Some(ReadFault::Absent) => return Err(Answer::Absent),
             Some(ReadFault::Deleted) => return Err(Answer::Deleted),
@@ -165,9 +159,7 @@ fn status(id: DriveId, drive: &MemDrive) -> DriveStatus {
     DriveStatus {
         drive: id,
         state: match drive.read_fault {
-            Some(ReadFault::Failed) => DriveState::Failed {
-                reason: "as ordered".to_owned(),
-            },
+            Some(ReadFault::Failed) => DriveState::Failed { reason: "as ordered".to_owned() },
             Some(ReadFault::Unknown) => DriveState::Starting,
             _ => DriveState::Ok,
         },
@@ -195,10 +187,7 @@ impl ShardStore for MemShards {
             d.counters.begins += 1;
             match d.write_fault {
                 Some(WriteFault::RefuseBegin) => {
-                    return Err(Error::Failed {
-                        drive,
-                        reason: "as ordered".to_owned(),
-                    });
+                    return Err(Error::Failed { drive, reason: "as ordered".to_owned() });
                 }
                 Some(WriteFault::Full) => return Err(Error::Full { drive }),
                 _ => {}
@@ -269,10 +258,7 @@ impl ShardStore for MemShards {
     async fn delete(&self, drive: DriveId, shards: &[ShardId]) -> Result<(), Error> {
         let deleted = self.with(drive, |d| {
             if matches!(d.read_fault, Some(ReadFault::Unknown | ReadFault::Failed)) {
-                return Err(Error::Failed {
-                    drive,
-                    reason: "as ordered".to_owned(),
-                });
+                return Err(Error::Failed { drive, reason: "as ordered".to_owned() });
             }
             for shard in shards {
                 if d.shards.remove(shard).is_some() {
@@ -296,14 +282,10 @@ impl ShardStore for MemShards {
             if matches!(d.read_fault, Some(ReadFault::Unknown | ReadFault::Failed)) {
                 return Err(Answer::unknown("as ordered"));
             }
-            let behind = d
-                .shards
-                .keys()
-                .filter(|s| after.is_none_or(|after| s.write > after));
+            let behind = d.shards.keys().filter(|s| after.is_none_or(|after| s.write > after));
             let stats = behind.filter_map(|s| Some((*s, d.stat(*s).ok()?)));
-            let mut of_group = stats
-                .filter(|(_, stat)| stat.place.placement_group == group)
-                .peekable();
+            let mut of_group =
+                stats.filter(|(_, stat)| stat.place.placement_group == group).peekable();
             let mut listed: Vec<(ShardId, ShardStat)> = of_group.by_ref().take(max).collect();
             while let (Some(last), Some(next)) = (listed.last(), of_group.peek())
                 && last.0.write == next.0.write
@@ -335,16 +317,10 @@ impl ShardStore for MemShards {
 
     fn drives(&self) -> Vec<DriveStatus> {
         let drives = self.drives.lock();
-        drives
-            .iter()
-            .map(|(id, drive)| status(*id, drive))
-            .collect()
+        drives.iter().map(|(id, drive)| status(*id, drive)).collect()
     }
 
     fn status(&self, drive: DriveId) -> Option<DriveStatus> {
-        self.drives
-            .lock()
-            .get(&drive)
-            .map(|found| status(drive, found))
+        self.drives.lock().get(&drive).map(|found| status(drive, found))
     }
 }

@@ -25,15 +25,7 @@ pub(super) struct MemWrite {
 
 impl MemWrite {
     pub(super) fn new(store: MemShards, drive: DriveId, shard: ShardId, place: ShardPlace) -> Self {
-        Self {
-            store,
-            drive,
-            shard,
-            place,
-            data: Vec::new(),
-            hashes: Vec::new(),
-            n_appends: 0,
-        }
+        Self { store, drive, shard, place, data: Vec::new(), hashes: Vec::new(), n_appends: 0 }
     }
 
     fn fault(&self) -> Option<WriteFault> {
@@ -41,10 +33,7 @@ impl MemWrite {
     }
 
     fn failed(&self) -> Error {
-        Error::Failed {
-            drive: self.drive,
-            reason: "as ordered".to_owned(),
-        }
+        Error::Failed { drive: self.drive, reason: "as ordered".to_owned() }
     }
 
     fn check(&self, data: &AlignedBuf, blocks: &[Hash]) -> Result<(), Error> {
@@ -82,9 +71,7 @@ impl ShardWrite for MemWrite {
     async fn finish(mut self: Box<Self>, trailer: Trailer) -> Result<(), Error> {
         let n_lists = trailer.all_blocks.len();
         if trailer.shard_len != self.data.len() as u64 {
-            return Err(Error::Misuse {
-                rule: "the trailer states the length of the shard",
-            });
+            return Err(Error::Misuse { rule: "the trailer states the length of the shard" });
         }
         if n_lists != 0 && n_lists != trailer.roots.len() {
             return Err(Error::Misuse {

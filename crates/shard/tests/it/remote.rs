@@ -33,10 +33,7 @@ async fn far(drives: &[DriveId], limits: Limits) -> (MemShards, Arc<ClusterShard
     let authority = Authority::new("test").unwrap();
     let there = MemShards::new(drives);
     let services = Services::default();
-    services.add(
-        ShardService::NAME,
-        ShardService::new(Arc::new(there.clone())),
-    );
+    services.add(ShardService::NAME, ShardService::new(Arc::new(there.clone())));
     let server = Server::bind(
         "127.0.0.1:0".parse().unwrap(),
         ServerSettings::default(),
@@ -74,22 +71,11 @@ async fn drives_of_another_node_pass_the_suite() {
 #[tokio::test]
 async fn a_node_that_takes_nothing_holds_the_writer_up() {
     let drive = DriveId(Uuid::from_u128(1));
-    let limits = Limits {
-        append_deadline: Duration::from_secs(1),
-        ..Limits::default()
-    };
+    let limits = Limits { append_deadline: Duration::from_secs(1), ..Limits::default() };
     let (there, store) = far(&[drive], limits).await;
     there.write_fault(drive, Some(WriteFault::HangAppend));
-    let write = WriteId {
-        group: IndexGroupId(0),
-        epoch: 1,
-        incarnation: 1,
-        counter: 1,
-    };
-    let place = ShardPlace {
-        placement_group: PlacementGroupId(1),
-        group_epoch: 1,
-    };
+    let write = WriteId { group: IndexGroupId(0), epoch: 1, incarnation: 1, counter: 1 };
+    let place = ShardPlace { placement_group: PlacementGroupId(1), group_epoch: 1 };
     let shard = ShardId { write, index: 0 };
     let begun = store.begin(drive, shard, place, Purpose::Client).await;
     let mut writer = begun.unwrap();

@@ -40,28 +40,18 @@ pub(super) fn parameters_of(predicate: &Predicate) -> Vec<Literal> {
         Predicate::In(_, literals) => literals,
         _ => &[],
     };
-    literals
-        .iter()
-        .filter(|literal| is_parameter(literal))
-        .cloned()
-        .collect()
+    literals.iter().filter(|literal| is_parameter(literal)).cloned().collect()
 }
 
 /// The parameters of a table's filters. One that can't be parsed has none, and is refused when it is planned.
 pub fn parameters(options: &TableOptions) -> Vec<Literal> {
     let texts = [&options.partition_filter, &options.row_filter].into_iter();
-    let filters = texts
-        .filter(|text| !text.is_empty())
-        .flat_map(|text| parse_filter(text));
+    let filters = texts.filter(|text| !text.is_empty()).flat_map(|text| parse_filter(text));
     filters.flat_map(|filter| parameters_of(&filter)).collect()
 }
 
 fn refusal(parameter: &Literal, problem: &'static str) -> Error {
-    let kind = if parameter.written_as == LiteralType::Claim {
-        "claim"
-    } else {
-        "property"
-    };
+    let kind = if parameter.written_as == LiteralType::Claim { "claim" } else { "property" };
     let name = format!("{kind} '{}'", parameter.text);
     Error::Parameter { name, problem }
 }
@@ -90,10 +80,9 @@ impl Arguments {
                 (LiteralType::Claim, Some(recipient)) => {
                     (recipient.claim(&parameter.text), &mut all.claims)
                 }
-                (_, Some(recipient)) => (
-                    recipient.properties.get(&parameter.text).cloned(),
-                    &mut all.properties,
-                ),
+                (_, Some(recipient)) => {
+                    (recipient.properties.get(&parameter.text).cloned(), &mut all.properties)
+                }
             };
             // An empty list would pass all rows under NOT IN, and an empty text under >=.
             let values =
@@ -124,19 +113,17 @@ impl Arguments {
         };
         match predicate {
             Predicate::And(all) | Predicate::Or(all) => {
-                return all
-                    .iter_mut()
-                    .try_for_each(|one| self.substitute(one, fields, used));
+                return all.iter_mut().try_for_each(|one| self.substitute(one, fields, used));
             }
             Predicate::Not(inner) => return self.substitute(inner, fields, used),
-            Predicate::Compare {
-                column, literal, ..
-            } if is_parameter(literal) => match &values_of(column, literal)?[..] {
-                // It keeps its column, which the schema binding records.
-                [] => *predicate = Predicate::In(column.clone(), Vec::new()),
-                [value] => *literal = value.clone(),
-                _ => return Err(refusal(literal, "has several values where one is expected")),
-            },
+            Predicate::Compare { column, literal, .. } if is_parameter(literal) => {
+                match &values_of(column, literal)?[..] {
+                    // It keeps its column, which the schema binding records.
+                    [] => *predicate = Predicate::In(column.clone(), Vec::new()),
+                    [value] => *literal = value.clone(),
+                    _ => return Err(refusal(literal, "has several values where one is expected")),
+                }
+            }
             Predicate::In(column, literals) => {
                 for literal in std::mem::take(literals) {
                     match is_parameter(&literal) {
@@ -172,11 +159,7 @@ impl Arguments {
             let unfit = |_| refusal(parameter, "has a value of the wrong type");
             Typed::new(&literal, field).map(|_| literal).map_err(unfit)
         };
-        values
-            .ok_or_else(|| refusal(parameter, "is not set"))?
-            .iter()
-            .map(typed)
-            .collect()
+        values.ok_or_else(|| refusal(parameter, "is not set"))?.iter().map(typed).collect()
     }
 }
 

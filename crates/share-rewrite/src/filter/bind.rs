@@ -20,11 +20,7 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
         Predicate::Not(inner) => Expr::Not(Box::new(bind(inner, fields)?)),
         Predicate::Constant(value) => Expr::Constant(Some(*value)),
         Predicate::IsNull(column) => Expr::IsNull(resolve(column, fields)?.0),
-        Predicate::Compare {
-            column,
-            comparison,
-            literal,
-        } => {
+        Predicate::Compare { column, comparison, literal } => {
             let (path, field) = resolve(column, fields)?;
             match Literal::new(literal, field)? {
                 Some(literal) => Expr::Compare(path, *comparison, literal),
@@ -33,9 +29,8 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
         }
         Predicate::CompareColumns(left, comparison, right) => {
             let ((left, a), (right, b)) = (resolve(left, fields)?, resolve(right, fields)?);
-            if let Some(padded) = [a, b]
-                .into_iter()
-                .find(|f| SourceType::of(f) == Some(SourceType::Char))
+            if let Some(padded) =
+                [a, b].into_iter().find(|f| SourceType::of(f) == Some(SourceType::Char))
             {
                 return Err(format!(
                     "column '{}' is a CHAR, which engines pad differently, so it can only be compared with literals",
@@ -46,9 +41,7 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
             let (a, b) = (comparable(a)?, comparable(b)?);
             if !is_same_source || (a != b && !(a.is_integer() && b.is_integer())) {
                 let (left, right) = (name_of(fields, &left), name_of(fields, &right));
-                return Err(format!(
-                    "columns '{left}' and '{right}' have different types"
-                ));
+                return Err(format!("columns '{left}' and '{right}' have different types"));
             }
             Expr::Columns(left, *comparison, right)
         }

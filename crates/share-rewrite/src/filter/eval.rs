@@ -26,10 +26,7 @@ impl Condition {
         columns: &[Option<ArrayRef>],
         passes: &mut [bool],
     ) -> Result<(), Error> {
-        let rows = Rows {
-            columns,
-            len: passes.len(),
-        };
+        let rows = Rows { columns, len: passes.len() };
         // The usual filter of a tenant, by Arrow's kernel.
         if let Expr::Compare(path, Comparison::Equal, literal) = &self.expr
             && let Some(text) = literal.exact_text()
@@ -61,10 +58,7 @@ impl Condition {
     pub(crate) fn apply_to_bounds(&self, bounds: [&[Option<ArrayRef>]; 2], may_pass: &mut [bool]) {
         // Such strings are not ordered as they are stored.
         if !self.has_source_type {
-            let bounds = bounds.map(|columns| Rows {
-                columns,
-                len: may_pass.len(),
-            });
+            let bounds = bounds.map(|columns| Rows { columns, len: may_pass.len() });
             for (group, may_pass) in may_pass.iter_mut().enumerate() {
                 *may_pass &= may_be_true(&self.expr, &bounds, group);
             }
@@ -93,9 +87,9 @@ fn may_be_true(expr: &Expr, bounds: &[Rows<'_>; 2], group: usize) -> bool {
         Expr::And(all) => all.iter().all(|expr| may_be_true(expr, bounds, group)),
         Expr::Or(all) => all.iter().any(|expr| may_be_true(expr, bounds, group)),
         Expr::Compare(path, operator, literal) => compare(path, *operator, literal),
-        Expr::In(path, literals) => literals
-            .iter()
-            .any(|literal| compare(path, Comparison::Equal, literal)),
+        Expr::In(path, literals) => {
+            literals.iter().any(|literal| compare(path, Comparison::Equal, literal))
+        }
         Expr::Not(_) | Expr::Constant(_) | Expr::IsNull(_) | Expr::Columns(..) | Expr::Like(..) => {
             true
         }
@@ -127,9 +121,8 @@ impl<'a> Rows<'a> {
                 let column = self.column(path)?;
                 Ok((0..self.len).map(|row| Some(column.is_null(row))).collect())
             }
-            Expr::Compare(path, operator, literal) => self.each(path, |_, cell| {
-                literal.order_of(cell).map(|order| holds(*operator, order))
-            }),
+            Expr::Compare(path, operator, literal) => self
+                .each(path, |_, cell| literal.order_of(cell).map(|order| holds(*operator, order))),
             Expr::Columns(left, operator, right) => {
                 let right = self.column(right)?;
                 let cells = right.cells()?;
@@ -140,9 +133,7 @@ impl<'a> Rows<'a> {
             }
             Expr::In(path, literals) => self.each(path, |_, cell| {
                 let found = literals.binary_search_by(|literal| {
-                    literal
-                        .order_of(cell)
-                        .map_or(Ordering::Less, Ordering::reverse)
+                    literal.order_of(cell).map_or(Ordering::Less, Ordering::reverse)
                 });
                 Some(found.is_ok())
             }),

@@ -107,10 +107,7 @@ impl Literal {
     }
 
     fn exactly(value: Value) -> Self {
-        Self {
-            value,
-            has_remainder: false,
-        }
+        Self { value, has_remainder: false }
     }
 
     pub(super) fn cell(&self) -> Cell<'_> {
@@ -172,18 +169,12 @@ fn scaled(text: &str, scale: i8) -> Option<Literal> {
         true => (digits.checked_mul(factor)?, false),
         false => (digits.div_euclid(factor), digits % factor != 0),
     };
-    Some(Literal {
-        value: Value::Whole(value),
-        has_remainder,
-    })
+    Some(Literal { value: Value::Whole(value), has_remainder })
 }
 
 fn float(text: &str, is_single: bool) -> Option<Literal> {
     let value = text.parse::<f64>().ok().filter(|value| value.is_finite())?;
-    let is_exact = !is_single
-        || f64::from(text.parse::<f32>().ok()?)
-            .total_cmp(&value)
-            .is_eq();
+    let is_exact = !is_single || f64::from(text.parse::<f32>().ok()?).total_cmp(&value).is_eq();
     is_exact.then_some(Literal::exactly(Value::Float(value)))
 }
 

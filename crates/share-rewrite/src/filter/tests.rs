@@ -18,9 +18,7 @@ fn fields() -> Vec<Field> {
         ("at", "timestamp_ntz"),
         ("b", "binary"),
     ];
-    columns
-        .map(|(name, kind)| Field::primitive(name, kind))
-        .into()
+    columns.map(|(name, kind)| Field::primitive(name, kind)).into()
 }
 
 /// For a recipient, on 1970-04-11.
@@ -30,31 +28,15 @@ fn parse(filter: &str, fields: &[Field]) -> Result<Vec<Condition>, Error> {
         {"org": {"ids": [2, 3]}, "none": [], "empty": "", "float": 2.0, "null": null},
     ]);
     let (properties, claims) = serde_json::from_value(json).unwrap();
-    let recipient = Attributes {
-        properties,
-        claims,
-        epoch: 0,
-    };
-    let options = TableOptions {
-        row_filter: filter.to_owned(),
-        ..TableOptions::default()
-    };
-    super::parse(
-        filter,
-        fields,
-        &Arguments::new(&options, Some(&recipient), 100)?,
-    )
+    let recipient = Attributes { properties, claims, epoch: 0 };
+    let options = TableOptions { row_filter: filter.to_owned(), ..TableOptions::default() };
+    super::parse(filter, fields, &Arguments::new(&options, Some(&recipient), 100)?)
 }
 
 fn passing(filter: &str) -> Vec<usize> {
     let columns: [ArrayRef; 3] = [
         Arc::new(Int64Array::from(vec![Some(-3), Some(2), Some(3), None])),
-        Arc::new(StringArray::from(vec![
-            Some("o'é"),
-            None,
-            Some("abab"),
-            Some(""),
-        ])),
+        Arc::new(StringArray::from(vec![Some("o'é"), None, Some("abab"), Some("")])),
         Arc::new(Float64Array::from(vec![f64::NAN, -0.0, 0.1, 7.0])),
     ];
     let (columns, mut passes) = (columns.map(Some), [true; 4]);
@@ -96,11 +78,7 @@ fn parameters_are_values_of_their_column() {
         "d BETWEEN current_date - 90 AND current_date + INTERVAL 1 DAY",
         &[Field::primitive("d", "date")],
     );
-    let days: Vec<String> = window
-        .unwrap()
-        .iter()
-        .flat_map(|c| c.arguments.concat())
-        .collect();
+    let days: Vec<String> = window.unwrap().iter().flat_map(|c| c.arguments.concat()).collect();
     assert_eq!(days, ["1970-01-11", "1970-04-12"]);
 }
 
@@ -118,10 +96,7 @@ fn a_parameter_without_a_valid_value_refuses_the_recipient() {
         "s <> current_recipient_claim('null')",
         "s <> current_recipient_claim('org')",
     ] {
-        assert!(
-            matches!(parse(filter, &fields()), Err(Error::Parameter { .. })),
-            "{filter}"
-        );
+        assert!(matches!(parse(filter, &fields()), Err(Error::Parameter { .. })), "{filter}");
     }
 }
 
@@ -138,10 +113,7 @@ fn passing_as((key, kind): (&str, &str), values: &[&str], filter: &str) -> Optio
     let mut typed = Field::primitive("c", "string");
     typed.metadata.insert(key.to_owned(), kind.into());
     let column: ArrayRef = Arc::new(StringArray::from(values.to_vec()));
-    let (columns, mut passes) = (
-        [Some(column.clone()), Some(column)],
-        vec![true; values.len()],
-    );
+    let (columns, mut passes) = ([Some(column.clone()), Some(column)], vec![true; values.len()]);
     for condition in parse(filter, &[typed, Field::primitive("d", "string")]).ok()? {
         assert!(condition.has_source_type);
         condition.apply(&columns, &mut passes).unwrap();
@@ -151,10 +123,7 @@ fn passing_as((key, kind): (&str, &str), values: &[&str], filter: &str) -> Optio
 
 #[test]
 fn uuids_are_compared_as_uuids() {
-    let values = [
-        "0000000a-0000-4000-8000-00000000000a",
-        "f0000000-0000-4000-8000-00000000000b",
-    ];
+    let values = ["0000000a-0000-4000-8000-00000000000a", "f0000000-0000-4000-8000-00000000000b"];
     for (filter, expected) in [
         ("c <> '0000000A-0000-4000-8000-00000000000A'", Some(vec![1])),
         ("c IN ('F000000000004000800000000000000B')", Some(vec![1])),
@@ -255,10 +224,7 @@ proptest! {
 
 #[test]
 fn bounds_rule_out_only_what_cannot_pass() {
-    let bounds = [
-        [Some(0), Some(5), Some(6), None],
-        [Some(4), Some(5), Some(9), None],
-    ];
+    let bounds = [[Some(0), Some(5), Some(6), None], [Some(4), Some(5), Some(9), None]];
     let [lower, upper] =
         bounds.map(|values| [Some(Arc::new(Int64Array::from(values.to_vec())) as ArrayRef)]);
     for (filter, expected) in [
@@ -275,10 +241,6 @@ fn bounds_rule_out_only_what_cannot_pass() {
         for condition in parse(filter, &fields()).unwrap() {
             condition.apply_to_bounds([&lower, &upper], &mut may_pass);
         }
-        assert_eq!(
-            (&may_pass[..3], may_pass[3]),
-            (&expected[..], true),
-            "{filter}"
-        );
+        assert_eq!((&may_pass[..3], may_pass[3]), (&expected[..], true), "{filter}");
     }
 }

@@ -54,9 +54,7 @@ struct ByBytes;
 impl Weighter<ListingId, Arc<Listing>> for ByBytes {
     fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
         let copies = listing.copies.values().map(|path| 200 + path.len());
-        copies
-            .chain(listing.generated.values().map(Bytes::len))
-            .sum::<usize>() as u64
+        copies.chain(listing.generated.values().map(Bytes::len)).sum::<usize>() as u64
     }
 }
 
@@ -115,18 +113,13 @@ impl IcebergCopies {
         Box::pin(async move {
             let listing = self.listing(KEPT).await?;
             let name = &listing.metadata_name;
-            Ok((
-                self.names.uri(&self.load, name),
-                listing.generated[name].clone(),
-            ))
+            Ok((self.names.uri(&self.load, name), listing.generated[name].clone()))
         })
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
-        let (listings, id) = (
-            &self.rewriter.listings,
-            self.source.listing_id(&self.names.uri(&self.load, "")),
-        );
+        let (listings, id) =
+            (&self.rewriter.listings, self.source.listing_id(&self.names.uri(&self.load, "")));
         match listings.cache.get(&id) {
             Some(known) if known.made.elapsed() < age_max => return Ok(known),
             Some(_) => drop(listings.cache.remove(&id)),
@@ -138,34 +131,21 @@ impl IcebergCopies {
             let (_waiting, cache) = (waiting, &this.rewriter.listings.cache);
             cache.get_or_insert_async(&id, Box::pin(this.list())).await
         });
-        timeout(PATIENCE, task)
-            .await
-            .map_err(|_| Error::Deadline)?
-            .map_err(internal)?
+        timeout(PATIENCE, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
     }
 
     async fn list(&self) -> Result<Arc<Listing>, Error> {
-        let _permit = self
-            .rewriter
-            .listings
-            .running
-            .acquire()
-            .await
-            .map_err(internal)?;
+        let _permit = self.rewriter.listings.running.acquire().await.map_err(internal)?;
         let view = self.source.view(None).await?;
         let mut sources = self.source.files(self.recipient, false).await?;
         let (mut files, mut copies, mut bytes) = (Vec::new(), HashMap::new(), 0);
         while let Some(SourceItem::Files(batch, _)) = sources.next(&view).await? {
             let all = (0..batch.n_files()).collect();
             for row in view.files(*batch, all).await?.0.rows() {
-                let path = row
-                    .rewritten_path()
-                    .ok_or_else(|| internal("a file was not copied"))?;
+                let path = row.rewritten_path().ok_or_else(|| internal("a file was not copied"))?;
                 let name = path.split('/').next().unwrap_or(path);
-                let (uri, metrics) = (
-                    self.names.uri(&self.load, name),
-                    row.stats().unwrap_or_default(),
-                );
+                let (uri, metrics) =
+                    (self.names.uri(&self.load, name), row.stats().unwrap_or_default());
                 bytes += uri.len() + path.len() + metrics.len();
                 files.push((uri, row.size(), metrics.to_owned()));
                 copies.insert(name.to_owned(), path.to_owned());
@@ -179,25 +159,16 @@ impl IcebergCopies {
         }
         let (names, load) = (self.names.clone(), self.load.clone());
         let write = move |_: &_| {
-            CopiedTable::new(view.snapshot(), files, &names.location, |name| {
-                names.uri(&load, name)
-            })
+            CopiedTable::new(view.snapshot(), files, &names.location, |name| names.uri(&load, name))
         };
-        let CopiedTable {
-            metadata,
-            manifests: mut generated,
-        } = self.rewriter.reader.run_blocking(PATIENCE, write).await?;
+        let CopiedTable { metadata, manifests: mut generated } =
+            self.rewriter.reader.run_blocking(PATIENCE, write).await?;
         let id = Uuid::from_slice(&blake3::hash(metadata.as_bytes()).as_bytes()[..16])
             .map_err(internal)?;
         // Engines parse this name.
         let metadata_name = format!("00000-{id}.metadata.json");
         generated.insert(metadata_name.clone(), metadata.into());
-        Ok(Arc::new(Listing {
-            generated,
-            metadata_name,
-            copies,
-            made: Instant::now(),
-        }))
+        Ok(Arc::new(Listing { generated, metadata_name, copies, made: Instant::now() }))
     }
 }
 
@@ -216,34 +187,15 @@ impl Rewriter {
             table.rules = table.rules.for_iceberg();
             let source = self.open(&table, at).await?;
             if source.version() < table.start_version && !source.is_renumbered().await? {
-                return Err(Error::NotPublished {
-                    why: "it is shared from a later version",
-                });
+                return Err(Error::NotPublished { why: "it is shared from a later version" });
             }
-            let load = Load(
-                source.version(),
-                table.day(),
-                table.rules.arguments.claims.clone(),
-            );
+            let load = Load(source.version(), table.day(), table.rules.arguments.claims.clone());
             if load.encode().len() > LOAD_BYTES_MAX {
                 let problem = "are too long for Iceberg clients, though not for Delta Sharing";
-                return Err(Error::Parameter {
-                    name: "claims".to_owned(),
-                    problem,
-                });
+                return Err(Error::Parameter { name: "claims".to_owned(), problem });
             }
-            let names = Names::new(
-                self.cache.gateway.sealer(),
-                &table,
-                (recipient, table.epoch),
-            );
-            Ok(IcebergCopies {
-                rewriter: Arc::clone(self),
-                source,
-                recipient,
-                names,
-                load,
-            })
+            let names = Names::new(self.cache.gateway.sealer(), &table, (recipient, table.epoch));
+            Ok(IcebergCopies { rewriter: Arc::clone(self), source, recipient, names, load })
         })
     }
 
@@ -258,9 +210,8 @@ impl Rewriter {
         key: &'a str,
     ) -> BoxFuture<'a, Result<Option<GeneratedFile>, Error>> {
         Box::pin(async move {
-            let recipient = view
-                .token(grant.token_id)?
-                .map(|token| view.recipient(token.recipient));
+            let recipient =
+                view.token(grant.token_id)?.map(|token| view.recipient(token.recipient));
             let recipient = recipient.transpose()?.flatten().ok_or_else(|| gone(key))?;
             let (id, epoch) = (recipient.id, recipient.properties_epoch);
             let names = Names::new(self.cache.gateway.sealer(), table, (id, epoch));
@@ -273,31 +224,18 @@ impl Rewriter {
             let Some(((Load(version, day, claims), name), pinned)) = parsed.zip(pinned) else {
                 return Ok(None);
             };
-            let claims = claims
-                .into_iter()
-                .map(|(name, values)| (name, values.into()))
-                .collect();
-            let attributes = &Attributes {
-                properties: recipient.properties,
-                epoch,
-                claims,
-            };
+            let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
+            let attributes = &Attributes { properties: recipient.properties, epoch, claims };
             // Without history, credentials open an earlier version's files only as far as their own has them too.
             let is_shared = version >= pinned || table.has_all_versions();
             let at = At::Version(if is_shared { version } else { pinned });
             let listing = |age_max| async move {
-                let table = self
-                    .resolve(view, (grant.share_id, table.clone()), attributes)
-                    .await?;
+                let table = self.resolve(view, (grant.share_id, table.clone()), attributes).await?;
                 let table = table.on_day(day).ok_or_else(|| gone(key))?;
-                self.open_for_iceberg(table, id, at)
-                    .await?
-                    .listing(age_max)
-                    .await
+                self.open_for_iceberg(table, id, at).await?.listing(age_max).await
             };
-            let Some((_, etag)) = name
-                .strip_suffix(".parquet")
-                .and_then(|name| name.split_once('-'))
+            let Some((_, etag)) =
+                name.strip_suffix(".parquet").and_then(|name| name.split_once('-'))
             else {
                 let found = listing(KEPT).await?.generated.get(name).cloned();
                 return match found {
@@ -319,15 +257,10 @@ impl Rewriter {
             for age_max in [KEPT, Duration::ZERO] {
                 if let Err(Error::Store(StoreError::NotFound { .. })) = file {
                     let path = listing(age_max).await?.copies.get(name).cloned();
-                    file = self
-                        .download(granted.clone(), &path.ok_or_else(|| gone(key))?)
-                        .await;
+                    file = self.download(granted.clone(), &path.ok_or_else(|| gone(key))?).await;
                 }
             }
-            Ok(Some(GeneratedFile::Copy {
-                file: file?,
-                etag: etag.to_owned(),
-            }))
+            Ok(Some(GeneratedFile::Copy { file: file?, etag: etag.to_owned() }))
         })
     }
 }

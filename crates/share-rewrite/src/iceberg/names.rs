@@ -15,11 +15,7 @@ const VERSION_BITS: u32 = 42;
 
 /// What differs between two loads of a table by one recipient: the version, the day and the claims.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Load(
-    pub(super) u64,
-    pub(super) Option<i32>,
-    pub(super) Properties,
-);
+pub(super) struct Load(pub(super) u64, pub(super) Option<i32>, pub(super) Properties);
 
 impl Load {
     pub(super) fn encode(&self) -> String {
@@ -43,16 +39,10 @@ impl Names {
         let scope = format!("{} {} {recipient} {epoch}", table.id, table.generation);
         Self {
             key: blake3::keyed_hash(
-                sealer
-                    .derive("names of copies for Iceberg clients")
-                    .expose(),
+                sealer.derive("names of copies for Iceberg clients").expose(),
                 scope.as_bytes(),
             ),
-            location: format!(
-                "s3://{}/{CONVERTED_FOLDER}/{}",
-                table.source.bucket(),
-                table.id
-            ),
+            location: format!("s3://{}/{CONVERTED_FOLDER}/{}", table.source.bucket(), table.id),
         }
     }
 
@@ -62,11 +52,7 @@ impl Names {
 
     pub(super) fn uri(&self, load: &Load, name: &str) -> String {
         let load = load.encode();
-        format!(
-            "{}/{GENERATED_FOLDER}/{load}/{}/{name}",
-            self.location,
-            self.check(&load, name)
-        )
+        format!("{}/{GENERATED_FOLDER}/{load}/{}/{name}", self.location, self.check(&load, name))
     }
 
     /// The parts of a key that [`Self::uri`] has made.
@@ -74,13 +60,8 @@ impl Names {
         let (load, rest) = split_generated(key)?.1.split_once('/')?;
         let (check, name) = rest.split_once('/')?;
         // Hashes are compared in constant time.
-        blake3::Hash::from_hex(check)
-            .ok()
-            .filter(|check| *check == self.check(load, name))?;
-        Some((
-            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(load).ok()?).ok()?,
-            name,
-        ))
+        blake3::Hash::from_hex(check).ok().filter(|check| *check == self.check(load, name))?;
+        Some((serde_json::from_slice(&URL_SAFE_NO_PAD.decode(load).ok()?).ok()?, name))
     }
 
     /// What credentials record of a load: its version, and enough of its claims to tell a recipient's users apart.
@@ -102,32 +83,17 @@ mod tests {
 
     #[test]
     fn names_and_pins_belong_to_one_recipient_and_its_claims() {
-        let names = |key: &[u8]| Names {
-            key: blake3::hash(key),
-            location: "s3://lake/t".to_owned(),
-        };
+        let names =
+            |key: &[u8]| Names { key: blake3::hash(key), location: "s3://lake/t".to_owned() };
         let load = |version, tenant: &str| {
-            Load(
-                version,
-                Some(9),
-                [("tenant".into(), vec![tenant.into()])].into(),
-            )
+            Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into())
         };
         let (own, uri) = (names(b"a"), names(b"a").uri(&load(3, "x"), "1.parquet"));
         assert_eq!(own.parse(&uri), Some((load(3, "x"), "1.parquet")));
         assert_eq!(names(b"b").parse(&uri), None);
         assert_eq!(own.parse(&uri.replace("1.parquet", "2.parquet")), None);
-        assert_eq!(
-            own.parse(&uri.replace(&load(3, "x").encode(), &load(3, "y").encode())),
-            None
-        );
-        assert_eq!(
-            own.pinned_version(own.pin(&load(5, "x")), &load(3, "x")),
-            Some(5)
-        );
-        assert_eq!(
-            own.pinned_version(own.pin(&load(3, "y")), &load(3, "x")),
-            None
-        );
+        assert_eq!(own.parse(&uri.replace(&load(3, "x").encode(), &load(3, "y").encode())), None);
+        assert_eq!(own.pinned_version(own.pin(&load(5, "x")), &load(3, "x")), Some(5));
+        assert_eq!(own.pinned_version(own.pin(&load(3, "y")), &load(3, "x")), None);
     }
 }

@@ -43,11 +43,7 @@ async fn filtered(
 async fn n_served(world: &World, shared: &SharedTable, files: &[ListedFile]) -> usize {
     let mut n_served = 0;
     for name in files.iter().filter_map(|file| file.rewritten.as_ref()) {
-        match world
-            .rewriter
-            .download(world.granted(shared).await, name)
-            .await
-        {
+        match world.rewriter.download(world.granted(shared).await, name).await {
             Ok(_) => n_served += 1,
             Err(error) => assert_eq!(error.class(), ErrorClass::NotFound, "{error}"),
         }
@@ -76,12 +72,7 @@ async fn any_node_serves_the_same_rows_without_writing() {
         // Clients match the files of two responses by the name before the entry.
         let stored = world.query(&shared, At::Latest).await.files;
         assert_eq!(stored.len(), received.listing.files.len());
-        for name in received
-            .listing
-            .files
-            .iter()
-            .filter_map(|f| f.rewritten.as_ref())
-        {
+        for name in received.listing.files.iter().filter_map(|f| f.rewritten.as_ref()) {
             let (name, _) = name.split_once('/').unwrap();
             assert!(stored.iter().any(|f| f.rewritten.as_deref() == Some(name)));
             n_rewritten += 1;
@@ -95,12 +86,7 @@ async fn a_streamed_range_completes_only_with_the_listed_bytes() {
     let world = World::new().await;
     let (table, shared, files) = filtered(&world, 620..660).await;
     let whole = world.download(&table, &shared, &files[0]).await;
-    let (id, _) = files[0]
-        .rewritten
-        .as_ref()
-        .unwrap()
-        .split_once('-')
-        .unwrap();
+    let (id, _) = files[0].rewritten.as_ref().unwrap().split_once('-').unwrap();
     let cache = &world.rewriter.cache;
     let name = cache.name(&shared.source, id).await.unwrap();
     let (entry, _) = cache.entry(&name).await.unwrap().unwrap();
@@ -153,10 +139,7 @@ async fn a_copy_ends_with_its_source_file() {
     let left = world.rewriter.erase_copies(&shared.source).await.unwrap();
     assert_eq!(left.files, 0);
 
-    assert_eq!(
-        n_served(&world, &other, &other_files).await,
-        other_files.len()
-    );
+    assert_eq!(n_served(&world, &other, &other_files).await, other_files.len());
     let erased = world.rewriter.erase_copies(&other.source).await.unwrap();
     assert_eq!(erased.files, other_files.len() as u64);
     assert_eq!(n_served(&world, &other, &other_files).await, 0);
@@ -166,9 +149,7 @@ async fn a_copy_ends_with_its_source_file() {
 async fn only_another_log_renumbers_a_table() {
     let world = World::new().await;
     let (table, mut shared, _) = filtered(&world, 620..660).await;
-    let recorded = world
-        .rewriter
-        .record_numbering(&shared.source, &mut shared.options);
+    let recorded = world.rewriter.record_numbering(&shared.source, &mut shared.options);
     recorded.await.unwrap();
     let [protocol, mut metadata] = table.head();
     metadata["metaData"]["id"] = json!("another");

@@ -65,16 +65,10 @@ type TextRow = BTreeMap<String, String>;
 impl Restriction {
     fn random(dice: &Dice, table: &Table) -> Self {
         let mut left: Vec<usize> = (0..table.columns.len()).collect();
-        let n_columns = if dice.one_in(3) {
-            0
-        } else {
-            1 + dice.below(left.len())
-        };
+        let n_columns = if dice.one_in(3) { 0 } else { 1 + dice.below(left.len()) };
         let partitions = &table.columns[..table.n_partitions];
         Self {
-            columns: (0..n_columns)
-                .map(|_| left.swap_remove(dice.below(left.len())))
-                .collect(),
+            columns: (0..n_columns).map(|_| left.swap_remove(dice.below(left.len()))).collect(),
             row_filter: (!dice.one_in(4)).then(|| Filter::random(dice, &table.columns)),
             partition_filter: (!partitions.is_empty() && dice.one_in(3))
                 .then(|| Filter::random(dice, partitions)),
@@ -85,11 +79,7 @@ impl Restriction {
         let sql =
             |filter: &Option<Filter>| filter.as_ref().map(|f| f.sql.clone()).unwrap_or_default();
         TableOptions {
-            columns: self
-                .columns
-                .iter()
-                .map(|at| table.columns[*at].name.clone())
-                .collect(),
+            columns: self.columns.iter().map(|at| table.columns[*at].name.clone()).collect(),
             row_filter: sql(&self.row_filter),
             partition_filter: sql(&self.partition_filter),
             rewrite: true,
@@ -107,8 +97,7 @@ impl Restriction {
     fn shared_rows<'a>(&self, files: &'a [DataFile]) -> Vec<&'a Row> {
         let live = |file: &'a DataFile| {
             let rows = (0..).zip(&file.rows);
-            rows.filter(|(at, _)| !file.deleted.contains(*at))
-                .map(|(_, row)| row)
+            rows.filter(|(at, _)| !file.deleted.contains(*at)).map(|(_, row)| row)
         };
         let filters = || self.row_filter.iter().chain(&self.partition_filter);
         let passes = |row: &&Row| filters().all(|filter| (filter.truth)(row) == Truth::True);
@@ -122,15 +111,9 @@ impl Restriction {
             return Vec::new();
         }
         let mut texts = text_rows(&table.batch(&columns, &rows, Side::Received));
-        for at in columns
-            .iter()
-            .filter(|at| partitions.contains(&table.columns[**at].name))
-        {
+        for at in columns.iter().filter(|at| partitions.contains(&table.columns[**at].name)) {
             for (text, row) in texts.iter_mut().zip(&rows) {
-                text.insert(
-                    table.columns[*at].name.clone(),
-                    format!("{:?}", row[*at].text()),
-                );
+                text.insert(table.columns[*at].name.clone(), format!("{:?}", row[*at].text()));
             }
         }
         texts.sort();
@@ -140,14 +123,9 @@ impl Restriction {
     /// The marker values that recipients get, and the values and column names that they must not find anywhere.
     fn markers(&self, table: &Table) -> (BTreeSet<String>, BTreeSet<String>) {
         let (columns, rows) = (self.shared_columns(table), self.shared_rows(&table.files));
-        let cells = rows
-            .iter()
-            .flat_map(|row| columns.iter().map(|at| &row[*at]));
+        let cells = rows.iter().flat_map(|row| columns.iter().map(|at| &row[*at]));
         let shared: BTreeSet<String> = cells.flat_map(|cell| cell.markers()).collect();
-        let all = table
-            .files
-            .iter()
-            .flat_map(|file| file.rows.iter().flatten());
+        let all = table.files.iter().flat_map(|file| file.rows.iter().flatten());
         let mut withheld = &all.flat_map(|cell| cell.markers()).collect::<BTreeSet<_>>() - &shared;
         let others = (0..table.columns.len()).filter(|at| !columns.contains(at));
         withheld.extend(others.flat_map(|at| table.columns[at].names()));
@@ -156,10 +134,8 @@ impl Restriction {
 }
 
 fn text_rows(batch: &RecordBatch) -> Vec<TextRow> {
-    let (mut rows, options) = (
-        vec![TextRow::new(); batch.num_rows()],
-        FormatOptions::new().with_null("NULL"),
-    );
+    let (mut rows, options) =
+        (vec![TextRow::new(); batch.num_rows()], FormatOptions::new().with_null("NULL"));
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let format = ArrayFormatter::try_new(column, &options).unwrap();
         for (at, row) in rows.iter_mut().enumerate() {
@@ -194,9 +170,8 @@ impl Received {
         for (file, bytes) in self.listing.files.iter().zip(&self.files) {
             assert!(!file.has_vector, "{file:?}");
             let batches = ParquetRecordBatchReader::try_new(bytes.clone(), 1_024).unwrap();
-            let mut rows: Vec<TextRow> = batches
-                .flat_map(|batch| text_rows(&batch.unwrap()))
-                .collect();
+            let mut rows: Vec<TextRow> =
+                batches.flat_map(|batch| text_rows(&batch.unwrap())).collect();
             let stats: serde_json::Value = serde_json::from_str(&file.stats).unwrap();
             assert_eq!(stats["numRecords"], rows.len(), "{file:?}");
             for row in &mut rows {
@@ -212,17 +187,9 @@ impl Received {
     /// The markers in the listing and in the raw bytes of the files, footers included.
     fn markers(&self) -> BTreeSet<String> {
         let listing = format!("{:?} {:?}", self.listing.metadata, self.listing.files);
-        let all = self
-            .files
-            .iter()
-            .map(|file| &file[..])
-            .chain([listing.as_bytes()]);
-        let words = all
-            .flat_map(|bytes| bytes.windows(MARKER_LEN))
-            .filter(|word| word[0] == b'm');
-        words
-            .filter_map(|word| String::from_utf8(word.to_vec()).ok())
-            .collect()
+        let all = self.files.iter().map(|file| &file[..]).chain([listing.as_bytes()]);
+        let words = all.flat_map(|bytes| bytes.windows(MARKER_LEN)).filter(|word| word[0] == b'm');
+        words.filter_map(|word| String::from_utf8(word.to_vec()).ok()).collect()
     }
 
     /// Checks that these are exactly the oracle's rows, and that nothing withheld is anywhere.
@@ -236,10 +203,7 @@ impl Received {
 }
 
 fn with_row_filter(filter: &Filter) -> TableOptions {
-    TableOptions {
-        row_filter: filter.sql.clone(),
-        ..TableOptions::default()
-    }
+    TableOptions { row_filter: filter.sql.clone(), ..TableOptions::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -271,10 +235,7 @@ async fn a_filter_keeps_exactly_the_rows_of_the_oracle() {
             }
         }
     }
-    assert!(
-        seen.len() == 3 && seen.values().all(|n| *n > 1_000),
-        "{seen:?}"
-    );
+    assert!(seen.len() == 3 && seen.values().all(|n| *n > 1_000), "{seen:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -287,18 +248,14 @@ async fn pruning_keeps_every_file_with_a_matching_row() {
         let (snapshot, batches) = world.source(&table).await;
         for _ in 0..40 {
             let filter = Filter::random(&dice, &table.columns);
-            let as_filter = Plan::unbound(&snapshot, &world.rules(&with_row_filter(&filter)))
-                .unwrap()
-                .pruning;
+            let as_filter =
+                Plan::unbound(&snapshot, &world.rules(&with_row_filter(&filter))).unwrap().pruning;
             let hints = std::slice::from_ref(&filter.sql);
             let as_hint = lakeport_table_read::Pruning::new(&snapshot.schema, hints, None);
             for listed in batches.iter().flat_map(|batch| batch.rows()) {
                 let file = table.files.iter().find(|file| file.path == listed.path());
-                let matches = file
-                    .unwrap()
-                    .rows
-                    .iter()
-                    .any(|row| (filter.truth)(row) == Truth::True);
+                let matches =
+                    file.unwrap().rows.iter().any(|row| (filter.truth)(row) == Truth::True);
                 for (pruning, n_pruned) in [&as_filter, &as_hint].into_iter().zip(&mut n_pruned) {
                     let is_kept = pruning.keeps(&listed);
                     assert!(
@@ -323,9 +280,7 @@ async fn recipients_get_what_is_shared_and_no_trace_of_the_rest() {
         let dice = Dice::new(seed);
         let mut table = Table::random(&dice);
         let file = &mut table.files[0];
-        file.deleted = (0..file.rows.len() as u64)
-            .filter(|_| dice.one_in(3))
-            .collect();
+        file.deleted = (0..file.rows.len() as u64).filter(|_| dice.one_in(3)).collect();
         world.create(&table);
         for _ in 0..4 {
             let restriction = Restriction::random(&dice, &table);
@@ -357,17 +312,11 @@ async fn a_partition_filter_alone_lists_exactly_the_files_of_its_partitions() {
         world.create(&table);
         for _ in 0..4 * table.n_partitions {
             let filter = Filter::random(&dice, &table.columns[..table.n_partitions]);
-            let options = TableOptions {
-                partition_filter: filter.sql.clone(),
-                ..TableOptions::default()
-            };
-            let listing = world
-                .query(&world.share(&table, options).await, At::Latest)
-                .await;
-            let passing = table
-                .files
-                .iter()
-                .filter(|file| (filter.truth)(&file.rows[0]) == Truth::True);
+            let options =
+                TableOptions { partition_filter: filter.sql.clone(), ..TableOptions::default() };
+            let listing = world.query(&world.share(&table, options).await, At::Latest).await;
+            let passing =
+                table.files.iter().filter(|file| (filter.truth)(&file.rows[0]) == Truth::True);
             let expected: BTreeSet<&String> = passing.map(|file| &file.path).collect();
             let listed: BTreeSet<&String> = listing.files.iter().map(|file| &file.path).collect();
             assert_eq!(listed, expected, "seed {seed}: {}", filter.sql);
@@ -399,25 +348,16 @@ async fn different_restrictions_have_different_cache_keys() {
             let (source, options) = (&shared.source, &world.rules(&shared.options));
             let plan = std::sync::Arc::new(Plan::of(&snapshot, options).unwrap());
             let context = world.rewriter.context((source, options), &snapshot);
-            let job = crate::copies::Job::new(&context, &plan, file.clone())
-                .await
-                .unwrap();
+            let job = crate::copies::Job::new(&context, &plan, file.clone()).await.unwrap();
             // Partition columns that are only listed do not change a file.
             let metadata = plan.metadata(options).unwrap();
             let schema: serde_json::Value = serde_json::from_str(&metadata.schema_string).unwrap();
-            let names = schema["fields"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|f| f["name"].as_str().unwrap());
-            let stored: Vec<&str> = names
-                .filter(|n| !metadata.partition_columns.iter().any(|p| p == n))
-                .collect();
+            let names =
+                schema["fields"].as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap());
+            let stored: Vec<&str> =
+                names.filter(|n| !metadata.partition_columns.iter().any(|p| p == n)).collect();
             let meaning = json!([seed, stored, options.row_filter, options.partition_filter]);
-            assert_eq!(
-                *keys.entry(job.id.clone()).or_insert(meaning.clone()),
-                meaning
-            );
+            assert_eq!(*keys.entry(job.id.clone()).or_insert(meaning.clone()), meaning);
         }
     }
     assert!(keys.len() > 200, "{}", keys.len());
@@ -441,10 +381,7 @@ async fn a_deleted_row_never_comes_back() {
             let mut actions = vec![json!({"remove": world.action(&table, &table.files[at])})];
             let file = &mut table.files[at];
             let rows = 0..file.rows.len() as u64;
-            let live: Vec<u64> = rows
-                .clone()
-                .filter(|row| !file.deleted.contains(*row))
-                .collect();
+            let live: Vec<u64> = rows.clone().filter(|row| !file.deleted.contains(*row)).collect();
             if live.len() > 1 {
                 file.deleted.insert(*dice.pick(&live));
                 actions.push(json!({"add": world.action(&table, &table.files[at])}));

@@ -64,12 +64,8 @@ fn is_like(text: &[char], pattern: &[char]) -> bool {
 fn named<'a>(dice: &Dice, columns: &'a [Column]) -> Vec<Named<'a>> {
     let mut all = Vec::new();
     for (at, Column { name, shape, .. }) in columns.iter().enumerate() {
-        let spellings = [
-            name.clone(),
-            name.to_uppercase(),
-            format!("`{name}`"),
-            format!("\"{name}\""),
-        ];
+        let spellings =
+            [name.clone(), name.to_uppercase(), format!("`{name}`"), format!("\"{name}\"")];
         let sql = dice.pick(&spellings).clone();
         if let Shape::Struct(fields) = shape {
             all.extend(named(dice, fields).into_iter().map(|inner| Named {
@@ -101,11 +97,7 @@ impl Filter {
     }
 
     fn new(sql: String, truth: impl Fn(&[Cell]) -> Truth + 'static) -> Self {
-        Self {
-            sql,
-            precedence: 2,
-            truth: Box::new(truth),
-        }
+        Self { sql, precedence: 2, truth: Box::new(truth) }
     }
 
     fn operand(&self, dice: &Dice, precedence: u8) -> String {
@@ -134,20 +126,10 @@ impl Filter {
         }
         let right = Self::tree(dice, columns, dice.below(depth));
         let (word, precedence) = *dice.pick(&[("OR", 0), ("and", 1)]);
-        let combine = if precedence == 0 {
-            Truth::max
-        } else {
-            Truth::min
-        };
-        let (a, b) = (
-            left.operand(dice, precedence),
-            right.operand(dice, precedence),
-        );
+        let combine = if precedence == 0 { Truth::max } else { Truth::min };
+        let (a, b) = (left.operand(dice, precedence), right.operand(dice, precedence));
         let truth = move |row: &[Cell]| combine((left.truth)(row), (right.truth)(row));
-        Self {
-            precedence,
-            ..Self::new(format!("{a} {word} {b}"), truth)
-        }
+        Self { precedence, ..Self::new(format!("{a} {word} {b}"), truth) }
     }
 
     /// In the text of a condition, `#` is where `NOT` may stand.
@@ -199,9 +181,7 @@ impl Filter {
                 let chars = |text: &str| text.chars().collect::<Vec<_>>();
                 Self::new(format!("{name} #LIKE '{pattern}'"), move |row| {
                     let text = Cell::at(row, &path).text();
-                    text.map_or(Truth::Null, |text| {
-                        is_like(&chars(text), &chars(pattern)).into()
-                    })
+                    text.map_or(Truth::Null, |text| is_like(&chars(text), &chars(pattern)).into())
                 })
             }
             (3, "boolean") => Self::new(name.clone(), move |row| compare(rank(row), "=", Some(1))),

@@ -21,22 +21,16 @@ fn mask(
 ) {
     if dice.one_in(3) {
         let masks = ["null", "redact", "first:3", "last:4", "constant:z"];
-        let masks = if matches!(column.shape, Shape::Marker) {
-            &masks[..]
-        } else {
-            &masks[..1]
-        };
+        let masks = if matches!(column.shape, Shape::Marker) { &masks[..] } else { &masks[..1] };
         options.masks.insert(name, (*dice.pick(masks)).to_owned());
         *visible = &*visible - &cells.iter().flat_map(|cell| cell.markers()).collect();
         return;
     }
     // With the first of their cells, and the distance to the next.
     let fields: Vec<(&Column, &str, usize, usize)> = match &column.shape {
-        Shape::Struct(all) => all
-            .iter()
-            .zip(0..)
-            .map(|(c, at)| (c, c.name.as_str(), at, all.len()))
-            .collect(),
+        Shape::Struct(all) => {
+            all.iter().zip(0..).map(|(c, at)| (c, c.name.as_str(), at, all.len())).collect()
+        }
         Shape::List(element) => vec![(element, "element", 0, 1)],
         Shape::Map(value) => vec![(value, "value", 1, 2)],
         Shape::Typed(_) | Shape::Marker => Vec::new(),
@@ -46,33 +40,18 @@ fn mask(
             Cell::Nested(all) => Some(all.iter().skip(first).step_by(step)),
             _ => None,
         });
-        mask(
-            dice,
-            (field, format!("{name}.{own}")),
-            inner.flatten().collect(),
-            (options, visible),
-        );
+        mask(dice, (field, format!("{name}.{own}")), inner.flatten().collect(), (options, visible));
     }
 }
 
 /// Checks that the rows have these markers, and that no other value of the table is anywhere.
 fn assert_markers(received: &Received, table: &Table, visible: &BTreeSet<String>, seed: u64) {
     let (rows, anywhere) = (format!("{:?}", received.rows()), received.markers());
-    for marker in table
-        .files
-        .iter()
-        .flat_map(|file| file.rows.iter().flatten())
-        .flat_map(Cell::markers)
+    for marker in
+        table.files.iter().flat_map(|file| file.rows.iter().flatten()).flat_map(Cell::markers)
     {
-        assert_eq!(
-            rows.contains(&marker),
-            visible.contains(&marker),
-            "seed {seed}"
-        );
-        assert!(
-            visible.contains(&marker) || !anywhere.contains(&marker),
-            "seed {seed}"
-        );
+        assert_eq!(rows.contains(&marker), visible.contains(&marker), "seed {seed}");
+        assert!(visible.contains(&marker) || !anywhere.contains(&marker), "seed {seed}");
     }
 }
 
@@ -96,18 +75,9 @@ async fn masks_hide_exactly_their_fields() {
             );
         }
         n_hidden += n_shared - visible.len();
-        n_nested += options
-            .masks
-            .keys()
-            .filter(|name| name.contains('.'))
-            .count();
-        let received = Received::at(
-            &world,
-            &table,
-            &world.share(&table, options).await,
-            At::Latest,
-        )
-        .await;
+        n_nested += options.masks.keys().filter(|name| name.contains('.')).count();
+        let received =
+            Received::at(&world, &table, &world.share(&table, options).await, At::Latest).await;
         assert_eq!(received.rows().len(), rows.len(), "seed {seed}");
         assert_markers(&received, &table, &visible, seed);
     }
@@ -120,24 +90,13 @@ async fn recipients_of_one_filter_never_get_each_others_copies() {
     let (world, mut n_recipients) = (World::new().await, 0);
     for seed in 800..824 {
         let (table, mut lister) = (Table::random(&Dice::new(seed)), world.other_node());
-        let Some(at) = table
-            .columns
-            .iter()
-            .position(|c| matches!(c.shape, Shape::Marker))
-        else {
+        let Some(at) = table.columns.iter().position(|c| matches!(c.shape, Shape::Marker)) else {
             continue;
         };
         world.create(&table);
         let row_filter = format!("`{}` = current_recipient('own')", table.columns[at].name);
-        let shared = world
-            .share(
-                &table,
-                TableOptions {
-                    row_filter,
-                    ..TableOptions::default()
-                },
-            )
-            .await;
+        let shared =
+            world.share(&table, TableOptions { row_filter, ..TableOptions::default() }).await;
         if seed % 3 == 0 {
             refuse_writes(&lister);
         }
@@ -167,23 +126,10 @@ async fn recipients_of_one_filter_never_get_each_others_copies() {
 
 async fn n_changed_files(world: &World, shared: &SharedTable, version: u64) -> usize {
     let (wanted, client) = (ChangesOf::Files, Uuid::nil());
-    let latest = world
-        .rewriter
-        .open(&world.resolve(shared).await, At::Latest)
-        .await
-        .unwrap();
-    let commit = latest
-        .commits((version, version), wanted, client)
-        .await
-        .unwrap();
-    let view = commit
-        .view(Some(ChangesView {
-            wanted,
-            with_metadata: true,
-            client,
-        }))
-        .await
-        .unwrap();
+    let latest = world.rewriter.open(&world.resolve(shared).await, At::Latest).await.unwrap();
+    let commit = latest.commits((version, version), wanted, client).await.unwrap();
+    let view =
+        commit.view(Some(ChangesView { wanted, with_metadata: true, client })).await.unwrap();
     let (mut files, mut n_files) = (commit.files(client, false).await.unwrap(), 0);
     while let Some(item) = files.next(&view).await.unwrap() {
         if let SourceItem::Files(batch, _) = item {
@@ -212,10 +158,7 @@ async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
             world.commit(
                 &table,
                 version,
-                &[
-                    json!({"remove": remove}),
-                    json!({"add": world.action(&table, &table.files[0])}),
-                ],
+                &[json!({"remove": remove}), json!({"add": world.action(&table, &table.files[0])})],
             );
             let is_shared = restriction.shared_rows(&table.files).len() < before;
             assert_eq!(
@@ -231,10 +174,8 @@ async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_published_version_is_the_latest_and_its_files_are_needed() {
-    let (world, mut tables) = (
-        World::new().await,
-        (0..).map(|seed| Table::random(&Dice::new(seed))),
-    );
+    let (world, mut tables) =
+        (World::new().await, (0..).map(|seed| Table::random(&Dice::new(seed))));
     let table = tables.find(|table| table.files.len() > 2).unwrap();
     world.create(&table);
     let action = |kind: &str, at: usize| json!({kind: world.action(&table, &table.files[at])});
@@ -242,23 +183,11 @@ async fn a_published_version_is_the_latest_and_its_files_are_needed() {
     world.commit(&table, 2, &[action("add", 1), action("remove", 2)]);
     world.commit(&table, 3, &[action("remove", 1)]);
     let mut shared = world.share(&table, TableOptions::default()).await;
-    (shared.publishing, shared.published) = (
-        Publishing::Manual,
-        Some(PublishedVersion {
-            version: 1,
-            ..PublishedVersion::default()
-        }),
-    );
+    (shared.publishing, shared.published) =
+        (Publishing::Manual, Some(PublishedVersion { version: 1, ..PublishedVersion::default() }));
     let (resolved, rewriter) = (world.resolve(&shared).await, &world.rewriter);
-    for (at, version) in [
-        (At::Latest, 1),
-        (At::Timestamp(i64::MAX), 1),
-        (At::Version(0), 0),
-    ] {
-        assert_eq!(
-            rewriter.open(&resolved, at).await.unwrap().version(),
-            version
-        );
+    for (at, version) in [(At::Latest, 1), (At::Timestamp(i64::MAX), 1), (At::Version(0), 0)] {
+        assert_eq!(rewriter.open(&resolved, at).await.unwrap().version(), version);
     }
     assert!(matches!(
         rewriter.open(&resolved, At::Version(2)).await,
@@ -266,11 +195,7 @@ async fn a_published_version_is_the_latest_and_its_files_are_needed() {
     ));
     let place = TableRef::new(BUCKET, &table.location);
     for with_later in [false, true] {
-        let needed = rewriter
-            .reader
-            .published_files(&place, None, (1, with_later))
-            .await
-            .unwrap();
+        let needed = rewriter.reader.published_files(&place, None, (1, with_later)).await.unwrap();
         let is_needed = [0, 1, 2]
             .map(|at| needed.contains(&format!("{}/{}", table.location, table.files[at].path)));
         assert_eq!(is_needed, [false, with_later, true]);

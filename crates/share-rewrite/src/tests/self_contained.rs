@@ -40,15 +40,10 @@ async fn every_file_has_exactly_the_shared_columns() {
             let names: Vec<&String> = columns.iter().map(|at| &table.columns[*at].name).collect();
             for (file, bytes) in received.listing.files.iter().zip(&received.files) {
                 assert!(file.partition_values.is_empty(), "seed {seed}");
-                let schema = ParquetRecordBatchReader::try_new(bytes.clone(), 1)
-                    .unwrap()
-                    .schema();
+                let schema = ParquetRecordBatchReader::try_new(bytes.clone(), 1).unwrap().schema();
                 let found: Vec<&String> = schema.fields().iter().map(|f| f.name()).collect();
                 assert_eq!(found, names, "seed {seed}");
-                let n_partitions = columns
-                    .iter()
-                    .filter(|at| **at < table.n_partitions)
-                    .count();
+                let n_partitions = columns.iter().filter(|at| **at < table.n_partitions).count();
                 n_shared += n_partitions;
                 n_withheld += table.n_partitions - n_partitions;
             }

@@ -138,16 +138,12 @@ impl Column {
                     fields.map(|(c, cell)| (c.name_for(side).clone(), c.to_json(cell, side)));
                 fields.collect::<Map<_, _>>().into()
             }
-            (Shape::List(element), Cell::Nested(cells)) => cells
-                .iter()
-                .map(|cell| element.to_json(cell, side))
-                .collect(),
+            (Shape::List(element), Cell::Nested(cells)) => {
+                cells.iter().map(|cell| element.to_json(cell, side)).collect()
+            }
             (Shape::Map(value), Cell::Nested(cells)) => {
                 let entry = |pair: &[Cell]| {
-                    (
-                        pair[0].text().unwrap().to_owned(),
-                        value.to_json(&pair[1], side),
-                    )
+                    (pair[0].text().unwrap().to_owned(), value.to_json(&pair[1], side))
                 };
                 cells.chunks(2).map(entry).collect::<Map<_, _>>().into()
             }
@@ -164,14 +160,8 @@ impl Column {
             Shape::Struct(all) => DataType::Struct(all.iter().map(|c| c.to_arrow(side)).collect()),
             Shape::List(element) => DataType::List(Arc::new(part("element", element))),
             Shape::Map(value) => {
-                let parts = vec![
-                    Field::new("key", DataType::Utf8, false),
-                    part("value", value),
-                ];
-                DataType::Map(
-                    Arc::new(Field::new_struct("key_value", parts, false)),
-                    false,
-                )
+                let parts = vec![Field::new("key", DataType::Utf8, false), part("value", value)];
+                DataType::Map(Arc::new(Field::new_struct("key_value", parts, false)), false)
             }
         };
         let field = Field::new(self.name_for(side), kind, true);
@@ -206,12 +196,7 @@ impl Column {
 
     /// Its null count, minimum and maximum. As in delta-rs, NaN is left out of the bounds.
     fn stats(&self, cells: &[&Cell]) -> [Option<Value>; 3] {
-        let n_null = Some(json!(
-            cells
-                .iter()
-                .filter(|cell| matches!(cell, Cell::Null))
-                .count()
-        ));
+        let n_null = Some(json!(cells.iter().filter(|cell| matches!(cell, Cell::Null)).count()));
         let values = cells.iter().filter_map(|cell| match cell {
             Cell::Ranked(rank, text) if *text != "NaN" => Some((*rank, *text)),
             Cell::Marker(text) => Some((0, text.as_str())),
@@ -236,9 +221,7 @@ fn delta_schema(columns: &[Column]) -> Value {
 fn stats_of(columns: &[Column], first: usize, structs: &[&Cell]) -> [Value; 3] {
     let mut all = [json!({}), json!({}), json!({})];
     for (at, column) in columns.iter().enumerate().skip(first) {
-        let cells = structs
-            .iter()
-            .map(|cell| Cell::at(std::slice::from_ref(*cell), &[0, at]));
+        let cells = structs.iter().map(|cell| Cell::at(std::slice::from_ref(*cell), &[0, at]));
         for (part, stat) in all.iter_mut().zip(column.stats(&cells.collect::<Vec<_>>())) {
             if let Some(stat) = stat {
                 part[&column.physical] = stat;
@@ -263,9 +246,7 @@ impl Table {
             let column = table.random_column(dice, depth);
             table.columns.push(column);
         }
-        table.files = (0..2 + dice.below(3))
-            .map(|_| table.random_file(dice))
-            .collect();
+        table.files = (0..2 + dice.below(3)).map(|_| table.random_file(dice)).collect();
         table
     }
 
@@ -296,26 +277,19 @@ impl Table {
     fn random_file(&self, dice: &Dice) -> DataFile {
         let (partitions, others) = self.columns.split_at(self.n_partitions);
         // An empty partition value is null.
-        let partition = partitions
-            .iter()
-            .map(|column| match column.random_cell(dice) {
-                Cell::Ranked(_, "") => Cell::Null,
-                cell => cell,
-            });
+        let partition = partitions.iter().map(|column| match column.random_cell(dice) {
+            Cell::Ranked(_, "") => Cell::Null,
+            cell => cell,
+        });
         let partition: Row = partition.collect();
         let row = |_| {
             let cells = others.iter().map(|column| column.random_cell(dice));
             partition.iter().cloned().chain(cells).collect::<Row>()
         };
         let rows: Vec<Row> = (0..=dice.below(6)).map(row).collect();
-        let folders = partition
-            .iter()
-            .flat_map(Cell::markers)
-            .map(|marker| marker + "/");
+        let folders = partition.iter().flat_map(Cell::markers).map(|marker| marker + "/");
         DataFile {
-            path: folders
-                .chain([dice.marker(), ".parquet".to_owned()])
-                .collect(),
+            path: folders.chain([dice.marker(), ".parquet".to_owned()]).collect(),
             deleted: DeletedRows::default(),
             rows,
         }
@@ -327,26 +301,18 @@ impl Table {
         let fields: Fields = columns.clone().map(|(_, c)| c.to_arrow(side)).collect();
         let object = |row: &&Row| -> Map<String, Value> {
             let cells = columns.clone();
-            cells
-                .map(|(at, c)| (c.name_for(side).clone(), c.to_json(&row[at], side)))
-                .collect()
+            cells.map(|(at, c)| (c.name_for(side).clone(), c.to_json(&row[at], side))).collect()
         };
         let builder = ReaderBuilder::new(Arc::new(Schema::new(fields)));
         let mut decoder = builder.build_decoder().unwrap();
-        decoder
-            .serialize(&rows.iter().map(object).collect::<Vec<_>>())
-            .unwrap();
+        decoder.serialize(&rows.iter().map(object).collect::<Vec<_>>()).unwrap();
         decoder.flush().unwrap().unwrap()
     }
 
     /// A data file with small row groups. Its footer names every column, as those of Spark and pandas do.
     pub(super) fn parquet(&self, file: &DataFile) -> Vec<u8> {
         let columns: Vec<usize> = (self.n_partitions..self.columns.len()).collect();
-        let batch = self.batch(
-            &columns,
-            &file.rows.iter().collect::<Vec<_>>(),
-            Side::Stored,
-        );
+        let batch = self.batch(&columns, &file.rows.iter().collect::<Vec<_>>(), Side::Stored);
         let note = KeyValue::new("schema".to_owned(), delta_schema(&self.columns).to_string());
         let properties = WriterProperties::builder()
             .set_max_row_group_row_count(Some(3))

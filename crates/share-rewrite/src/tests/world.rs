@@ -55,16 +55,8 @@ fn bootstrap() -> Initialize {
     Initialize {
         cluster_id: Bytes::from_static(&[1; 16]),
         feature_level: FEATURE_LEVEL,
-        nodes: vec![NodeRow {
-            node_id: 1,
-            feature_level: FEATURE_LEVEL,
-            ..NodeRow::default()
-        }],
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "all".into(),
-            ..PoolRow::default()
-        }],
+        nodes: vec![NodeRow { node_id: 1, feature_level: FEATURE_LEVEL, ..NodeRow::default() }],
+        pools: vec![PoolRow { pool_id: 1, name: "all".into(), ..PoolRow::default() }],
         drives: vec![DriveRow {
             drive_id: drive_id.clone(),
             node_id: 1,
@@ -79,10 +71,7 @@ fn bootstrap() -> Initialize {
             layout_generation: 1,
             data: 1,
             most_per_node: 1,
-            positions: vec![Position {
-                drive_id,
-                ..Position::default()
-            }],
+            positions: vec![Position { drive_id, ..Position::default() }],
             ..PlacementGroupRow::default()
         }],
         index_groups: vec![IndexGroupRow {
@@ -121,18 +110,11 @@ impl World {
             random,
         };
         let gateway = Gateway::new(GatewaySettings::default(), deps);
-        let (store, handle) = (
-            Arc::new(MemoryTableStore::new()),
-            tokio::runtime::Handle::current(),
-        );
+        let (store, handle) =
+            (Arc::new(MemoryTableStore::new()), tokio::runtime::Handle::current());
         let reader = TableReader::new(store.clone(), Default::default(), handle).unwrap();
         let rewriter = Rewriter::new(reader, engine, gateway, 2);
-        Self {
-            store,
-            rewriter,
-            shards,
-            recipient: Attributes::default(),
-        }
+        Self { store, rewriter, shards, recipient: Attributes::default() }
     }
 
     /// Another node of the same cluster.
@@ -177,11 +159,7 @@ impl World {
 
     pub(super) fn commit(&self, table: &Table, version: u64, actions: &[Value]) {
         let lines: Vec<String> = actions.iter().map(Value::to_string).collect();
-        self.put(
-            table,
-            &format!("_delta_log/{version:020}.json"),
-            lines.join("\n").into(),
-        );
+        self.put(table, &format!("_delta_log/{version:020}.json"), lines.join("\n").into());
     }
 
     /// The content of an `add` or a `remove`. An odd number of deleted rows is inline, an even number in an object.
@@ -205,10 +183,7 @@ impl World {
 
     /// The latest version and its files, as the owner has them.
     pub(super) async fn source(&self, table: &Table) -> (Arc<TableSnapshot>, Vec<FileBatch>) {
-        let (reader, place) = (
-            &self.rewriter.reader,
-            TableRef::new(BUCKET, &table.location),
-        );
+        let (reader, place) = (&self.rewriter.reader, TableRef::new(BUCKET, &table.location));
         let snapshot = reader.open(&place, At::Latest).await.unwrap();
         let (mut files, mut batches) = (reader.files(&snapshot).await.unwrap(), Vec::new());
         while let Some(batch) = files.next().await {
@@ -218,10 +193,8 @@ impl World {
     }
 
     pub(super) async fn share(&self, table: &Table, mut options: TableOptions) -> SharedTable {
-        let source = TableSource::Delta {
-            bucket: BUCKET.to_owned(),
-            location: table.location.clone(),
-        };
+        let source =
+            TableSource::Delta { bucket: BUCKET.to_owned(), location: table.location.clone() };
         let checked = self.rewriter.check(&source, &options).await;
         options.schema_binding = checked.unwrap_or_else(|e| panic!("{options:?}: {e}")).0;
         SharedTable {
@@ -247,13 +220,7 @@ impl World {
     }
 
     pub(super) async fn granted(&self, shared: &SharedTable) -> Granted {
-        let view = self
-            .rewriter
-            .cache
-            .gateway
-            .metadata()
-            .control(Freshness::Confirmed)
-            .await;
+        let view = self.rewriter.cache.gateway.metadata().control(Freshness::Confirmed).await;
         Granted {
             view: view.unwrap(),
             share: Uuid::nil(),
@@ -263,22 +230,13 @@ impl World {
     }
 
     pub(super) async fn resolve(&self, shared: &SharedTable) -> ResolvedTable {
-        let Granted {
-            view, share, table, ..
-        } = self.granted(shared).await;
-        self.rewriter
-            .resolve(&view, (share, table), &self.recipient)
-            .await
-            .unwrap()
+        let Granted { view, share, table, .. } = self.granted(shared).await;
+        self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap()
     }
 
     /// Queries a version as the sharing API does.
     pub(super) async fn query(&self, shared: &SharedTable, at: At) -> Listing {
-        let source = self
-            .rewriter
-            .open(&self.resolve(shared).await, at)
-            .await
-            .unwrap();
+        let source = self.rewriter.open(&self.resolve(shared).await, at).await.unwrap();
         let view = source.view(None).await.unwrap();
         let (mut files, mut listed) = (source.files(Uuid::nil(), false).await.unwrap(), Vec::new());
         while let Some(SourceItem::Files(batch, _)) = files.next(&view).await.unwrap() {
@@ -297,10 +255,7 @@ impl World {
                 }
             }));
         }
-        Listing {
-            metadata: view.snapshot().metadata.clone(),
-            files: listed,
-        }
+        Listing { metadata: view.snapshot().metadata.clone(), files: listed }
     }
 
     pub(super) async fn download(
@@ -312,11 +267,7 @@ impl World {
         let Some(name) = &file.rewritten else {
             return self.get(table, &file.path);
         };
-        let file = self
-            .rewriter
-            .download(self.granted(shared).await, name)
-            .await
-            .unwrap();
+        let file = self.rewriter.download(self.granted(shared).await, name).await.unwrap();
         let (start, end) = (0, file.size());
         let body = file.read(ByteRange { start, end }).await.unwrap();
         body.try_collect::<Vec<_>>().await.unwrap().concat().into()

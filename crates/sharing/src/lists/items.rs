@@ -41,11 +41,7 @@ struct TableItem {
 
 impl ShareItem {
     fn of(share: Share) -> Self {
-        Self {
-            name: share.name,
-            id: share.id.to_string(),
-            comment: share.description,
-        }
+        Self { name: share.name, id: share.id.to_string(), comment: share.description }
     }
 }
 
@@ -113,10 +109,7 @@ pub(crate) fn table(found: &FoundTable) -> Response {
     }
     let options = &found.table.options;
     let is_for_iceberg = match needs_view(options) {
-        true => found
-            .view
-            .has_level(lakeport_metadata::control::SHARING_RULES)
-            .unwrap_or(false),
+        true => found.view.has_level(lakeport_metadata::control::SHARING_RULES).unwrap_or(false),
         false => options.allowed_locations.is_empty(),
     };
     let format = match is_for_iceberg {
@@ -138,10 +131,9 @@ pub(crate) async fn schemas(
     let page = Page::of(request, format!("schemas/{}", found.share.id))?;
     let after = page.behind::<1>()?.map(|[name]| name);
     let schemas = found.view.schemas(found.share.id, after, page.max + 1)?;
-    let items = schemas.into_iter().map(|schema| SchemaItem {
-        name: schema.name,
-        share: found.share.name.clone(),
-    });
+    let items = schemas
+        .into_iter()
+        .map(|schema| SchemaItem { name: schema.name, share: found.share.name.clone() });
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }
 
@@ -180,9 +172,7 @@ pub(crate) async fn tables(
     let after = page.behind::<1>()?.map(|[name]| name);
     let items = read_tables(&found.share, &page, |last, max| {
         let after = last.map(|item| item.name.as_str()).or(after);
-        found
-            .view
-            .tables_of_schema(found.share.id, &schema, after, max)
+        found.view.tables_of_schema(found.share.id, &schema, after, max)
     })?;
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }

@@ -46,12 +46,7 @@ impl Page {
 
     /// Reads the parameters. `scope` names the list: a token of another list is refused.
     fn parse(query: Option<&str>, scope: String) -> Result<Self, Error> {
-        let mut page = Self {
-            max: COMPLETE,
-            omits_empty: false,
-            after: None,
-            scope,
-        };
+        let mut page = Self { max: COMPLETE, omits_empty: false, after: None, scope };
         for (name, value) in url::form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
             match &*name {
                 "maxResults" => {
@@ -75,11 +70,7 @@ impl Page {
         let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid())?;
         let (scope, after): (String, Vec<String>) =
             serde_json::from_slice(&bytes).map_err(|_| invalid())?;
-        if scope != self.scope {
-            Err(invalid())
-        } else {
-            Ok(after)
-        }
+        if scope != self.scope { Err(invalid()) } else { Ok(after) }
     }
 
     fn token(&self, after: &[String]) -> String {
@@ -124,9 +115,7 @@ impl Page {
         }
         let names: Vec<&str> = after.iter().map(String::as_str).collect();
         let names = names.try_into();
-        names
-            .map(Some)
-            .map_err(|_| Error::parameter("invalid 'nextPageToken'"))
+        names.map(Some).map_err(|_| Error::parameter("invalid 'nextPageToken'"))
     }
 }
 
@@ -170,29 +159,10 @@ mod tests {
 
     #[test]
     fn numbers_and_tokens_are_checked() {
-        for bad in [
-            "maxResults=-1",
-            "maxResults=x",
-            "pageToken=x",
-            "pageToken=AAAA",
-        ] {
-            assert_eq!(
-                Page::parse(Some(bad), "a".into()).unwrap_err().status,
-                400,
-                "{bad}"
-            );
+        for bad in ["maxResults=-1", "maxResults=x", "pageToken=x", "pageToken=AAAA"] {
+            assert_eq!(Page::parse(Some(bad), "a".into()).unwrap_err().status, 400, "{bad}");
         }
-        assert_eq!(
-            Page::parse(Some("maxResults=9999"), "a".into())
-                .unwrap()
-                .max,
-            PAGE_MAX
-        );
-        assert!(
-            Page::parse(Some("pageToken="), "a".into())
-                .unwrap()
-                .after
-                .is_none()
-        );
+        assert_eq!(Page::parse(Some("maxResults=9999"), "a".into()).unwrap().max, PAGE_MAX);
+        assert!(Page::parse(Some("pageToken="), "a".into()).unwrap().after.is_none());
     }
 }

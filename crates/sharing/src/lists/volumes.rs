@@ -59,9 +59,7 @@ pub(crate) async fn volumes(
     let (share, schema) = (&found.share, found.schema(schema)?);
     let page = Page::of(request, format!("volumes/{}/{schema}", share.id))?;
     let after = page.behind::<1>()?.map(|[name]| name);
-    let volumes = found
-        .view
-        .volumes_of_schema(share.id, &schema, after, page.max + 1)?;
+    let volumes = found.view.volumes_of_schema(share.id, &schema, after, page.max + 1)?;
     let items = volumes.into_iter().map(|v| VolumeItem::of(share, v));
     Ok(page.respond(items, |item| vec![item.name.clone()]))
 }

@@ -53,10 +53,7 @@ pub(super) fn file(
     if let Some(vector) = &vector {
         out.extend_from_slice(b",\"deletionVectorFileId\":");
         let offset = vector.offset.unwrap_or(-1).to_le_bytes();
-        let (kind, path) = (
-            vector.storage_type.as_bytes(),
-            vector.path_or_inline.as_bytes(),
-        );
+        let (kind, path) = (vector.storage_type.as_bytes(), vector.path_or_inline.as_bytes());
         stable_id(out, &[row.path().as_bytes(), kind, path, &offset]);
     }
     out.extend_from_slice(b",\"size\":");
@@ -68,10 +65,7 @@ pub(super) fn file(
     lines.url(out, table, row)?;
     if lines.misreads_pairs && action == FileAction::Add {
         let n_deleted = vector.map_or(0, |vector| vector.cardinality.unsigned_abs());
-        if row
-            .n_rows()
-            .is_none_or(|n| n.saturating_add(n_deleted) > KERNEL_BATCH_ROWS)
-        {
+        if row.n_rows().is_none_or(|n| n.saturating_add(n_deleted) > KERNEL_BATCH_ROWS) {
             // Under another name it is not paired: all its old rows are deleted and all its new ones inserted.
             out.extend_from_slice(b"#added");
         }
@@ -95,10 +89,7 @@ pub(super) fn file(
     }
     for (name, value) in [
         (",\"baseRowId\":", row.base_row_id()),
-        (
-            ",\"defaultRowCommitVersion\":",
-            row.default_row_commit_version(),
-        ),
+        (",\"defaultRowCommitVersion\":", row.default_row_commit_version()),
     ] {
         if let Some(value) = value {
             out.extend_from_slice(name.as_bytes());

@@ -65,14 +65,7 @@ pub(super) fn string_map<'a>(
 mod tests {
     #[test]
     fn strings_equal_those_of_serde() {
-        for text in [
-            "",
-            "plain é 😀",
-            "\"",
-            "\\\\\"\"",
-            r#"{"a":"b\n"}"#,
-            "a\n\"\0\u{7f}",
-        ] {
+        for text in ["", "plain é 😀", "\"", "\\\\\"\"", r#"{"a":"b\n"}"#, "a\n\"\0\u{7f}"] {
             let padded = (0..40).map(|n| "x".repeat(n * 7) + text + &"y".repeat(n % 18));
             for text in padded.chain([text.repeat(300)]) {
                 let mut out = b"[".to_vec();

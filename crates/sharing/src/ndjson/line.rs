@@ -29,11 +29,7 @@ pub(crate) struct TableFacts {
 
 impl TableFacts {
     pub(crate) fn of_version(version: Option<u64>) -> Self {
-        Self {
-            version,
-            size: None,
-            n_files: None,
-        }
+        Self { version, size: None, n_files: None }
     }
 
     /// With the table's size if that is known. Spark's planner needs one in the delta format, even a placeholder.
@@ -49,11 +45,7 @@ impl TableFacts {
     }
 
     pub(super) fn fields(self) -> impl Iterator<Item = (&'static str, u64)> {
-        let fields = [
-            ("version", self.version),
-            ("size", self.size),
-            ("numFiles", self.n_files),
-        ];
+        let fields = [("version", self.version), ("size", self.size), ("numFiles", self.n_files)];
         let fields = fields.into_iter();
         fields.filter_map(|(name, number)| Some((name, number?)))
     }
@@ -69,11 +61,7 @@ pub(crate) fn head_lines(
 ) -> Result<Vec<u8>, Error> {
     let lines = StateLines::of(format, table);
     let mut out = Vec::new();
-    let protocol = protocol_for(
-        capabilities,
-        &snapshot.protocol,
-        &snapshot.schema_features(),
-    );
+    let protocol = protocol_for(capabilities, &snapshot.protocol, &snapshot.schema_features());
     lines.protocol(&mut out, &protocol, None);
     lines.metadata(&mut out, &snapshot.metadata, facts)?;
     Ok(out)
@@ -131,13 +119,7 @@ impl StateLines {
         match self.format {
             Format::Parquet => {
                 let has_feed = self.is_iceberg || metadata.is_on("delta.enableChangeDataFeed");
-                parquet::metadata(
-                    out,
-                    metadata,
-                    self.with_history && has_feed,
-                    facts,
-                    &self.access,
-                )
+                parquet::metadata(out, metadata, self.with_history && has_feed, facts, &self.access)
             }
             Format::Delta => {
                 delta::metadata(out, metadata, facts, &self.access);

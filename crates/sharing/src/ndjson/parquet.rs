@@ -23,10 +23,7 @@ pub(super) fn metadata(
 ) -> Result<(), Error> {
     out.extend_from_slice(b"{\"metaData\":{\"id\":");
     json::string(out, &metadata.id);
-    for (name, value) in [
-        ("name", &metadata.name),
-        ("description", &metadata.description),
-    ] {
+    for (name, value) in [("name", &metadata.name), ("description", &metadata.description)] {
         if let Some(value) = value {
             out.extend_from_slice(format!(",\"{name}\":").as_bytes());
             json::string(out, value);

@@ -16,9 +16,7 @@ use lakeport_table_read::{Feature, TableRef};
 pub(crate) fn recipient_of(caller: &Caller) -> Result<&RecipientInfo, Error> {
     match &caller.principal {
         Principal::Recipient(recipient) => Ok(recipient),
-        _ => Err(Error::absent(
-            "a share can only be read with a recipient's bearer token",
-        )),
+        _ => Err(Error::absent("a share can only be read with a recipient's bearer token")),
     }
 }
 
@@ -115,19 +113,14 @@ impl SharingApi {
             client: Some(recipient.address),
         };
         let view = &found.view;
-        let map = view
-            .map()?
-            .ok_or_else(|| Error::absent("the store is not initialised yet"))?;
+        let map = view.map()?.ok_or_else(|| Error::absent("the store is not initialised yet"))?;
         let finder = match map.nodes.len() {
             0 | 1 => None,
             _ => HolderFinder::new(&self.engine, bucket),
         };
         let signing = Signing {
             signer: self.gateway.url_signer(view)?,
-            endpoints: self
-                .gateway
-                .file_endpoints(view, &map, endpoint)
-                .for_recipient(recipient),
+            endpoints: self.gateway.file_endpoints(view, &map, endpoint).for_recipient(recipient),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
             node: self.settings.node,
             bucket: bucket.to_owned(),

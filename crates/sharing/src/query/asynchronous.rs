@@ -63,12 +63,7 @@ impl Read<'_> {
         let signer = self.signer(KEY_PURPOSE);
         let key = self.request.idempotency_key.as_deref();
         let key = key.map_or(0, |key| digest(key.as_bytes()));
-        let Capabilities {
-            parquet,
-            delta,
-            reader_features,
-            ..
-        } = self.capabilities.clone();
+        let Capabilities { parquet, delta, reader_features, .. } = self.capabilities.clone();
         let submission = (key, &self.request, &self.request.refresh_token);
         let submission = signer.encode(&(submission, parquet, delta, &reader_features));
         let submission = digest(submission.as_bytes());
@@ -80,10 +75,7 @@ impl Read<'_> {
         let (subject, mut pin) = self.open(None).await?;
         pin.table.latest_at_ms -= pin.table.latest_at_ms % TIME_STEP_MS;
         // The id holds no refresh token, and a refresh has no limit.
-        self.request.limit = self
-            .request
-            .limit
-            .filter(|_| self.request.refresh_token.is_none());
+        self.request.limit = self.request.limit.filter(|_| self.request.refresh_token.is_none());
         let now_ms = self.now_ms();
         let submitted = Submitted {
             expires_ms: self.expiry_ms(&pin, now_ms - now_ms % TIME_STEP_MS),
@@ -99,9 +91,7 @@ impl Read<'_> {
             return Ok(Outcome::Files(self.prepare(Some(pin)).await?));
         }
         // The scan goes on in the background.
-        let _ = self
-            .list(&subject, &pin, Position::default())
-            .now_or_never();
+        let _ = self.list(&subject, &pin, Position::default()).now_or_never();
         if key != 0 {
             self.api.submitted.insert(submission, submitted);
         }

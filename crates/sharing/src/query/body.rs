@@ -51,12 +51,7 @@ impl Prepared {
         observed.count(StatusCode::OK.as_u16());
         metrics::gauge!("lakeport_sharing_streams_in_flight").increment(1.0);
         let grant = self.lines.grant();
-        let under = Under {
-            first: self.first,
-            lines: Some(self.lines),
-            observed,
-            is_whole: false,
-        };
+        let under = Under { first: self.first, lines: Some(self.lines), observed, is_whole: false };
         let lines = stream::unfold(under, Under::next);
         let lines = api.gateway.watch_grant(lines, grant);
         self.head.map(|()| match self.reports_errors {

@@ -80,10 +80,7 @@ fn choose(key: &str, holders: &[NodeId]) -> Option<NodeId> {
         return holders.first().copied();
     }
     let hash = blake3::hash(key.as_bytes());
-    let number = hash
-        .as_bytes()
-        .first_chunk()
-        .map(|b| u64::from_le_bytes(*b));
+    let number = hash.as_bytes().first_chunk().map(|b| u64::from_le_bytes(*b));
     let at = number? % holders.len() as u64;
     holders.get(usize::try_from(at).ok()?).copied()
 }

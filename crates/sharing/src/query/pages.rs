@@ -34,29 +34,20 @@ pub(super) struct PageToken {
 impl PageToken {
     pub(super) fn position(&self) -> Position {
         let (version, action, hash, nth) = self.position;
-        Position {
-            version,
-            action,
-            hash,
-            nth,
-        }
+        Position { version, action, hash, nth }
     }
 }
 
 pub(super) fn refused(why: &str) -> Error {
-    Error::parameter(format!(
-        "'pageToken' {why}: query the table again from the first page"
-    ))
+    Error::parameter(format!("'pageToken' {why}: query the table again from the first page"))
 }
 
 impl Read<'_> {
     /// Page tokens are encrypted: a position may be the hash of a path that the recipient must not learn.
     pub(super) fn page_cipher(&self) -> Cipher {
         let gateway = &self.api.gateway;
-        let sealer = Sealer::new(
-            &gateway.sealer().derive(KEY_PURPOSE),
-            Arc::clone(gateway.random()),
-        );
+        let sealer =
+            Sealer::new(&gateway.sealer().derive(KEY_PURPOSE), Arc::clone(gateway.random()));
         Cipher::new(sealer, &scope_of(self.found, self.client))
     }
 

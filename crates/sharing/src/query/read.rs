@@ -140,8 +140,7 @@ impl<'a> Read<'a> {
         }
         let at = self.request.at();
         if at != At::Latest {
-            self.found
-                .need_history("a query of a version or timestamp")?;
+            self.found.need_history("a query of a version or timestamp")?;
         }
         match at {
             At::Version(version) => self.found.check_start(version),
@@ -158,8 +157,7 @@ impl<'a> Read<'a> {
         if let Some(changes) = &self.changes {
             let (latest, versions) = self.bounds(changes).await?;
             found.check_continuity(versions.0)?;
-            self.check_first_commit(changes, &latest, versions.0)
-                .await?;
+            self.check_first_commit(changes, &latest, versions.0).await?;
             let pin = self.pin(&latest, api.pin(&latest), Some(versions));
             return Ok((self.subject(latest, &pin).await?, pin));
         }
@@ -171,8 +169,7 @@ impl<'a> Read<'a> {
                 (snapshot, pinned)
             }
         };
-        api.check_opened(found, &snapshot, self.request.at())
-            .await?;
+        api.check_opened(found, &snapshot, self.request.at()).await?;
         let pin = self.pin(&snapshot, pinned, None);
         Ok((snapshot, pin))
     }
@@ -202,11 +199,7 @@ impl<'a> Read<'a> {
         let shared = &self.found.table;
         let options = self.is_iceberg().then_some((shared.id, shared.generation));
         let listing = snapshot.listing_id(&format!("{commits:?} {wanted:?} {options:?}"));
-        Pin {
-            table,
-            commits,
-            listing: u128::from_be_bytes(listing),
-        }
+        Pin { table, commits, listing: u128::from_be_bytes(listing) }
     }
 
     /// The snapshot, or the commits that are pinned.
@@ -248,10 +241,7 @@ impl<'a> Read<'a> {
             return head.await;
         }
         let (api, found) = (self.api, self.found);
-        let view = subject
-            .view(None)
-            .await
-            .map_err(|error| found.explain(error))?;
+        let view = subject.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(&capabilities, &view).await?;
         Box::pin(check_files(&capabilities, format, found, &view)).await?;
         let facts = match page {
@@ -370,10 +360,8 @@ impl<'a> Read<'a> {
         let (api, found, request) = (self.api, self.found, &self.request);
         let (format, snapshot) = (head.format, Arc::clone(head.view.snapshot()));
         let urls = api.urls_for(self.caller, found, &snapshot.table, pin.last_version());
-        let versioned = (request.at() != At::Latest).then_some(Versioned {
-            version: snapshot.version,
-            timestamp: snapshot.timestamp,
-        });
+        let versioned = (request.at() != At::Latest)
+            .then_some(Versioned { version: snapshot.version, timestamp: snapshot.timestamp });
         let lines = FileLines {
             urls: urls.await?,
             misreads_pairs: self.capabilities.is_python && head.has_changed_vectors,

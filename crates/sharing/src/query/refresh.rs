@@ -76,8 +76,7 @@ impl SharingApi {
         client: Uuid,
         pinned: &Pinned,
     ) -> String {
-        self.signer(KEY_PURPOSE, found, client)
-            .sign(&pinned.encode())
+        self.signer(KEY_PURPOSE, found, client).sign(&pinned.encode())
     }
 
     /// Opens the version that a refresh token pins.
@@ -88,9 +87,7 @@ impl SharingApi {
         token: &str,
     ) -> Result<(SourceTable, Pinned), Error> {
         let refused = |why: &str| {
-            Error::parameter(format!(
-                "'refreshToken' {why}: query the table again without it"
-            ))
+            Error::parameter(format!("'refreshToken' {why}: query the table again without it"))
         };
         let content = self.signer(KEY_PURPOSE, found, client).verify(token);
         let mut pinned = content.as_deref().and_then(Pinned::decode).ok_or_else(|| {
@@ -109,13 +106,9 @@ impl SharingApi {
                 "has expired, because the table has changed and is shared without its history",
             ));
         }
-        let snapshot = self
-            .open(&found.on_day(pinned.day)?, At::Version(pinned.version))
-            .await?;
+        let snapshot = self.open(&found.on_day(pinned.day)?, At::Version(pinned.version)).await?;
         if !pinned.is_of(&snapshot) {
-            return Err(refused(
-                "was issued for a table that has since been replaced",
-            ));
+            return Err(refused("was issued for a table that has since been replaced"));
         }
         Ok((snapshot, pinned))
     }
@@ -130,12 +123,7 @@ mod tests {
     #[test]
     fn exchanged_tokens_end_with_the_refresh_token() {
         let (hour, day) = (Duration::from_secs(3_600), QUERY_TTL_MS);
-        let pinned = Pinned {
-            version: 7,
-            day: None,
-            latest_at_ms: day,
-            source: 0,
-        };
+        let pinned = Pinned { version: 7, day: None, latest_at_ms: day, source: 0 };
         assert_eq!(pinned.limit(2 * day, hour), 2 * day);
         assert_eq!(pinned.limit(3 * day, hour), 2 * day + 3_600_000);
     }

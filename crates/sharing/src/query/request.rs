@@ -49,10 +49,7 @@ impl QueryRequest {
             json_predicate_hints: fields.string("jsonPredicateHints")?,
             limit: fields.number("limitHint")?,
             version: fields.number("version")?,
-            timestamp: fields
-                .string("timestamp")?
-                .map(|t| parse_timestamp(&t))
-                .transpose()?,
+            timestamp: fields.string("timestamp")?.map(|t| parse_timestamp(&t)).transpose()?,
             starting_version: fields.number("startingVersion")?,
             ending_version: fields.number("endingVersion")?,
             include_historical_protocol: fields.boolean("includeHistoricalProtocol")?,
@@ -61,20 +58,15 @@ impl QueryRequest {
             include_refresh_token: fields.boolean("includeRefreshToken")?,
             refresh_token: fields.string("refreshToken")?.filter(|t| !t.is_empty()),
             // The Spark connector sends the second spelling.
-            idempotency_key: fields
-                .string("idempotencyKey")?
-                .or(fields.string("idempotency_key")?),
+            idempotency_key: fields.string("idempotencyKey")?.or(fields.string("idempotency_key")?),
         };
         request.check()?;
         Ok(request)
     }
 
     fn check(&self) -> Result<(), Error> {
-        let wants = [
-            self.version.is_some(),
-            self.timestamp.is_some(),
-            self.starting_version.is_some(),
-        ];
+        let wants =
+            [self.version.is_some(), self.timestamp.is_some(), self.starting_version.is_some()];
         let n_wants = wants.into_iter().filter(|w| *w).count();
         if n_wants > 1 {
             return Err(Error::parameter(
@@ -111,8 +103,7 @@ impl QueryRequest {
     /// no row that does. Nor does it count for a refresh, which must list the files of the first response in any order.
     pub(crate) fn row_limit(&self) -> Option<u64> {
         let has_hints = !self.predicate_hints.is_empty() || self.json_predicate_hints.is_some();
-        self.limit
-            .filter(|_| !has_hints && self.refresh_token.is_none())
+        self.limit.filter(|_| !has_hints && self.refresh_token.is_none())
     }
 
     /// Which state of the table is asked for.
@@ -159,9 +150,7 @@ impl Fields {
                 let texts = items.iter().filter_map(Value::as_str);
                 Ok(texts.take(max).map(str::to_owned).collect())
             }
-            Some(_) => Err(Error::parameter(format!(
-                "'{name}' must be an array of strings"
-            ))),
+            Some(_) => Err(Error::parameter(format!("'{name}' must be an array of strings"))),
         }
     }
 
@@ -226,11 +215,7 @@ mod tests {
         .unwrap();
         assert_eq!((query.limit, query.version), (Some(5), Some(3)));
         assert_eq!(query.at(), At::Version(3));
-        assert!(
-            parse(r#"{"includeRefreshToken":"True"}"#)
-                .unwrap()
-                .include_refresh_token
-        );
+        assert!(parse(r#"{"includeRefreshToken":"True"}"#).unwrap().include_refresh_token);
     }
 
     #[test]
@@ -284,14 +269,7 @@ mod tests {
         ] {
             assert_eq!(parse_timestamp(text).ok(), Some(expected), "{text}");
         }
-        for bad in [
-            "1970-01-01",
-            "1970-01-01T00:00:00",
-            "1970-01-01 00:00:00",
-            "0",
-            "",
-            "T",
-        ] {
+        for bad in ["1970-01-01", "1970-01-01T00:00:00", "1970-01-01 00:00:00", "0", "", "T"] {
             assert!(parse_timestamp(bad).is_err(), "{bad}");
         }
     }

@@ -144,9 +144,7 @@ impl Selection {
                 if let Some(state) = self.state.take() {
                     return Ok(Selected::State(state));
                 }
-                let at_once = self
-                    .view
-                    .files_at_once(self.rows_left.map(|_| self.n_chosen));
+                let at_once = self.view.files_at_once(self.rows_left.map(|_| self.n_chosen));
                 let chosen = self.choose(n_files.min(at_once)).await?;
                 self.n_chosen += chosen.iter().map(|(_, rows)| rows.len()).sum::<usize>();
                 let mapped = through_view(self.view.clone(), chosen);
@@ -197,9 +195,7 @@ impl Selection {
             };
             let batch = &at_hand.batch;
             let mut rows = Vec::new();
-            let end = batch
-                .n_files()
-                .min(at_hand.n_done + at_once.min(n_files - n_chosen));
+            let end = batch.n_files().min(at_hand.n_done + at_once.min(n_files - n_chosen));
             n_looked_at += end - at_hand.n_done;
             while at_hand.n_done < end && self.rows_left != Some(0) {
                 let row = at_hand.n_done;
@@ -235,11 +231,7 @@ impl Selection {
             None => self.is_exhausted = true,
             Some(SourceItem::State(change)) => self.state = Some(change),
             Some(SourceItem::Files(batch, positions)) => {
-                self.at_hand = Some(AtHand {
-                    batch: *batch,
-                    positions,
-                    n_done: 0,
-                });
+                self.at_hand = Some(AtHand { batch: *batch, positions, n_done: 0 });
             }
         }
         Ok(())
@@ -255,11 +247,7 @@ async fn through_view(view: TableView, sources: Vec<Sources>) -> Result<Vec<Chos
             (Versioned { version, timestamp }, action)
         });
         let (batch, rows) = view.files(batch, rows).await?;
-        chosen.push(Chosen {
-            commit,
-            batch,
-            rows,
-        });
+        chosen.push(Chosen { commit, batch, rows });
     }
     Ok(chosen)
 }

@@ -63,10 +63,7 @@ impl FileSigner {
 
     /// Prepares URLs of another bucket, whose index group has a commit order of its own.
     pub(super) fn add_bucket(&mut self, bucket: &str, commit_order: u64) {
-        let grant = Grant {
-            commit_order,
-            ..self.signing.grant
-        };
+        let grant = Grant { commit_order, ..self.signing.grant };
         let urls = self.signing.prepare_for(self.signing.node, grant);
         self.buckets.insert(bucket.to_owned(), urls);
     }

@@ -45,10 +45,7 @@ pub(super) struct Signer {
 
 impl SharingApi {
     pub(super) fn signer(&self, purpose: &str, found: &FoundTable, recipient: Uuid) -> Signer {
-        Signer::new(
-            self.gateway.sealer().derive(purpose),
-            scope_of(found, recipient),
-        )
+        Signer::new(self.gateway.sealer().derive(purpose), scope_of(found, recipient))
     }
 }
 

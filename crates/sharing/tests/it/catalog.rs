@@ -40,17 +40,13 @@ pub(crate) async fn lake() -> World {
         owner: "alice".into(),
         ..CreateWarehouse::default()
     };
-    world
-        .propose(command::Kind::CreateWarehouse(warehouse))
-        .await;
+    world.propose(command::Kind::CreateWarehouse(warehouse)).await;
     let namespace = CreateNamespace {
         warehouse_id: bytes_of(WAREHOUSE),
         levels: vec!["ns".into()],
         ..CreateNamespace::default()
     };
-    world
-        .propose(command::Kind::CreateNamespace(namespace))
-        .await;
+    world.propose(command::Kind::CreateNamespace(namespace)).await;
     let mut shared = Vec::new();
     for (table, id) in data["tables"].as_array().unwrap().iter().zip(100..) {
         register(&world, table).await;
@@ -64,16 +60,13 @@ pub(crate) async fn lake() -> World {
 async fn register(world: &World, table: &Value) {
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let versions = table["versions"].as_array().unwrap();
-    let history = versions
-        .iter()
-        .zip(0..)
-        .map(|(version, n)| DeltaVersionRow {
-            snapshot_id: version["snapshot"].as_i64(),
-            schema_id: i32::try_from(version["schema"].as_i64().unwrap()).unwrap(),
-            timestamp_ms: EPOCH + n * 60_000,
-            committed_ms: 0,
-            metadata_location: text(&version["metadata"]),
-        });
+    let history = versions.iter().zip(0..).map(|(version, n)| DeltaVersionRow {
+        snapshot_id: version["snapshot"].as_i64(),
+        schema_id: i32::try_from(version["schema"].as_i64().unwrap()).unwrap(),
+        timestamp_ms: EPOCH + n * 60_000,
+        committed_ms: 0,
+        metadata_location: text(&version["metadata"]),
+    });
     let uuid: Uuid = text(&table["uuid"]).parse().unwrap();
     let create = CreateEntry {
         uuid: uuid.as_bytes().to_vec().into(),
@@ -96,11 +89,8 @@ pub(crate) async fn change(world: &World, name: &str, change: Change) {
         name: name.into(),
         change: Some(change),
     };
-    let changes = ChangeEntries {
-        warehouse_id: bytes_of(WAREHOUSE),
-        changes: vec![change],
-        once: None,
-    };
+    let changes =
+        ChangeEntries { warehouse_id: bytes_of(WAREHOUSE), changes: vec![change], once: None };
     world.propose(command::Kind::ChangeEntries(changes)).await;
 }
 

@@ -7,10 +7,8 @@ use std::collections::HashSet;
 
 const CAPABILITIES: &str = "delta-sharing-capabilities";
 const TABLE: &str = "/shares/sales/schemas/s/tables/orders";
-const DELTA: (&str, &str) = (
-    CAPABILITIES,
-    "responseformat=delta;readerfeatures=deletionvectors,columnmapping",
-);
+const DELTA: (&str, &str) =
+    (CAPABILITIES, "responseformat=delta;readerfeatures=deletionvectors,columnmapping");
 
 fn removed(path: &str) -> Value {
     json!({"remove": {"path": path, "dataChange": true, "deletionTimestamp": 5,
@@ -56,10 +54,7 @@ async fn a_table_is_followed_from_a_version_on() {
     );
     assert_eq!(added[0]["timestamp"], 1_700_000_060_000_u64);
     assert!(added[0]["stats"].is_string() && gone[0].get("stats").is_none());
-    assert_eq!(
-        (&gone[0]["partitionValues"], &gone[0]["size"]),
-        (&json!({"p": "a"}), &json!(100))
-    );
+    assert_eq!((&gone[0]["partitionValues"], &gone[0]["size"]), (&json!({"p": "a"}), &json!(100)));
     // The same file has the same id, whatever happens to it.
     let before = world.query(&json!({"version": 0}), &[]).await.files();
     assert_eq!(before[0]["id"], gone[0]["id"]);
@@ -89,10 +84,7 @@ async fn followers_in_delta_format_get_the_actions_of_the_log() {
     assert_eq!(head[0]["protocol"]["version"], 1);
     assert_eq!(head[1]["metaData"]["version"], 1);
     let (protocols, metadata) = (of(&answer, "protocol"), of(&answer, "metaData"));
-    assert_eq!(
-        (versions(&protocols), versions(&metadata)),
-        (vec![2], vec![2])
-    );
+    assert_eq!((versions(&protocols), versions(&metadata)), (vec![2], vec![2]));
     assert_eq!(protocols[0]["deltaProtocol"]["minWriterVersion"], 7);
     let configuration = &metadata[0]["deltaMetadata"]["configuration"];
     assert_eq!(configuration, &json!({"a": "b"}));
@@ -105,11 +97,7 @@ async fn followers_in_delta_format_get_the_actions_of_the_log() {
     assert_eq!(vector["storageType"], "p");
     let mut action = gone["deltaSingleAction"]["remove"].clone();
     let path = action["path"].take();
-    assert!(
-        path.as_str()
-            .unwrap()
-            .contains("/orders/p%3Da/1.parquet?X-Amz-")
-    );
+    assert!(path.as_str().unwrap().contains("/orders/p%3Da/1.parquet?X-Amz-"));
     let expected = json!({"path": null, "partitionValues": {"p": "a"}, "size": 100,
         "extendedFileMetadata": true, "deletionTimestamp": 5, "dataChange": true});
     assert_eq!(action, expected);
@@ -157,14 +145,8 @@ async fn the_change_data_feed() {
     assert!(url.contains("/lake/orders/_change_data/2?X-Amz-"), "{url}");
     // One schema for all of it: the last one.
     let state = answer.lines()[1]["metaData"].clone();
-    assert_eq!(
-        (&state["version"], &state["name"]),
-        (&json!(3), &json!("later"))
-    );
-    assert_eq!(
-        state["configuration"],
-        json!({"enableChangeDataFeed": "true"})
-    );
+    assert_eq!((&state["version"], &state["name"]), (&json!(3), &json!("later")));
+    assert_eq!(state["configuration"], json!({"enableChangeDataFeed": "true"}));
     assert!(of(&answer, "metaData").is_empty());
 
     let all = "startingVersion=0&includeHistoricalMetadata=True";
@@ -173,23 +155,11 @@ async fn the_change_data_feed() {
     assert_eq!(answer.lines()[1]["metaData"]["version"], 0);
     assert_eq!(versions(&of(&answer, "metaData")), [3]);
     let files = answer.files();
-    let action = |at: usize| {
-        files[at]["deltaSingleAction"]
-            .as_object()
-            .unwrap()
-            .keys()
-            .next()
-    };
+    let action = |at: usize| files[at]["deltaSingleAction"].as_object().unwrap().keys().next();
     assert_eq!(versions(&files), [0, 1, 2]);
-    assert_eq!(
-        [0, 1, 2].map(|at| action(at).unwrap().as_str()),
-        ["add", "cdc", "remove"]
-    );
+    assert_eq!([0, 1, 2].map(|at| action(at).unwrap().as_str()), ["add", "cdc", "remove"]);
     let written_down = &files[1]["deltaSingleAction"]["cdc"];
-    assert_eq!(
-        (&written_down["dataChange"], &written_down["size"]),
-        (&json!(false), &json!(50))
-    );
+    assert_eq!((&written_down["dataChange"], &written_down["size"]), (&json!(false), &json!(50)));
 
     let between = "startingTimestamp=2023-11-14T22:14:20Z&endingTimestamp=2023-11-14T22:15:50Z";
     let answer = changes(&world, between, &[]).await;
@@ -207,10 +177,7 @@ async fn what_can_not_be_followed_is_said_with_the_reason() {
         ("startingVersion=0", "not recorded for version 0"),
         ("startingVersion=2", "the latest is 1"),
         ("startingVersion=1&endingVersion=0", "less than"),
-        (
-            "startingVersion=1&endingTimestamp=2023-11-14T22:13:30Z",
-            "less than",
-        ),
+        ("startingVersion=1&endingTimestamp=2023-11-14T22:13:30Z", "less than"),
         ("startingTimestamp=2033-01-01T00:00:00Z", "timestamp"),
         ("startingVersion=0&pageToken=x", "pageToken"),
     ] {
@@ -220,11 +187,7 @@ async fn what_can_not_be_followed_is_said_with_the_reason() {
         assert!(answer.text().contains(reason), "{}", answer.text());
     }
     let behind = world.query(&json!({"startingVersion": 2}), &[]).await;
-    assert!(
-        behind.text().contains("the latest is 1"),
-        "{}",
-        behind.text()
-    );
+    assert!(behind.text().contains("the latest is 1"), "{}", behind.text());
     // Tables that are shared without their history, or with a part of it.
     for table in ["frozen", "later"] {
         world.commit_to(table, 0, &[protocol(), metadata(json!({}))]);
@@ -254,10 +217,7 @@ async fn many_files_of_many_commits_come_in_one_answer() {
         let files = (0..n).map(|n| add(&format!("{version}-{n}"), "a", n, n));
         world.commit(version, &files.collect::<Vec<_>>());
     }
-    let end = (
-        CAPABILITIES,
-        "responseformat=parquet;includeendstreamaction=true",
-    );
+    let end = (CAPABILITIES, "responseformat=parquet;includeendstreamaction=true");
     for (body, headers) in [
         (json!({"startingVersion": 2}), &[][..]),
         (json!({"startingVersion": 2, "maxFiles": 3_397}), &[]),

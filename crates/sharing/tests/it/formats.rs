@@ -51,19 +51,9 @@ async fn goldens() {
     let upgraded = json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7,
         "readerFeatures": ["deletionVectors", "v2Checkpoint"],
         "writerFeatures": ["deletionVectors", "v2Checkpoint", "inCommitTimestamp", "appendOnly"]}});
-    world.commit(
-        2,
-        &[
-            upgraded,
-            metadata(json!({"delta.enableDeletionVectors": "true"})),
-            file,
-        ],
-    );
+    world.commit(2, &[upgraded, metadata(json!({"delta.enableDeletionVectors": "true"})), file]);
     let answer = world.query(&json!({}), &delta).await;
-    assert_eq!(
-        answer.header(CAPABILITIES),
-        "responseformat=delta;includeendstreamaction=true"
-    );
+    assert_eq!(answer.header(CAPABILITIES), "responseformat=delta;includeendstreamaction=true");
     let text = answer.text();
     let (lines, end) = text.trim_end().rsplit_once('\n').unwrap();
     insta::assert_snapshot!("delta", stable(lines));
@@ -91,18 +81,11 @@ async fn partition_values_are_never_absent_and_nulls_are_nulls() {
     let mut null = add("2", "a", 0, 9);
     null["add"]["partitionValues"] = json!({"p": null});
     let odd = add("3", "\u{1}\"\\ä\u{1f600}", 0, 9);
-    world.commit(
-        0,
-        &[protocol(), metadata(json!({})), unpartitioned, null, odd],
-    );
+    world.commit(0, &[protocol(), metadata(json!({})), unpartitioned, null, odd]);
     let mut files = world.query(&json!({}), &[]).await.files();
     files.sort_by_key(|f| f["url"].to_string());
     let values: Vec<_> = files.iter().map(|f| f["partitionValues"].clone()).collect();
-    let expected = [
-        json!({}),
-        json!({"p": null}),
-        json!({"p": "\u{1}\"\\ä\u{1f600}"}),
-    ];
+    let expected = [json!({}), json!({"p": null}), json!({"p": "\u{1}\"\\ä\u{1f600}"})];
     assert_eq!(values, expected);
     assert!(files[0].get("stats").is_none());
 }
@@ -148,9 +131,7 @@ async fn mapped_columns_keep_their_physical_names() {
     file["add"]["stats"] = stats.clone().into();
     let old = json!({"protocol": {"minReaderVersion": 2, "minWriterVersion": 5}});
     world.commit(0, &[old, head, file]);
-    let answer = world
-        .query(&json!({"predicateHints": ["n = 6", "p = 'a'"]}), &[DELTA])
-        .await;
+    let answer = world.query(&json!({"predicateHints": ["n = 6", "p = 'a'"]}), &[DELTA]).await;
     let lines = answer.lines();
     assert_eq!(
         lines[0],
@@ -162,9 +143,7 @@ async fn mapped_columns_keep_their_physical_names() {
     let action = &answer.files()[0]["deltaSingleAction"]["add"];
     assert_eq!(action["partitionValues"], json!({"c2": "a"}));
     assert_eq!(action["stats"], stats);
-    let pruned = world
-        .query(&json!({"predicateHints": ["n = 8"]}), &[DELTA])
-        .await;
+    let pruned = world.query(&json!({"predicateHints": ["n = 8"]}), &[DELTA]).await;
     assert!(pruned.files().is_empty());
 }
 
@@ -176,19 +155,15 @@ async fn what_is_about_the_log_is_not_relayed() {
     let upgraded = json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7,
         "readerFeatures": ["v2Checkpoint", "vacuumProtocolCheck", "timestampNtz"],
         "writerFeatures": ["v2Checkpoint", "vacuumProtocolCheck", "timestampNtz", "inCommitTimestamp", "appendOnly"]}});
-    let head = metadata(
-        json!({"delta.enableInCommitTimestamps": "true", "delta.appendOnly": "true",
-        "delta.inCommitTimestampEnablementVersion": "0"}),
-    );
+    let head =
+        metadata(json!({"delta.enableInCommitTimestamps": "true", "delta.appendOnly": "true",
+        "delta.inCommitTimestampEnablementVersion": "0"}));
     let info =
         json!({"commitInfo": {"inCommitTimestamp": 1_700_000_000_000_u64, "operation": "WRITE"}});
     world.commit(0, &[info, upgraded, head]);
     // Nothing of it is in use: an ordinary table for everybody.
     let plain = world.query(&json!({}), &[]).await;
-    assert_eq!(
-        plain.lines()[0],
-        json!({"protocol": {"minReaderVersion": 1}})
-    );
+    assert_eq!(plain.lines()[0], json!({"protocol": {"minReaderVersion": 1}}));
     let delta = world.query(&json!({}), &[DELTA]).await.lines();
     let expected = json!({"minReaderVersion": 3, "minWriterVersion": 7,
         "readerFeatures": ["timestampNtz"], "writerFeatures": ["timestampNtz", "appendOnly"]});

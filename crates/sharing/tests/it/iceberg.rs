@@ -18,9 +18,7 @@ async fn get(world: &World, path: &str, capabilities: &str) -> Answer {
     let bearer = format!("Bearer {TOKEN}");
     let headers = [("authorization", &*bearer), (CAPABILITIES, capabilities)];
     let path = format!("/shares/lake/schemas/s/tables/{path}");
-    world
-        .call(request("GET", &path, &headers, Body::empty()))
-        .await
+    world.call(request("GET", &path, &headers, Body::empty())).await
 }
 
 async fn query(world: &World, table: &str, body: &Value, capabilities: &str) -> Answer {
@@ -38,12 +36,7 @@ async fn a_plain_table_is_for_everybody() {
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert_eq!(answer.header(CAPABILITIES), "responseformat=parquet");
     let latest = answer.header("delta-table-version").to_owned();
-    assert_eq!(
-        get(&world, "plain/version", "")
-            .await
-            .header("delta-table-version"),
-        latest
-    );
+    assert_eq!(get(&world, "plain/version", "").await.header("delta-table-version"), latest);
     let meta = &answer.lines()[1]["metaData"];
     assert_eq!(
         (&meta["partitionColumns"], &meta["configuration"]),
@@ -53,10 +46,7 @@ async fn a_plain_table_is_for_everybody() {
     assert!(!files.is_empty());
     for file in files {
         let url = file["url"].as_str().unwrap();
-        assert!(
-            url.starts_with("https://lake.example/lake/ns/plain/data/"),
-            "{url}"
-        );
+        assert!(url.starts_with("https://lake.example/lake/ns/plain/data/"), "{url}");
         let stats: Value = serde_json::from_str(file["stats"].as_str().unwrap()).unwrap();
         assert_eq!(stats["tightBounds"], false);
     }
@@ -68,10 +58,7 @@ async fn versions_and_times() {
     let files = async |body: Value| {
         let answer = query(&world, "plain", &body, "").await;
         assert_eq!(answer.status, 200, "{}", answer.text());
-        (
-            answer.header("delta-table-version").to_owned(),
-            answer.files().len(),
-        )
+        (answer.header("delta-table-version").to_owned(), answer.files().len())
     };
     // Made without data; one row group came with each of the next ones.
     assert_eq!(files(json!({"version": 0})).await, ("0".to_owned(), 0));
@@ -79,18 +66,11 @@ async fn versions_and_times() {
     let minute = |n: u64| {
         let nanos = i128::from(EPOCH + n * 60_000 + 1_000) * 1_000_000;
         let time = time::OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap();
-        time.format(&time::format_description::well_known::Rfc3339)
-            .unwrap()
+        time.format(&time::format_description::well_known::Rfc3339).unwrap()
     };
-    assert_eq!(
-        files(json!({"timestamp": minute(1)})).await,
-        ("1".to_owned(), 1)
-    );
+    assert_eq!(files(json!({"timestamp": minute(1)})).await, ("1".to_owned(), 1));
     let from = format!("plain/version?startingTimestamp={}", minute(1));
-    assert_eq!(
-        get(&world, &from, "").await.header("delta-table-version"),
-        "2"
-    );
+    assert_eq!(get(&world, &from, "").await.header("delta-table-version"), "2");
     for (bad, word) in [
         (json!({"version": 99}), "latest"),
         (json!({"timestamp": "2001-01-01T00:00:00Z"}), "before"),
@@ -100,12 +80,7 @@ async fn versions_and_times() {
         assert_eq!(answer.status, 400, "{bad}");
         assert!(answer.text().contains(word), "{}", answer.text());
     }
-    let changes = get(
-        &world,
-        "plain/changes?startingVersion=0&endingVersion=1",
-        "",
-    )
-    .await;
+    let changes = get(&world, "plain/changes?startingVersion=0&endingVersion=1", "").await;
     assert_eq!(changes.lines()[2]["add"]["version"], 1);
 }
 
@@ -133,11 +108,7 @@ async fn a_table_is_shared_and_not_its_name() {
         let gone = get(&world, path, "").await;
         let expected = (404, "RESOURCE_DOES_NOT_EXIST".to_owned());
         assert_eq!(error_code(&gone), expected, "{path}");
-        assert!(
-            gone.text().contains("'s.plain' was removed"),
-            "{}",
-            gone.text()
-        );
+        assert!(gone.text().contains("'s.plain' was removed"), "{}", gone.text());
     }
     let gone = query(&world, "plain", &json!({}), "").await;
     assert_eq!(gone.status, 404, "{}", gone.text());
@@ -159,10 +130,7 @@ async fn what_a_client_lacks_is_named() {
                 "query" => query(&world, table, &json!({}), "").await,
                 _ => get(&world, &format!("{table}/metadata"), "").await,
             };
-            assert_eq!(
-                error_code(&answer),
-                (400, "UNSUPPORTED_OPERATION".to_owned())
-            );
+            assert_eq!(error_code(&answer), (400, "UNSUPPORTED_OPERATION".to_owned()));
             assert!(answer.text().contains(feature), "{}", answer.text());
         }
         let answer = query(&world, table, &json!({}), PYTHON).await;
@@ -177,10 +145,7 @@ async fn what_a_client_lacks_is_named() {
 
 async fn fetch(world: &World, method: &str, url: &str, range: Option<&str>) -> Answer {
     let path = url.strip_prefix("https://lake.example").unwrap();
-    let mut request = Request::builder()
-        .method(method)
-        .uri(path)
-        .header("host", "lake.example");
+    let mut request = Request::builder().method(method).uri(path).header("host", "lake.example");
     if let Some(range) = range {
         request = request.header("range", range);
     }
@@ -207,10 +172,7 @@ async fn deletion_vectors_are_fetched_like_files() {
             }
             assert!(file["deletionVectorFileId"].is_string());
             let url = vector["pathOrInlineDv"].as_str().unwrap();
-            assert!(
-                url.starts_with("https://lake.example/_lakeport/dv/"),
-                "{url}"
-            );
+            assert!(url.starts_with("https://lake.example/_lakeport/dv/"), "{url}");
             let whole = fetch(&world, "GET", url, None).await;
             assert_eq!(whole.status, 200, "{}", whole.text());
             assert_eq!((whole.body[0], &vector["offset"]), (1, &json!(1)));
@@ -220,15 +182,9 @@ async fn deletion_vectors_are_fetched_like_files() {
 
             let head = fetch(&world, "HEAD", url, None).await;
             let length = whole.body.len().to_string();
-            assert_eq!(
-                (head.status.as_u16(), head.header("content-length")),
-                (200, &*length)
-            );
+            assert_eq!((head.status.as_u16(), head.header("content-length")), (200, &*length));
             let part = fetch(&world, "GET", url, Some("bytes=1-4")).await;
-            assert_eq!(
-                (part.status.as_u16(), &part.body[..]),
-                (206, &whole.body[1..5])
-            );
+            assert_eq!((part.status.as_u16(), &part.body[..]), (206, &whole.body[1..5]));
             let range = format!("bytes 1-4/{length}");
             assert_eq!(part.header("content-range"), range);
             let behind = fetch(&world, "GET", url, Some(&format!("bytes={length}-"))).await;

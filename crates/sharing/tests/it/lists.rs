@@ -8,20 +8,14 @@ use serde_json::json;
 async fn what_was_granted_is_listed_and_nothing_else() {
     let world = World::new().await;
     let shares = world.get("/shares").await;
-    assert_eq!(
-        shares.header("content-type"),
-        "application/json; charset=utf-8"
-    );
+    assert_eq!(shares.header("content-type"), "application/json; charset=utf-8");
     let expected = serde_json::json!({"items": [
         {"name": "Sales", "id": uuid(10).to_string(), "comment": "numbers"}]});
     assert_eq!(shares.json(), expected);
     let share = world.get("/shares/SALES").await;
     assert_eq!(share.json()["share"]["name"], "Sales");
     let schemas = world.get("/shares/sales/schemas").await.json();
-    assert_eq!(
-        schemas["items"][1],
-        serde_json::json!({"name": "s", "share": "Sales"})
-    );
+    assert_eq!(schemas["items"][1], serde_json::json!({"name": "s", "share": "Sales"}));
     let tables = world.get("/shares/sales/schemas/S/tables").await.json();
     let expected = serde_json::json!({"name": "orders", "schema": "s", "share": "Sales",
         "shareId": uuid(10).to_string(), "id": uuid(20).to_string(), "accessModes": ["url"]});
@@ -33,14 +27,8 @@ async fn what_was_granted_is_listed_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pages() {
     let world = World::new().await;
-    for list in [
-        "/shares/sales/all-tables",
-        "/shares/sales/schemas/big/tables",
-    ] {
-        let whole = world.get(list).await.json()["items"]
-            .as_array()
-            .unwrap()
-            .clone();
+    for list in ["/shares/sales/all-tables", "/shares/sales/schemas/big/tables"] {
+        let whole = world.get(list).await.json()["items"].as_array().unwrap().clone();
         let (mut found, mut path) = (Vec::new(), format!("{list}?maxResults=2"));
         loop {
             let page = world.get(&path).await.json();
@@ -54,37 +42,20 @@ async fn pages() {
         }
         assert_eq!(found, whole);
     }
-    let page = world
-        .get("/shares/sales/all-tables?maxResults=2")
-        .await
-        .json();
+    let page = world.get("/shares/sales/all-tables?maxResults=2").await.json();
     let token = page["nextPageToken"].as_str().unwrap();
-    let elsewhere = world
-        .get(&format!("/shares/sales/schemas?pageToken={token}"))
-        .await;
-    assert_eq!(
-        error_code(&elsewhere),
-        (400, "INVALID_PARAMETER_VALUE".into())
-    );
-    assert!(
-        world.get("/shares?maxResults=0").await.json()["items"]
-            .as_array()
-            .unwrap()
-            .is_empty()
-    );
+    let elsewhere = world.get(&format!("/shares/sales/schemas?pageToken={token}")).await;
+    assert_eq!(error_code(&elsewhere), (400, "INVALID_PARAMETER_VALUE".into()));
+    assert!(world.get("/shares?maxResults=0").await.json()["items"].as_array().unwrap().is_empty());
     assert_eq!(world.get("/shares?maxResults=-1").await.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn absent_and_foreign_look_the_same() {
     let world = World::new().await;
-    for rest in [
-        "",
-        "/schemas",
-        "/all-tables",
-        "/schemas/s/tables",
-        "/schemas/s/tables/orders/version",
-    ] {
+    for rest in
+        ["", "/schemas", "/all-tables", "/schemas/s/tables", "/schemas/s/tables/orders/version"]
+    {
         let mut answers = Vec::new();
         for share in ["other", "nosuch"] {
             let answer = world.get(&format!("/shares/{share}{rest}")).await;
@@ -95,32 +66,16 @@ async fn absent_and_foreign_look_the_same() {
     }
     let own = [("authorization", &*format!("Bearer {OTHER_TOKEN}"))];
     assert_eq!(world.get_with("/shares/other", &own).await.status, 200);
-    assert_eq!(
-        world
-            .get("/shares/sales/schemas/nosuch/tables")
-            .await
-            .status,
-        404
-    );
-    assert_eq!(
-        world
-            .get("/shares/sales/schemas/s/tables/nosuch/version")
-            .await
-            .status,
-        404
-    );
+    assert_eq!(world.get("/shares/sales/schemas/nosuch/tables").await.status, 404);
+    assert_eq!(world.get("/shares/sales/schemas/s/tables/nosuch/version").await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens() {
     let world = World::new().await;
-    for bad in [
-        "Bearer ",
-        "Bearer nonsense",
-        "Basic x",
-        "",
-        &format!("Bearer dapi{}", "0".repeat(64)),
-    ] {
+    for bad in
+        ["Bearer ", "Bearer nonsense", "Basic x", "", &format!("Bearer dapi{}", "0".repeat(64))]
+    {
         let answer = world.get_with("/shares", &[("authorization", bad)]).await;
         assert_eq!(answer.status, 401, "{bad}");
         assert!(answer.json()["errorCode"].is_string());
@@ -141,10 +96,7 @@ async fn every_base_is_the_same_api_and_gaps_are_named() {
     }
     let table = "/shares/sales/schemas/s/tables/orders";
     assert_eq!(world.get(table).await.json()["name"], "orders");
-    assert_eq!(
-        error_code(&world.get("/shares/sales/all-models").await).0,
-        501
-    );
+    assert_eq!(error_code(&world.get("/shares/sales/all-models").await).0, 501);
     assert_eq!(error_code(&world.get("/nothing/here").await).0, 404);
     assert_eq!(world.get("/shares/%ff").await.status, 400);
 }
@@ -153,10 +105,8 @@ async fn every_base_is_the_same_api_and_gaps_are_named() {
 async fn names_are_without_case_in_every_script() {
     let world = World::new().await;
     world.commit_to("Größe", 0, &[protocol(), metadata(json!({}))]);
-    let spellings = [
-        ("SALES", "%C3%84RGER", "GR%C3%96%C3%9FE"),
-        ("sales", "%C3%A4rger", "gr%C3%B6%C3%9Fe"),
-    ];
+    let spellings =
+        [("SALES", "%C3%84RGER", "GR%C3%96%C3%9FE"), ("sales", "%C3%A4rger", "gr%C3%B6%C3%9Fe")];
     for (share, schema, table) in spellings {
         let path = format!("/shares/{share}/schemas/{schema}/tables");
         let items = world.get(&path).await.json()["items"].clone();
@@ -185,14 +135,8 @@ async fn pages_are_clamped_and_their_tokens_are_bound_to_a_list_and_a_share() {
         ("/shares", &[]),
         ("/shares/other/schemas/big/tables", &own),
     ] {
-        let refused = world
-            .get_with(&format!("{path}?pageToken={token}"), headers)
-            .await;
-        assert_eq!(
-            error_code(&refused),
-            (400, "INVALID_PARAMETER_VALUE".into()),
-            "{path}"
-        );
+        let refused = world.get_with(&format!("{path}?pageToken={token}"), headers).await;
+        assert_eq!(error_code(&refused), (400, "INVALID_PARAMETER_VALUE".into()), "{path}");
     }
     // A token that was taken apart and put together again is no way around the check.
     for bad in ["%00", "bnVsbA", "WyJ4IixbXV0", &"A".repeat(5_000)] {
@@ -224,12 +168,7 @@ async fn every_error_has_the_same_form() {
     assert_eq!(error_code(&world.get("").await).0, 404);
     let long = format!("/shares/{}", "x".repeat(5_000));
     assert_eq!(error_code(&world.get(&long).await).0, 404);
-    for hostile in [
-        "/shares/..",
-        "/shares/%2e%2e",
-        "/shares/a%2Fb",
-        "/shares/%00",
-    ] {
+    for hostile in ["/shares/..", "/shares/%2e%2e", "/shares/a%2Fb", "/shares/%00"] {
         let status = world.get(hostile).await.status;
         assert!(status == 404 || status == 400, "{hostile}: {status}");
     }

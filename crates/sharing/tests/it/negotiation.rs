@@ -8,20 +8,13 @@ const TABLE: &str = "/shares/sales/schemas/s/tables/orders";
 
 /// The format of metadata and query, which must be the same, or the reason why there is none.
 async fn format(world: &World, capabilities: Option<&str>) -> Result<String, String> {
-    let headers: Vec<_> = capabilities
-        .map(|c| (CAPABILITIES, c))
-        .into_iter()
-        .collect();
+    let headers: Vec<_> = capabilities.map(|c| (CAPABILITIES, c)).into_iter().collect();
     let metadata = world.get_with(&format!("{TABLE}/metadata"), &headers).await;
     let query = world.query(&json!({}), &headers).await;
     assert_eq!(metadata.status, query.status);
     if metadata.status != 200 {
         assert_eq!(error_code(&metadata), error_code(&query));
-        return Err(format!(
-            "{} {}",
-            query.status.as_u16(),
-            query.json()["message"]
-        ));
+        return Err(format!("{} {}", query.status.as_u16(), query.json()["message"]));
     }
     assert_eq!(metadata.header(CAPABILITIES), query.header(CAPABILITIES));
     assert_eq!(metadata.lines(), query.lines()[..2]);
@@ -47,15 +40,9 @@ async fn an_ordinary_table_comes_as_asked() {
         (Some("responseformat=iceberg,delta"), delta),
         (Some("responseformat="), parquet),
     ] {
-        assert_eq!(
-            format(&world, requested).await.as_deref(),
-            Ok(expected),
-            "{requested:?}"
-        );
+        assert_eq!(format(&world, requested).await.as_deref(), Ok(expected), "{requested:?}");
     }
-    let refused = format(&world, Some("responseformat=avro"))
-        .await
-        .unwrap_err();
+    let refused = format(&world, Some("responseformat=avro")).await.unwrap_err();
     assert!(refused.starts_with("400"), "{refused}");
 }
 
@@ -75,24 +62,14 @@ fn special_tables() -> Vec<(&'static str, Value, Value, Value)> {
             features("columnMapping"),
             json!({"delta.columnMapping.mode": "name"}),
         ),
-        (
-            "timestampNtz",
-            field("timestamp_ntz", json!({})),
-            features("timestampNtz"),
-            json!({}),
-        ),
+        ("timestampNtz", field("timestamp_ntz", json!({})), features("timestampNtz"), json!({})),
         (
             "typeWidening",
             field("long", widened),
             features("typeWidening"),
             json!({"delta.enableTypeWidening": "true"}),
         ),
-        (
-            "variantType",
-            field("variant", json!({})),
-            features("variantType"),
-            json!({}),
-        ),
+        ("variantType", field("variant", json!({})), features("variantType"), json!({})),
     ]
 }
 
@@ -101,9 +78,8 @@ async fn a_special_table_goes_only_to_clients_that_name_its_feature() {
     for (feature, field, protocol, configuration) in special_tables() {
         let world = World::new().await;
         let mut head = metadata(configuration);
-        head["metaData"]["schemaString"] = json!({"type": "struct", "fields": [field]})
-            .to_string()
-            .into();
+        head["metaData"]["schemaString"] =
+            json!({"type": "struct", "fields": [field]}).to_string().into();
         head["metaData"]["partitionColumns"] = json!([]);
         let mut file = add("1", "a", 0, 9);
         file["add"]["partitionValues"] = json!({});
@@ -117,10 +93,7 @@ async fn a_special_table_goes_only_to_clients_that_name_its_feature() {
             Some(format!("responseformat=parquet;readerfeatures={feature}")),
         ] {
             let why = format(&world, refused.as_deref()).await.unwrap_err();
-            assert!(
-                why.starts_with("400") && why.contains(feature),
-                "{refused:?}: {why}"
-            );
+            assert!(why.starts_with("400") && why.contains(feature), "{refused:?}: {why}");
         }
         for served in [
             format!("responseformat=delta;readerfeatures={feature}"),
@@ -140,10 +113,7 @@ async fn a_feature_that_nobody_knows_is_refused_by_name() {
     world.commit(0, &[protocol, metadata(json!({}))]);
     let all = "responseformat=delta,parquet;readerfeatures=timetravelbackwards";
     let why = format(&world, Some(all)).await.unwrap_err();
-    assert!(
-        why.starts_with("400") && why.contains("timeTravelBackwards"),
-        "{why}"
-    );
+    assert!(why.starts_with("400") && why.contains("timeTravelBackwards"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,10 +122,7 @@ async fn a_table_with_deletion_vectors_is_never_given_out_bare() {
     // The property is off again, but a vector is left: the file alone would show deleted rows.
     let upgraded = json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7,
         "readerFeatures": ["deletionVectors"], "writerFeatures": ["deletionVectors"]}});
-    let both = [(
-        CAPABILITIES,
-        "responseformat=delta,parquet;readerfeatures=deletionvectors",
-    )];
+    let both = [(CAPABILITIES, "responseformat=delta,parquet;readerfeatures=deletionvectors")];
     world.commit(2, &[upgraded]);
     let before = world.query(&json!({}), &both).await;
     // Clients keep the format, which must still fit after the next commit.
@@ -175,20 +142,11 @@ async fn a_table_with_deletion_vectors_is_never_given_out_bare() {
         let refused = world.query(&json!({}), headers).await;
         assert_eq!(error_code(&refused), (400, "UNSUPPORTED_OPERATION".into()));
         assert!(refused.text().contains("deletionVectors"));
-        assert_eq!(
-            world
-                .get_with(&format!("{TABLE}/metadata"), headers)
-                .await
-                .status,
-            400
-        );
+        assert_eq!(world.get_with(&format!("{TABLE}/metadata"), headers).await.status, 400);
     }
     let served = world.query(&json!({}), &both).await;
     assert_eq!(served.header(CAPABILITIES), "responseformat=delta");
-    let with_vector = served
-        .files()
-        .into_iter()
-        .find(|f| f.get("deletionVectorFileId").is_some());
+    let with_vector = served.files().into_iter().find(|f| f.get("deletionVectorFileId").is_some());
     assert_eq!(
         with_vector.unwrap()["deltaSingleAction"]["add"]["deletionVector"]["storageType"],
         "i"
@@ -197,10 +155,7 @@ async fn a_table_with_deletion_vectors_is_never_given_out_bare() {
 
 fn end_of(answer: &crate::support::Answer) -> Option<Value> {
     let lines = answer.lines();
-    let ends: Vec<_> = lines
-        .iter()
-        .filter(|l| l.get("endStreamAction").is_some())
-        .collect();
+    let ends: Vec<_> = lines.iter().filter(|l| l.get("endStreamAction").is_some()).collect();
     assert!(ends.len() <= 1);
     let last = lines.last().unwrap().get("endStreamAction").cloned();
     assert_eq!(last.is_some(), ends.len() == 1, "it is the last line");
@@ -230,13 +185,9 @@ async fn the_end_is_said_to_whoever_asked_for_it() {
         let answer = world.query(&body, &[]).await;
         assert!(end_of(&answer).is_some() && answer.files().len() == 2);
     }
-    let nothing = world
-        .query(&json!({"predicateHints": ["n > 100"]}), &requested)
-        .await;
+    let nothing = world.query(&json!({"predicateHints": ["n > 100"]}), &requested).await;
     assert_eq!(end_of(&nothing), Some(json!({})));
-    let metadata = world
-        .get_with(&format!("{TABLE}/metadata"), &requested)
-        .await;
+    let metadata = world.get_with(&format!("{TABLE}/metadata"), &requested).await;
     assert_eq!(metadata.header(CAPABILITIES), "responseformat=parquet");
     assert_eq!(metadata.lines().len(), 2);
 }
@@ -254,10 +205,7 @@ async fn the_hash_of_file_ids_is_echoed() {
     }
     for bad in ["", "md5"] {
         let refused = world.get_with(&path, &[("fileidhash", bad)]).await;
-        assert_eq!(
-            error_code(&refused),
-            (400, "INVALID_PARAMETER_VALUE".into())
-        );
+        assert_eq!(error_code(&refused), (400, "INVALID_PARAMETER_VALUE".into()));
     }
     let none = world.query(&json!({}), &[]).await;
     assert_eq!(none.header("fileidhash"), "");

@@ -41,10 +41,7 @@ async fn hints_and_limits_hold_across_pages() {
     for (body, expected) in [
         (json!({"maxFiles": 300}), vec![300, 300]),
         (json!({"maxFiles": 601}), vec![600]),
-        (
-            json!({"maxFiles": 2, "predicateHints": ["n < 4"]}),
-            vec![2, 2],
-        ),
+        (json!({"maxFiles": 2, "predicateHints": ["n < 4"]}), vec![2, 2]),
         (json!({"maxFiles": 2, "predicateHints": ["n < 0"]}), vec![0]),
         (json!({"maxFiles": 2, "limitHint": 45}), vec![2, 2, 1]),
         (json!({"maxFiles": 2, "limitHint": 40}), vec![2, 2]),
@@ -64,20 +61,14 @@ async fn tokens_are_bound_to_their_recipient() {
     assert_eq!(world.query(&json!({}), &other).await.status, 200);
     let first = json!({"maxFiles": 1, "includeRefreshToken": true});
     let end = end_of(&world.query(&first, &[]).await);
-    for body in [
-        json!({"pageToken": end["nextPageToken"]}),
-        json!({"refreshToken": end["refreshToken"]}),
-    ] {
+    for body in
+        [json!({"pageToken": end["nextPageToken"]}), json!({"refreshToken": end["refreshToken"]})]
+    {
         assert_eq!(world.query(&body, &[]).await.status, 200);
         let refused = world.query(&body, &other).await;
-        assert_eq!(
-            error_code(&refused),
-            (400, "INVALID_PARAMETER_VALUE".into())
-        );
+        assert_eq!(error_code(&refused), (400, "INVALID_PARAMETER_VALUE".into()));
     }
-    let submitted = world
-        .query(&json!({}), &[(CAPABILITIES, "asyncquery=true")])
-        .await;
+    let submitted = world.query(&json!({}), &[(CAPABILITIES, "asyncquery=true")]).await;
     let status = submitted.lines()[0]["queryStatus"].clone();
     let id = status["queryId"].as_str().unwrap();
     assert_eq!(poll(&world, id, &json!({}), &[]).await.status, 200);
@@ -88,9 +79,7 @@ async fn tokens_are_bound_to_their_recipient() {
 async fn hints_that_fit_in_no_query_id_are_answered_at_once() {
     let world = orders().await;
     let body = json!({"predicateHints": vec!["n < 10"; 500]});
-    let answer = world
-        .query(&body, &[(CAPABILITIES, "asyncquery=true")])
-        .await;
+    let answer = world.query(&body, &[(CAPABILITIES, "asyncquery=true")]).await;
     assert_eq!(answer.header(CAPABILITIES), "responseformat=parquet");
     assert_eq!(answer.files().len(), 1);
 }
@@ -104,16 +93,9 @@ async fn a_late_error_is_the_last_line_for_clients_that_check_it() {
     actions.extend((0..20_000).map(|n| add(&format!("{n}.parquet"), "a", n, n)));
     world.commit(1, &actions);
     let body = json!({"predicateHints": ["n < 10"]});
-    let answer = world
-        .query(&body, &[(CAPABILITIES, "includeendstreamaction=true")])
-        .await;
+    let answer = world.query(&body, &[(CAPABILITIES, "includeendstreamaction=true")]).await;
     assert_eq!((answer.status.as_u16(), answer.files().len()), (200, 10));
     let end = end_of(&answer);
-    assert!(
-        end["errorMessage"]
-            .as_str()
-            .unwrap()
-            .contains("log is invalid")
-    );
+    assert!(end["errorMessage"].as_str().unwrap().contains("log is invalid"));
     assert_eq!(end["httpStatusErrorCode"], 400);
 }

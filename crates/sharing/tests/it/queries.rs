@@ -11,10 +11,7 @@ async fn parquet_format() {
     let world = orders().await;
     let answer = world.query(&json!({}), &[]).await;
     assert_eq!(answer.status, 200, "{}", answer.text());
-    assert_eq!(
-        answer.header("content-type"),
-        "application/x-ndjson; charset=utf-8"
-    );
+    assert_eq!(answer.header("content-type"), "application/x-ndjson; charset=utf-8");
     assert_eq!(answer.header("delta-table-version"), "1");
     assert_eq!(answer.header(CAPABILITIES), "responseformat=parquet");
     let lines = answer.lines();
@@ -25,16 +22,10 @@ async fn parquet_format() {
         (&json!({"provider": "parquet"}), &json!("orders"))
     );
     let schema: Value = serde_json::from_str(meta["schemaString"].as_str().unwrap()).unwrap();
-    assert_eq!(
-        schema["fields"][0]["metadata"],
-        json!({"comment": "a number"})
-    );
+    assert_eq!(schema["fields"][0]["metadata"], json!({"comment": "a number"}));
     let files = answer.files();
     assert_eq!(files.len(), 2);
-    let file = files
-        .iter()
-        .find(|f| f["partitionValues"]["p"] == "b")
-        .unwrap();
+    let file = files.iter().find(|f| f["partitionValues"]["p"] == "b").unwrap();
     let url = file["url"].as_str().unwrap();
     assert!(
         url.starts_with("https://lake.example/lake/orders/p%3Db/2%20x.parquet?X-Amz-"),
@@ -45,10 +36,7 @@ async fn parquet_format() {
             && url.contains("lp_grant=")
             && url.contains("lp_holder=5")
     );
-    assert_eq!(
-        (&file["size"], file["stats"].is_string()),
-        (&json!(100), true)
-    );
+    assert_eq!((&file["size"], file["stats"].is_string()), (&json!(100), true));
     assert!(file.get("version").is_none());
     let again = world.query(&json!({}), &[]).await;
     let ids = |files: Vec<Value>| files.iter().map(|f| f["id"].clone()).collect::<Vec<_>>();
@@ -63,20 +51,14 @@ async fn hints() {
     assert_eq!(count(json!({"predicateHints": ["p = 'b'"]})).await, 1);
     assert_eq!(count(json!({"predicateHints": ["n > 15"]})).await, 1);
     assert_eq!(count(json!({"predicateHints": ["n > 100"]})).await, 0);
-    assert_eq!(
-        count(json!({"predicateHints": ["this is no SQL"]})).await,
-        2
-    );
+    assert_eq!(count(json!({"predicateHints": ["this is no SQL"]})).await, 2);
     assert_eq!(count(json!({"jsonPredicateHints": "{nonsense"})).await, 2);
     assert_eq!(count(json!({"limitHint": 5})).await, 1);
     assert_eq!(count(json!({"limitHint": 11})).await, 2);
     assert_eq!(count(json!({"limitHint": 0})).await, 0);
     assert_eq!(count(json!({"limitHint": "5"})).await, 1);
     // A file that may match can also have no row that does: the limit must not count it.
-    assert_eq!(
-        count(json!({"limitHint": 5, "predicateHints": ["n >= 0"]})).await,
-        2
-    );
+    assert_eq!(count(json!({"limitHint": 5, "predicateHints": ["n >= 0"]})).await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,13 +91,7 @@ async fn bad_queries() {
     assert!(long.text().contains("4194304 bytes"), "{}", long.text());
     let hash = |value| [("fileidhash", value)];
     assert_eq!(world.query(&json!({}), &hash("")).await.status, 400);
-    assert_eq!(
-        world
-            .query(&json!({}), &hash("PARQUET"))
-            .await
-            .header("fileidhash"),
-        "parquet"
-    );
+    assert_eq!(world.query(&json!({}), &hash("PARQUET")).await.header("fileidhash"), "parquet");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,18 +99,8 @@ async fn tables_that_are_broken_or_absent_are_no_server_errors() {
     let world = World::new().await;
     let absent = world.query(&json!({}), &[]).await;
     assert_eq!(error_code(&absent), (404, "RESOURCE_DOES_NOT_EXIST".into()));
-    assert!(
-        !absent.text().contains("lake"),
-        "recipients don't learn where a table lies"
-    );
-    world.commit(
-        0,
-        &[
-            protocol(),
-            metadata(json!({})),
-            add("../secret/1", "a", 0, 9),
-        ],
-    );
+    assert!(!absent.text().contains("lake"), "recipients don't learn where a table lies");
+    world.commit(0, &[protocol(), metadata(json!({})), add("../secret/1", "a", 0, 9)]);
     assert_eq!(
         error_code(&world.query(&json!({}), &[]).await),
         (400, "UNSUPPORTED_OPERATION".into())
@@ -163,10 +129,7 @@ async fn trees_of_hints() {
     assert_eq!(count(tree("equal", "p", "string", "b")).await, 1);
     assert_eq!(count(tree("greaterThan", "n", "long", "15")).await, 1);
     assert_eq!(count(tree("greaterThan", "N", "long", "100")).await, 0);
-    let both = [
-        tree("equal", "p", "string", "a"),
-        tree("lessThan", "n", "int", "5"),
-    ];
+    let both = [tree("equal", "p", "string", "a"), tree("lessThan", "n", "int", "5")];
     assert_eq!(count(json!({"op": "and", "children": both})).await, 1);
     assert_eq!(count(json!({"op": "or", "children": both})).await, 1);
     let null =
@@ -189,10 +152,7 @@ async fn trees_of_hints() {
     let large = json!({"predicateHints": [format!("p = '{}'", "c".repeat(2 << 20))]});
     assert_eq!(world.query(&large, &[]).await.files().len(), 2);
     let too_large = json!({"predicateHints": ["c".repeat(5 << 20)]});
-    assert_eq!(
-        error_code(&world.query(&too_large, &[]).await),
-        (413, "MALFORMED_REQUEST".into())
-    );
+    assert_eq!(error_code(&world.query(&too_large, &[]).await), (413, "MALFORMED_REQUEST".into()));
 }
 
 /// A time without a zone may be in any zone.
@@ -234,11 +194,7 @@ async fn times_without_a_zone_prune_only_files_more_than_a_day_away() {
 async fn the_life_of_urls_is_a_setting() {
     let world = orders().await;
     let now = || SystemClock::new().wall().0;
-    for (set, seconds) in [
-        (None, 3_600),
-        (Some("12h"), 43_200),
-        (Some("nonsense"), 3_600),
-    ] {
+    for (set, seconds) in [(None, 3_600), (Some("12h"), 43_200), (Some("nonsense"), 3_600)] {
         if let Some(ttl) = set {
             world.set("delta_sharing.presigned_url_expiry", ttl).await;
         }

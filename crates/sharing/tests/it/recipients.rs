@@ -91,10 +91,7 @@ async fn mapped(mode: &str, physical: &str, max_id: &str) -> World {
             {"delta.columnMapping.id": id, "delta.columnMapping.physicalName": physical}})
     };
     let inner = json!({"type": "struct", "fields": [field(3, "n", physical, json!("long"))]});
-    let fields = [
-        field(1, "p", "p", json!("string")),
-        field(2, "s", "s", inner),
-    ];
+    let fields = [field(1, "p", "p", json!("string")), field(2, "s", "s", inner)];
     let mut state = metadata(json!({
         "delta.columnMapping.mode": mode, "delta.columnMapping.maxColumnId": max_id,
     }));
@@ -141,17 +138,13 @@ async fn unused_features_that_the_client_does_not_know_are_not_relayed() {
     let upgraded = json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7,
         "readerFeatures": all, "writerFeatures": all}});
     world.commit(2, &[upgraded]);
-    for (listed, expected) in [
-        ("variantType-preview", json!(["deletionVectors"])),
-        ("variantType", all),
-    ] {
+    for (listed, expected) in
+        [("variantType-preview", json!(["deletionVectors"])), ("variantType", all)]
+    {
         let requested =
             format!("responseformat=delta,parquet;readerfeatures=deletionVectors,{listed}");
         for body in [json!({}), json!({"startingVersion": 2})] {
-            let lines = world
-                .query(&body, &[(CAPABILITIES, &requested)])
-                .await
-                .lines();
+            let lines = world.query(&body, &[(CAPABILITIES, &requested)]).await.lines();
             let relayed = &lines[0]["protocol"]["deltaProtocol"];
             assert_eq!(relayed["readerFeatures"], expected, "{listed} {body}");
             assert_eq!(relayed["writerFeatures"], expected, "{listed} {body}");

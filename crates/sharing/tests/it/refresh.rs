@@ -66,10 +66,9 @@ async fn a_token_opens_nothing_else() {
     let world = orders().await;
     world.commit_to("frozen", 0, &[protocol(), metadata(json!({}))]);
     let token = token(&ask(&world, TOKEN, ORDERS, &Value::Null).await);
-    for (bearer, table) in [
-        (TOKEN, "sales/schemas/s/tables/frozen"),
-        (OTHER_TOKEN, "other/schemas/s/tables/orders"),
-    ] {
+    for (bearer, table) in
+        [(TOKEN, "sales/schemas/s/tables/frozen"), (OTHER_TOKEN, "other/schemas/s/tables/orders")]
+    {
         assert_refused(&ask(&world, bearer, table, &token).await, "not issued");
     }
     assert_eq!(ask(&world, OTHER_TOKEN, ORDERS, &token).await.status, 404);

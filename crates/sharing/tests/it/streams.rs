@@ -66,13 +66,9 @@ async fn everything_left_out_of_a_remembered_table_is_two_lines() {
     actions.extend((0..10_000).map(|n| add(&format!("{n}.parquet"), "a", n, n)));
     world.commit(0, &actions);
     for _ in 0..3 {
-        let answer = world
-            .query(&json!({"predicateHints": ["p = 'b'"]}), &[])
-            .await;
+        let answer = world.query(&json!({"predicateHints": ["p = 'b'"]}), &[]).await;
         assert_eq!(answer.lines().len(), 2);
-        let one = world
-            .query(&json!({"predicateHints": ["n = 9999"]}), &[])
-            .await;
+        let one = world.query(&json!({"predicateHints": ["n = 9999"]}), &[]).await;
         assert_eq!(one.files().len(), 1);
     }
 }

@@ -53,24 +53,16 @@ impl Answer {
     }
 
     pub(crate) fn lines(&self) -> Vec<Value> {
-        self.text()
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap())
-            .collect()
+        self.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
     /// The `file` lines.
     pub(crate) fn files(&self) -> Vec<Value> {
-        self.lines()
-            .iter()
-            .filter_map(|line| line.get("file").cloned())
-            .collect()
+        self.lines().iter().filter_map(|line| line.get("file").cloned()).collect()
     }
 
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers
-            .get(name)
-            .map_or("", |value| value.to_str().unwrap())
+        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 }
 
@@ -132,10 +124,7 @@ impl World {
         let gateway = Gateway::new(settings, deps);
         let store = Arc::new(MemoryTableStore::new());
         let handle = tokio::runtime::Handle::current();
-        let threads = lakeport_table_read::Settings {
-            threads: 2,
-            ..Default::default()
-        };
+        let threads = lakeport_table_read::Settings { threads: 2, ..Default::default() };
         let tables = TableReader::new(store.clone(), threads, handle).unwrap();
         let tables = Rewriter::new(tables, engine.clone(), Arc::clone(&gateway), 2);
         let api = SharingApi::new(
@@ -157,10 +146,7 @@ impl World {
             store,
         };
         let found = Initialize {
-            signing_key: Some(Sealed {
-                key_id: "1".into(),
-                ciphertext,
-            }),
+            signing_key: Some(Sealed { key_id: "1".into(), ciphertext }),
             ..bootstrap(nodes)
         };
         world.propose(command::Kind::Initialize(found)).await;
@@ -188,32 +174,18 @@ impl World {
 
     async fn share_all(&self) {
         let big: Vec<String> = (0..5).map(|n| format!("t{n:02}")).collect();
-        let mut tables = vec![
-            table(20, "s", "orders", true),
-            table(21, "s", "frozen", false),
-        ];
-        tables.extend(
-            big.iter()
-                .zip(30..)
-                .map(|(name, n)| table(n, "Big", name, true)),
-        );
+        let mut tables = vec![table(20, "s", "orders", true), table(21, "s", "frozen", false)];
+        tables.extend(big.iter().zip(30..).map(|(name, n)| table(n, "Big", name, true)));
         tables.push(table(22, "Ärger", "Größe", true));
-        tables.push(NewTable {
-            start_version: 1,
-            ..table(23, "Ärger", "later", true)
-        });
+        tables.push(NewTable { start_version: 1, ..table(23, "Ärger", "later", true) });
         self.create_share(10, "Sales", tables).await;
-        self.create_share(11, "other", vec![table(40, "s", "orders", true)])
-            .await;
+        self.create_share(11, "other", vec![table(40, "s", "orders", true)]).await;
         self.create_token(50, 60, 10, TOKEN).await;
         self.create_token(51, 61, 11, OTHER_TOKEN).await;
     }
 
     pub(crate) async fn create_share(&self, id: u128, name: &str, tables: Vec<NewTable>) {
-        let schema = |name: &str| NewSchema {
-            name: name.into(),
-            description: String::new(),
-        };
+        let schema = |name: &str| NewSchema { name: name.into(), description: String::new() };
         self.propose(command::Kind::CreateShare(CreateShare {
             share_id: bytes_of(id),
             name: name.into(),
@@ -242,10 +214,7 @@ impl World {
     }
 
     pub(crate) async fn remove_token_of(&self, id: u128) {
-        self.propose(command::Kind::RemoveToken(RemoveToken {
-            token_id: bytes_of(id),
-        }))
-        .await;
+        self.propose(command::Kind::RemoveToken(RemoveToken { token_id: bytes_of(id) })).await;
     }
 
     pub(crate) async fn set(&self, key: &str, value: &str) {
@@ -270,11 +239,7 @@ impl World {
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
-        Answer {
-            status: parts.status,
-            headers: parts.headers,
-            body,
-        }
+        Answer { status: parts.status, headers: parts.headers, body }
     }
 
     /// A request below the first base, by the recipient of `Sales`.
@@ -287,8 +252,7 @@ impl World {
     }
 
     pub(crate) async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
-        self.call(request("GET", path, headers, Body::empty()))
-            .await
+        self.call(request("GET", path, headers, Body::empty())).await
     }
 
     pub(crate) async fn query(&self, body: &Value, headers: &[(&str, &str)]) -> Answer {
@@ -297,8 +261,7 @@ impl World {
 
     pub(crate) async fn query_raw(&self, body: String, headers: &[(&str, &str)]) -> Answer {
         let path = "/shares/sales/schemas/s/tables/orders/query";
-        self.call(request("POST", path, headers, Body::from(body)))
-            .await
+        self.call(request("POST", path, headers, Body::from(body))).await
     }
 
     /// The parts of an answer's body, and whether it ended well.
@@ -343,11 +306,7 @@ impl World {
 }
 
 pub(crate) fn info() -> RequestInfo {
-    RequestInfo {
-        id: RequestId(1),
-        remote: [127, 0, 0, 1].into(),
-        secure: true,
-    }
+    RequestInfo { id: RequestId(1), remote: [127, 0, 0, 1].into(), secure: true }
 }
 
 pub(crate) fn request(
@@ -356,9 +315,7 @@ pub(crate) fn request(
     headers: &[(&str, &str)],
     body: Body,
 ) -> Request<Body> {
-    let mut builder = Request::builder()
-        .method(method)
-        .uri(format!("/_delta-sharing/v1{path}"));
+    let mut builder = Request::builder().method(method).uri(format!("/_delta-sharing/v1{path}"));
     if !headers.iter().any(|(name, _)| *name == "authorization") {
         builder = builder.header("authorization", format!("Bearer {TOKEN}"));
     }
@@ -403,11 +360,7 @@ fn bootstrap(nodes: &[u64]) -> Initialize {
         cluster_id: bytes_of(1),
         feature_level: FEATURE_LEVEL,
         nodes: nodes.iter().map(node).collect(),
-        pools: vec![PoolRow {
-            pool_id: 1,
-            name: "all".into(),
-            ..PoolRow::default()
-        }],
+        pools: vec![PoolRow { pool_id: 1, name: "all".into(), ..PoolRow::default() }],
         drives: nodes.iter().map(drive).collect(),
         placement_groups: (1..).zip(nodes).map(placement_group).collect(),
         index_groups: vec![IndexGroupRow {
@@ -420,10 +373,7 @@ fn bootstrap(nodes: &[u64]) -> Initialize {
 }
 
 fn table(id: u128, schema: &str, name: &str, history: bool) -> NewTable {
-    let source = DeltaSource {
-        bucket: "lake".into(),
-        location: name.into(),
-    };
+    let source = DeltaSource { bucket: "lake".into(), location: name.into() };
     NewTable {
         table_id: bytes_of(id),
         schema: schema.into(),
@@ -463,27 +413,14 @@ pub(crate) fn add(path: &str, p: &str, min: i64, max: i64) -> Value {
 pub(crate) fn error_code(answer: &Answer) -> (u16, String) {
     let json = answer.json();
     assert_eq!(json.as_object().unwrap().len(), 2, "{json}");
-    assert_eq!(
-        answer.header("content-type"),
-        "application/json; charset=utf-8"
-    );
-    (
-        answer.status.as_u16(),
-        json["errorCode"].as_str().unwrap().to_owned(),
-    )
+    assert_eq!(answer.header("content-type"), "application/json; charset=utf-8");
+    (answer.status.as_u16(), json["errorCode"].as_str().unwrap().to_owned())
 }
 
 /// `s.orders` with two commits of a file each.
 pub(crate) async fn orders() -> World {
     let world = World::new().await;
-    world.commit(
-        0,
-        &[
-            protocol(),
-            metadata(json!({})),
-            add("p=a/1.parquet", "a", 0, 9),
-        ],
-    );
+    world.commit(0, &[protocol(), metadata(json!({})), add("p=a/1.parquet", "a", 0, 9)]);
     world.commit(1, &[add("p=b/2%20x.parquet", "b", 10, 19)]);
     world
 }

@@ -10,32 +10,13 @@ const TABLE: &str = "/shares/sales/schemas/s/tables/orders";
 async fn versions_and_metadata() {
     let world = orders().await;
     let version = world.get(&format!("{TABLE}/version")).await;
-    assert_eq!(
-        (
-            version.status.as_u16(),
-            version.header("delta-table-version")
-        ),
-        (200, "1")
-    );
+    assert_eq!((version.status.as_u16(), version.header("delta-table-version")), (200, "1"));
     assert!(version.body.is_empty());
     let head = world.call(request("HEAD", TABLE, &[], Body::empty())).await;
-    assert_eq!(
-        (head.status.as_u16(), head.header("delta-table-version")),
-        (200, "1")
-    );
+    assert_eq!((head.status.as_u16(), head.header("delta-table-version")), (200, "1"));
     let from = |time: &str| world.get_owned(format!("{TABLE}/version?startingTimestamp={time}"));
-    assert_eq!(
-        from("2020-01-01T00:00:00Z")
-            .await
-            .header("delta-table-version"),
-        "0"
-    );
-    assert_eq!(
-        from("2023-11-14T22:14:20Z")
-            .await
-            .header("delta-table-version"),
-        "1"
-    );
+    assert_eq!(from("2020-01-01T00:00:00Z").await.header("delta-table-version"), "0");
+    assert_eq!(from("2023-11-14T22:14:20Z").await.header("delta-table-version"), "1");
     assert_eq!(from("2033-01-01T00:00:00Z").await.status, 400);
     assert_eq!(from("2033-01-01").await.status, 400);
     let lines = world.get(&format!("{TABLE}/metadata")).await;
@@ -43,15 +24,10 @@ async fn versions_and_metadata() {
     assert_eq!(lines.header("delta-table-version"), "1");
     let old = world.get(&format!("{TABLE}/metadata?version=0")).await;
     assert_eq!(old.header("delta-table-version"), "0");
-    let old = world
-        .query(&json!({"timestamp": "2023-11-14T22:13:20Z"}), &[])
-        .await;
+    let old = world.query(&json!({"timestamp": "2023-11-14T22:13:20Z"}), &[]).await;
     assert_eq!(old.header("delta-table-version"), "0");
     assert_eq!(
-        (
-            old.files()[0]["version"].as_u64(),
-            old.files()[0]["timestamp"].as_u64()
-        ),
+        (old.files()[0]["version"].as_u64(), old.files()[0]["timestamp"].as_u64()),
         (Some(0), Some(1_700_000_000_000))
     );
 }
@@ -68,11 +44,7 @@ async fn a_table_without_history_shows_its_latest_state_only() {
         "metadata?timestamp=2023-11-14T22:13:20Z",
         "version?startingTimestamp=2023-11-14T22:13:20Z",
     ] {
-        assert_eq!(
-            error_code(&world.get(&format!("{path}/{refused}")).await).0,
-            400,
-            "{refused}"
-        );
+        assert_eq!(error_code(&world.get(&format!("{path}/{refused}")).await).0, 400, "{refused}");
     }
 }
 
@@ -81,10 +53,7 @@ async fn a_table_shared_from_a_version_on_hides_what_came_before() {
     let world = World::new().await;
     let path = "/shares/sales/schemas/%C3%A4rger/tables/later";
     world.commit_to("later", 0, &[protocol(), metadata(json!({}))]);
-    assert_eq!(
-        error_code(&world.get(&format!("{path}/version")).await).0,
-        400
-    );
+    assert_eq!(error_code(&world.get(&format!("{path}/version")).await).0, 400);
     for version in 1..4_i64 {
         let file = add(&version.to_string(), "a", version, version);
         world.commit_to("later", u64::try_from(version).unwrap(), &[file]);
@@ -114,12 +83,7 @@ async fn a_table_shared_from_a_version_on_hides_what_came_before() {
         (json!({"version": 1}), 200),
         (json!({"timestamp": after}), 200),
     ] {
-        let request = request(
-            "POST",
-            &format!("{path}/query"),
-            &[],
-            Body::from(body.to_string()),
-        );
+        let request = request("POST", &format!("{path}/query"), &[], Body::from(body.to_string()));
         assert_eq!(world.call(request).await.status, status, "{body}");
     }
 }
@@ -147,21 +111,11 @@ async fn bad_parameters_of_metadata_and_version() {
         Body::empty(),
     );
     let head = world.call(head).await;
-    assert_eq!(
-        (head.status.as_u16(), head.header("delta-table-version")),
-        (200, "1")
-    );
-    let absent = request(
-        "HEAD",
-        "/shares/sales/schemas/s/tables/nosuch",
-        &[],
-        Body::empty(),
-    );
+    assert_eq!((head.status.as_u16(), head.header("delta-table-version")), (200, "1"));
+    let absent = request("HEAD", "/shares/sales/schemas/s/tables/nosuch", &[], Body::empty());
     assert_eq!(world.call(absent).await.status, 404);
     // What a client adds and we do not know is passed over.
-    let odd = world
-        .get(&format!("{TABLE}/version?x=y&startingTimestamp="))
-        .await;
+    let odd = world.get(&format!("{TABLE}/version?x=y&startingTimestamp=")).await;
     assert_eq!(odd.header("delta-table-version"), "1");
 }
 

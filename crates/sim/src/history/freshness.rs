@@ -46,12 +46,9 @@ mod tests {
         let ms = Duration::from_millis;
         let mut freshness = Freshness::default();
         freshness.acknowledged("k", 5, ms(1_000));
-        for (seen, at, is_fine) in [
-            (4, 1_500, true),
-            (4, 1_803, false),
-            (5, 1_803, true),
-            (9, 5_000, true),
-        ] {
+        for (seen, at, is_fine) in
+            [(4, 1_500, true), (4, 1_803, false), (5, 1_803, true), (9, 5_000, true)]
+        {
             assert_eq!(freshness.check("k", seen, ms(at)).is_ok(), is_fine, "{at}");
         }
         assert!(freshness.check("other", 0, ms(9_000)).is_ok());

@@ -86,12 +86,7 @@ mod tests {
             0 => Duration::MAX,
             at => Duration::from_millis(at),
         };
-        Operation {
-            action,
-            invoked: Duration::from_millis(invoked),
-            returned,
-            outcome,
-        }
+        Operation { action, invoked: Duration::from_millis(invoked), returned, outcome }
     }
 
     fn check(operations: &[Operation], expected: Verdict) {

@@ -124,9 +124,6 @@ impl Operation {
             at => at.as_millis().to_string(),
         };
         let invoked = self.invoked.as_millis();
-        format!(
-            "{invoked} to {returned} ms: {:?} -> {:?}",
-            self.action, self.outcome
-        )
+        format!("{invoked} to {returned} ms: {:?} -> {:?}", self.action, self.outcome)
     }
 }

@@ -22,9 +22,7 @@ impl Invariant for CommittedOnQuorum {
             replica.is_some_and(|replica| replica.holds(id))
         };
         let nodes = || scene.all.keys().map(|node| node.0);
-        let voters = scene
-            .known
-            .voters_on(*index, |id| nodes().any(|node| has(node, id)));
+        let voters = scene.known.voters_on(*index, |id| nodes().any(|node| has(node, id)));
         let majority = |set: &BTreeSet<u64>| {
             let n = set.iter().filter(|node| has(**node, last)).count();
             n * 2 > set.len()
@@ -34,8 +32,6 @@ impl Invariant for CommittedOnQuorum {
             return Ok(());
         }
         let there: Vec<u64> = nodes().filter(|node| has(*node, last)).collect();
-        Err(format!(
-            "committed on a quorum: only {there:?} have {last}, of the voters {voters:?}"
-        ))
+        Err(format!("committed on a quorum: only {there:?} have {last}, of the voters {voters:?}"))
     }
 }

@@ -26,10 +26,9 @@ impl Invariant for LogMatching {
             return Err(format!("log matching: two entries are {}", entry.id));
         }
         match (known.1, *before) {
-            (Some(known), Some(before)) if known != before => Err(format!(
-                "log matching: {} stands behind {known} and behind {before}",
-                entry.id
-            )),
+            (Some(known), Some(before)) if known != before => {
+                Err(format!("log matching: {} stands behind {known} and behind {before}", entry.id))
+            }
             (None, Some(_)) => {
                 known.1 = *before;
                 Ok(())

@@ -131,13 +131,7 @@ impl Invariants {
         let replica = &stored[&node].groups[&group];
         let known = self.known.entry(group).or_default();
         known.learn(replica, event);
-        let scene = Scene {
-            node,
-            group,
-            replica,
-            all: stored,
-            known,
-        };
+        let scene = Scene { node, group, replica, all: stored, known };
         for invariant in &mut self.all {
             let checked = invariant.check(&scene, event);
             checked.map_err(|broken| format!("node {node}, group {group}: {broken}"))?;
@@ -189,9 +183,7 @@ impl Known {
         let before = before.max_by_key(|word| word.0.index);
         // Behind an entry with two sets the leader goes by the new one alone as soon as it has written that down,
         // and before that is flushed: nobody is elected any more without a majority of the new set.
-        let next = before
-            .filter(|word| word.0.index < index)
-            .map(|word| &word.1);
+        let next = before.filter(|word| word.0.index < index).map(|word| &word.1);
         let next = next.and_then(|sets| sets.last()).map(std::slice::from_ref);
         let later = words.filter(|word| word.0.index > index && is_logged(&word.0));
         let said = before.into_iter().chain(later).map(|word| &word.1[..]);

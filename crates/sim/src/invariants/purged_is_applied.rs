@@ -9,9 +9,7 @@ impl Invariant for PurgedIsApplied {
         let purged = scene.replica.purged;
         let applied = scene.replica.applied.upto;
         if purged.map(|id| id.index) > applied.map(|id| id.index) {
-            return Err(format!(
-                "purged is applied: {purged:?} is beyond {applied:?}"
-            ));
+            return Err(format!("purged is applied: {purged:?} is beyond {applied:?}"));
         }
         Ok(())
     }

@@ -22,9 +22,7 @@ impl Invariant for StateMachineSafety {
         let committed = scene.known.committed.get(&upto.index);
         if known.0 != upto || committed.is_some_and(|id| *id != upto) {
             let other = committed.copied().unwrap_or(known.0);
-            return Err(format!(
-                "state machine safety: {upto} is applied where {other} was"
-            ));
+            return Err(format!("state machine safety: {upto} is applied where {other} was"));
         }
         if known.1 != *digest {
             return Err(format!("state machine safety: two states behind {upto}"));

@@ -14,11 +14,7 @@ fn id(term: u64, index: u64) -> LogId {
 }
 
 fn entry(term: u64, index: u64, content: &str) -> LoggedEntry {
-    LoggedEntry {
-        id: id(term, index),
-        content: content.into(),
-        voters: None,
-    }
+    LoggedEntry { id: id(term, index), content: content.into(), voters: None }
 }
 
 /// What three nodes have stored, and who watches them.
@@ -41,9 +37,7 @@ impl Watched {
     fn log(&mut self, node: u64, entry: LoggedEntry) -> Option<String> {
         self.see(node, |replica| {
             let before = entry.id.index.checked_sub(1);
-            let before = before
-                .and_then(|index| replica.log.get(&index))
-                .map(|e| e.id);
+            let before = before.and_then(|index| replica.log.get(&index)).map(|e| e.id);
             replica.log.insert(entry.id.index, entry.clone());
             Event::Appended { entry, before }
         })
@@ -54,19 +48,12 @@ impl Watched {
             replica.applied.upto = Some(upto);
             replica.applied.stamp = TimestampMs(stamp);
             let mark = replica.applied;
-            Event::Applied {
-                mark,
-                digest,
-                is_snapshot: false,
-            }
+            Event::Applied { mark, digest, is_snapshot: false }
         })
     }
 
     fn vote(&mut self, node: u64, leader_id: LeaderId, committed: bool) -> Option<String> {
-        let vote = Vote {
-            leader_id,
-            committed,
-        };
+        let vote = Vote { leader_id, committed };
         self.see(node, |replica| {
             replica.vote = Some(vote);
             Event::Voted(vote)

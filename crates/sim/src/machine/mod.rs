@@ -98,10 +98,7 @@ impl Machine {
             is_to_stop: false,
             belonging,
         };
-        Arc::new(Self {
-            node,
-            state: Mutex::new(state),
-        })
+        Arc::new(Self { node, state: Mutex::new(state) })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -138,10 +135,7 @@ impl Machine {
 
     /// Whether the node is one that the cluster counts on.
     pub(crate) fn is_counted_on(&self) -> bool {
-        matches!(
-            self.state().belonging,
-            Belonging::Joins(_) | Belonging::Member
-        )
+        matches!(self.state().belonging, Belonging::Joins(_) | Belonging::Member)
     }
 
     /// Makes all parts whole again.

@@ -16,11 +16,7 @@ pub(crate) struct MachineStore {
 impl MachineStore {
     pub(crate) fn open(machine: Arc<Machine>, world: Arc<World>) -> Arc<Self> {
         let inner = machine.state().store.clone();
-        Arc::new(Self {
-            machine,
-            world,
-            inner,
-        })
+        Arc::new(Self { machine, world, inner })
     }
 
     /// Fails for good when the machine says so; what was being written then may be there or not.
@@ -36,8 +32,7 @@ impl MachineStore {
             // The store is given up a line below, whatever this says.
             let _ = self.inner.write(batch.clone(), Durability::Buffered);
         }
-        self.world
-            .note(format_args!("{} store fails", self.machine.node));
+        self.world.note(format_args!("{} store fails", self.machine.node));
         self.inner.fail();
     }
 
@@ -83,11 +78,9 @@ impl Kv for MachineStore {
     fn check_space(&self) -> Result<(), Error> {
         match self.machine.state().is_full {
             false => Ok(()),
-            true => Err(Error::OutOfSpace {
-                store: "simulated".into(),
-                free_bytes: 0,
-                floor_bytes: 1,
-            }),
+            true => {
+                Err(Error::OutOfSpace { store: "simulated".into(), free_bytes: 0, floor_bytes: 1 })
+            }
         }
     }
 

@@ -77,12 +77,7 @@ impl SimulatedPeers {
             let call = datagram.call;
             match datagram.message {
                 Message::Hello => self.send_to(from, call, Message::Welcome).await,
-                Message::Call {
-                    method,
-                    allowed_ms,
-                    is_stream,
-                    frames,
-                } => {
+                Message::Call { method, allowed_ms, is_stream, frames } => {
                     let (peers, service) = (self.clone(), service.clone());
                     let allowed = Duration::from_millis(allowed_ms);
                     tokio::spawn(async move {
@@ -112,8 +107,7 @@ impl SimulatedPeers {
         }
         let hash = blake3::hash(&bytes).to_hex();
         let me = self.machine.node;
-        self.world
-            .note(format_args!("{me} sends to {to} {}", &hash[..16]));
+        self.world.note(format_args!("{me} sends to {to} {}", &hash[..16]));
         // An error says that there is no such host, and all nodes have one.
         let _ = self.socket.send_to(&bytes, (host_name(to), PORT)).await;
     }

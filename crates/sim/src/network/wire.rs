@@ -35,12 +35,7 @@ impl Datagram {
         match &self.message {
             Message::Hello => out.put_u8(0),
             Message::Welcome => out.put_u8(1),
-            Message::Call {
-                method,
-                allowed_ms,
-                is_stream,
-                frames,
-            } => {
+            Message::Call { method, allowed_ms, is_stream, frames } => {
                 out.put_u8(2);
                 put(&mut out, method.as_bytes());
                 out.put_u64(*allowed_ms);
@@ -76,12 +71,7 @@ impl Datagram {
                 while !from.is_empty() {
                     frames.push(take_frame(&mut from));
                 }
-                Message::Call {
-                    method,
-                    allowed_ms,
-                    is_stream,
-                    frames,
-                }
+                Message::Call { method, allowed_ms, is_stream, frames }
             }
             3 => Message::Answer(take_frame(&mut from)),
             4 => Message::Refused(take_text(&mut from)),
@@ -106,10 +96,7 @@ fn take_text(from: &mut Bytes) -> String {
 }
 
 fn take_frame(from: &mut Bytes) -> Frame {
-    Frame {
-        head: take(from),
-        body: take(from),
-    }
+    Frame { head: take(from), body: take(from) }
 }
 
 #[cfg(test)]

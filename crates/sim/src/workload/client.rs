@@ -136,9 +136,7 @@ impl Client {
             Outcome::Unknown if world.mutant == Some(Mutant::AckBeforeCommit) => Outcome::Done,
             outcome => outcome,
         };
-        world.note(format_args!(
-            "{node}.{number} {register:?} {action:?} -> {outcome:?}"
-        ));
+        world.note(format_args!("{node}.{number} {register:?} {action:?} -> {outcome:?}"));
         let mut history = world.history.lock();
         history.complete(&ticket, outcome, world.step());
         outcome
@@ -168,10 +166,7 @@ impl Client {
         }
         let all = self.world.history.lock().registers();
         for register in all {
-            while !matches!(
-                self.operate(&register, Action::Read).await,
-                Outcome::Found(_)
-            ) {
+            while !matches!(self.operate(&register, Action::Read).await, Outcome::Found(_)) {
                 tokio::time::sleep(RETRY).await;
             }
         }

@@ -65,10 +65,8 @@ struct Live {
 impl Workload {
     pub(crate) fn new(seed: u64, plan: &Plan) -> Self {
         let groups = 0..=plan.n_index_groups;
-        let clients = plan
-            .nodes()
-            .chain(plan.spare())
-            .flat_map(|n| (0..plan.n_clients).map(move |c| (n, c)));
+        let clients =
+            plan.nodes().chain(plan.spare()).flat_map(|n| (0..plan.n_clients).map(move |c| (n, c)));
         Self {
             random: StdRng::seed_from_u64(seed.rotate_left(20)),
             phase: Phase::Busy,
@@ -140,10 +138,7 @@ impl Workload {
     fn register(&mut self, group: Group, at: usize) -> Register {
         let live = &mut self.registers.get_mut(&group).expect("a known group")[at];
         if live.n_operations >= OPERATIONS || live.n_unknown >= UNKNOWN {
-            *live = Live {
-                number: live.number + 1,
-                ..Live::default()
-            };
+            *live = Live { number: live.number + 1, ..Live::default() };
         }
         live.n_operations += 1;
         let key = format!("register-{at}/{}", live.number);

@@ -75,17 +75,11 @@ pub(super) fn command_for(
         Action::Delete => delete(client, register),
         Action::Put(value) => commit(register, value, id, Precondition::default()),
         Action::PutNew(value) => {
-            let condition = Precondition {
-                if_none_match_any: true,
-                ..Precondition::default()
-            };
+            let condition = Precondition { if_none_match_any: true, ..Precondition::default() };
             commit(register, value, id, condition)
         }
         Action::Replace(old, value) => {
-            let condition = Precondition {
-                if_match: vec![etag(old)],
-                ..Precondition::default()
-            };
+            let condition = Precondition { if_match: vec![etag(old)], ..Precondition::default() };
             commit(register, value, id, condition)
         }
     })
@@ -104,10 +98,7 @@ async fn propose(client: &Client, register: &Register, command: Command) -> Outc
     match client.metadata.propose_index(group, command).await {
         Ok(Committed::Committed(_) | Committed::Deleted(_)) => Outcome::Done,
         Ok(Committed::Refused(refused))
-            if matches!(
-                refused.reason(),
-                Reason::PreconditionFailed | Reason::NoSuchKey
-            ) =>
+            if matches!(refused.reason(), Reason::PreconditionFailed | Reason::NoSuchKey) =>
         {
             Outcome::Refused
         }
@@ -221,9 +212,7 @@ pub(super) async fn list(client: &Client, group: Group) {
     let tickets: Vec<_> = {
         let mut history = world.history.lock();
         let registers = history.registers();
-        let here = registers
-            .into_iter()
-            .filter(|register| register.group == group);
+        let here = registers.into_iter().filter(|register| register.group == group);
         let invoke = |register: Register| {
             let ticket = history.invoke(&register, Action::Read, world.step());
             (register, ticket)
@@ -237,11 +226,7 @@ pub(super) async fn list(client: &Client, group: Group) {
     });
     let answer = match group {
         RANGED => Box::pin(ranges::list(client, query)).await,
-        _ => client
-            .metadata
-            .query_index(IndexGroupId(group), query)
-            .await
-            .ok(),
+        _ => client.metadata.query_index(IndexGroupId(group), query).await.ok(),
     };
     let Some(Answer::Objects(page)) = answer else {
         return;

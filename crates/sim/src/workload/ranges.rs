@@ -21,13 +21,7 @@ const BUCKET: &str = "ranged";
 const OWNER: &str = "simulation";
 
 /// Where ranges start: before, between and among the keys of the registers.
-const BOUNDS: [&str; 5] = [
-    "",
-    "register-0/",
-    "register-0/1",
-    "register-1/",
-    "register-1/1",
-];
+const BOUNDS: [&str; 5] = ["", "register-0/", "register-0/1", "register-1/", "register-1/1"];
 
 /// How often an operation is tried, following the map.
 const TRIES: u32 = 3;
@@ -43,16 +37,8 @@ async fn known_map(client: &Client) -> Option<RangeMap> {
 
 /// The present map. Whoever finds no bucket creates it.
 async fn fresh_map(client: &Client) -> Option<RangeMap> {
-    let view = client
-        .metadata
-        .control(Freshness::Linearizable)
-        .await
-        .ok()?;
-    let Some(bucket) = view
-        .bucket(BUCKET)
-        .ok()?
-        .filter(|bucket| bucket.is_visible())
-    else {
+    let view = client.metadata.control(Freshness::Linearizable).await.ok()?;
+    let Some(bucket) = view.bucket(BUCKET).ok()?.filter(|bucket| bucket.is_visible()) else {
         create_bucket(client).await;
         return None;
     };
@@ -77,10 +63,7 @@ async fn create_bucket(client: &Client) {
         owner: OWNER.into(),
         ..CreateBucket::default()
     });
-    let created = client
-        .metadata
-        .propose_index(IndexGroupId(row.index_group), create)
-        .await;
+    let created = client.metadata.propose_index(IndexGroupId(row.index_group), create).await;
     if matches!(created, Ok(Committed::Bucket(_))) {
         let finish = control::command::Kind::FinishCreateBucket(FinishCreateBucket {
             name: row.name,
@@ -122,12 +105,7 @@ pub(super) async fn operate(client: &Client, register: &Register, action: Action
     };
     let mut write = None;
     if action != Action::Delete && client.chance(0..2) == 0 {
-        match client
-            .process
-            .write_ids()
-            .next(map.group_of(&register.key))
-            .await
-        {
+        match client.process.write_ids().next(map.group_of(&register.key)).await {
             Ok(guard) => write = Some(guard),
             Err(_) => return Outcome::Never,
         }
@@ -195,12 +173,7 @@ async fn look_up(client: &Client, key: &str) -> Option<Option<ObjectVersion>> {
             key: key.to_owned(),
             ..Lookup::default()
         });
-        match client
-            .metadata
-            .query_index(map.group_of(key), query)
-            .await
-            .ok()?
-        {
+        match client.metadata.query_index(map.group_of(key), query).await.ok()? {
             Answer::Object(object) => return Some(Some(object)),
             Answer::Missing(missing) if missing.reason() == Reason::StaleRange => {
                 follow(client, &map).await
@@ -230,9 +203,7 @@ async fn check_held(client: &Client, register: &Register, object: &ObjectVersion
     let Some(id) = WriteId::from_bytes(&write.write_id) else {
         return;
     };
-    let query = Query::CheckWrites(CheckWrites {
-        write_ids: vec![write.write_id.clone()],
-    });
+    let query = Query::CheckWrites(CheckWrites { write_ids: vec![write.write_id.clone()] });
     let Ok(Answer::WriteStates(found)) = client.metadata.query_index(id.group, query).await else {
         return;
     };
@@ -241,9 +212,9 @@ async fn check_held(client: &Client, register: &Register, object: &ObjectVersion
     }
     let later = look_up(client, &register.key).await.flatten();
     if later.is_some_and(|later| later.etag == object.etag) {
-        client.world.violated(format!(
-            "bytes are held: {register:?} names {id}, which has no holder"
-        ));
+        client
+            .world
+            .violated(format!("bytes are held: {register:?} names {id}, which has no holder"));
     }
 }
 
@@ -268,10 +239,7 @@ pub(super) async fn drive(client: &Client) {
     let group = pick(client, &groups);
     match &map.moving {
         Some(moving) if client.chance(0..12) == 0 => {
-            checked(
-                client,
-                ranges::abort_move(metadata, BUCKET, moving.id).await,
-            );
+            checked(client, ranges::abort_move(metadata, BUCKET, moving.id).await);
         }
         Some(_) => {}
         None => {
@@ -286,9 +254,7 @@ pub(super) async fn drive(client: &Client) {
             let begun =
                 ranges::begin_move(metadata, BUCKET, start, pick(client, &ends), group).await;
             if let Some(moving) = checked(client, begun) {
-                client
-                    .world
-                    .note(format_args!("{} begins {moving:?}", client.node()));
+                client.world.note(format_args!("{} begins {moving:?}", client.node()));
             }
         }
     }

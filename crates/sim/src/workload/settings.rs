@@ -36,10 +36,7 @@ pub(super) async fn operate(client: &Client, key: &str, action: Action) -> Outco
             Outcome::Done
         }
         Ok(Answer::Refused(refused))
-            if matches!(
-                refused.reason(),
-                Reason::StaleRevision | Reason::AlreadyExists
-            ) =>
+            if matches!(refused.reason(), Reason::StaleRevision | Reason::AlreadyExists) =>
         {
             Outcome::Refused
         }

@@ -4,9 +4,7 @@ use std::process::Command;
 
 /// Runs the program and returns how it ended and what it said.
 fn simulate(args: &[&str]) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_lakeport-sim"))
-        .args(args)
-        .output();
+    let output = Command::new(env!("CARGO_BIN_EXE_lakeport-sim")).args(args).output();
     let output = output.expect("the program can be started");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.success(), said)

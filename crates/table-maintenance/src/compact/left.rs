@@ -52,8 +52,7 @@ impl Left {
         let failure = self.explain(why);
         self.failure.get_or_insert(failure);
         let files = files.into_iter();
-        self.files
-            .extend(files.map(|file| (file.uri.clone(), why.to_string())));
+        self.files.extend(files.map(|file| (file.uri.clone(), why.to_string())));
     }
 
     /// The failure of a run for which the table can't be read.
@@ -146,9 +145,7 @@ mod tests {
     }
 
     fn unsupported(what: &str) -> TableError {
-        TableError::Unsupported {
-            what: what.to_owned(),
-        }
+        TableError::Unsupported { what: what.to_owned() }
     }
 
     #[test]

@@ -172,24 +172,16 @@ impl Compaction<'_> {
         };
         left.skipped.clone_from(&survey.skipped);
         let store = EngineTableStore::new(self.site.engine.clone());
-        let store = store
-            .in_bucket(self.site.bucket.clone())
-            .owned_by(self.site.owner);
+        let store = store.in_bucket(self.site.bucket.clone()).owned_by(self.site.owner);
         let files = Arc::new(FileIo::new(Arc::new(store)));
         let written = self.write(&survey, &setup, &files, left).await;
         let has_more = survey.has_more || written.is_cut_off;
         let n_rewritten: usize = written.groups.iter().map(|group| group.old.len()).sum();
-        let n_replaced = self
-            .commit(&row, &base, survey, written.groups, &files)
-            .await?;
+        let n_replaced = self.commit(&row, &base, survey, written.groups, &files).await?;
         left.n_overtaken = (n_rewritten as u64).saturating_sub(n_replaced);
         match written.failure {
             Some(error) => Err(error),
-            None => Ok(Pass {
-                bytes: written.bytes,
-                has_more,
-                has_committed: n_replaced > 0,
-            }),
+            None => Ok(Pass { bytes: written.bytes, has_more, has_committed: n_replaced > 0 }),
         }
     }
 
@@ -239,14 +231,8 @@ impl Compaction<'_> {
                 let options = self.options(setup, of_group.bytes);
                 self.progress.begin_step(of_group.bytes);
                 let (reader, store) = (self.api.reader(), Arc::clone(store));
-                let rewrite = rewrite_files(
-                    reader,
-                    &setup.locations,
-                    survey,
-                    group.clone(),
-                    options,
-                    store,
-                );
+                let rewrite =
+                    rewrite_files(reader, &setup.locations, survey, group.clone(), options, store);
                 let rewritten = rewrite.await;
                 self.progress.end_step(of_group);
                 match rewritten {
@@ -331,9 +317,7 @@ impl Compaction<'_> {
         let mut others = files.created();
         others.retain(|url| !needed.contains(url.as_str()));
         let others: Vec<Place> = others.iter().flat_map(|url| Place::parse(url)).collect();
-        self.api
-            .discard(self.site.bucket, &others, self.site.owner)
-            .await;
+        self.api.discard(self.site.bucket, &others, self.site.owner).await;
         committed?;
         if let Some(done) = &done {
             observe::compacted(&row.name, done.n_old, done.n_new, done.bytes);

@@ -91,9 +91,7 @@ impl Updates for Replace<'_> {
         if current.id != base && self.has_nameless_rows() {
             return Ok(Vec::new());
         }
-        let list = current_manifests(table, self.files)
-            .await
-            .map_err(explain)?;
+        let list = current_manifests(table, self.files).await.map_err(explain)?;
         self.find_lost(&list, &mut state).await?;
         if state.lost.len() == self.groups.len() {
             return Ok(Vec::new());
@@ -105,9 +103,7 @@ impl Updates for Replace<'_> {
             Some(ready) => ready,
             None => self.make(table, &list, &state.lost, is_alone).await?,
         };
-        let commit = ready
-            .snapshot
-            .apply(table, list, self.api.now(), self.files);
+        let commit = ready.snapshot.apply(table, list, self.api.now(), self.files);
         let commit = commit.await.map_err(explain)?;
         // The requirements hold: the catalog calls this again for each state of the table.
         let updates = TableCommit::parse(commit.request.to_string().as_bytes())?.updates;
@@ -152,10 +148,7 @@ impl Replace<'_> {
 
     /// What the table gets from an attempt that has written these manifests.
     fn outcome(&self, manifests: Vec<String>, lost: &BTreeSet<usize>) -> Try {
-        let mut outcome = Try {
-            needed: manifests,
-            ..Try::default()
-        };
+        let mut outcome = Try { needed: manifests, ..Try::default() };
         for group in self.left(lost) {
             for at in &group.old {
                 outcome.n_old += 1;

@@ -24,11 +24,7 @@ impl Shared {
         // 2026-11-20T00:00:00Z.
         let clock = Arc::new(ManualClock::at(TimestampMs(1_795_132_800_000)));
         let world = World::on(clock.clone()).await;
-        Self {
-            maintenance: world.catalog.scheduler(|| true),
-            world,
-            clock,
-        }
+        Self { maintenance: world.catalog.scheduler(|| true), world, clock }
     }
 
     /// Makes the table `n.t` there, with a file that it does not need.

@@ -40,10 +40,7 @@ async fn a_purge_that_was_cut_off_is_finished() {
 async fn unfinished_iceberg_metadata_of_a_shared_delta_table_is_deleted() {
     let clock = Arc::new(ManualClock::at(T0));
     let world = World::on(clock.clone()).await;
-    let source = DeltaSource {
-        bucket: "lake".into(),
-        location: "a".into(),
-    };
+    let source = DeltaSource { bucket: "lake".into(), location: "a".into() };
     let table = NewTable {
         table_id: vec![2; 16].into(),
         schema: "eu".into(),

@@ -79,11 +79,7 @@ async fn small_files_become_one() {
     assert_eq!(table.rows(&old).await.len(), 30);
 
     table.compact().await;
-    assert_eq!(
-        table.state().await.id(),
-        after.id(),
-        "there is nothing left"
-    );
+    assert_eq!(table.state().await.id(), after.id(), "there is nothing left");
     let files = table.world.files().await;
     let lists = files.iter().filter(|file| file.contains("/snap-"));
     assert_eq!(lists.count(), 4, "one for each snapshot: {files:?}");
@@ -104,10 +100,7 @@ async fn deletes_go_with_their_rows() {
     assert_eq!(table.ids().await, expected);
     let files = table.files(&after).await;
     assert!(files.iter().all(|file| file.content == FileContent::Data));
-    assert_eq!(
-        text(&after.snapshot["summary"], "removed-delete-files"),
-        "3"
-    );
+    assert_eq!(text(&after.snapshot["summary"], "removed-delete-files"), "3");
     assert_eq!(text(&after.snapshot["summary"], "total-delete-files"), "0");
 }
 
@@ -214,9 +207,7 @@ async fn rows_that_get_an_identity_meanwhile() {
     table.world.commit("t", json!([]), upgrade).await.ok();
 
     let gate = table.world.metadata.hold();
-    let other = Table {
-        world: table.world.other_node(),
-    };
+    let other = Table { world: table.world.other_node() };
     let meanwhile = async {
         gate.reached.notified().await;
         other.append(20..22).await;
@@ -263,11 +254,7 @@ async fn files_that_do_not_name_their_columns() {
     assert_eq!(status["status"], "Successful", "{status}");
     let warning = text(&status, "warningMessage");
     assert!(warning.contains(&foreign.path), "{warning}");
-    assert_eq!(
-        table.state().await.id(),
-        after.id(),
-        "nothing is left to do"
-    );
+    assert_eq!(table.state().await.id(), after.id(), "nothing is left to do");
 }
 
 #[tokio::test]
@@ -309,10 +296,7 @@ async fn how_far_it_is_and_what_came_of_it() {
     let (ended, (status, overview)) = tokio::join!(table.compact(), meanwhile);
     assert_eq!(status["status"], "Running");
     let running = &status["running"];
-    assert_eq!(
-        (&running["filesDone"], &running["filesTotal"]),
-        (&json!(2), &json!(2))
-    );
+    assert_eq!((&running["filesDone"], &running["filesTotal"]), (&json!(2), &json!(2)));
     assert_eq!(running["bytesDone"], running["bytesTotal"]);
     assert!(running["startedMs"].as_u64().unwrap() > 0);
     let expected = json!([{"namespace": ["n"], "name": "t", "status": {JOB: status}}]);
@@ -417,9 +401,7 @@ async fn a_rewrite_of_all_files_repeats_what_a_writer_overtook() {
     let table = Table::new("2").await;
     table.append(0..10).await;
     let gate = table.world.metadata.hold();
-    let other = Table {
-        world: table.world.other_node(),
-    };
+    let other = Table { world: table.world.other_node() };
     let meanwhile = async {
         gate.reached.notified().await;
         other.delete_one(3).await;

@@ -30,10 +30,7 @@ async fn share_delta_table(table: &Table) -> TableRef {
             bucket: "lake".into(),
             location: "delta".into(),
         })),
-        options: Some(TableOptions {
-            maintenance_interval_secs: 3_600,
-            ..TableOptions::default()
-        }),
+        options: Some(TableOptions { maintenance_interval_secs: 3_600, ..TableOptions::default() }),
         ..NewTable::default()
     };
     let share = command::Kind::CreateShare(CreateShare {

@@ -27,12 +27,7 @@ impl Kept {
         let clock = Arc::new(ManualClock::at(T0));
         let world = World::on(clock.clone()).await;
         let table = world.table("t").await;
-        Self {
-            maintenance: world.catalog.scheduler(|| true),
-            world,
-            clock,
-            table,
-        }
+        Self { maintenance: world.catalog.scheduler(|| true), world, clock, table }
     }
 
     pub(crate) async fn after(&mut self, hours: u64) {
@@ -190,8 +185,7 @@ async fn old_snapshots_expire() {
     assert_eq!(kept.status(job).await, json!({"status": "Disabled"}));
 
     let warehouse = format!("/warehouses/lake/maintenance/{job}");
-    kept.say(&warehouse, json!({"maxSnapshotAgeHours": 24}))
-        .await;
+    kept.say(&warehouse, json!({"maxSnapshotAgeHours": 24})).await;
     assert_eq!(kept.status(job).await, json!({"status": "Not_Yet_Run"}));
     kept.maintenance.round().await.unwrap();
     // Until a moment ago everybody has read the second one.
@@ -213,8 +207,7 @@ async fn files_that_nothing_needs_go_in_two_steps() {
         kept.world.put(&place, "x").await;
     }
     kept.world.put(&kept.at("data/notes.txt"), "x").await;
-    kept.append(1, &["data/live.parquet"], "data/removed.parquet")
-        .await;
+    kept.append(1, &["data/live.parquet"], "data/removed.parquet").await;
     let files = ["live", "removed", "orphan", "late", "young"].map(|n| format!("data/{n}.parquet"));
     let there = async |kept: &Kept| {
         let mut there = Vec::new();
@@ -232,8 +225,7 @@ async fn files_that_nothing_needs_go_in_two_steps() {
         kept.after(2).await;
     }
     // A commit that took very long.
-    kept.append(2, &["data/late.parquet"], "data/removed.parquet")
-        .await;
+    kept.append(2, &["data/late.parquet"], "data/removed.parquet").await;
     kept.after(48).await;
     kept.maintenance.round().await.unwrap();
     assert_eq!(there(&kept).await, [true, false, false, true, true]);
@@ -350,9 +342,7 @@ async fn old_metadata_goes_unless_a_version_names_it() {
         kept.maintenance.round().await.unwrap();
     }
     let files = kept.world.files().await;
-    let names = files
-        .iter()
-        .filter_map(|file| file.split("/metadata/").nth(1));
+    let names = files.iter().filter_map(|file| file.split("/metadata/").nth(1));
     let numbers = names.filter_map(|name| Some((name.split_once('-')?, name)));
     let numbers = numbers.filter(|(_, name)| name.ends_with(".metadata.json"));
     let numbers: Vec<_> = numbers.map(|((number, _), _)| number).collect();
@@ -413,11 +403,9 @@ async fn tables_in_subfolders_keep_their_files() {
 
 #[tokio::test]
 async fn a_table_in_the_same_folder_stops_the_job() {
-    for marker in [
-        "_delta_log/0.json",
-        ".hoodie/hoodie.properties",
-        "metadata/00000-other.metadata.json",
-    ] {
+    for marker in
+        ["_delta_log/0.json", ".hoodie/hoodie.properties", "metadata/00000-other.metadata.json"]
+    {
         let mut kept = Kept::new().await;
         let other = kept.world.table("other").await["metadata"].to_string();
         kept.world.put(&kept.at(marker), other).await;
@@ -437,10 +425,7 @@ async fn loose_files_from_before_a_registration_stay() {
     let mut kept = Kept::new().await;
     let loose = ["export.parquet", "raw/2024.parquet"];
     let all = [&loose[..], &["data/1.parquet", "region=eu/000000_0"]].concat();
-    kept.world
-        .delete("/lake/namespaces/n/tables/t")
-        .await
-        .done();
+    kept.world.delete("/lake/namespaces/n/tables/t").await.done();
     kept.put_all(&all).await;
     kept.after(1).await;
     let register = json!({"name": "t", "metadata-location": kept.table["metadata-location"]});
@@ -472,10 +457,7 @@ async fn files_that_another_table_has_added_stay() {
     let status = kept.sweep().await;
     assert_eq!(kept.remaining(&all).await, [all[0], all[2]]);
     assert!(text(&status, "warningMessage").contains("data/1.parquet"));
-    kept.world
-        .delete("/lake/namespaces/n/tables/b")
-        .await
-        .done();
+    kept.world.delete("/lake/namespaces/n/tables/b").await.done();
     kept.sweep().await;
     assert_eq!(kept.remaining(&all).await, [""; 0]);
 }
@@ -497,18 +479,14 @@ async fn nothing_goes_when_a_manifest_is_lost() {
     assert!(kept.has("data/orphan.parquet").await);
     let status = kept.status(job).await;
     assert_eq!(status["status"], "Failed");
-    assert!(
-        text(&status, "failureMessage").contains("1-m0.avro"),
-        "{status}"
-    );
+    assert!(text(&status, "failureMessage").contains("1-m0.avro"), "{status}");
 }
 
 #[tokio::test]
 async fn tables_that_must_be_left_alone() {
     let mut kept = Kept::new().await;
     let job = "icebergSnapshotManagement";
-    kept.say(&format!("{TABLE}/{job}"), json!({"maxSnapshotAgeHours": 1}))
-        .await;
+    kept.say(&format!("{TABLE}/{job}"), json!({"maxSnapshotAgeHours": 1})).await;
     kept.append(1, &["data/1.parquet"], "data/0.parquet").await;
     kept.append(2, &["data/1.parquet"], "data/0.parquet").await;
     let keep = json!([{"action": "set-properties", "updates": {"gc.enabled": "false"}}]);
@@ -528,11 +506,7 @@ async fn the_nearest_has_the_last_word() {
     let of_warehouse = "/warehouses/lake/maintenance";
     let settings = json!({"minSnapshotsToKeep": 7, "maxSnapshotAgeHours": 24});
     kept.say(&format!("{of_warehouse}/{job}"), settings).await;
-    kept.say(
-        &format!("{TABLE}/{job}"),
-        json!({"maxSnapshotAgeHours": 48}),
-    )
-    .await;
+    kept.say(&format!("{TABLE}/{job}"), json!({"maxSnapshotAgeHours": 48})).await;
     let configuration = async |path: &str| {
         let answer = kept.world.get(path).await.ok();
         answer["configuration"][job].clone()
@@ -626,10 +600,7 @@ async fn who_may_say_it() {
         ("GET", status.as_str()),
         ("POST", run.as_str()),
         ("GET", "/warehouses/lake/maintenance"),
-        (
-            "PATCH",
-            "/warehouses/lake/maintenance/icebergSnapshotManagement",
-        ),
+        ("PATCH", "/warehouses/lake/maintenance/icebergSnapshotManagement"),
     ] {
         let refused = kept.world.ask(method, path, &headers, body.clone()).await;
         refused.is(403, "ForbiddenException");

@@ -23,10 +23,7 @@ async fn delayed(world: &World) -> Vec<Value> {
 
 async fn records(world: &World) -> usize {
     let files = world.files().await;
-    files
-        .iter()
-        .filter(|file| file.contains("/.lakeport-purges/"))
-        .count()
+    files.iter().filter(|file| file.contains("/.lakeport-purges/")).count()
 }
 
 /// Purges `n.t`, and waits until the first attempt has ended.
@@ -48,10 +45,7 @@ async fn round_after(kept: &mut Kept, hours: u64) {
 async fn importer(kept: &Kept, warehouse: &str, file: &str) -> String {
     let world = &kept.world;
     if warehouse != "lake" {
-        world
-            .post("/warehouses", json!({"name": warehouse}))
-            .await
-            .ok();
+        world.post("/warehouses", json!({"name": warehouse})).await.ok();
         let path = format!("/{warehouse}/namespaces");
         world.post(&path, json!({"namespace": ["n"]})).await.ok();
     }
@@ -60,12 +54,8 @@ async fn importer(kept: &Kept, warehouse: &str, file: &str) -> String {
     updates[0]["snapshot"]["timestamp-ms"] = kept.clock.wall().0.into();
     let list = text(&updates[0]["snapshot"], "manifest-list");
     let manifest = format!("{list}-m0.avro");
-    world
-        .put(&manifest, avro(&manifest_schema(), &[entry(1, file)]))
-        .await;
-    world
-        .put(list, avro(&list_schema(), &[string(&manifest)]))
-        .await;
+    world.put(&manifest, avro(&manifest_schema(), &[entry(1, file)])).await;
+    world.put(list, avro(&list_schema(), &[string(&manifest)])).await;
     let commit = json!({"requirements": [], "updates": updates});
     world.post(&format!("{tables}/b"), commit).await.ok();
     manifest
@@ -107,19 +97,12 @@ async fn a_purge_reports_a_legal_hold_and_finishes_when_it_is_lifted() {
     let held = kept.at(DATA[0]);
     kept.world.set_legal_hold(&held, LegalHold::On).await;
     let dropped = purge(&kept.world).await;
-    assert!(
-        dropped
-            .header("lakeport-purge-delayed")
-            .contains("Object Lock protects 1 files")
-    );
+    assert!(dropped.header("lakeport-purge-delayed").contains("Object Lock protects 1 files"));
     round_after(&mut kept, 1).await;
     assert_eq!(kept.remaining(&DATA).await, DATA[..1]);
     let status = delayed(&kept.world).await;
     assert_eq!((status.len(), records(&kept.world).await), (1, 1));
-    assert_eq!(
-        (&status[0]["name"], &status[0]["lockedFiles"]),
-        (&json!("t"), &json!(1))
-    );
+    assert_eq!((&status[0]["name"], &status[0]["lockedFiles"]), (&json!("t"), &json!(1)));
 
     kept.world.set_legal_hold(&held, LegalHold::Off).await;
     round_after(&mut kept, 1).await;
@@ -153,19 +136,13 @@ async fn a_delayed_purge_never_deletes_a_table_that_was_rescued() {
     let file = kept.world.get(DROP).await.ok()["metadata-location"].clone();
     purge(&kept.world).await;
     let back = json!({"name": "t", "metadata-location": file});
-    kept.world
-        .post("/lake/namespaces/n/register", back.clone())
-        .await
-        .ok();
+    kept.world.post("/lake/namespaces/n/register", back.clone()).await.ok();
     kept.world.delete(DROP).await.done();
     assert_eq!(delayed(&kept.world).await.len(), 0);
     round_after(&mut kept, 100).await;
     assert_eq!(records(&kept.world).await, 0);
     assert_eq!(kept.remaining(&DATA).await, DATA);
-    kept.world
-        .post("/lake/namespaces/n/register", back)
-        .await
-        .ok();
+    kept.world.post("/lake/namespaces/n/register", back).await.ok();
 }
 
 #[tokio::test]
@@ -238,8 +215,7 @@ async fn a_purge_waits_until_an_unreadable_table_is_repaired() {
 #[tokio::test]
 async fn an_unreadable_first_metadata_file_may_be_another_tables() {
     let mut kept = Kept::new().await;
-    kept.put_all(&[DATA[0], "metadata/00000-other.metadata.json"])
-        .await;
+    kept.put_all(&[DATA[0], "metadata/00000-other.metadata.json"]).await;
     let status = kept.sweep().await;
     assert!(kept.has(DATA[0]).await);
     assert!(text(&status, "failureMessage").contains("00000-other"));

@@ -10,12 +10,7 @@ use lakeport_proto::control::{
 use serde_json::json;
 
 static ID: Bytes = Bytes::from_static(&[1; 16]);
-const FILES: [&str; 4] = [
-    "data/1.parquet",
-    "data/2.parquet",
-    "data/3.parquet",
-    "data/4.parquet",
-];
+const FILES: [&str; 4] = ["data/1.parquet", "data/2.parquet", "data/3.parquet", "data/4.parquet"];
 
 fn pinned_share(history: bool) -> Kind {
     let source = UniformSource {
@@ -52,10 +47,7 @@ async fn publish(kept: &Kept) {
 
 async fn expire_after(kept: &mut Kept, hours: u64) -> Vec<i64> {
     kept.after(hours).await;
-    kept.world
-        .post(&format!("{TABLE}/icebergSnapshotManagement/run"), json!({}))
-        .await
-        .ok();
+    kept.world.post(&format!("{TABLE}/icebergSnapshotManagement/run"), json!({})).await.ok();
     kept.snapshots().await
 }
 
@@ -63,11 +55,8 @@ async fn expire_after(kept: &mut Kept, hours: u64) -> Vec<i64> {
 async fn a_published_snapshot_stays_until_a_later_one_has_been_published() {
     for (history, needed) in [(false, vec![2, 4]), (true, vec![2, 3, 4])] {
         let mut kept = Kept::new().await;
-        kept.say(
-            &format!("{TABLE}/icebergSnapshotManagement"),
-            json!({"maxSnapshotAgeHours": 1}),
-        )
-        .await;
+        kept.say(&format!("{TABLE}/icebergSnapshotManagement"), json!({"maxSnapshotAgeHours": 1}))
+            .await;
         kept.world.propose(pinned_share(history)).await;
         kept.put_all(&FILES).await;
         for (number, file) in (1..).zip(FILES) {
@@ -80,17 +69,10 @@ async fn a_published_snapshot_stays_until_a_later_one_has_been_published() {
         kept.sweep().await;
         assert_eq!(kept.remaining(&FILES[..2]).await, [FILES[1]]);
         let by_an_engine = json!([{"action": "remove-snapshots", "snapshot-ids": [2]}]);
-        assert_eq!(
-            kept.world.commit("t", json!([]), by_an_engine).await.status,
-            400
-        );
+        assert_eq!(kept.world.commit("t", json!([]), by_an_engine).await.status, 400);
 
         publish(&kept).await;
-        assert_eq!(
-            expire_after(&mut kept, 0).await,
-            needed,
-            "reads are in progress"
-        );
+        assert_eq!(expire_after(&mut kept, 0).await, needed, "reads are in progress");
         assert_eq!(expire_after(&mut kept, 48).await, [4]);
     }
 }

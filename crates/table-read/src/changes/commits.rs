@@ -181,13 +181,8 @@ impl Look {
     /// A checkpoint may be left of a version whose commit was cleaned up.
     fn missing(&self, version: u64, next: u64) -> Error {
         match version == self.found.first.version {
-            true => Error::CleanedUp {
-                version,
-                earliest: next,
-            },
-            false => Error::InvalidLog {
-                what: format!("version {version} is missing"),
-            },
+            true => Error::CleanedUp { version, earliest: next },
+            false => Error::InvalidLog { what: format!("version {version} is missing") },
         }
     }
 
@@ -224,18 +219,11 @@ impl Look {
     fn go_on_to(&mut self, version: u64, cancel: &Cancel) -> Result<(), Error> {
         self.n_states += 1;
         if self.n_states > NEW_STATES_MAX {
-            return Err(Error::TooManyVersions {
-                start: self.found.first.version,
-                end: self.end,
-            });
+            return Err(Error::TooManyVersions { start: self.found.first.version, end: self.end });
         }
         let from = Arc::clone(&self.state.kernel);
-        let Loaded {
-            kernel,
-            protocol,
-            metadata,
-            ..
-        } = load_later(&*self.log.engine, from, version, cancel)?;
+        let Loaded { kernel, protocol, metadata, .. } =
+            load_later(&*self.log.engine, from, version, cancel)?;
         for feature in TableSchema::parse(&metadata)?.features() {
             self.need(feature);
         }

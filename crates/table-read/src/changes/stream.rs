@@ -110,11 +110,7 @@ impl TableReader {
 
 impl Commit {
     fn did(&self, what: Changed) -> Change {
-        Change {
-            version: self.version,
-            timestamp: self.timestamp,
-            what,
-        }
+        Change { version: self.version, timestamp: self.timestamp, what }
     }
 }
 
@@ -123,10 +119,7 @@ fn give_all(commits: &Commits, giver: &mut Giver<Change>) -> Result<(), Error> {
         return Ok(());
     }
     let Log { engine, .. } = commits.first.log()?;
-    let with_files = commits
-        .told
-        .iter()
-        .filter(|commit| !commit.files.is_empty());
+    let with_files = commits.told.iter().filter(|commit| !commit.files.is_empty());
     let with_files: Vec<&Commit> = with_files.collect();
     let versions: Vec<u64> = with_files.iter().map(|commit| commit.version).collect();
     let cancel = giver.cancel.clone();
@@ -152,12 +145,8 @@ fn give_states(commits: &Commits, giver: &mut Giver<Change>) -> Result<bool, Err
     let mut from = Arc::clone(kernel);
     let new_states = commits.told.iter();
     for commit in new_states.filter(|commit| commit.has_protocol || commit.has_metadata) {
-        let Loaded {
-            kernel,
-            protocol,
-            metadata,
-            ..
-        } = load_later(&**engine, from, commit.version, &cancel)?;
+        let Loaded { kernel, protocol, metadata, .. } =
+            load_later(&**engine, from, commit.version, &cancel)?;
         from = kernel;
         if commit.has_protocol && !giver.give(commit.did(Changed::Protocol(protocol))) {
             return Ok(false);

@@ -111,10 +111,7 @@ impl<'a> CatalogTable<'a> {
     /// [`Error::NoSuchVersion`], [`Error::Expired`] or [`Error::NoSuchTimestamp`].
     pub fn state(&self, at: At) -> Result<IcebergState, Error> {
         let version = match at {
-            At::Latest => self
-                .head
-                .as_ref()
-                .map_or(self.latest(), |head| head.version),
+            At::Latest => self.head.as_ref().map_or(self.latest(), |head| head.version),
             At::Version(version) => version,
             At::Timestamp(timestamp) => {
                 let later = self.first_after(timestamp)?;
@@ -131,10 +128,7 @@ impl<'a> CatalogTable<'a> {
         let row = self.row(version)?;
         let facts = self.entry.facts.clone().unwrap_or_default();
         let locations = TableLocations::of(&self.entry);
-        let further = locations
-            .iter()
-            .skip(1)
-            .map(|(prefix, _)| prefix.to_owned());
+        let further = locations.iter().skip(1).map(|(prefix, _)| prefix.to_owned());
         Ok(IcebergState {
             uuid: self.uuid,
             name: table_path(&self.entry),
@@ -156,14 +150,9 @@ impl<'a> CatalogTable<'a> {
     /// # Errors
     /// The catalog can't be read.
     pub fn states_from(&self, version: u64) -> Result<Vec<IcebergState>, Error> {
-        let first = self
-            .entry
-            .first_delta_version
-            .max(self.latest().saturating_sub(COMMITS_MAX));
+        let first = self.entry.first_delta_version.max(self.latest().saturating_sub(COMMITS_MAX));
         let versions = version.max(first)..=self.latest();
-        versions
-            .map(|version| self.state(At::Version(version)))
-            .collect()
+        versions.map(|version| self.state(At::Version(version))).collect()
     }
 
     /// The first version at or after a time, in milliseconds since the epoch.
@@ -211,33 +200,24 @@ impl<'a> CatalogTable<'a> {
         if let Some(head) = &self.head
             && (head.is_reference || head.states.contains_key(&version))
         {
-            return head
-                .states
-                .get(&version)
-                .cloned()
-                .ok_or(Error::Expired { version });
+            return head.states.get(&version).cloned().ok_or(Error::Expired { version });
         }
         let latest = self.latest();
         if version > latest {
             return Err(Error::NoSuchVersion { version, latest });
         }
-        let row = self
-            .view
-            .delta_version(self.warehouse, self.uuid, version)?;
+        let row = self.view.delta_version(self.warehouse, self.uuid, version)?;
         row.ok_or(Error::Expired { version })
     }
 }
 
 fn id(bytes: &[u8]) -> Result<Uuid, Error> {
-    Uuid::from_slice(bytes).map_err(|_| Error::Internal {
-        what: "the catalog holds an invalid id".to_owned(),
-    })
+    Uuid::from_slice(bytes)
+        .map_err(|_| Error::Internal { what: "the catalog holds an invalid id".to_owned() })
 }
 
 impl From<ReadError> for Error {
     fn from(error: ReadError) -> Self {
-        Self::Internal {
-            what: format!("the catalog can't be read: {error}"),
-        }
+        Self::Internal { what: format!("the catalog can't be read: {error}") }
     }
 }

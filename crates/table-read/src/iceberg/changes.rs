@@ -80,10 +80,7 @@ impl TableReader {
             let files = self.files_in(latest.place()?);
             let caches = Arc::clone(&self.deletes);
             let _permit = self.scan_limits.take(client).await?;
-            let remedies = Remedies {
-                table: latest.name.clone(),
-                is_past: false,
-            };
+            let remedies = Remedies { table: latest.name.clone(), is_past: false };
             let look = move |cancel: &Cancel| {
                 let files = files.until(cancel);
                 let table = read_metadata(&files, &latest.metadata_location)?;
@@ -94,9 +91,7 @@ impl TableReader {
                 changes.into_commits(&files, described_by.clone(), &other, &caches, wanted)
             };
             let commits = self.pool.run(COMMITS_DEADLINE, look).await;
-            commits
-                .map(Arc::new)
-                .map_err(|error| remedies.explain(error))
+            commits.map(Arc::new).map_err(|error| remedies.explain(error))
         })
     }
 
@@ -116,9 +111,8 @@ impl TableReader {
             let look = move |cancel: &Cancel| {
                 let table = read_metadata(&files.until(cancel), &latest.metadata_location)?;
                 let is_known = |pair: &&[IcebergState]| {
-                    let has_snapshot = pair[1]
-                        .snapshot_id
-                        .is_none_or(|id| table.snapshot(id).is_some());
+                    let has_snapshot =
+                        pair[1].snapshot_id.is_none_or(|id| table.snapshot(id).is_some());
                     has_snapshot
                         && add_steps(&mut Vec::new(), &table, Some(&pair[0]), &pair[1]).is_ok()
                 };
@@ -151,9 +145,7 @@ fn add_steps(
     let (version, before) = (state.version, previous.and_then(|state| state.snapshot_id));
     let find = |id: Option<i64>| {
         let found = id.map(|id| table.snapshot(id).cloned());
-        found
-            .map(|found| found.ok_or(Error::Expired { version }))
-            .transpose()
+        found.map(|found| found.ok_or(Error::Expired { version })).transpose()
     };
     let mut add = |from: Option<Snapshot>, after, kind| {
         let is_first = from.as_ref().map(|snapshot| snapshot.id) == before;
@@ -183,15 +175,10 @@ fn add_steps(
     chain.reverse();
     let is_compaction = |snapshot: &Snapshot| snapshot.operation() == Some("replace");
     let has_deletes = |snapshot: &&Snapshot| snapshot.summary("total-delete-files") != Some("0");
-    let is_mixed = chain
-        .windows(2)
-        .any(|w| is_compaction(w[0]) != is_compaction(w[1]));
+    let is_mixed = chain.windows(2).any(|w| is_compaction(w[0]) != is_compaction(w[1]));
     // Vectors are served by version, so those of a snapshot within a commit can't be.
-    let needs_versions = is_mixed
-        && chain
-            .iter()
-            .chain(&before.and_then(|id| table.snapshot(id)))
-            .any(has_deletes);
+    let needs_versions =
+        is_mixed && chain.iter().chain(&before.and_then(|id| table.snapshot(id))).any(has_deletes);
     if before.is_none() || needs_versions {
         add(find(before)?, find(state.snapshot_id)?, Kind::Forward);
         return Ok(());
@@ -265,9 +252,7 @@ fn choose_schema<'a>(
     let reads_all =
         |state: &&IcebergState| needed.iter().all(|(_, id)| can_read(state.schema_id, *id));
     let own = earlier.into_iter().find(|state| {
-        let is_retained = state
-            .snapshot_id
-            .is_none_or(|id| table.snapshot(id).is_some());
+        let is_retained = state.snapshot_id.is_none_or(|id| table.snapshot(id).is_some());
         is_retained && needed.last().is_some_and(|(_, id)| *id == state.schema_id)
     });
     let ids = |state: &IcebergState| -> HashSet<i32> {
@@ -343,11 +328,7 @@ impl IcebergChanges {
             before = Some(state);
         }
         let global_specs = without_partitions(table);
-        Ok(Self {
-            affected: vec![Affected::default(); steps.len()],
-            steps,
-            global_specs,
-        })
+        Ok(Self { affected: vec![Affected::default(); steps.len()], steps, global_specs })
     }
 
     /// Finds the files that each step may change, and the version whose schema can describe them all.
@@ -399,10 +380,7 @@ impl IcebergChanges {
         let kept: Vec<ManifestFile> = kept.into_values().collect();
         deletes.find_affected(files, &kept, &columns, &mut self.affected)?;
         changed.extend(kept.into_iter().map(by_path));
-        let other = OtherFiles {
-            manifests: changed.into_values().collect(),
-            has_deletes,
-        };
+        let other = OtherFiles { manifests: changed.into_values().collect(), has_deletes };
         Ok((described_by, other))
     }
 
@@ -470,10 +448,7 @@ impl IcebergChanges {
         let is_older = |number: i64| number != 0 && Some(number) < affected.oldest;
         let mut deletes = sides.deletes[side].clone();
         deletes.retain(|manifest| !data.is_empty() && !is_older(manifest.sequence_number));
-        Ok((
-            data,
-            DeleteIndex::load(files, &deletes, &self.global_specs)?,
-        ))
+        Ok((data, DeleteIndex::load(files, &deletes, &self.global_specs)?))
     }
 
     fn give(
@@ -485,14 +460,10 @@ impl IcebergChanges {
     ) -> Result<(), Error> {
         for (step, affected) in self.steps.iter().zip(&self.affected) {
             let mut sides = step.sides(files)?;
-            sides
-                .kept
-                .retain(|manifest| affected.has_manifest(&manifest.path));
+            sides.kept.retain(|manifest| affected.has_manifest(&manifest.path));
             let kept: HashSet<&str> = sides.kept.iter().map(|m| m.path.as_str()).collect();
             let is_wanted = |manifest: &ManifestFile, entry: &Entry<'_>| {
-                let is_added = step
-                    .added_by()
-                    .is_none_or(|id| entry.snapshot_id == Some(id));
+                let is_added = step.added_by().is_none_or(|id| entry.snapshot_id == Some(id));
                 is_added
                     && (!kept.contains(manifest.path.as_str())
                         || affected.has_file(entry.file.path))

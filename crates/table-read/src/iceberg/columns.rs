@@ -85,10 +85,7 @@ impl ColumnReader {
             paths,
             types,
             has_ids,
-            batches: builder
-                .with_projection(mask)
-                .with_batch_size(BATCH_ROWS)
-                .build()?,
+            batches: builder.with_projection(mask).with_batch_size(BATCH_ROWS).build()?,
         })
     }
 

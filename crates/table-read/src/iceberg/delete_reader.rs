@@ -26,13 +26,8 @@ impl DeleteReader {
         target: &DeleteTarget<'_>,
         deletes: &Applicable,
     ) -> Result<DeletedRows, Error> {
-        let gatherer = Gatherer {
-            files,
-            index,
-            columns,
-            caches: &self.0,
-            recent: RecentKeys::default(),
-        };
+        let gatherer =
+            Gatherer { files, index, columns, caches: &self.0, recent: RecentKeys::default() };
         gatherer.by_position(target, deletes)
     }
 

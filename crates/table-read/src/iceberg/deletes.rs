@@ -140,16 +140,10 @@ impl DeleteIndex {
         }
         let file = &entry.file;
         if file.is_encrypted {
-            return Err(Error::Unsupported {
-                what: "an encrypted delete file".to_owned(),
-            });
+            return Err(Error::Unsupported { what: "an encrypted delete file".to_owned() });
         }
         let format = file.format.to_ascii_lowercase();
-        let expected = if file.vector.is_some() {
-            "puffin"
-        } else {
-            "parquet"
-        };
+        let expected = if file.vector.is_some() { "puffin" } else { "parquet" };
         if format != expected {
             let what = format!("a delete file of format {format}");
             return Err(Error::Unsupported { what });
@@ -216,10 +210,8 @@ impl DeleteIndex {
         let group = self.by_partition.get(&scope);
         if let Some(vector) = self.vectors.get(target.uri) {
             if !is_younger(vector) || vector.scope != scope {
-                let what = format!(
-                    "the deletion vector of '{}' references another file",
-                    target.uri
-                );
+                let what =
+                    format!("the deletion vector of '{}' references another file", target.uri);
                 return Err(Error::invalid_metadata(what));
             }
             found.vector = Some(Arc::clone(vector));
@@ -227,10 +219,7 @@ impl DeleteIndex {
             let for_it = self.by_path.get(target.uri).into_iter().flatten();
             let for_it = for_it.filter(|file| is_younger(file));
             if for_it.clone().any(|file| file.scope != scope) {
-                let what = format!(
-                    "the deletes of '{}' belong to another partition",
-                    target.uri
-                );
+                let what = format!("the deletes of '{}' belong to another partition", target.uri);
                 return Err(Error::invalid_metadata(what));
             }
             let for_all = group.iter().flat_map(|group| &group.positions);
@@ -249,10 +238,7 @@ impl DeleteIndex {
     pub(crate) fn beside(&self, file: &DeleteFile) -> Vec<Arc<DeleteFile>> {
         let all = match file.is_global {
             true => Some(&self.everywhere),
-            false => self
-                .by_partition
-                .get(&file.scope)
-                .map(|group| &group.equalities),
+            false => self.by_partition.get(&file.scope).map(|group| &group.equalities),
         };
         let is_same = |f: &&Arc<DeleteFile>| f.columns == file.columns;
         all.into_iter().flatten().filter(is_same).cloned().collect()
@@ -281,17 +267,11 @@ impl DeleteFile {
             let kind = types.get(&range.column);
             let kind = kind.map_or(SimpleType::Other, |column| column.kind);
             // The order of these is not the same everywhere.
-            if matches!(
-                kind,
-                SimpleType::Uuid | SimpleType::Float | SimpleType::Double
-            ) {
+            if matches!(kind, SimpleType::Uuid | SimpleType::Float | SimpleType::Double) {
                 return true;
             }
             let is_less = |a: &[u8], b: &[u8]| {
-                let order = kind
-                    .read(a)
-                    .zip(kind.read(b))
-                    .and_then(|(a, b)| a.compare(&b));
+                let order = kind.read(a).zip(kind.read(b)).and_then(|(a, b)| a.compare(&b));
                 order == Some(std::cmp::Ordering::Less)
             };
             let least = find(&data.lower_bounds, range.column);
@@ -308,10 +288,7 @@ impl DeleteFile {
             has_nulls: find(&file.null_counts, *column).map(|nulls| nulls > 0),
             bounds: find(&file.lower_bounds, *column)
                 .zip(find(&file.upper_bounds, *column))
-                .map(|(low, high)| Bounds {
-                    low: low.into(),
-                    high: high.into(),
-                }),
+                .map(|(low, high)| Bounds { low: low.into(), high: high.into() }),
         };
         Self {
             uri: file.path.into(),

@@ -127,12 +127,7 @@ impl DeletedKeys {
     }
 
     fn empty(of_all: Arc<KeyBytes>) -> Self {
-        Self {
-            ages: HashMap::new(),
-            kinds: Vec::new(),
-            bytes: 0,
-            of_all,
-        }
+        Self { ages: HashMap::new(), kinds: Vec::new(), bytes: 0, of_all }
     }
 
     fn add(&mut self, key: &[u8], age: i64) -> Result<(), Error> {
@@ -148,9 +143,7 @@ impl DeletedKeys {
         }
         if self.bytes > DELETED_KEYS_BYTES_MAX {
             let what = "it has too many equality deletes to apply while sharing; compacting it removes them";
-            return Err(Error::Unsupported {
-                what: what.to_owned(),
-            });
+            return Err(Error::Unsupported { what: what.to_owned() });
         }
         self.ages.insert(key.into(), age);
         Ok(())
@@ -215,10 +208,7 @@ impl<'a> Keys<'a> {
         told: &Told<'_>,
         settled: &[DataType],
     ) -> Result<Self, Error> {
-        let wanted = compared.iter().map(|id| WantedColumn {
-            id: *id,
-            name: None,
-        });
+        let wanted = compared.iter().map(|id| WantedColumn { id: *id, name: None });
         let wanted: Vec<WantedColumn> = wanted.collect();
         let reader = ColumnReader::open(files, uri, size, &wanted, told.mapping)?;
         if !reader.has_ids() && told.mapping.is_none() {
@@ -245,9 +235,7 @@ impl<'a> Keys<'a> {
             }
             let value = told.values.get(id).filter(|_| stored.is_none());
             if value.is_none() && stored.is_none() && column.is_some_and(|c| c.has_default) {
-                return Err(unsupported(format!(
-                    "has a default value that '{uri}' lacks"
-                )));
+                return Err(unsupported(format!("has a default value that '{uri}' lacks")));
             }
             let value = value.map(|value| as_common(value, &kind)).transpose();
             lacking.push(value.map_err(|error| broken(uri, &error))?);
@@ -331,10 +319,7 @@ fn is_comparable(stored: &DataType, kind: &DataType) -> bool {
 
 fn as_common(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
     // What does not fit is an error, not a null that equals others.
-    let strict = CastOptions {
-        safe: false,
-        ..CastOptions::default()
-    };
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
     let column = cast_with_options(column, kind, &strict)?;
     Ok(match column.as_primitive_opt::<Float64Type>() {
         // All that are no numbers are equal.

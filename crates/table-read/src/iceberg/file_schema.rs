@@ -98,8 +98,7 @@ impl SchemaCache {
         let schema = read_footer(files, file).await?;
         self.files.insert(file.identity, schema.digest);
         let digest = schema.digest;
-        self.schemas
-            .get_or_insert_with(&digest, || Ok(Arc::new(schema)))
+        self.schemas.get_or_insert_with(&digest, || Ok(Arc::new(schema)))
     }
 }
 
@@ -110,9 +109,7 @@ async fn read_footer(files: &Files, file: &FileRef) -> Result<FileSchema, Error>
         Some((footer, _)) => {
             FileSchema::decode(&footer).map_err(|error| invalid(&error.to_string()))
         }
-        None => Err(invalid(
-            "no Parquet footer at the size that the manifest states",
-        )),
+        None => Err(invalid("no Parquet footer at the size that the manifest states")),
     }
 }
 
@@ -130,11 +127,7 @@ impl FileSchema {
             has_ids |= field_id(field).is_some();
             lacks_ids |= is_named && field_id(field).is_none();
             let is_struct = matches!(field.data_type(), DataType::Struct(_));
-            left.extend(
-                children(field.data_type())
-                    .iter()
-                    .map(|f| (&**f, is_struct)),
-            );
+            left.extend(children(field.data_type()).iter().map(|f| (&**f, is_struct)));
         }
         Ok(Self {
             digest: digest(&(&fields, has_int96, &pandas_index)),
@@ -158,10 +151,7 @@ fn pandas_index(footer: &[u8]) -> Option<Vec<String>> {
     footer.windows(KEY.len()).find(|w| *w == KEY.as_bytes())?;
     let metadata = ParquetMetaDataReader::decode_metadata(footer).ok()?;
     let mut entries = metadata.file_metadata().key_value_metadata()?.iter();
-    let pandas = entries
-        .find(|entry| entry.key == "pandas")?
-        .value
-        .as_ref()?;
+    let pandas = entries.find(|entry| entry.key == "pandas")?.value.as_ref()?;
     let pandas: serde_json::Value = serde_json::from_str(pandas).ok()?;
     // A range index is an object here, and no field of the file.
     let names = pandas.get(KEY)?.as_array()?.iter();

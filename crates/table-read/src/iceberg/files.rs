@@ -45,10 +45,7 @@ pub fn split_uri(uri: &str) -> Option<(&str, &str)> {
 impl Files {
     /// The same, for as long as a query is not given up.
     pub fn until(&self, cancel: &Cancel) -> Self {
-        Self {
-            cancel: cancel.clone(),
-            ..self.clone()
-        }
+        Self { cancel: cancel.clone(), ..self.clone() }
     }
 
     /// The key of a file, which must be in one of the table's locations.
@@ -57,11 +54,7 @@ impl Files {
             *bucket == self.table.bucket && key.len() <= MAX_KEY_BYTES && self.table.contains(key)
         };
         let inside = split_uri(uri).filter(is_inside);
-        inside
-            .map(|(_, key)| key)
-            .ok_or_else(|| Error::OutsidePath {
-                path: uri.to_owned(),
-            })
+        inside.map(|(_, key)| key).ok_or_else(|| Error::OutsidePath { path: uri.to_owned() })
     }
 
     /// A whole file, from its beginning.
@@ -74,11 +67,7 @@ impl Files {
     pub(crate) fn open_key(&self, bucket: &str, key: &str) -> Result<FileBody, Error> {
         let read = self.wait(self.store.read(bucket, key, None));
         let (_, _, body) = read.map_err(explain_store)?;
-        Ok(FileBody {
-            files: self.clone(),
-            body: Some(body),
-            piece: Bytes::new(),
-        })
+        Ok(FileBody { files: self.clone(), body: Some(body), piece: Bytes::new() })
     }
 
     /// Some bytes of a file.
@@ -125,10 +114,7 @@ impl Files {
             return Ok(Some((tail.slice(start..before.len()), real_size)));
         }
         match size.checked_sub(u64::from(len) + 8) {
-            Some(start) => self
-                .fetch(key, start..start + len_max.min(len.into()))
-                .await
-                .map(Some),
+            Some(start) => self.fetch(key, start..start + len_max.min(len.into())).await.map(Some),
             None => Ok(None),
         }
     }
@@ -236,10 +222,7 @@ pub struct Windows {
 impl Default for Windows {
     /// For who reads a few of its columns.
     fn default() -> Self {
-        Self {
-            bytes: FILE_WINDOW_BYTES,
-            number: FILE_WINDOWS,
-        }
+        Self { bytes: FILE_WINDOW_BYTES, number: FILE_WINDOWS }
     }
 }
 
@@ -332,10 +315,7 @@ impl ChunkReader for ParquetFile {
     type T = PartReader;
 
     fn get_read(&self, start: u64) -> parquet::errors::Result<PartReader> {
-        Ok(PartReader {
-            file: Arc::clone(&self.0),
-            at: start,
-        })
+        Ok(PartReader { file: Arc::clone(&self.0), at: start })
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> parquet::errors::Result<Bytes> {

@@ -45,11 +45,7 @@ impl NameMapping {
                 _ => return None,
             };
             Some(Mapped {
-                names: names
-                    .iter()
-                    .filter_map(Json::as_str)
-                    .map(Into::into)
-                    .collect(),
+                names: names.iter().filter_map(Json::as_str).map(Into::into).collect(),
                 id: match field.get("field-id") {
                     Some(Json::Number(id)) => Some(id.parse().ok()?),
                     _ => None,
@@ -95,11 +91,8 @@ impl NameMapping {
 
     /// A mapping with one name for each column, given with its field id and the mapping of its fields.
     pub fn of_entries<'a>(entries: impl Iterator<Item = (&'a str, Option<i32>, Self)>) -> Self {
-        let entries = entries.map(|(name, id, inner)| Mapped {
-            names: vec![name.into()],
-            id,
-            inner,
-        });
+        let entries =
+            entries.map(|(name, id, inner)| Mapped { names: vec![name.into()], id, inner });
         Self(entries.collect())
     }
 
@@ -123,8 +116,5 @@ impl NameMapping {
 /// Whether the file says of any column which it is.
 pub fn any_id(kind: &Type) -> bool {
     kind.is_group()
-        && kind
-            .get_fields()
-            .iter()
-            .any(|field| field.get_basic_info().has_id() || any_id(field))
+        && kind.get_fields().iter().any(|field| field.get_basic_info().has_id() || any_id(field))
 }

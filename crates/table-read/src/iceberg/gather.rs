@@ -27,11 +27,7 @@ pub(crate) enum Gathered {
     /// Nothing.
     Nothing,
     /// Few enough to stand in the line of the file.
-    Inline {
-        text: Arc<str>,
-        len: usize,
-        n_rows: u64,
-    },
+    Inline { text: Arc<str>, len: usize, n_rows: u64 },
     /// A record to be fetched.
     Record { record: Bytes, n_rows: u64 },
 }
@@ -202,20 +198,11 @@ impl Gatherer<'_> {
             Some((_, keys)) => keys,
             None => {
                 let budget = Arc::clone(&self.caches.keys);
-                Arc::new(DeletedKeys::read(
-                    self.files,
-                    &beside,
-                    self.columns,
-                    budget,
-                )?)
+                Arc::new(DeletedKeys::read(self.files, &beside, self.columns, budget)?)
             }
         };
         self.recent.push_back((name, Arc::clone(&keys)));
-        while self
-            .recent
-            .iter()
-            .map(|(_, keys)| keys.memory())
-            .sum::<usize>()
+        while self.recent.iter().map(|(_, keys)| keys.memory()).sum::<usize>()
             > DELETED_KEYS_BYTES_MAX
         {
             self.recent.pop_front();
@@ -241,8 +228,7 @@ fn name_of(target: &DeleteTarget<'_>, deletes: &Applicable, fallbacks: &Fallback
     name.update(&(uri.len() as u64).to_le_bytes());
     name.update(uri.as_bytes());
     let all = deletes.vector.iter().chain(&deletes.positions);
-    all.chain(&deletes.equalities)
-        .for_each(|file| add_name(&mut name, file));
+    all.chain(&deletes.equalities).for_each(|file| add_name(&mut name, file));
     *name.finalize().as_bytes()
 }
 
@@ -273,10 +259,6 @@ impl Gathered {
             return Ok(Self::Record { record, n_rows });
         }
         let inline = rows.to_inline();
-        Ok(Self::Inline {
-            text: inline.text.into(),
-            len: inline.len,
-            n_rows,
-        })
+        Ok(Self::Inline { text: inline.text.into(), len: inline.len, n_rows })
     }
 }

@@ -179,15 +179,8 @@ impl FileGroup {
 
 impl Extremes {
     pub(super) fn of(value: &[u8], file: &Arc<str>) -> Self {
-        let sample = Sample {
-            value: value.into(),
-            file: Arc::clone(file),
-        };
-        Self {
-            shortest: sample.clone(),
-            least: sample.clone(),
-            greatest: sample,
-        }
+        let sample = Sample { value: value.into(), file: Arc::clone(file) };
+        Self { shortest: sample.clone(), least: sample.clone(), greatest: sample }
     }
 
     pub(super) fn samples(&self) -> [&Sample; 3] {

@@ -79,10 +79,7 @@ impl TableReader {
             let load = move |cancel: &Cancel| load(&files.until(cancel), &wanted, &caches);
             let loaded = self.pool.run(SNAPSHOT_DEADLINE, load).await;
             let loaded = loaded.map_err(|error| {
-                let remedies = Remedies {
-                    table: state.name.clone(),
-                    is_past: false,
-                };
+                let remedies = Remedies { table: state.name.clone(), is_past: false };
                 remedies.explain(error)
             })?;
             let snapshot = Arc::new(TableSnapshot::of_iceberg(table, state, loaded));
@@ -113,11 +110,7 @@ impl TableReader {
                     Ok(VectorObject {
                         size: len + 1,
                         identity: facts.identity,
-                        record: Record::Stored {
-                            bucket,
-                            key: key.clone(),
-                            offset: *offset,
-                        },
+                        record: Record::Stored { bucket, key: key.clone(), offset: *offset },
                     })
                 }
                 VirtualVector::Gathered { file, .. } => {
@@ -142,9 +135,7 @@ impl TableReader {
         vector: &'a VirtualVector,
     ) -> BoxFuture<'a, Result<VectorObject, Error>> {
         Box::pin(async move {
-            let unknown = || StoreError::NotFound {
-                key: vector.to_string(),
-            };
+            let unknown = || StoreError::NotFound { key: vector.to_string() };
             let VirtualVector::Stored { key, offset, len } = vector else {
                 return Err(unknown().into());
             };
@@ -183,11 +174,7 @@ impl TableReader {
             let (start, end) = (range.start.saturating_sub(1), range.end.saturating_sub(1));
             let rest = match &vector.record {
                 _ if start >= end => stream::empty().boxed(),
-                Record::Stored {
-                    bucket,
-                    key,
-                    offset,
-                } => {
+                Record::Stored { bucket, key, offset } => {
                     let range = offset + start..offset + end;
                     let (_, _, body) = self.store.read(bucket, key, Some(range)).await?;
                     body
@@ -254,9 +241,7 @@ impl IcebergState {
     /// # Errors
     /// [`Error::OutsidePath`] when that is not in this store.
     pub fn place(&self) -> Result<TableRef, Error> {
-        let outside = || Error::OutsidePath {
-            path: self.location.clone(),
-        };
+        let outside = || Error::OutsidePath { path: self.location.clone() };
         let folder = TableRef::of_uri(&self.location).ok_or_else(outside)?;
         Ok(folder.with_locations(self.further_locations.iter().cloned()))
     }

@@ -31,11 +31,7 @@ fn identity(entry: &Entry<'_>) -> Digest {
 
 impl<'a> OverwriteCheck<'a> {
     pub(super) fn new(files: &'a Files, table: &'a TableMetadata) -> Self {
-        Self {
-            files,
-            table,
-            n_lookups: 0,
-        }
+        Self { files, table, n_lookups: 0 }
     }
 
     /// Checks the files that a step removes and adds: `sides` are the data manifests that only its earlier and only its

@@ -15,14 +15,8 @@ impl Positions {
     /// Reads a whole file.
     pub(crate) fn read(files: &Files, file: &DeleteFile) -> Result<Self, Error> {
         let wanted = [
-            WantedColumn {
-                id: 2_147_483_546,
-                name: Some("file_path"),
-            },
-            WantedColumn {
-                id: 2_147_483_545,
-                name: Some("pos"),
-            },
+            WantedColumn { id: 2_147_483_546, name: Some("file_path") },
+            WantedColumn { id: 2_147_483_545, name: Some("pos") },
         ];
         let invalid = || {
             let what = format!("'{}' is not a position delete file", file.uri);
@@ -36,9 +30,7 @@ impl Positions {
                 return Err(invalid());
             };
             let paths = paths.as_string_opt::<i32>().ok_or_else(invalid)?;
-            let positions = positions
-                .as_primitive_opt::<Int64Type>()
-                .ok_or_else(invalid)?;
+            let positions = positions.as_primitive_opt::<Int64Type>().ok_or_else(invalid)?;
             if paths.null_count() + positions.null_count() > 0 {
                 return Err(invalid());
             }
@@ -71,8 +63,6 @@ impl Positions {
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
         let files = self.0.iter();
-        files
-            .map(|(path, rows)| path.len() + rows.memory() + 128)
-            .sum()
+        files.map(|(path, rows)| path.len() + rows.memory() + 128).sum()
     }
 }

@@ -24,13 +24,8 @@ const BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes of a record around the vector itself: its length and its checksum.
 const AROUND_VECTOR: u64 = 8;
 /// What stays as it is in paths of logs, which are encoded like URLs.
-const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~')
-    .remove(b'=');
+const IN_PATHS: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'=');
 
 impl IcebergSnapshot {
     /// Its parts for the file index. A key covers all that [`scan`] depends on but the snapshot's time, so a later
@@ -190,11 +185,7 @@ impl Batch {
 }
 
 fn remove_metrics(file: &mut DataFile<'_>, columns: &HashSet<i32>) {
-    for counts in [
-        &mut file.value_counts,
-        &mut file.null_counts,
-        &mut file.nan_counts,
-    ] {
+    for counts in [&mut file.value_counts, &mut file.null_counts, &mut file.nan_counts] {
         counts.retain(|(id, _)| !columns.contains(id));
     }
     for bounds in [&mut file.lower_bounds, &mut file.upper_bounds] {
@@ -256,9 +247,7 @@ impl Scan<'_> {
             return Ok(None);
         }
         let file = &entry.file;
-        let partition = file
-            .partition()
-            .map_err(|error| explain(file.path, error))?;
+        let partition = file.partition().map_err(|error| explain(file.path, error))?;
         let target = DeleteTarget {
             uri: file.path,
             size: file.size,
@@ -283,8 +272,7 @@ impl Scan<'_> {
             return OwnVector::virtual_one(&stored, len, vector.n_records).map(Some);
         }
         let gathered =
-            self.gatherer
-                .gather(&target, &applicable, Some(file), &self.snapshot.fallbacks)?;
+            self.gatherer.gather(&target, &applicable, Some(file), &self.snapshot.fallbacks)?;
         match gathered {
             Gathered::Nothing => Ok(None),
             Gathered::Inline { text, len, n_rows } => {

@@ -140,12 +140,8 @@ pub(super) fn load_with(
         return Err(Error::invalid_metadata(what));
     }
     let table = table.with_uuid(state.uuid);
-    let expired = || Error::Expired {
-        version: state.version,
-    };
-    let snapshot = state
-        .snapshot_id
-        .map(|id| table.snapshot(id).ok_or_else(expired));
+    let expired = || Error::Expired { version: state.version };
+    let snapshot = state.snapshot_id.map(|id| table.snapshot(id).ok_or_else(expired));
     let snapshot = snapshot.transpose()?;
     let schema = table.schema(state.schema_id).ok_or_else(expired)?;
     let manifests = match snapshot {
@@ -177,11 +173,7 @@ pub(super) fn load_with(
     let described = (&fallbacks, &remedies);
     let (inventory, layout, is_for_rewrite) =
         lay_out_for(state.used, files, &all, caches, translation, described)?;
-    let translated = Translation {
-        layout: &layout,
-        ..translation
-    }
-    .run()?;
+    let translated = Translation { layout: &layout, ..translation }.run()?;
     // Without footers it is not known which files have ids, and whose metrics follow an earlier name mapping.
     let stats = match is_for_rewrite && fallbacks.mapping.is_some() {
         true => Vec::new(),
@@ -230,10 +222,7 @@ fn lay_out_for(
         let (inventory, layout) =
             lay_out(files, manifests, caches, translation, fallbacks, remedies)?;
         let needs_delta_format = || {
-            let laid_out = Translation {
-                layout: &layout,
-                ..translation
-            };
+            let laid_out = Translation { layout: &layout, ..translation };
             laid_out.run().map(|t| t.protocol.min_reader_version > 1)
         };
         if !(used == IcebergUse::Readable && layout.fails_in_kernel && needs_delta_format()?) {
@@ -285,14 +274,7 @@ pub(super) fn shared_names(
             converts: false,
         };
         let (fallbacks, remedies) = (Fallbacks::new(table, schema)?, Remedies::default());
-        lay_out(
-            files,
-            &manifests,
-            caches,
-            translation,
-            &fallbacks,
-            &remedies,
-        )
+        lay_out(files, &manifests, caches, translation, &fallbacks, &remedies)
     };
     let has_mapping = table.properties().contains_key(NAME_MAPPING);
     match table.current_snapshot().filter(|_| has_mapping).map(layout) {
@@ -303,9 +285,7 @@ pub(super) fn shared_names(
 }
 
 pub(crate) fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
-    let outside = || Error::OutsidePath {
-        path: location.to_owned(),
-    };
+    let outside = || Error::OutsidePath { path: location.to_owned() };
     let (bucket, key) = split_uri(location).ok_or_else(outside)?;
     let read = |input: &mut dyn Read| {
         let mut text = Vec::new();
@@ -375,9 +355,7 @@ pub fn without_partitions(table: &IcebergMetadata) -> BTreeSet<i32> {
 fn partition_sources(table: &IcebergMetadata) -> HashSet<i32> {
     let specs = table.partition_specs().iter();
     let fields = specs.flat_map(|spec| spec.fields());
-    fields
-        .flat_map(|field| field.source_ids.iter().copied())
-        .collect()
+    fields.flat_map(|field| field.source_ids.iter().copied()).collect()
 }
 
 /// The columns that equality deletes may compare, for reading the table with its current schema.
@@ -407,9 +385,7 @@ fn simple_columns(schema: &Schema) -> impl Iterator<Item = (i32, KeyColumn)> {
         };
         let key = KeyColumn {
             kind: SimpleType::parse(name),
-            has_default: column
-                .initial_default
-                .is_some_and(|json| *json != Json::Null),
+            has_default: column.initial_default.is_some_and(|json| *json != Json::Null),
         };
         Some((column.id, key))
     })

@@ -214,26 +214,16 @@ mod tests {
         let check = |name: &str, bytes: &[u8], expected: Option<&str>| {
             let mut out = Vec::new();
             let kind = SimpleType::parse(name);
-            let written = kind
-                .read(bytes)
-                .and_then(|v| write_value(&mut out, kind, v));
+            let written = kind.read(bytes).and_then(|v| write_value(&mut out, kind, v));
             let text = String::from_utf8(out).unwrap();
-            assert_eq!(
-                written.map(|()| text.as_str()),
-                expected,
-                "{name} {bytes:?}"
-            );
+            assert_eq!(written.map(|()| text.as_str()), expected, "{name} {bytes:?}");
         };
         let long = |n: i64| n.to_le_bytes();
         check("date", &(-1_i32).to_le_bytes(), Some("\"1969-12-31\""));
         check("date", &i32::MAX.to_le_bytes(), None);
         let early = Some("\"1969-12-31T23:59:59.999999Z\"");
         check("timestamptz", &long(-1), early);
-        check(
-            "timestamp",
-            &long(1),
-            Some("\"1970-01-01T00:00:00.000001\""),
-        );
+        check("timestamp", &long(1), Some("\"1970-01-01T00:00:00.000001\""));
         check("timestamp", &long(i64::MAX), None);
         check("decimal(9, 2)", &[0xff], Some("-0.01"));
         check("decimal(9, 2)", &[4, 210], Some("12.34"));

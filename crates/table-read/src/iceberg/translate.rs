@@ -68,22 +68,11 @@ impl Translation<'_> {
         if let Some(mode) = mode {
             let mut set = |name: &str, value: String| configuration.insert(name.to_owned(), value);
             set("delta.columnMapping.mode", mode.to_owned());
-            set(
-                "delta.columnMapping.maxColumnId",
-                self.table.last_column_id().to_string(),
-            );
+            set("delta.columnMapping.maxColumnId", self.table.last_column_id().to_string());
         }
-        let partitions = || {
-            columns
-                .iter()
-                .filter(|c| self.layout.partitions.contains(c.id))
-        };
+        let partitions = || columns.iter().filter(|c| self.layout.partitions.contains(c.id));
         let metadata = TableMetadata {
-            id: self
-                .table
-                .uuid()
-                .map(|uuid| uuid.to_string())
-                .unwrap_or_default(),
+            id: self.table.uuid().map(|uuid| uuid.to_string()).unwrap_or_default(),
             description: self.table.properties().get("comment").cloned(),
             format_provider: "parquet".to_owned(),
             schema_string: schema.to_string(),
@@ -105,10 +94,7 @@ impl Translation<'_> {
     }
 
     fn is_readable_if_converted(&self) -> bool {
-        let converting = Self {
-            converts: true,
-            ..*self
-        };
+        let converting = Self { converts: true, ..*self };
         let columns = self.schema.columns();
         let mut walk = Walk::new(&converting, &columns);
         walk.fields(None, false).is_ok() && walk.unreadable.is_empty()

@@ -104,15 +104,8 @@ impl fmt::Display for VirtualVector {
             Self::Stored { key, offset, len } => write!(f, "stored/{offset}/{len}/{key}"),
             Self::Gathered { version, file } => {
                 let partition = hex::encode(file.partition.as_bytes());
-                let GatheredFor {
-                    key,
-                    scheme,
-                    size,
-                    n_records,
-                    sequence_number,
-                    spec_id,
-                    ..
-                } = file;
+                let GatheredFor { key, scheme, size, n_records, sequence_number, spec_id, .. } =
+                    file;
                 write!(
                     f,
                     "gathered/{version}/{sequence_number}/{spec_id}/p{partition}/{n_records}/{size}/{scheme}/{key}"

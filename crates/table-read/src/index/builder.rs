@@ -36,12 +36,7 @@ struct Pending {
 
 impl<'a> Builder<'a> {
     pub(crate) fn new(indexes: &'a FileIndexes) -> Self {
-        Self {
-            indexes,
-            parts: Vec::new(),
-            bytes: 0,
-            next: Pending::default(),
-        }
+        Self { indexes, parts: Vec::new(), bytes: 0, next: Pending::default() }
     }
 
     /// Whether the table would not fit even into an empty cache.

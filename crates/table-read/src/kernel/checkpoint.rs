@@ -12,12 +12,8 @@ use std::io;
 use std::sync::Arc;
 
 /// Writer features that restrict or compute the values of new rows, and have no effect on checkpoints.
-const ROW_RULES: [&str; 4] = [
-    "checkConstraints",
-    "generatedColumns",
-    "identityColumns",
-    "invariants",
-];
+const ROW_RULES: [&str; 4] =
+    ["checkConstraints", "generatedColumns", "identityColumns", "invariants"];
 
 /// A checkpoint in a file of this machine.
 pub struct CheckpointFile {
@@ -86,9 +82,7 @@ pub(crate) fn write_checkpoint(
         written.map_err(local)?;
         open = Some(writer);
     }
-    let writer = open.ok_or_else(|| Error::InvalidLog {
-        what: "it has no entries".to_owned(),
-    })?;
+    let writer = open.ok_or_else(|| Error::InvalidLog { what: "it has no entries".to_owned() })?;
     let closed = writer.close();
     closed.map_err(local)?;
     Ok(CheckpointFile {

@@ -75,9 +75,7 @@ pub(super) fn column<'a>(of: &'a StructArray, name: &'static str) -> Result<&'a 
 }
 
 pub(super) fn unexpected(name: &str) -> Error {
-    Error::Internal {
-        what: format!("the scan has no column '{name}' of the right type"),
-    }
+    Error::Internal { what: format!("the scan has no column '{name}' of the right type") }
 }
 
 pub(super) fn strings(of: &StructArray, name: &'static str) -> Result<StringArray, Error> {
@@ -114,11 +112,7 @@ impl StringMap {
         let offsets = self.map.value_offsets();
         let is_null = self.map.is_null(row);
         let at = |n: usize| {
-            if is_null {
-                0
-            } else {
-                usize::try_from(offsets[n]).unwrap_or(0)
-            }
+            if is_null { 0 } else { usize::try_from(offsets[n]).unwrap_or(0) }
         };
         (at(row)..at(row + 1)).map(|n| {
             let value = (!self.values.is_null(n)).then(|| self.values.value(n));
@@ -133,9 +127,7 @@ impl FileBatch {
         let filtered;
         let batch = match selected {
             Some(selected) if !selected.iter().all(|s| *s) => {
-                let failed = |e: arrow::error::ArrowError| Error::Internal {
-                    what: e.to_string(),
-                };
+                let failed = |e: arrow::error::ArrowError| Error::Internal { what: e.to_string() };
                 filtered =
                     filter_record_batch(batch, &BooleanArray::from(selected)).map_err(failed)?;
                 &filtered
@@ -145,9 +137,8 @@ impl FileBatch {
         let bytes = batch.get_array_memory_size();
         let all = StructArray::from(batch.clone());
         let constants = column(&all, "fileConstantValues")?;
-        let constants = constants
-            .as_struct_opt()
-            .ok_or_else(|| unexpected("fileConstantValues"))?;
+        let constants =
+            constants.as_struct_opt().ok_or_else(|| unexpected("fileConstantValues"))?;
         Self::of_columns(&all, constants, bytes)?.checked()
     }
 
@@ -299,10 +290,7 @@ impl<'a> FileRow<'a> {
             is_virtual: vectors.are_virtual && vectors.offset.is_valid(row),
             storage_type: text(&vectors.storage, row)?,
             path_or_inline: text(&vectors.path, row)?,
-            offset: vectors
-                .offset
-                .is_valid(row)
-                .then(|| vectors.offset.value(row)),
+            offset: vectors.offset.is_valid(row).then(|| vectors.offset.value(row)),
             size_in_bytes: vectors.size.value(row),
             cardinality: vectors.cardinality.value(row),
         })
@@ -312,9 +300,7 @@ impl<'a> FileRow<'a> {
     pub fn n_rows(&self) -> Option<u64> {
         let stats = self.stats()?;
         let parsed: NumRecords = serde_json::from_str(stats).ok()?;
-        let deleted = self
-            .deletion_vector()
-            .map_or(0, |v| v.cardinality.max(0).unsigned_abs());
+        let deleted = self.deletion_vector().map_or(0, |v| v.cardinality.max(0).unsigned_abs());
         Some(parsed.num_records?.saturating_sub(deleted))
     }
 }

@@ -19,11 +19,8 @@ use std::sync::Arc;
 /// The column that says which commit a row is from.
 const FILE: &str = "_file";
 /// What a `MERGE` says of the rows that it changed.
-const MERGED_ROWS: [&str; 3] = [
-    "numTargetRowsInserted",
-    "numTargetRowsUpdated",
-    "numTargetRowsDeleted",
-];
+const MERGED_ROWS: [&str; 3] =
+    ["numTargetRowsInserted", "numTargetRowsUpdated", "numTargetRowsDeleted"];
 
 /// What a commit did with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,10 +107,8 @@ impl CommitFacts {
 fn has_idle_merge(info: &StructArray) -> Result<bool, Error> {
     let operations = strings(info, "operation")?;
     let metrics = part(info, "operationMetrics")?;
-    let counts: Vec<StringArray> = MERGED_ROWS
-        .into_iter()
-        .map(|name| strings(metrics, name))
-        .collect::<Result<_, _>>()?;
+    let counts: Vec<StringArray> =
+        MERGED_ROWS.into_iter().map(|name| strings(metrics, name)).collect::<Result<_, _>>()?;
     let is_idle = |row: usize| {
         let is_none = |count: &StringArray| count.is_valid(row) && count.value(row) == "0";
         operations.value(row) == "MERGE" && counts.iter().all(is_none)
@@ -162,9 +157,7 @@ impl FileBatch {
         if listed.true_count() == 0 {
             return Ok(None);
         }
-        let failed = |error: arrow::error::ArrowError| Error::Internal {
-            what: error.to_string(),
-        };
+        let failed = |error: arrow::error::ArrowError| Error::Internal { what: error.to_string() };
         let files = filter(files, &listed).map_err(failed)?;
         let files = files.as_struct_opt();
         let files = files.ok_or_else(|| unexpected(action.as_str()))?;

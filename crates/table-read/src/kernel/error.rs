@@ -49,9 +49,7 @@ pub(crate) fn explain(error: KernelError) -> Error {
 fn of_found(error: &(dyn std::error::Error + 'static)) -> Error {
     match find_store_error(error) {
         Some(error) => of_store(error),
-        None => Error::InvalidLog {
-            what: shorten(error.to_string()),
-        },
+        None => Error::InvalidLog { what: shorten(error.to_string()) },
     }
 }
 
@@ -66,9 +64,7 @@ fn of_store(error: StoreError) -> Error {
             let what = "a log file is truncated".to_owned();
             Error::InvalidLog { what }
         }
-        StoreError::TooLarge { .. } => Error::InvalidLog {
-            what: error.to_string(),
-        },
+        StoreError::TooLarge { .. } => Error::InvalidLog { what: error.to_string() },
         other => Error::Store(other),
     }
 }
@@ -89,10 +85,7 @@ fn find_store_error(error: &(dyn std::error::Error + 'static)) -> Option<StoreEr
 fn shorten(mut text: String) -> String {
     const MAX: usize = 400;
     if text.len() > MAX {
-        let end = (0..=MAX)
-            .rev()
-            .find(|at| text.is_char_boundary(*at))
-            .unwrap_or(0);
+        let end = (0..=MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
         text.truncate(end);
         text.push('…');
     }

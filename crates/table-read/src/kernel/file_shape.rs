@@ -25,10 +25,7 @@ const ROWS_AT_ONCE: usize = 8_192;
 /// Where Spark notes its version. It trusts the days before 1582 only in files that have this.
 const SPARK_VERSION: &str = "org.apache.spark.version";
 /// What Spark notes of files whose early days are those of the Julian calendar.
-const JULIAN_MARKS: [&str; 2] = [
-    "org.apache.spark.legacyDateTime",
-    "org.apache.spark.legacyINT96",
-];
+const JULIAN_MARKS: [&str; 2] = ["org.apache.spark.legacyDateTime", "org.apache.spark.legacyINT96"];
 
 /// What the data files of a table hold.
 #[derive(Clone)]
@@ -55,13 +52,10 @@ impl FileShape {
             .filter_map(|column| column.physical.first().cloned())
             .collect();
         let physical = configuration.physical_schema();
-        let fields = physical
-            .fields()
-            .filter(|field| !partitions.contains(field.name()));
+        let fields = physical.fields().filter(|field| !partitions.contains(field.name()));
         let kernel = StructType::try_new(fields.cloned()).map_err(explain)?;
-        let arrow = Schema::try_from_kernel(&kernel).map_err(|error| Error::Unsupported {
-            what: error.to_string(),
-        })?;
+        let arrow = Schema::try_from_kernel(&kernel)
+            .map_err(|error| Error::Unsupported { what: error.to_string() })?;
         Ok(Self {
             kernel: Arc::new(kernel),
             arrow: Arc::new(arrow),
@@ -73,18 +67,13 @@ impl FileShape {
 
     /// Rows as all files of the table have them: writers call the parts of lists and maps differently.
     fn fit(&self, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
-        let options = CastOptions {
-            safe: false,
-            ..CastOptions::default()
-        };
+        let options = CastOptions { safe: false, ..CastOptions::default() };
         let columns = batch.columns().iter().zip(self.arrow.fields());
         let columns: Result<Vec<ArrayRef>, ArrowError> = columns
-            .map(
-                |(column, field)| match column.data_type() == field.data_type() {
-                    true => Ok(Arc::clone(column)),
-                    false => cast_with_options(column, field.data_type(), &options),
-                },
-            )
+            .map(|(column, field)| match column.data_type() == field.data_type() {
+                true => Ok(Arc::clone(column)),
+                false => cast_with_options(column, field.data_type(), &options),
+            })
             .collect();
         RecordBatch::try_new(Arc::clone(&self.arrow), columns?)
     }
@@ -231,10 +220,7 @@ mod tests {
     /// Days of before 1582 would be others in a file that does not say how they are counted.
     #[test]
     fn early_days_of_old_sparks_are_refused() {
-        for notes in [
-            ("org.apache.spark.legacyDateTime", ""),
-            (SPARK_VERSION, "2.4.8"),
-        ] {
+        for notes in [("org.apache.spark.legacyDateTime", ""), (SPARK_VERSION, "2.4.8")] {
             let file = written(&numbers(0, 1), &[notes]);
             let end = read_end(&file).unwrap();
             assert!(spark_version(end.metadata(), true).is_err(), "{notes:?}");
@@ -257,10 +243,7 @@ mod tests {
             // The last day of 9999, counted as Julian days are.
             at.set_data(0, 0, 5_373_484);
             let level = column.typed::<Int96Type>().get_descriptor().max_def_level();
-            column
-                .typed::<Int96Type>()
-                .write_batch(&[at], Some(&[level]), None)
-                .unwrap();
+            column.typed::<Int96Type>().write_batch(&[at], Some(&[level]), None).unwrap();
             column.close().unwrap();
         }
         group.close().unwrap();

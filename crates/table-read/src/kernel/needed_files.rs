@@ -57,16 +57,11 @@ fn kind_of(table: &TableRef, key: &str) -> Kind {
     if name.starts_with(SIDECARS) {
         return Kind::Sidecar;
     }
-    let parsed = name
-        .split_at_checked(VERSION_DIGITS)
-        .and_then(|(digits, rest)| {
-            let is_checkpoint = rest.starts_with(".checkpoint.")
-                && (rest.ends_with(".parquet") || rest.ends_with(".json"));
-            digits
-                .parse()
-                .ok()
-                .filter(|_| rest == ".json" || is_checkpoint)
-        });
+    let parsed = name.split_at_checked(VERSION_DIGITS).and_then(|(digits, rest)| {
+        let is_checkpoint = rest.starts_with(".checkpoint.")
+            && (rest.ends_with(".parquet") || rest.ends_with(".json"));
+        digits.parse().ok().filter(|_| rest == ".json" || is_checkpoint)
+    });
     parsed.map_or(Kind::Optional, Kind::Log)
 }
 
@@ -149,9 +144,8 @@ impl NeededFiles {
         }
         let mut added = Ok(());
         scan_files(engine, kernel, cancel, |batch| {
-            added = batch
-                .rows()
-                .try_for_each(|row| needed.add_file(row.path(), row.deletion_vector()));
+            added =
+                batch.rows().try_for_each(|row| needed.add_file(row.path(), row.deletion_vector()));
             added.is_ok()
         })?;
         added.map(|()| needed.sorted())
@@ -160,10 +154,7 @@ impl NeededFiles {
     /// The same with all that the commits up to a later version have added.
     fn extended(mut self, engine: &dyn Engine, last: u64, cancel: &Cancel) -> Result<Self, Error> {
         let vector = structure([text("storageType"), text("pathOrInlineDv")])?;
-        let add = structure([
-            text("path"),
-            StructField::nullable("deletionVector", vector),
-        ])?;
+        let add = structure([text("path"), StructField::nullable("deletionVector", vector)])?;
         let cdc = StructField::nullable("cdc", structure([text("path")])?);
         let schema = structure([file_column(), StructField::nullable("add", add), cdc])?;
         let versions: Vec<u64> = (self.version + 1..=last).collect();
@@ -173,10 +164,8 @@ impl NeededFiles {
             }
             let added = part(actions, "add")?;
             let (paths, vectors) = (strings(added, "path")?, part(added, "deletionVector")?);
-            let (kinds, places) = (
-                strings(vectors, "storageType")?,
-                strings(vectors, "pathOrInlineDv")?,
-            );
+            let (kinds, places) =
+                (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
             for row in (0..paths.len()).filter(|row| paths.is_valid(*row)) {
                 let vector = kinds
                     .is_valid(row)
@@ -201,19 +190,14 @@ fn sidecars(engine: &dyn Engine, kernel: &KernelSnapshot) -> Result<Vec<String>,
     let files = std::slice::from_ref(&checkpoint.location);
     let batches = match checkpoint.extension.as_str() {
         "json" => engine.json_handler().read_json_files(files, schema, None),
-        _ => engine
-            .parquet_handler()
-            .read_parquet_files(files, schema, None),
+        _ => engine.parquet_handler().read_parquet_files(files, schema, None),
     };
     let mut names = Vec::new();
     for batch in batches.map_err(explain)? {
         let batch = batch.and_then(ArrowEngineData::try_from_engine_data);
         let actions = StructArray::from(batch.map_err(explain)?.record_batch().clone());
         let paths = strings(part(&actions, "sidecar")?, "path")?;
-        let files = paths
-            .iter()
-            .flatten()
-            .filter_map(|path| path.rsplit('/').next());
+        let files = paths.iter().flatten().filter_map(|path| path.rsplit('/').next());
         names.extend(files.map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()));
     }
     Ok(names)

@@ -58,9 +58,8 @@ impl OwnVector {
         len: u64,
         n_rows: u64,
     ) -> Result<Self, Error> {
-        let too_long = || Error::Unsupported {
-            what: "a deletion vector is too large for Delta".to_owned(),
-        };
+        let too_long =
+            || Error::Unsupported { what: "a deletion vector is too large for Delta".to_owned() };
         Ok(Self {
             path_or_inline,
             offset,
@@ -77,16 +76,8 @@ impl FileBatch {
         let has_vectors = files.iter().any(|file| file.vector.is_some());
         Self {
             path: StringArray::from_iter_values(files.iter().map(|file| &file.path)),
-            size: files
-                .iter()
-                .map(|file| file.size)
-                .collect::<Vec<_>>()
-                .into(),
-            modified: files
-                .iter()
-                .map(|file| file.modified)
-                .collect::<Vec<_>>()
-                .into(),
+            size: files.iter().map(|file| file.size).collect::<Vec<_>>().into(),
+            modified: files.iter().map(|file| file.modified).collect::<Vec<_>>().into(),
             stats: StringArray::from_iter_values(files.iter().map(|file| &file.stats)),
             vectors: has_vectors.then(|| Vectors::of_own(files)),
             partition_values: None,
@@ -110,9 +101,7 @@ impl FileBatch {
                 map.keys().append_value(key);
                 map.values().append_option(value.as_deref());
             }
-            map.append(true).map_err(|error| Error::Internal {
-                what: error.to_string(),
-            })?;
+            map.append(true).map_err(|error| Error::Internal { what: error.to_string() })?;
         }
         let map = map.finish();
         self.bytes += map.get_array_memory_size();

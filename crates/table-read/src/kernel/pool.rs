@@ -44,11 +44,7 @@ impl KernelPool {
             })?;
             senders.push(sender);
         }
-        Ok(Self {
-            permits: Slots::new(threads),
-            threads: senders,
-            idle,
-        })
+        Ok(Self { permits: Slots::new(threads), threads: senders, idle })
     }
 
     /// The permit for a new query.
@@ -78,17 +74,12 @@ impl KernelPool {
         let work = move || {
             let _ = sender.send(guarded(|| work(&cancel)));
         };
-        self.submit(Job {
-            work: Box::new(work),
-            permit,
-        })?;
+        self.submit(Job { work: Box::new(work), permit })?;
         let result = tokio::time::timeout(deadline, receiver).await;
         drop(guard);
         match result {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Error::Internal {
-                what: "a thread of the kernel ended".to_owned(),
-            }),
+            Ok(Err(_)) => Err(Error::Internal { what: "a thread of the kernel ended".to_owned() }),
             Err(_) => Err(Error::Deadline),
         }
     }
@@ -99,19 +90,14 @@ impl KernelPool {
         permit: Slot,
         work: impl FnOnce() + Send + 'static,
     ) -> Result<(), Error> {
-        self.submit(Job {
-            work: Box::new(work),
-            permit,
-        })
+        self.submit(Job { work: Box::new(work), permit })
     }
 
     fn submit(&self, job: Job) -> Result<(), Error> {
         let idle = self.idle.lock().pop();
         let thread = idle.and_then(|n| self.threads.get(n));
         let is_taken = thread.is_some_and(|thread| thread.send(job).is_ok());
-        let gone = || Error::Internal {
-            what: "no thread for a query".to_owned(),
-        };
+        let gone = || Error::Internal { what: "no thread for a query".to_owned() };
         is_taken.then_some(()).ok_or_else(gone)
     }
 }
@@ -126,9 +112,7 @@ pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, E
             .unwrap_or("no message");
         tracing::error!(panic = text, "reading a table panicked");
         metrics::counter!("lakeport_tables_panics_total").increment(1);
-        Err(Error::InvalidLog {
-            what: "it can't be decoded".to_owned(),
-        })
+        Err(Error::InvalidLog { what: "it can't be decoded".to_owned() })
     })
 }
 
@@ -185,9 +169,7 @@ mod tests {
     async fn a_panic_is_the_end_of_one_query() {
         let pool = KernelPool::start(1).unwrap();
         for _ in 0..3 {
-            let broken = pool.run(SOON, |_: &_| -> Result<(), Error> {
-                panic!("broken footer")
-            });
+            let broken = pool.run(SOON, |_: &_| -> Result<(), Error> { panic!("broken footer") });
             assert!(matches!(broken.await, Err(Error::InvalidLog { .. })));
             assert_eq!(pool.run(SOON, |_: &_| Ok(5)).await, Ok(5));
         }

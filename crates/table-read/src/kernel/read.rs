@@ -28,9 +28,7 @@ const ROOT: &str = "lakeport://table/";
 /// What the kernel calls something in the table's log.
 pub(super) fn in_log(name: &str) -> Result<Url, Error> {
     let url = Url::parse(&format!("{ROOT}_delta_log/{name}"));
-    url.map_err(|error| Error::Internal {
-        what: format!("'{name}' is not a valid URL: {error}"),
-    })
+    url.map_err(|error| Error::Internal { what: format!("'{name}' is not a valid URL: {error}") })
 }
 
 /// A snapshot and what is read of it at once.
@@ -89,10 +87,7 @@ pub(crate) fn load_later(
     cancel: &Cancel,
 ) -> Result<Loaded, Error> {
     let builder = Snapshot::builder_from(from).with_cancellation_token(cancel.token());
-    loaded(
-        engine,
-        builder.at_version(version).build(engine).map_err(explain)?,
-    )
+    loaded(engine, builder.at_version(version).build(engine).map_err(explain)?)
 }
 
 fn loaded(engine: &dyn Engine, kernel: SnapshotRef) -> Result<Loaded, Error> {
@@ -107,23 +102,13 @@ fn loaded(engine: &dyn Engine, kernel: SnapshotRef) -> Result<Loaded, Error> {
             bytes: stats.table_size_bytes().try_into().ok()?,
         })
     });
-    Ok(Loaded {
-        totals,
-        protocol,
-        metadata,
-        timestamp,
-        kernel,
-    })
+    Ok(Loaded { totals, protocol, metadata, timestamp, kernel })
 }
 
 /// Without a checkpoint a log must begin at its first version, or files would be left out silently.
 fn check_beginning(kernel: &SnapshotRef) -> Result<(), Error> {
     let segment = kernel.log_segment();
-    let first = segment
-        .listed
-        .ascending_commit_files
-        .first()
-        .map(|commit| commit.version);
+    let first = segment.listed.ascending_commit_files.first().map(|commit| commit.version);
     match (segment.checkpoint_version, first) {
         (None, Some(first)) if first > 0 => {
             let what = format!("it begins at version {first}, and there is no checkpoint");

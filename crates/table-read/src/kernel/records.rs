@@ -61,9 +61,7 @@ impl FileRow<'_> {
 struct Fields<'a>(&'a [u8]);
 
 fn damaged() -> Error {
-    Error::Internal {
-        what: "a cached file record is invalid".to_owned(),
-    }
+    Error::Internal { what: "a cached file record is invalid".to_owned() }
 }
 
 impl<'a> Fields<'a> {
@@ -176,10 +174,7 @@ impl FileBatch {
     /// The files of these records, which must all be of one table.
     pub(crate) fn of_records<'a>(records: impl Iterator<Item = &'a [u8]>) -> Result<Self, Error> {
         let records: Vec<&[u8]> = records.collect();
-        let (n_files, bytes) = (
-            records.len(),
-            records.iter().map(|record| record.len()).sum(),
-        );
+        let (n_files, bytes) = (records.len(), records.iter().map(|record| record.len()).sum());
         let pairs = || MapBuilder::with_capacity(None, texts(), texts(), n_files);
         let longs = || Int64Builder::with_capacity(n_files);
         // Paths and statistics are most of a record.

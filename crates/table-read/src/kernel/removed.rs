@@ -67,9 +67,7 @@ pub(crate) fn scan_removed(
 }
 
 fn part<'a>(of: &'a StructArray, name: &str) -> Result<&'a StructArray, Error> {
-    let found = of
-        .column_by_name(name)
-        .and_then(|part| part.as_struct_opt());
+    let found = of.column_by_name(name).and_then(|part| part.as_struct_opt());
     found.ok_or_else(|| unexpected(name))
 }
 
@@ -80,7 +78,5 @@ fn strings<'a>(of: &'a StructArray, name: &str) -> Result<&'a StringArray, Error
 }
 
 fn unexpected(name: &str) -> Error {
-    Error::Internal {
-        what: format!("removed files have no column '{name}' of the right type"),
-    }
+    Error::Internal { what: format!("removed files have no column '{name}' of the right type") }
 }

@@ -33,33 +33,22 @@ const LOG: &str = "_delta_log/";
 
 impl ScopedStore {
     pub(crate) fn new(store: ReadOnlyStore, bucket: String, prefix: &str) -> Self {
-        let prefix = if prefix.is_empty() {
-            String::new()
-        } else {
-            format!("{prefix}/")
-        };
-        Self {
-            store,
-            bucket,
-            prefix,
-        }
+        let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
+        Self { store, bucket, prefix }
     }
 
     /// The key behind a path. Sidecars may be named by their absolute path: it is accepted when it
     /// leads into this very log.
     fn key(&self, path: &Path) -> Result<String, StoreError> {
         let path = path.as_ref();
-        let in_log = path.strip_prefix(LOG).or_else(|| {
-            path.strip_prefix(&self.prefix)
-                .and_then(|rest| rest.strip_prefix(LOG))
-        });
+        let in_log = path
+            .strip_prefix(LOG)
+            .or_else(|| path.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix(LOG)));
         match in_log {
             Some(rest) if !rest.split('/').any(|part| part == "..") => {
                 Ok(format!("{}{LOG}{rest}", self.prefix))
             }
-            _ => Err(StoreError::NotFound {
-                key: path.to_owned(),
-            }),
+            _ => Err(StoreError::NotFound { key: path.to_owned() }),
         }
     }
 
@@ -116,14 +105,10 @@ fn limit_of(key: &str) -> u64 {
 
 fn wrap(error: StoreError) -> object_store::Error {
     match &error {
-        StoreError::NotFound { key } => object_store::Error::NotFound {
-            path: key.clone(),
-            source: Box::new(error),
-        },
-        _ => object_store::Error::Generic {
-            store: "lakeport",
-            source: Box::new(error),
-        },
+        StoreError::NotFound { key } => {
+            object_store::Error::NotFound { path: key.clone(), source: Box::new(error) }
+        }
+        _ => object_store::Error::Generic { store: "lakeport", source: Box::new(error) },
     }
 }
 
@@ -151,11 +136,8 @@ impl ObjectStore for ScopedStore {
         if location.filename() == Some(LAST_CHECKPOINT) {
             return self.checkpoint_hint(location, key).await;
         }
-        let no_meta = || {
-            wrap(StoreError::Damaged {
-                what: "a timestamp is out of range".to_owned(),
-            })
-        };
+        let no_meta =
+            || wrap(StoreError::Damaged { what: "a timestamp is out of range".to_owned() });
         if options.head {
             let facts = self.store.head(&self.bucket, &key).await.map_err(wrap)?;
             let meta = self.meta(&facts).ok_or_else(no_meta)?;
@@ -178,11 +160,8 @@ impl ObjectStore for ScopedStore {
             }
         };
         let limit = limit_of(&key);
-        let (facts, range, body) = self
-            .store
-            .read(&self.bucket, &key, range)
-            .await
-            .map_err(wrap)?;
+        let (facts, range, body) =
+            self.store.read(&self.bucket, &key, range).await.map_err(wrap)?;
         if range.end - range.start > limit {
             return Err(wrap(StoreError::TooLarge { key, limit }));
         }
@@ -200,14 +179,9 @@ impl ObjectStore for ScopedStore {
     /// Each range by itself: columns of a row group lie side by side, and read as one they would
     /// take the memory of the whole group twice.
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        let reads: Vec<_> = ranges
-            .iter()
-            .map(|range| self.get_range(location, range.clone()))
-            .collect();
-        stream::iter(reads)
-            .buffered(RANGES_AT_ONCE)
-            .try_collect()
-            .await
+        let reads: Vec<_> =
+            ranges.iter().map(|range| self.get_range(location, range.clone())).collect();
+        stream::iter(reads).buffered(RANGES_AT_ONCE).try_collect().await
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
@@ -223,18 +197,12 @@ impl ObjectStore for ScopedStore {
         let after = offset.as_ref().strip_prefix(LOG).unwrap_or_default();
         let this = self.clone();
         let files = self.log().files_after(after).map_err(wrap);
-        files
-            .try_filter_map(move |file| futures::future::ready(Ok(this.meta(&file.facts))))
-            .boxed()
+        files.try_filter_map(move |file| futures::future::ready(Ok(this.meta(&file.facts)))).boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let objects = self.list(prefix).try_collect().await?;
-        Ok(ListResult {
-            common_prefixes: Vec::new(),
-            objects,
-            extensions: Default::default(),
-        })
+        Ok(ListResult { common_prefixes: Vec::new(), objects, extensions: Default::default() })
     }
 
     async fn put_opts(&self, _: &Path, _: PutPayload, _: PutOptions) -> Result<PutResult> {

@@ -41,9 +41,7 @@ pub(super) struct Block {
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
-    Error::Internal {
-        what: format!("a file listing can't be compressed or read: {error}"),
-    }
+    Error::Internal { what: format!("a file listing can't be compressed or read: {error}") }
 }
 
 impl Block {
@@ -183,12 +181,7 @@ impl Builder {
 
     fn add_files(&mut self, action: u8, timestamp: i64, files: &FileBatch) -> Result<(), Error> {
         for row in files.rows() {
-            let position = Position {
-                version: self.version,
-                action,
-                hash: hash_of(&row),
-                nth: 0,
-            };
+            let position = Position { version: self.version, action, hash: hash_of(&row), nth: 0 };
             let listing = &mut self.listing;
             listing.digest = listing.digest.wrapping_add(position.hash);
             if !listing.covers(position.block()) {
@@ -206,10 +199,7 @@ impl Builder {
                 block.compress(&mut self.compressor)?;
             }
             if block.rest.len() + len > block.rest.capacity() {
-                let doubled = block
-                    .rest
-                    .len()
-                    .min(SEGMENT_BYTES.saturating_sub(block.rest.len()));
+                let doubled = block.rest.len().min(SEGMENT_BYTES.saturating_sub(block.rest.len()));
                 block.rest.reserve_exact(len.max(doubled));
             }
             block.timestamp = timestamp;

@@ -146,9 +146,8 @@ impl TableReader {
     ) -> Build {
         metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "listing")
             .increment(1);
-        let lost = || Error::Internal {
-            what: "listing the table's files ended unexpectedly".to_owned(),
-        };
+        let lost =
+            || Error::Internal { what: "listing the table's files ended unexpectedly".to_owned() };
         let reader = Arc::clone(self);
         let task = self.handle.spawn(async move {
             let build = AssertUnwindSafe(reader.build(id, subject, wanted, client));
@@ -168,10 +167,7 @@ impl TableReader {
         wanted: BlockKey,
         client: Uuid,
     ) -> Result<Listing, Error> {
-        let memory = Reservation {
-            of: Arc::downgrade(&self.listings),
-            bytes: 0,
-        };
+        let memory = Reservation { of: Arc::downgrade(&self.listings), bytes: 0 };
         let mut builder = Builder::new(id, subject.clone(), wanted, memory)?;
         match &subject {
             Subject::Snapshot(snapshot) => {

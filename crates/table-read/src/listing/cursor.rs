@@ -82,10 +82,7 @@ impl ListingCursor {
         Box::pin(async move {
             if let Some(state) = self.listing.states.get(self.next_state) {
                 self.next_state += 1;
-                return Ok(Some(Listed {
-                    change: state.clone(),
-                    positions: Vec::new(),
-                }));
+                return Ok(Some(Listed { change: state.clone(), positions: Vec::new() }));
             }
             loop {
                 if let Some(listed) = self.decode()? {
@@ -95,10 +92,7 @@ impl ListingCursor {
                     return Ok(None);
                 };
                 let (id, subject) = (self.listing.id, self.subject().clone());
-                let next = self
-                    .reader
-                    .listing(id, &subject, until, self.client)
-                    .await?;
+                let next = self.reader.listing(id, &subject, until, self.client).await?;
                 if next.digest != self.digest() {
                     let what = "the table's files changed during the response".to_owned();
                     return Err(Error::Internal { what });
@@ -127,12 +121,7 @@ impl ListingCursor {
         let (mut positions, mut records) = (Vec::new(), Vec::new());
         for same_path in sorted.chunk_by(|a, b| a.0 == b.0) {
             for (nth, &(hash, record)) in (0..).zip(same_path) {
-                let position = Position {
-                    version,
-                    action,
-                    hash,
-                    nth,
-                };
+                let position = Position { version, action, hash, nth };
                 if position >= self.from {
                     positions.push(position);
                     records.push(record);

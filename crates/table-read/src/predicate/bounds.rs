@@ -89,19 +89,12 @@ impl PrunedColumn {
         let rescaled = |bound: Value| match bound {
             Value::Decimal(digits, scale) => {
                 let factor = 10_i128.checked_pow(u32::from(self.scale).checked_sub(scale)?)?;
-                Some(Value::Decimal(
-                    digits.checked_mul(factor)?,
-                    self.scale.into(),
-                ))
+                Some(Value::Decimal(digits.checked_mul(factor)?, self.scale.into()))
             }
             other => Some(other),
         };
         let values = self.values(file);
-        Values {
-            min: values.min.and_then(rescaled),
-            max: values.max.and_then(rescaled),
-            ..values
-        }
+        Values { min: values.min.and_then(rescaled), max: values.max.and_then(rescaled), ..values }
     }
 
     fn is_float(&self) -> bool {
@@ -273,9 +266,7 @@ mod tests {
     }
 
     fn values(column: &PrunedColumn, min: &Json, max: &Json) -> Values {
-        column.of_stats(Some(
-            &json!({"minValues": {"x": min}, "maxValues": {"x": max}}),
-        ))
+        column.of_stats(Some(&json!({"minValues": {"x": min}, "maxValues": {"x": max}})))
     }
 
     /// Whether the bound, as minimum and maximum, admits the value.
@@ -290,12 +281,7 @@ mod tests {
         for (scale, bound, value, expected) in [
             (0, json!(i64::MIN), "-10000000000000000000000000", true),
             (0, json!(i64::MAX), "10000000000000000000000000", true),
-            (
-                0,
-                json!(9_007_199_254_740_992_i64),
-                "9007199254740993",
-                true,
-            ),
+            (0, json!(9_007_199_254_740_992_i64), "9007199254740993", true),
             (18, json!(1.0), "1.000000000000000001", true),
             (18, json!(1), "0.999999999999999999", true),
             (2, json!(1e16), "9999999999999999.99", true),

@@ -55,8 +55,7 @@ impl ColumnBounds {
             }
         }
         let both = columns.iter().zip(&values);
-        both.map(|(column, files)| Arc::new(Self::new(column.kind, files)))
-            .collect()
+        both.map(|(column, files)| Arc::new(Self::new(column.kind, files))).collect()
     }
 
     fn new(kind: Kind, files: &[Values]) -> Self {
@@ -77,10 +76,7 @@ impl ColumnBounds {
             may_be_value: file.may_be_value,
             may_be_nan: file.may_be_nan,
         });
-        Self {
-            files: files.collect(),
-            sorted: Sorted::new(kind, &sorted),
-        }
+        Self { files: files.collect(), sorted: Sorted::new(kind, &sorted) }
     }
 
     /// Bytes of memory, about.
@@ -101,10 +97,7 @@ impl ColumnBounds {
 
     /// The result of a comparison for each file.
     pub(super) fn compare(&self, comparison: Comparison, literal: &LiteralRange) -> Vec<MayBe> {
-        let (high, low) = (
-            self.sorted.rank(&literal.high),
-            self.sorted.rank(&literal.low),
-        );
+        let (high, low) = (self.sorted.rank(&literal.high), self.sorted.rank(&literal.low));
         let test = |file: &FileBounds| match file.may_be_value {
             true => {
                 let bounds = (order_of(file.min, high), order_of(file.max, low));
@@ -182,9 +175,6 @@ impl Sorted {
             }
             Some(low)
         };
-        Some(Rank {
-            n_less: count(Ordering::is_lt)?,
-            n_less_or_equal: count(Ordering::is_le)?,
-        })
+        Some(Rank { n_less: count(Ordering::is_lt)?, n_less_or_equal: count(Ordering::is_le)? })
     }
 }

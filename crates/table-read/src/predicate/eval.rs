@@ -24,11 +24,7 @@ pub struct Pruning {
 /// A predicate whose columns are resolved and whose literals are parsed.
 #[derive(Clone, Debug)]
 enum Bound {
-    Compare {
-        column: BoundColumn,
-        comparison: Comparison,
-        literal: LiteralRange,
-    },
+    Compare { column: BoundColumn, comparison: Comparison, literal: LiteralRange },
     IsNull(BoundColumn),
     And(Vec<Bound>),
     Or(Vec<Bound>),
@@ -84,9 +80,7 @@ impl Pruning {
     pub fn new(schema: &TableSchema, sql_hints: &[String], json_hints: Option<&str>) -> Self {
         type Parse = fn(&str) -> Predicate;
         let json = json_hints.map(|hint| (hint, json::parse as Parse));
-        let sql = sql_hints
-            .iter()
-            .map(|hint| (hint.as_str(), sql::parse_hint as Parse));
+        let sql = sql_hints.iter().map(|hint| (hint.as_str(), sql::parse_hint as Parse));
         let mut text_left = HINT_TEXT_MAX;
         let hints = json.into_iter().chain(sql).take(Self::HINTS_MAX);
         let predicates = hints.filter_map(|(hint, parse)| {
@@ -133,22 +127,18 @@ impl Pruning {
                     comparison: Comparison::Equal,
                     literal,
                 };
-                Some(Bound::Or(bind_all(
-                    literals.into_iter().map(equal).collect(),
-                )))
+                Some(Bound::Or(bind_all(literals.into_iter().map(equal).collect())))
             }
             Predicate::Not(inner) => Some(Bound::Not(Box::new(self.bind(schema, *inner)))),
-            Predicate::Compare {
-                column,
-                comparison,
-                literal,
-            } => self.resolve(schema, &column).and_then(|column| {
-                Some(Bound::Compare {
-                    literal: literal.range(column.column.kind)?,
-                    column,
-                    comparison,
+            Predicate::Compare { column, comparison, literal } => {
+                self.resolve(schema, &column).and_then(|column| {
+                    Some(Bound::Compare {
+                        literal: literal.range(column.column.kind)?,
+                        column,
+                        comparison,
+                    })
                 })
-            }),
+            }
             Predicate::IsNull(column) => self.resolve(schema, &column).map(Bound::IsNull),
             Predicate::CompareColumns(..)
             | Predicate::Like(..)
@@ -182,11 +172,7 @@ impl Pruning {
             self.columns.push(column.clone());
         }
         let indexed = self.columns.iter().position(|other| *other == column);
-        Some(BoundColumn {
-            indexed: indexed.filter(|_| !is_narrowed),
-            is_narrowed,
-            column,
-        })
+        Some(BoundColumn { indexed: indexed.filter(|_| !is_narrowed), is_narrowed, column })
     }
 
     pub(crate) fn columns(&self) -> &[PrunedColumn] {
@@ -195,12 +181,7 @@ impl Pruning {
 
     /// Which files may have matching rows, given their bounds for each of [`Self::columns`].
     pub(crate) fn candidates(&self, bounds: &[Arc<ColumnBounds>], n_files: usize) -> Vec<bool> {
-        let all = fold(
-            &self.predicates,
-            bounds,
-            vec![MayBe::TRUE; n_files],
-            MayBe::and,
-        );
+        let all = fold(&self.predicates, bounds, vec![MayBe::TRUE; n_files], MayBe::and);
         all.iter().map(|file| file.yes).collect()
     }
 
@@ -215,9 +196,7 @@ impl Pruning {
             return true;
         }
         let file = FileFacts::new(row, self.needs_stats);
-        self.predicates
-            .iter()
-            .all(|predicate| predicate.on(&file).yes)
+        self.predicates.iter().all(|predicate| predicate.on(&file).yes)
     }
 }
 
@@ -231,10 +210,7 @@ impl ValueType {
                 | (Kind::Single | Kind::Float, Self::Float | Self::Double)
                 | (Kind::String, Self::String)
                 | (Kind::Date, Self::Date)
-                | (
-                    Kind::Timestamp | Kind::TimestampNtz,
-                    Self::Date | Self::Timestamp
-                )
+                | (Kind::Timestamp | Kind::TimestampNtz, Self::Date | Self::Timestamp)
         )
     }
 }
@@ -259,13 +235,9 @@ impl Bound {
             Self::IsNull(column) => column.values(file).map_or(MayBe::ANYTHING, |values| {
                 MayBe::new(values.may_be_null, values.may_be_value)
             }),
-            Self::Compare {
-                column,
-                comparison,
-                literal,
-            } => column.values(file).map_or(MayBe::ANYTHING, |values| {
-                compare(&values, *comparison, literal)
-            }),
+            Self::Compare { column, comparison, literal } => column
+                .values(file)
+                .map_or(MayBe::ANYTHING, |values| compare(&values, *comparison, literal)),
         }
     }
 
@@ -281,13 +253,9 @@ impl Bound {
             Self::And(all) => Some(fold(all, bounds, each(MayBe::TRUE), MayBe::and)),
             Self::Or(all) => Some(fold(all, bounds, each(MayBe::FALSE), MayBe::or)),
             Self::IsNull(column) => column.indexed.map(|at| bounds[at].null_tests()),
-            Self::Compare {
-                column,
-                comparison,
-                literal,
-            } => column
-                .indexed
-                .map(|at| bounds[at].compare(*comparison, literal)),
+            Self::Compare { column, comparison, literal } => {
+                column.indexed.map(|at| bounds[at].compare(*comparison, literal))
+            }
         };
         known.unwrap_or_else(|| each(MayBe::ANYTHING))
     }

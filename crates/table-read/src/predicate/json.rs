@@ -7,8 +7,7 @@ use serde_json::Value;
 /// Parses the tree. A node that is not understood is [`Predicate::Unknown`], and the others still count.
 pub(super) fn parse(text: &str) -> Predicate {
     let tree = serde_json::from_str(text).ok();
-    tree.and_then(|tree| node(&tree, 0))
-        .unwrap_or(Predicate::Unknown)
+    tree.and_then(|tree| node(&tree, 0)).unwrap_or(Predicate::Unknown)
 }
 
 fn node(json: &Value, depth: usize) -> Option<Predicate> {

@@ -48,24 +48,15 @@ pub(super) struct LiteralRange {
 
 impl LiteralRange {
     fn exactly(value: Value) -> Self {
-        Self {
-            low: value.clone(),
-            high: value,
-        }
+        Self { low: value.clone(), high: value }
     }
 
     fn floats(low: f64, high: f64) -> Self {
-        Self {
-            low: Value::Float(low),
-            high: Value::Float(high),
-        }
+        Self { low: Value::Float(low), high: Value::Float(high) }
     }
 
     fn timestamps(low: i64, high: i64) -> Self {
-        Self {
-            low: Value::Timestamp(low),
-            high: Value::Timestamp(high),
-        }
+        Self { low: Value::Timestamp(low), high: Value::Timestamp(high) }
     }
 }
 

@@ -75,18 +75,10 @@ impl Kind {
             Self::Bool if text.eq_ignore_ascii_case("false") => Some(Value::Bool(false)),
             Self::Bool => None,
             Self::Int => text.trim().parse().ok().map(Value::Int),
-            Self::Single => text
-                .trim()
-                .parse()
-                .ok()
-                .filter(|f: &f32| !f.is_nan())
-                .map(Value::Single),
-            Self::Float => text
-                .trim()
-                .parse()
-                .ok()
-                .filter(|f: &f64| !f.is_nan())
-                .map(Value::Float),
+            Self::Single => {
+                text.trim().parse().ok().filter(|f: &f32| !f.is_nan()).map(Value::Single)
+            }
+            Self::Float => text.trim().parse().ok().filter(|f: &f64| !f.is_nan()).map(Value::Float),
             Self::String => Some(Value::String(text.to_owned())),
             Self::Date => date(text.trim()).map(Value::Date),
             Self::Timestamp => timestamp(text.trim()).map(Value::Timestamp),
@@ -136,10 +128,7 @@ fn decimal(text: &str) -> Option<Value> {
         return None;
     }
     let number: i128 = all.parse().ok()?;
-    Some(Value::Decimal(
-        sign * number,
-        u32::try_from(fraction.len()).ok()?,
-    ))
+    Some(Value::Decimal(sign * number, u32::try_from(fraction.len()).ok()?))
 }
 
 /// `2026-01-31`, and nothing behind it.

@@ -22,20 +22,12 @@ pub struct Content {
 impl Content {
     /// A file of `size` bytes, unchanged.
     pub fn of_file(path: PathBuf, size: u64) -> Self {
-        Self {
-            file: LocalFile::at(path),
-            kept: size,
-            end: Bytes::new(),
-        }
+        Self { file: LocalFile::at(path), kept: size, end: Bytes::new() }
     }
 
     /// All that a file has now.
     pub fn of_local(file: LocalFile) -> Self {
-        Self {
-            kept: file.size(),
-            file,
-            end: Bytes::new(),
-        }
+        Self { kept: file.size(), file, end: Bytes::new() }
     }
 
     /// The size of the object.
@@ -72,10 +64,7 @@ impl Content {
                 read.map_err(StoreError::unavailable)
             }
         });
-        Payload {
-            size: Some(size),
-            ..Payload::stream(pieces.boxed())
-        }
+        Payload { size: Some(size), ..Payload::stream(pieces.boxed()) }
     }
 }
 
@@ -88,19 +77,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a");
         std::fs::write(&path, "0123456789").unwrap();
-        let content = Content {
-            file: LocalFile::at(path),
-            kept: 6,
-            end: Bytes::from_static(b"abcd"),
-        };
+        let content =
+            Content { file: LocalFile::at(path), kept: 6, end: Bytes::from_static(b"abcd") };
         assert_eq!(content.size(), 10);
-        for (start, len, expected) in [
-            (0, 10, "012345abcd"),
-            (0, 3, "012"),
-            (4, 4, "45ab"),
-            (6, 2, "ab"),
-            (8, 2, "cd"),
-        ] {
+        for (start, len, expected) in
+            [(0, 10, "012345abcd"), (0, 3, "012"), (4, 4, "45ab"), (6, 2, "ab"), (8, 2, "cd")]
+        {
             let read = content.read(start, len).unwrap();
             assert_eq!(read, expected, "{start} {len}");
         }

@@ -18,11 +18,7 @@ pub struct EngineTableStore {
 impl EngineTableStore {
     /// All buckets of an engine. New objects belong to the owner of their bucket.
     pub fn new(engine: Engine) -> Self {
-        Self {
-            engine,
-            bucket: None,
-            owner: None,
-        }
+        Self { engine, bucket: None, owner: None }
     }
 
     /// Reaches only this bucket, and no later one of the same name.
@@ -44,25 +40,18 @@ impl EngineTableStore {
     }
 
     async fn bucket(&self, name: &str) -> Result<BucketHandle, StoreError> {
-        let not_found = || StoreError::NotFound {
-            key: name.to_owned(),
-        };
+        let not_found = || StoreError::NotFound { key: name.to_owned() };
         if let Some(only) = &self.bucket {
             let is_it = only.name.as_str() == name;
             return is_it.then(|| only.clone()).ok_or_else(not_found);
         }
         let bucket = BucketName::new(name).map_err(|_| not_found())?;
-        self.engine
-            .bucket(&bucket)
-            .await
-            .map_err(|error| explain(error, name))
+        self.engine.bucket(&bucket).await.map_err(|error| explain(error, name))
     }
 }
 
 fn key_of(key: &str) -> Result<ObjectKey, StoreError> {
-    ObjectKey::new(key).map_err(|_| StoreError::NotFound {
-        key: key.to_owned(),
-    })
+    ObjectKey::new(key).map_err(|_| StoreError::NotFound { key: key.to_owned() })
 }
 
 fn explain(error: Error, key: &str) -> StoreError {
@@ -74,9 +63,7 @@ fn explain(error: Error, key: &str) -> StoreError {
         error => {
             let what = error.to_string();
             match error.class() {
-                ErrorClass::NotFound => StoreError::NotFound {
-                    key: key.to_owned(),
-                },
+                ErrorClass::NotFound => StoreError::NotFound { key: key.to_owned() },
                 ErrorClass::Corruption => StoreError::Damaged { what },
                 _ => StoreError::Unavailable { what },
             }
@@ -109,11 +96,7 @@ impl TableStore for EngineTableStore {
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
         let bucket = self.bucket(bucket).await?;
         let request = GetRequest::new(&bucket, key_of(key)?);
-        let answer = self
-            .engine
-            .head(&request)
-            .await
-            .map_err(|error| explain(error, key))?;
+        let answer = self.engine.head(&request).await.map_err(|error| explain(error, key))?;
         Ok(facts(answer.info))
     }
 
@@ -128,17 +111,10 @@ impl TableStore for EngineTableStore {
         if let Some(range) = range.filter(|r| r.end > r.start) {
             request = request.with_range(RangeSpec::FromTo(range.start, range.end - 1));
         }
-        let answer = self
-            .engine
-            .get(&request)
-            .await
-            .map_err(|error| explain(error, key))?;
+        let answer = self.engine.get(&request).await.map_err(|error| explain(error, key))?;
         let range = answer.range.start..answer.range.end;
         let name = key.to_owned();
-        let body = answer
-            .body
-            .map_err(move |error| explain(error, &name))
-            .boxed();
+        let body = answer.body.map_err(move |error| explain(error, &name)).boxed();
         Ok((facts(answer.info), range, body))
     }
 
@@ -201,19 +177,14 @@ impl TableStore for EngineTableStore {
                 sse.map_err(refusal)?
             }
         };
-        let body = payload.body.map_err(|error| BodyError::Source {
-            class: error.class(),
-            what: error.to_string(),
-        });
+        let body = payload
+            .body
+            .map_err(|error| BodyError::Source { class: error.class(), what: error.to_string() });
         let exemption = match mode {
             WriteMode::Bookkeeping => Exemption::Bookkeeping,
             WriteMode::Create | WriteMode::Overwrite => Exemption::None,
         };
-        let Err(error) = self
-            .engine
-            .put_exempt(request, body.boxed(), exemption)
-            .await
-        else {
+        let Err(error) = self.engine.put_exempt(request, body.boxed(), exemption).await else {
             return Ok(());
         };
         let (key, what) = (key.to_owned(), error.to_string());

@@ -47,10 +47,7 @@ impl Temporary {
     fn new() -> Arc<Self> {
         let mut key = [0; 32];
         SystemRandom.fill(&mut key);
-        Arc::new(Self {
-            key: Secret::new(key),
-            len: Mutex::new(0),
-        })
+        Arc::new(Self { key: Secret::new(key), len: Mutex::new(0) })
     }
 
     /// Encrypts or decrypts the bytes at `start`.
@@ -80,10 +77,7 @@ impl Temporary {
 impl LocalFile {
     /// An existing file, to be read as it is.
     pub fn at(path: PathBuf) -> Self {
-        Self {
-            path,
-            ..Self::default()
-        }
+        Self { path, ..Self::default() }
     }
 
     /// An open file, to be read as it is. Its path leads to it while a clone exists, even if it has no name.
@@ -113,11 +107,7 @@ impl LocalFile {
     /// It exists, or can't be created.
     pub fn named(path: PathBuf) -> io::Result<Self> {
         File::create_new(&path)?;
-        Ok(Self {
-            path,
-            open: None,
-            temporary: Some(Temporary::new()),
-        })
+        Ok(Self { path, open: None, temporary: Some(Temporary::new()) })
     }
 
     /// Its path; that of its folder if it is [`Self::anonymous`].
@@ -150,11 +140,7 @@ impl LocalFile {
 
     /// Reads from `start` to the present end.
     pub fn reader(&self, start: u64) -> BufReader<LocalReader> {
-        BufReader::new(LocalReader {
-            file: self.clone(),
-            position: start,
-            end: self.size(),
-        })
+        BufReader::new(LocalReader { file: self.clone(), position: start, end: self.size() })
     }
 }
 

@@ -35,12 +35,7 @@ impl MemoryTableStore {
 
     /// Writes an object.
     pub fn put(&self, bucket: &str, key: &str, bytes: impl Into<Bytes>, modified: TimestampMs) {
-        self.insert(
-            &mut self.objects.lock(),
-            (bucket, key),
-            bytes.into(),
-            modified,
-        );
+        self.insert(&mut self.objects.lock(), (bucket, key), bytes.into(), modified);
     }
 
     fn insert(
@@ -52,12 +47,7 @@ impl MemoryTableStore {
     ) {
         let identity = self.writes.fetch_add(1, Ordering::Relaxed) + 1;
         let size = bytes.len() as u64;
-        let facts = ObjectFacts {
-            key: key.to_owned(),
-            size,
-            modified,
-            identity,
-        };
+        let facts = ObjectFacts { key: key.to_owned(), size, modified, identity };
         let replaced = objects.insert((bucket.to_owned(), key.to_owned()), (facts, bytes));
         if replaced.is_some() {
             self.count(bucket, key, |revision| revision.overwrites += 1);
@@ -95,10 +85,7 @@ impl MemoryTableStore {
     /// Removes an object.
     pub fn delete(&self, bucket: &str, key: &str) {
         let mut objects = self.objects.lock();
-        if objects
-            .remove(&(bucket.to_owned(), key.to_owned()))
-            .is_some()
-        {
+        if objects.remove(&(bucket.to_owned(), key.to_owned())).is_some() {
             self.count(bucket, key, |revision| revision.deletes += 1);
         }
     }
@@ -111,9 +98,7 @@ impl MemoryTableStore {
     /// All keys of a bucket that begin so.
     pub fn keys(&self, bucket: &str, prefix: &str) -> Vec<String> {
         let objects = self.objects.lock();
-        let keys = objects
-            .keys()
-            .filter(|(b, key)| b == bucket && key.starts_with(prefix));
+        let keys = objects.keys().filter(|(b, key)| b == bucket && key.starts_with(prefix));
         keys.map(|(_, key)| key.clone()).collect()
     }
 
@@ -128,14 +113,8 @@ impl MemoryTableStore {
     }
 
     fn find(&self, bucket: &str, key: &str) -> Result<(ObjectFacts, Bytes), StoreError> {
-        let found = self
-            .objects
-            .lock()
-            .get(&(bucket.to_owned(), key.to_owned()))
-            .cloned();
-        found.ok_or_else(|| StoreError::NotFound {
-            key: format!("{bucket}/{key}"),
-        })
+        let found = self.objects.lock().get(&(bucket.to_owned(), key.to_owned())).cloned();
+        found.ok_or_else(|| StoreError::NotFound { key: format!("{bucket}/{key}") })
     }
 }
 
@@ -175,12 +154,7 @@ impl TableStore for MemoryTableStore {
         let mut page = ListPage::default();
         if let Some(folder) = log_folder(request.prefix) {
             let log = (request.bucket.to_owned(), folder.to_owned());
-            page.log_revision = self
-                .log_revisions
-                .lock()
-                .get(&log)
-                .copied()
-                .unwrap_or_default();
+            page.log_revision = self.log_revisions.lock().get(&log).copied().unwrap_or_default();
         }
         for ((bucket, key), (facts, _)) in objects.range((from, Bound::Unbounded)) {
             let Some(rest) = key.strip_prefix(request.prefix) else {
@@ -223,12 +197,7 @@ impl TableStore for MemoryTableStore {
             let key = key.to_owned();
             return Err(StoreError::Exists { key });
         }
-        self.insert(
-            &mut objects,
-            (bucket, key),
-            bytes,
-            SystemClock::new().wall(),
-        );
+        self.insert(&mut objects, (bucket, key), bytes, SystemClock::new().wall());
         drop(objects);
         if let Some(sse) = sse {
             self.encrypt(bucket, key, sse);

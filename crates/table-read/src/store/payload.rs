@@ -18,11 +18,7 @@ pub struct Payload {
 impl Payload {
     /// Bytes of unknown length.
     pub fn stream(body: Body) -> Self {
-        Self {
-            size: None,
-            body,
-            source: SourceEncryption::default(),
-        }
+        Self { size: None, body, source: SourceEncryption::default() }
     }
 
     /// Adds inputs whose encryption the object takes.

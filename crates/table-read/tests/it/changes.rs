@@ -20,9 +20,7 @@ async fn look(
     versions: RangeInclusive<u64>,
     wanted: ChangesOf,
 ) -> Result<Arc<Commits>, Error> {
-    let looked = lake
-        .reader
-        .commits_for(&lake.table, versions, wanted, CLIENT);
+    let looked = lake.reader.commits_for(&lake.table, versions, wanted, CLIENT);
     looked.await
 }
 
@@ -90,10 +88,7 @@ async fn files_come_and_go() {
     lake.commit(1, &[add("1", "a", 0, 9), add("2", "b", 0, 9)]);
     // Put together: nobody who follows the table wants to read these rows again.
     lake.commit(2, &[moved(remove("1")), moved(add("3", "a", 0, 9))]);
-    lake.commit(
-        3,
-        &[remove("2"), cdc("_change_data/4"), add("4", "a", 0, 9)],
-    );
+    lake.commit(3, &[remove("2"), cdc("_change_data/4"), add("4", "a", 0, 9)]);
     let everything = all(&[
         (0, "add", "0"),
         (1, "add", "1"),
@@ -110,11 +105,7 @@ async fn files_come_and_go() {
 async fn the_feed_has_what_was_written_down_or_else_the_files() {
     let lake = Lake::new();
     lake.commit(0, &first_commit(true, add("0", "a", 0, 9)));
-    let update = [
-        sized(remove("0")),
-        add("1", "a", 0, 9),
-        cdc("_change_data/1"),
-    ];
+    let update = [sized(remove("0")), add("1", "a", 0, 9), cdc("_change_data/1")];
     lake.commit(1, &update);
     lake.commit(2, &[sized(remove("1"))]);
     // Spark writes files again for some merges that change nothing.
@@ -149,12 +140,7 @@ async fn a_feed_that_was_off_is_no_empty_feed() {
             Some(other) => panic!("{other:?}"),
         }
     };
-    for (versions, off) in [
-        (0..=4, Some(0)),
-        (1..=2, None),
-        (1..=4, Some(3)),
-        (4..=4, None),
-    ] {
+    for (versions, off) in [(0..=4, Some(0)), (1..=2, None), (1..=4, Some(3)), (4..=4, None)] {
         assert_eq!(off_at(versions.clone()).await, off, "{versions:?}");
     }
     // Writers that don't know the property don't heed it.
@@ -221,14 +207,8 @@ async fn what_a_client_needs_is_known_ahead_of_the_files() {
     lake.commit(4, &[feed]);
     for wanted in [ChangesOf::Files, ChangesOf::Rows] {
         assert!(features(&lake, 0..=0, wanted).await.is_empty());
-        assert_eq!(
-            features(&lake, 0..=1, wanted).await,
-            [Feature::DeletionVectors]
-        );
-        assert_eq!(
-            features(&lake, 3..=4, wanted).await,
-            [Feature::TimestampNtz]
-        );
+        assert_eq!(features(&lake, 0..=1, wanted).await, [Feature::DeletionVectors]);
+        assert_eq!(features(&lake, 3..=4, wanted).await, [Feature::TimestampNtz]);
     }
     // The file that holds the changes has no vector.
     let of_rows = features(&lake, 2..=2, ChangesOf::Rows).await;
@@ -269,79 +249,47 @@ async fn times_rise_with_versions() {
         "delta.inCommitTimestampEnablementTimestamp": (EPOCH + 900_000).to_string()});
     let info = |time: u64| json!({"commitInfo": {"inCommitTimestamp": time, "operation": "WRITE"}});
     let configured = metadata_with(&["p"], configuration);
-    let head = [
-        info(EPOCH + 900_000),
-        upgraded,
-        configured,
-        add("3", "a", 0, 9),
-    ];
+    let head = [info(EPOCH + 900_000), upgraded, configured, add("3", "a", 0, 9)];
     lake.commit_at(3, EPOCH + 9_000_000, &head);
     lake.commit_at(4, EPOCH, &[info(EPOCH + 960_000), add("4", "a", 0, 9)]);
-    assert_eq!(
-        times(&lake, 2..=4).await,
-        [expected[2], 15 * MINUTE, 16 * MINUTE]
-    );
+    assert_eq!(times(&lake, 2..=4).await, [expected[2], 15 * MINUTE, 16 * MINUTE]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_cleaned_up_is_named_with_what_is_left() {
     let lake = Lake::new();
     load(&lake, "classic");
-    let gone = Error::CleanedUp {
-        version: 2,
-        earliest: 4,
-    };
-    assert_eq!(
-        look(&lake, 2..=6, ChangesOf::Files).await.err(),
-        Some(gone.clone())
-    );
+    let gone = Error::CleanedUp { version: 2, earliest: 4 };
+    assert_eq!(look(&lake, 2..=6, ChangesOf::Files).await.err(), Some(gone.clone()));
     assert_eq!(lake.paths(At::Version(2)).await, Err(gone));
     assert!(!told(&lake, 4..=6, ChangesOf::Files).await.is_empty());
     // The checkpoint is left, and what its own version did is not.
     let commit = lake.table.key("_delta_log/00000000000000000004.json");
     lake.store.delete("lake", &commit);
-    let gone = Error::CleanedUp {
-        version: 4,
-        earliest: 5,
-    };
+    let gone = Error::CleanedUp { version: 4, earliest: 5 };
     assert_eq!(look(&lake, 4..=6, ChangesOf::Files).await.err(), Some(gone));
     assert!(look(&lake, 5..=6, ChangesOf::Files).await.is_ok());
     let too_many = look(&lake, 0..=1_000_000, ChangesOf::Files).await;
-    assert!(matches!(
-        too_many,
-        Err(Error::TooManyVersions { start: 0, .. })
-    ));
+    assert!(matches!(too_many, Err(Error::TooManyVersions { start: 0, .. })));
 }
 
 /// More commits than are read in one go, some of them with more files than the kernel decodes at once, and empty ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn long_ranges_come_whole_and_can_be_dropped() {
     const N_COMMITS: u64 = 700;
-    let lake = Lake::with(Settings {
-        threads: 1,
-        ..Settings::default()
-    });
+    let lake = Lake::with(Settings { threads: 1, ..Settings::default() });
     lake.commit(0, &[protocol(), metadata()]);
     let mut n_files = 0;
     for version in 1..N_COMMITS {
-        let n = if version % 100 == 0 {
-            3_000
-        } else {
-            version % 3
-        };
+        let n = if version % 100 == 0 { 3_000 } else { version % 3 };
         let files = (0..n).map(|n| add(&format!("{version}-{n}"), "a", 0, 9));
         lake.commit(version, &files.collect::<Vec<_>>());
         n_files += n;
     }
     let all = told(&lake, 0..=N_COMMITS - 1, ChangesOf::Files).await;
     assert_eq!(all.len() as u64, n_files);
-    assert!(
-        all.iter()
-            .all(|(version, _, path)| path.starts_with(&format!("{version}-")))
-    );
-    let commits = look(&lake, 0..=N_COMMITS - 1, ChangesOf::Files)
-        .await
-        .unwrap();
+    assert!(all.iter().all(|(version, _, path)| path.starts_with(&format!("{version}-"))));
+    let commits = look(&lake, 0..=N_COMMITS - 1, ChangesOf::Files).await.unwrap();
     for _ in 0..3 {
         let mut dropped = lake.reader.changes_for(&commits, CLIENT).await.unwrap();
         assert!(dropped.next().await.unwrap().is_ok());
@@ -362,12 +310,7 @@ async fn broken_commits_are_the_tables_fault() {
         let looked = look(&lake, 0..=1, ChangesOf::Files).await;
         matches!(looked, Err(Error::InvalidLog { .. }))
     };
-    for bytes in [
-        &b"nonsense"[..],
-        b"{\"add\":5}",
-        b"{\"add\":{\"size\":[]}}",
-        b"{",
-    ] {
+    for bytes in [&b"nonsense"[..], b"{\"add\":5}", b"{\"add\":{\"size\":[]}}", b"{"] {
         assert!(broken(bytes).await, "{}", String::from_utf8_lossy(bytes));
     }
     lake.commit(1, &[json!({"add": {"dataChange": true, "size": 5}})]);
@@ -377,8 +320,5 @@ async fn broken_commits_are_the_tables_fault() {
     while let Some(change) = changes.next().await {
         last = Some(change.map(|change| change.version));
     }
-    assert!(
-        matches!(last, Some(Err(Error::InvalidLog { .. }))),
-        "{last:?}"
-    );
+    assert!(matches!(last, Some(Err(Error::InvalidLog { .. }))), "{last:?}");
 }

@@ -12,15 +12,8 @@ async fn checkpoints_of_every_form() {
         assert_eq!(lake.version().await, 6, "{name}");
         assert_eq!(lake.paths(At::Latest).await.unwrap(), expected, "{name}");
         let report = lake.reader.check(&lake.table).await.unwrap();
-        assert_eq!(
-            (report.version, report.n_files),
-            (6, Some(expected.len() as u64)),
-            "{name}"
-        );
-        assert!(
-            report.readable_as_parquet && report.features.is_empty(),
-            "{name}: {report:?}"
-        );
+        assert_eq!((report.version, report.n_files), (6, Some(expected.len() as u64)), "{name}");
+        assert!(report.readable_as_parquet && report.features.is_empty(), "{name}: {report:?}");
         // Partition values and statistics come through checkpoints, too.
         let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
         let mut files = lake.reader.files(&snapshot).await.unwrap();
@@ -29,12 +22,7 @@ async fn checkpoints_of_every_form() {
                 assert_eq!(row.n_rows(), Some(10), "{name} {}", row.path());
                 let (key, value) = row.partition_values().next().unwrap();
                 assert!(key == "p" && value.unwrap().starts_with("p "), "{name}");
-                assert!(
-                    lake.table
-                        .resolve(row.path())
-                        .unwrap()
-                        .starts_with("some/table/p=p")
-                );
+                assert!(lake.table.resolve(row.path()).unwrap().starts_with("some/table/p=p"));
             }
         }
     }
@@ -96,10 +84,7 @@ async fn absolute_paths() {
     assert!(lake.reader.check(&lake.table).await.is_ok());
     lake.commit(1, &[add("s3://elsewhere/x", "a", 0, 9)]);
     let refused = lake.reader.check(&lake.table).await;
-    assert!(
-        matches!(refused, Err(lakeport_table_read::Error::OutsidePath { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(lakeport_table_read::Error::OutsidePath { .. })), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,10 +108,7 @@ async fn features_that_plain_readers_get_wrong() {
             .into();
     lake.commit(0, &[protocol, mapped, file]);
     let report = lake.reader.check(&lake.table).await.unwrap();
-    assert_eq!(
-        report.features,
-        [lakeport_table_read::Feature::ColumnMapping]
-    );
+    assert_eq!(report.features, [lakeport_table_read::Feature::ColumnMapping]);
     assert!(!report.readable_as_parquet && !report.warnings.is_empty());
     // Hints name logical columns, statistics physical ones.
     let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();

@@ -11,9 +11,7 @@ use std::time::Duration;
 async fn error_of(lake: &Lake) -> Error {
     let read = lake.paths(At::Latest);
     let result = tokio::time::timeout(Duration::from_secs(20), read).await;
-    result
-        .expect("reading hangs")
-        .expect_err("the table was read")
+    result.expect("reading hangs").expect_err("the table was read")
 }
 
 async fn is_the_tables_fault(lake: &Lake) {
@@ -23,14 +21,9 @@ async fn is_the_tables_fault(lake: &Lake) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_that_are_no_json() {
-    for bad in [
-        &b"{"[..],
-        b"nonsense",
-        b"\xff\xfe\x00",
-        b"[1,2",
-        b"{\"add\":5}",
-        b"{\"metaData\":[]}",
-    ] {
+    for bad in
+        [&b"{"[..], b"nonsense", b"\xff\xfe\x00", b"[1,2", b"{\"add\":5}", b"{\"metaData\":[]}"]
+    {
         let lake = Lake::new();
         lake.commit(0, &[protocol(), metadata()]);
         lake.put("_delta_log/00000000000000000001.json", bad);
@@ -75,19 +68,10 @@ async fn no_protocol_no_metadata_no_schema() {
         vec![protocol()],
         vec![metadata()],
         vec![protocol(), bad_schema("")],
-        vec![
-            protocol(),
-            bad_schema("{\"type\":\"struct\",\"fields\":[]}"),
-        ],
+        vec![protocol(), bad_schema("{\"type\":\"struct\",\"fields\":[]}")],
         vec![protocol(), bad_schema(&"[".repeat(10_000))],
-        vec![
-            json!({"protocol": {"minReaderVersion": 99, "minWriterVersion": 2}}),
-            metadata(),
-        ],
-        vec![
-            json!({"protocol": {"minReaderVersion": -1, "minWriterVersion": -1}}),
-            metadata(),
-        ],
+        vec![json!({"protocol": {"minReaderVersion": 99, "minWriterVersion": 2}}), metadata()],
+        vec![json!({"protocol": {"minReaderVersion": -1, "minWriterVersion": -1}}), metadata()],
         vec![
             json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7,
                 "readerFeatures": ["timeTravelBackwards"], "writerFeatures": ["timeTravelBackwards"]}}),
@@ -107,11 +91,7 @@ async fn files_without_paths_or_with_odd_sizes() {
         action["add"][name] = value;
         action
     };
-    for action in [
-        with("path", json!(null)),
-        with("size", json!(-5)),
-        with("size", json!("x")),
-    ] {
+    for action in [with("path", json!(null)), with("size", json!(-5)), with("size", json!("x"))] {
         let lake = Lake::new();
         lake.commit(0, &[protocol(), metadata(), action]);
         is_the_tables_fault(&lake).await;
@@ -180,12 +160,8 @@ async fn sidecars_that_are_absent_or_turn_in_circles() {
     ] {
         let lake = Lake::new();
         let sidecar = json!({"sidecar": {"path": path, "sizeInBytes": 100, "modificationTime": 1}});
-        let lines = [
-            json!({"checkpointMetadata": {"version": 1}}),
-            protocol.clone(),
-            metadata(),
-            sidecar,
-        ];
+        let lines =
+            [json!({"checkpointMetadata": {"version": 1}}), protocol.clone(), metadata(), sidecar];
         let text: Vec<String> = lines.iter().map(ToString::to_string).collect();
         lake.put(&format!("_delta_log/{manifest}"), text.join("\n"));
         lake.commit(1, &[add("1", "a", 0, 1)]);

@@ -8,11 +8,7 @@ use serde_json::{Value, json};
 fn describe(row: &FileRow<'_>) -> String {
     let partition: Vec<_> = row.partition_values().collect();
     let facts = (row.size(), row.modification_time(), row.stats());
-    format!(
-        "{} {facts:?} {partition:?} {:?}",
-        row.path(),
-        row.deletion_vector()
-    )
+    format!("{} {facts:?} {partition:?} {:?}", row.path(), row.deletion_vector())
 }
 
 /// The files in the order in which they come, their totals, and whether one has a deletion vector.
@@ -28,11 +24,7 @@ async fn listing(lake: &Lake) -> (Vec<String>, Option<Totals>, bool) {
 
 /// A reader without memory for an index.
 fn scanning() -> Lake {
-    Lake::with(Settings {
-        threads: 2,
-        cache_bytes: 0,
-        ..Settings::default()
-    })
+    Lake::with(Settings { threads: 2, cache_bytes: 0, ..Settings::default() })
 }
 
 fn with_vector(mut action: Value, n: u64) -> Value {
@@ -68,9 +60,7 @@ async fn commits_are_applied_without_a_scan() {
 
     let mut state = 7_u64;
     let mut draw = |below: u64| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) % below
     };
     for version in 2..30 {
@@ -101,19 +91,9 @@ async fn commits_are_applied_without_a_scan() {
         live = next;
         commit(version, &actions);
         if draw(3) == 0 {
-            let snapshot = indexed
-                .reader
-                .open(&indexed.table, At::Latest)
-                .await
-                .unwrap();
-            assert_eq!(
-                snapshot.known_totals().unwrap().n_files,
-                live.len() as u64 + 1
-            );
-            assert!(
-                listing(&indexed).await == listing(&scanned).await,
-                "{version}"
-            );
+            let snapshot = indexed.reader.open(&indexed.table, At::Latest).await.unwrap();
+            assert_eq!(snapshot.known_totals().unwrap().n_files, live.len() as u64 + 1);
+            assert!(listing(&indexed).await == listing(&scanned).await, "{version}");
         }
     }
     assert!(listing(&indexed).await == listing(&scanned).await);
@@ -132,22 +112,13 @@ async fn unusual_commits_give_the_files_of_a_scan() {
         vec![metadata(), remove("c")],
     ] {
         let lakes = [Lake::new(), scanning()];
-        let first = [
-            protocol(),
-            metadata(),
-            add("a%20b", "a", 1, 2),
-            add("c", "a", 3, 4),
-        ];
+        let first = [protocol(), metadata(), add("a%20b", "a", 1, 2), add("c", "a", 3, 4)];
         for lake in &lakes {
             lake.commit(0, &first);
             listing(lake).await;
             lake.commit(1, &actions);
         }
-        assert_eq!(
-            listing(&lakes[0]).await,
-            listing(&lakes[1]).await,
-            "{actions:?}"
-        );
+        assert_eq!(listing(&lakes[0]).await, listing(&lakes[1]).await, "{actions:?}");
     }
 }
 
@@ -158,20 +129,8 @@ async fn hints_skip_the_same_files_as_without_the_index() {
         ("double", [json!(-0.0), json!(0.1), json!(1e300)], "0.1"),
         ("float", [json!(-1), json!(0.1), json!(2.5)], "0.1"),
         ("decimal(10,2)", [json!(-1.5), json!(1.1), json!(30)], "1.1"),
-        (
-            "string",
-            [json!("a"), json!("a".repeat(32)), json!("é")],
-            "'aa'",
-        ),
-        (
-            "date",
-            [
-                json!("1969-12-31"),
-                json!("2026-01-02"),
-                json!("2026-03-01"),
-            ],
-            "'2026-01-02'",
-        ),
+        ("string", [json!("a"), json!("a".repeat(32)), json!("é")], "'aa'"),
+        ("date", [json!("1969-12-31"), json!("2026-01-02"), json!("2026-03-01")], "'2026-01-02'"),
         ("boolean", [json!(false), json!(false), json!(true)], "true"),
         (
             "timestamp",
@@ -203,13 +162,7 @@ async fn hints_skip_the_same_files_as_without_the_index() {
         let comparisons = ["=", "<>", "<", "<=", ">", ">="].map(|op| format!("{op} {literal}"));
         let mut n_skipped = 0;
         for test in comparisons.iter().map(String::as_str).chain(["IS NULL"]) {
-            for hint in [
-                "n ?",
-                "p ?",
-                "NOT (n ?)",
-                "n ? OR p IS NULL",
-                "n ? AND NOT (p ?)",
-            ] {
+            for hint in ["n ?", "p ?", "NOT (n ?)", "n ? OR p IS NULL", "n ? AND NOT (p ?)"] {
                 let hint = [hint.replace('?', test)];
                 let pruning = Pruning::new(&snapshot.schema, &hint, None);
                 let mut all = lake.reader.files(&snapshot).await.unwrap();

@@ -7,11 +7,7 @@ use uuid::Uuid;
 const N_FILES: i64 = 3_000;
 
 fn lake(cache_bytes: u64, n_commits: i64) -> Lake {
-    let lake = Lake::with(Settings {
-        threads: 2,
-        cache_bytes,
-        ..Settings::default()
-    });
+    let lake = Lake::with(Settings { threads: 2, cache_bytes, ..Settings::default() });
     for version in 0..4 {
         let mut actions = vec![protocol(), metadata()];
         let numbers = (0..N_FILES).filter(|n| n % n_commits == version);

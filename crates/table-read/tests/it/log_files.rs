@@ -15,15 +15,7 @@ async fn stray_files_neither_make_nor_hide_nor_break_a_table() {
         lake.put(&format!("_delta_log/{name}"), "x");
     }
     for version in [0, 1, 2, 99] {
-        for suffix in [
-            ".json.tmp",
-            ".json#1",
-            ".json.1",
-            ".json~",
-            ".json/x",
-            ".crc",
-            "",
-        ] {
+        for suffix in [".json.tmp", ".json#1", ".json.1", ".json~", ".json/x", ".crc", ""] {
             lake.put(&in_log(version, suffix), "x");
         }
     }
@@ -57,12 +49,7 @@ async fn a_hint_at_an_incomplete_checkpoint_is_ignored() {
 async fn a_wrong_hint_does_not_hide_the_real_checkpoint() {
     let wrong_schema = r#"{"version":4,"size":1,"checkpointSchema":{"type":"struct","fields":[]}}"#;
     for name in ["classic", "multi-part", "v2-sidecars", "v2-parquet"] {
-        for hint in [
-            r#"{"version":2,"size":1}"#,
-            r#"{"version":60,"size":1}"#,
-            "",
-            wrong_schema,
-        ] {
+        for hint in [r#"{"version":2,"size":1}"#, r#"{"version":60,"size":1}"#, "", wrong_schema] {
             let lake = Lake::new();
             let expected = load(&lake, name);
             lake.put("_delta_log/_last_checkpoint", hint);
@@ -86,10 +73,7 @@ async fn a_cleaned_up_version_is_reported_with_the_next_readable_one() {
     assert_eq!(lake.paths(At::Version(0)).await, Ok(Vec::new()));
     lake.put(&in_log(1, ".json"), "{");
     let broken = lake.paths(At::Version(1)).await;
-    assert!(
-        matches!(broken, Err(Error::InvalidLog { .. })),
-        "{broken:?}"
-    );
+    assert!(matches!(broken, Err(Error::InvalidLog { .. })), "{broken:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

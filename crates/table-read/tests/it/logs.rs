@@ -6,10 +6,7 @@ use lakeport_table_read::{At, Error};
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_are_replayed_and_seen_at_once() {
     let lake = Lake::new();
-    assert!(matches!(
-        lake.paths(At::Latest).await,
-        Err(Error::NotATable { .. })
-    ));
+    assert!(matches!(lake.paths(At::Latest).await, Err(Error::NotATable { .. })));
     lake.commit(0, &[protocol(), metadata(), add("p=a/1", "a", 0, 9)]);
     assert_eq!(lake.paths(At::Latest).await.unwrap(), ["p=a/1"]);
     lake.commit(1, &[add("p=b/2", "b", 10, 19)]);
@@ -47,46 +44,21 @@ async fn versions_and_times() {
     lake.commit(2, &[add("2", "a", 0, 9)]);
     assert_eq!(lake.paths(At::Version(0)).await.unwrap(), [""; 0]);
     assert_eq!(lake.paths(At::Version(1)).await.unwrap(), ["1"]);
-    let missing = Error::NoSuchVersion {
-        version: 3,
-        latest: 2,
-    };
+    let missing = Error::NoSuchVersion { version: 3, latest: 2 };
     assert_eq!(lake.paths(At::Version(3)).await, Err(missing));
     let at = |minutes: i64| EPOCH as i64 + minutes * 60_000;
     let before = lake.paths(At::Timestamp(at(0) - 1)).await;
-    assert!(
-        matches!(before, Err(Error::NoSuchTimestamp { .. })),
-        "{before:?}"
-    );
-    for (time, version) in [
-        (at(0), 0),
-        (at(1) - 1, 0),
-        (at(1), 1),
-        (at(2), 2),
-        (at(9), 2),
-    ] {
-        let found = lake
-            .reader
-            .open(&lake.table, At::Timestamp(time))
-            .await
-            .unwrap();
+    assert!(matches!(before, Err(Error::NoSuchTimestamp { .. })), "{before:?}");
+    for (time, version) in [(at(0), 0), (at(1) - 1, 0), (at(1), 1), (at(2), 2), (at(9), 2)] {
+        let found = lake.reader.open(&lake.table, At::Timestamp(time)).await.unwrap();
         assert_eq!(found.version, version, "as of {time}");
     }
-    for (time, version) in [
-        (at(-5), 0),
-        (at(0), 0),
-        (at(0) + 1, 1),
-        (at(1), 1),
-        (at(2), 2),
-    ] {
+    for (time, version) in [(at(-5), 0), (at(0), 0), (at(0) + 1, 1), (at(1), 1), (at(2), 2)] {
         let found = lake.reader.version_from(&lake.table, time).await.unwrap();
         assert_eq!(found, version, "from {time}");
     }
     let behind = lake.reader.version_from(&lake.table, at(2) + 1).await;
-    assert!(
-        matches!(behind, Err(Error::NoSuchTimestamp { .. })),
-        "{behind:?}"
-    );
+    assert!(matches!(behind, Err(Error::NoSuchTimestamp { .. })), "{behind:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

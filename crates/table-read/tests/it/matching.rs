@@ -27,10 +27,7 @@ fn mapping_of(entries: &[Named]) -> NameMapping {
 }
 
 fn iceberg(mapping: Option<&NameMapping>) -> Rule<'_> {
-    Rule::Iceberg {
-        mapping,
-        fallback: &|_| None,
-    }
+    Rule::Iceberg { mapping, fallback: &|_| None }
 }
 
 const AB: [Named; 2] = [("a", Some(1)), ("b", Some(2))];
@@ -94,24 +91,13 @@ fn the_fallback_sees_only_names_that_the_mapping_lacks() {
 fn equal_claims_are_ambiguous() {
     let mapping = mapping_of(&[("x", Some(1)), ("y", Some(1))]);
     for (fields, rule, basis) in [
-        (
-            [("x", Some(1)), ("y", Some(1))],
-            Rule::FieldId,
-            Basis::FieldId,
-        ),
+        ([("x", Some(1)), ("y", Some(1))], Rule::FieldId, Basis::FieldId),
         ([("ab", None), ("ab", None)], Rule::Name, Basis::Name),
         ([("Ab", None), ("aB", None)], Rule::Name, Basis::Case),
-        (
-            [("x", None), ("y", None)],
-            iceberg(Some(&mapping)),
-            Basis::Name,
-        ),
+        ([("x", None), ("y", None)], iceberg(Some(&mapping)), Basis::Name),
     ] {
-        let expected = Ambiguous {
-            column: 0,
-            fields: fields.map(|(name, _)| name.to_owned()),
-            basis,
-        };
+        let expected =
+            Ambiguous { column: 0, fields: fields.map(|(name, _)| name.to_owned()), basis };
         assert_eq!(run(&[("ab", Some(1))], &fields, rule), Err(expected));
     }
     // Duplicates of a dropped column do no harm.
@@ -126,22 +112,14 @@ fn elements_are_matched_by_position() {
     let value = Field::new("v", DataType::Int64, true).with_metadata(id);
     let map = Field::new_map("m", "entries", key, value, false, true);
     let found = elements(map.data_type(), None);
-    let found: Vec<_> = found
-        .map(|e| (e.role, e.foreign_id(4), e.foreign_id(5)))
-        .collect();
+    let found: Vec<_> = found.map(|e| (e.role, e.foreign_id(4), e.foreign_id(5))).collect();
     assert_eq!(found, [("key", None, None), ("value", Some(5), None)]);
     assert!(has_field_ids(&[map.into()]));
 
     // Mappings that were made from a file's schema have the file's name for the element.
     let list = DataType::new_list(DataType::Int64, true);
-    assert!(!has_field_ids(
-        &[Field::new("l", list.clone(), true).into()]
-    ));
-    for (name, expected) in [
-        ("element", Some(Some(1))),
-        ("item", Some(Some(1))),
-        ("x", None),
-    ] {
+    assert!(!has_field_ids(&[Field::new("l", list.clone(), true).into()]));
+    for (name, expected) in [("element", Some(Some(1))), ("item", Some(Some(1))), ("x", None)] {
         let mapping = NameMapping::of_entries([(name, Some(7), mapping_of(&AB))].into_iter());
         let element = elements(&list, Some(&mapping)).next().unwrap();
         assert_eq!(element.mapping.and_then(|m| m.exact_id("a")), expected);
@@ -160,10 +138,7 @@ fn any_columns() -> impl Strategy<Value = Vec<Named>> {
     let has_id = prop::collection::vec(prop::bool::weighted(0.8), NAMES.len());
     let names = prop::sample::subsequence(&NAMES[..], 0..5).prop_shuffle();
     (names, has_id).prop_map(|(names, has_id)| {
-        let ids = has_id
-            .into_iter()
-            .zip(0..)
-            .map(|(has, id)| has.then_some(id));
+        let ids = has_id.into_iter().zip(0..).map(|(has, id)| has.then_some(id));
         names.into_iter().zip(ids).collect()
     })
 }
@@ -173,10 +148,7 @@ fn lookup(entries: &[Named], name: &str) -> Option<(Named, Basis)> {
     let similar = entries.iter().copied();
     let similar = similar.filter(|(other, _)| other.to_lowercase() == name.to_lowercase());
     let similar: Vec<Named> = similar.collect();
-    match (
-        similar.iter().find(|(other, _)| *other == name),
-        &similar[..],
-    ) {
+    match (similar.iter().find(|(other, _)| *other == name), &similar[..]) {
         (Some(exact), _) => Some((*exact, Basis::Name)),
         (None, [only]) => Some((*only, Basis::Case)),
         _ => None,

@@ -73,11 +73,7 @@ async fn damaged_logs_end_in_lists_or_errors() {
     for name in ["classic", "multi-part", "v2-sidecars", "v2-parquet"] {
         let files = files_of(name);
         // Commits below the checkpoint are not read.
-        let targets: Vec<_> = files
-            .keys()
-            .filter(|k| !k.ends_with("4.json"))
-            .cloned()
-            .collect();
+        let targets: Vec<_> = files.keys().filter(|k| !k.ends_with("4.json")).cloned().collect();
         let lake = Lake::new();
         for seed in 0..cases {
             let mut numbers = Numbers(seed);
@@ -101,15 +97,9 @@ async fn damaged_logs_end_in_lists_or_errors() {
             }
         }
         load(&lake, name);
-        assert!(
-            lake.paths(At::Latest).await.is_ok(),
-            "{name} is whole again"
-        );
+        assert!(lake.paths(At::Latest).await.is_ok(), "{name} is whole again");
     }
-    assert!(
-        n_read > 0 && n_refused > cases,
-        "{n_read} read, {n_refused} refused"
-    );
+    assert!(n_read > 0 && n_refused > cases, "{n_read} read, {n_refused} refused");
 }
 
 /// The rows of a manifest in place of a sidecar name sidecars again.
@@ -118,10 +108,7 @@ async fn a_sidecar_that_names_itself_is_not_followed() {
     let lake = Lake::new();
     load(&lake, "v2-parquet");
     let files = files_of("v2-parquet");
-    let (_, manifest) = files
-        .iter()
-        .find(|(key, _)| key.contains(".checkpoint."))
-        .unwrap();
+    let (_, manifest) = files.iter().find(|(key, _)| key.contains(".checkpoint.")).unwrap();
     let sidecars: Vec<_> = files.keys().filter(|k| k.contains("_sidecars/")).collect();
     for sidecar in sidecars {
         lake.put(sidecar, manifest.clone());

@@ -123,10 +123,7 @@ async fn no_row_is_lost_and_much_is_pruned() {
     let lake = Lake::new();
     let (mut kept, mut all, mut version) = (0, 0, 0);
     let handle = tokio::runtime::Handle::current();
-    let mut runner = TestRunner::new(Config {
-        cases: 300,
-        ..Config::default()
-    });
+    let mut runner = TestRunner::new(Config { cases: 300, ..Config::default() });
     let result = tokio::task::block_in_place(|| {
         let (lake, kept, all, version) = (
             &lake,
@@ -140,9 +137,7 @@ async fn no_row_is_lost_and_much_is_pruned() {
             actions.extend(files.iter().enumerate().map(|(n, file)| action(n, file)));
             **version.borrow_mut() += 1;
             lake.commit(0, &actions);
-            let snapshot = handle
-                .block_on(lake.reader.open(&lake.table, At::Latest))
-                .unwrap();
+            let snapshot = handle.block_on(lake.reader.open(&lake.table, At::Latest)).unwrap();
             let pruning = Pruning::new(&snapshot.schema, &[], Some(&tree.json().to_string()));
             let mut stream = handle.block_on(lake.reader.files(&snapshot)).unwrap();
             while let Some(batch) = handle.block_on(stream.next()) {
@@ -150,10 +145,7 @@ async fn no_row_is_lost_and_much_is_pruned() {
                     let (p, rows) = &files[row.path().parse::<usize>().unwrap()];
                     let is_wanted = rows.iter().any(|n| tree.on(p.as_deref(), *n) == Some(true));
                     let is_kept = pruning.keeps(&row);
-                    prop_assert!(
-                        is_kept || !is_wanted,
-                        "{tree:?} lost a row of {p:?} {rows:?}"
-                    );
+                    prop_assert!(is_kept || !is_wanted, "{tree:?} lost a row of {p:?} {rows:?}");
                     **kept.borrow_mut() += u64::from(is_kept);
                     **all.borrow_mut() += 1_u64;
                 }
@@ -163,10 +155,7 @@ async fn no_row_is_lost_and_much_is_pruned() {
     });
     result.unwrap();
     assert!(version >= 300);
-    assert!(
-        kept * 10 < all * 8,
-        "{kept} of {all} files were kept: nothing is pruned"
-    );
+    assert!(kept * 10 < all * 8, "{kept} of {all} files were kept: nothing is pruned");
 }
 
 /// A table of one file, whose only row is `n = 1, p = 'a'`.

@@ -29,11 +29,7 @@ async fn drain(mut files: FileStream) -> (Vec<String>, Result<(), Error>) {
 }
 
 fn one_thread(cache_bytes: u64) -> Lake {
-    Lake::with(Settings {
-        threads: 1,
-        cache_bytes,
-        ..Settings::default()
-    })
+    Lake::with(Settings { threads: 1, cache_bytes, ..Settings::default() })
 }
 
 /// With a small cache the results that were ready are dropped too.

@@ -17,34 +17,25 @@ pub(crate) struct Lake {
 
 impl Lake {
     pub(crate) fn new() -> Self {
-        Self::with(Settings {
-            threads: 2,
-            ..Settings::default()
-        })
+        Self::with(Settings { threads: 2, ..Settings::default() })
     }
 
     pub(crate) fn with(settings: Settings) -> Self {
         let store = Arc::new(MemoryTableStore::new());
         let handle = tokio::runtime::Handle::current();
         let reader = TableReader::new(Arc::clone(&store) as _, settings, handle).unwrap();
-        Self {
-            store,
-            reader,
-            table: TableRef::new("lake", "some/table"),
-        }
+        Self { store, reader, table: TableRef::new("lake", "some/table") }
     }
 
     pub(crate) fn put(&self, key: &str, bytes: impl Into<bytes::Bytes>) {
-        self.store
-            .put("lake", &self.table.key(key), bytes, TimestampMs(EPOCH));
+        self.store.put("lake", &self.table.key(key), bytes, TimestampMs(EPOCH));
     }
 
     /// Writes a commit at a time.
     pub(crate) fn commit_at(&self, version: u64, time: u64, actions: &[Value]) {
         let lines: Vec<String> = actions.iter().map(Value::to_string).collect();
         let key = self.table.key(&format!("_delta_log/{version:020}.json"));
-        self.store
-            .put("lake", &key, lines.join("\n"), TimestampMs(time));
+        self.store.put("lake", &key, lines.join("\n"), TimestampMs(time));
     }
 
     /// Writes a commit.
@@ -53,11 +44,7 @@ impl Lake {
     }
 
     pub(crate) async fn version(&self) -> u64 {
-        self.reader
-            .open(&self.table, At::Latest)
-            .await
-            .unwrap()
-            .version
+        self.reader.open(&self.table, At::Latest).await.unwrap().version
     }
 
     /// The paths of all files at a version, sorted.
@@ -119,12 +106,7 @@ pub(crate) fn load(lake: &Lake, name: &str) -> Vec<String> {
                 folders.push(path);
                 continue;
             }
-            let key = path
-                .strip_prefix(&root)
-                .unwrap()
-                .to_str()
-                .unwrap()
-                .to_owned();
+            let key = path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned();
             lake.put(&key, std::fs::read(&path).unwrap());
         }
     }

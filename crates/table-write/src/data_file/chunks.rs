@@ -66,9 +66,7 @@ impl Chunks {
 fn are_disjoint(source: &ParquetMetaData) -> bool {
     let mut chunks = source.row_groups().iter().flat_map(|group| group.columns());
     let end = chunks.try_fold(MAGIC_BYTES, |end, chunk| {
-        let start = chunk
-            .dictionary_page_offset()
-            .unwrap_or(chunk.data_page_offset());
+        let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
         let own = start..start.checked_add(chunk.compressed_size())?;
         (end <= start && own.contains(&chunk.data_page_offset())).then_some(own.end)
     });
@@ -81,12 +79,7 @@ fn describe(
     target: &ColumnDescPtr,
 ) -> Option<ColumnChunkMetaData> {
     let layout = |c: &ColumnDescPtr| {
-        (
-            c.physical_type(),
-            c.type_length().max(0),
-            c.max_def_level(),
-            c.max_rep_level(),
-        )
+        (c.physical_type(), c.type_length().max(0), c.max_def_level(), c.max_rep_level())
     };
     #[allow(
         deprecated,
@@ -94,10 +87,7 @@ fn describe(
     )]
     let is_common = |encoding| {
         use Encoding::{BIT_PACKED, PLAIN, PLAIN_DICTIONARY, RLE, RLE_DICTIONARY};
-        matches!(
-            encoding,
-            PLAIN | PLAIN_DICTIONARY | RLE | RLE_DICTIONARY | BIT_PACKED
-        )
+        matches!(encoding, PLAIN | PLAIN_DICTIONARY | RLE | RLE_DICTIONARY | BIT_PACKED)
     };
     if target.path().parts().len() > 1
         || layout(&chunk.column_descr_ptr()) != layout(target)

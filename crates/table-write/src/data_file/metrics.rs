@@ -40,12 +40,7 @@ pub(crate) struct ColumnSpec {
 impl ColumnSpec {
     /// A column of a Delta table, in the Iceberg metadata that is generated for it.
     pub(crate) fn converted((path, field): (Vec<String>, (i32, SimpleType))) -> Self {
-        Self {
-            path,
-            mode: DELTA_DEFAULT.0,
-            field: Some(field),
-            names: Vec::new(),
-        }
+        Self { path, mode: DELTA_DEFAULT.0, field: Some(field), names: Vec::new() }
     }
 }
 
@@ -118,14 +113,12 @@ pub(super) fn of_iceberg(
             (None, Mode::None | Mode::Counts) if is_sorted(column.id) => ICEBERG_DEFAULT.0,
             (None, mode) => mode,
         };
-        specs.extend(
-            stored_path(columns, column, stored_name).map(|path| ColumnSpec {
-                path,
-                mode,
-                field: Some((column.id, kind)),
-                names,
-            }),
-        );
+        specs.extend(stored_path(columns, column, stored_name).map(|path| ColumnSpec {
+            path,
+            mode,
+            field: Some((column.id, kind)),
+            names,
+        }));
     }
     Ok(specs)
 }

@@ -69,9 +69,7 @@ impl From<WriteError> for Error {
             WriteError::Unsupported(what) => Self::Unsupported { what },
             WriteError::Io(error) => match error.downcast::<StoreError>() {
                 Ok(error) => Self::Store(error),
-                Err(error) => Self::Internal {
-                    what: error.to_string(),
-                },
+                Err(error) => Self::Internal { what: error.to_string() },
             },
         }
     }

@@ -107,11 +107,7 @@ impl Partitioning {
         if !fields.is_empty() && fields.len() == all.len() {
             return Err("all of its columns are partition columns".to_owned());
         }
-        Ok(Self {
-            fields,
-            sources,
-            is_delta: true,
-        })
+        Ok(Self { fields, sources, is_delta: true })
     }
 
     /// Whether data files hold this top-level column. Delta keeps partition columns in the log alone.

@@ -99,9 +99,7 @@ impl<'a> Properties<'a> {
         let bytes_max = bytes_max.unwrap_or(MIB);
         let bytes_max = bytes_max.min(BLOOM_BYTES_MAX / filtered.len().max(1));
         let mut filtered = filtered.into_iter();
-        filtered.try_fold(builder, |builder, column| {
-            self.bloom_filter(builder, column, bytes_max)
-        })
+        filtered.try_fold(builder, |builder, column| self.bloom_filter(builder, column, bytes_max))
     }
 
     fn bloom_filter(
@@ -165,9 +163,7 @@ fn with_level<N: FromStr, L: Default, E>(
 
 /// The error for a property whose value is not one of the expected ones.
 pub(super) fn invalid(name: &str, value: &str, expected: &str) -> WriteError {
-    WriteError::Unsupported(format!(
-        "table property {name} is '{value}'; set it to {expected}"
-    ))
+    WriteError::Unsupported(format!("table property {name} is '{value}'; set it to {expected}"))
 }
 
 pub(super) fn parse<T: FromStr>(

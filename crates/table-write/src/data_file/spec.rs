@@ -34,10 +34,8 @@ const ICEBERG_PREFIXES: [&str; 2] = ["write.parquet.", METRICS];
 const DELTA_PREFIXES: [&str; 2] = [DELTA_CODEC, "delta.dataSkipping"];
 
 /// Properties that name a class which computes the paths of data files.
-const LOCATION_PROVIDERS: [&str; 2] = [
-    "write.location-provider.impl",
-    "write.py-location-provider.impl",
-];
+const LOCATION_PROVIDERS: [&str; 2] =
+    ["write.location-provider.impl", "write.py-location-provider.impl"];
 
 /// How the data files of a table are written: codec, sizes, statistics, partitioning, paths and sort order.
 ///
@@ -115,12 +113,7 @@ impl WriteSpec {
         }
         let parquet = set.encoding(parquet, &columns)?;
         let parquet = parquet.set_statistics_truncate_length(metrics::footer_bound_bytes(set));
-        Ok(Self {
-            properties,
-            row_group_bytes,
-            columns,
-            ..Self::plain(parquet)
-        })
+        Ok(Self { properties, row_group_bytes, columns, ..Self::plain(parquet) })
     }
 
     /// For an Iceberg table, in whose new files the columns have their current names.
@@ -182,9 +175,7 @@ impl WriteSpec {
                 with_prefix(&table.configuration, DELTA_PREFIXES),
                 delta_columns(table, fields, |field| &field.name),
             ),
-            Some(IcebergFacts {
-                table, schema_id, ..
-            }) => {
+            Some(IcebergFacts { table, schema_id, .. }) => {
                 let (all, order) = (Properties(table.properties()), table.default_sort_order());
                 let columns = table.schema(*schema_id).map(|schema| schema.columns());
                 let columns = columns.unwrap_or_default();
@@ -200,10 +191,7 @@ impl WriteSpec {
             .set_key_value_metadata(Some(Vec::new()))
             .set_created_by("lakeport version 1 (build rewrite)".to_owned());
         let spec = columns.and_then(|c| Self::new(properties.clone(), c, parquet.clone()));
-        let mut spec = spec.unwrap_or_else(|_| Self {
-            properties,
-            ..Self::plain(parquet)
-        });
+        let mut spec = spec.unwrap_or_else(|_| Self { properties, ..Self::plain(parquet) });
         // Copies have Delta's types, and no field ids.
         spec.columns.iter_mut().for_each(|c| c.field = None);
         spec

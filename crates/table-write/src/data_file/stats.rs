@@ -44,10 +44,7 @@ impl FileStats {
         });
         let start = |group: &RowGroupMetaData| {
             let first = group.columns().first()?;
-            let offsets = [
-                first.dictionary_page_offset(),
-                Some(first.data_page_offset()),
-            ];
+            let offsets = [first.dictionary_page_offset(), Some(first.data_page_offset())];
             offsets.into_iter().flatten().filter(|at| *at > 0).min()
         };
         let starts: Option<Vec<i64>> = groups.iter().map(start).collect();

@@ -31,11 +31,7 @@ fn delta_table(columns: Value, partitions: &[&str], properties: Value) -> DeltaM
 /// A table with the columns `n`, `text` and `x`.
 fn iceberg(partitions: Value, properties: Value) -> Result<WriteSpec, WriteError> {
     let field = |id, name, kind| json!({ "id": id, "name": name, "type": kind, "required": false });
-    let fields = [
-        field(1, "n", "long"),
-        field(2, "text", "string"),
-        field(3, "x", "double"),
-    ];
+    let fields = [field(1, "n", "long"), field(2, "text", "string"), field(3, "x", "double")];
     let table = json!({
         "format-version": 2, "table-uuid": "9c12d441-03fe-4693-9a96-a0705ddf69c1", "location": "s3://lake/t",
         "last-sequence-number": 0, "last-updated-ms": 1, "last-column-id": 3, "current-schema-id": 0,
@@ -73,20 +69,13 @@ fn read(file: &WrittenFile<Vec<u8>>) -> Vec<i64> {
 #[test]
 fn delta_statistics_are_exact_and_nested() {
     let inner = json!({ "type": "struct", "fields": [{ "name": "x", "type": "double" }] });
-    let columns = json!([
-        ["price", "decimal(20,2)"],
-        ["at", "timestamp"],
-        ["s", inner]
-    ]);
+    let columns = json!([["price", "decimal(20,2)"], ["at", "timestamp"], ["s", inner]]);
     let prices = Decimal128Array::from(vec![Some(-1), Some(12_345_678_901_234_567_891), None]);
     let times = TimestampMicrosecondArray::from(vec![-1, 0, i64::MAX]).with_timezone("+00:00");
     let x: ArrayRef = Arc::new(Float64Array::from(vec![0.5, f64::NAN, 1.5]));
     let field = Arc::new(Field::new("x", x.data_type().clone(), true));
     let rows = batch([
-        (
-            "price",
-            Arc::new(prices.with_precision_and_scale(20, 2).unwrap()),
-        ),
+        ("price", Arc::new(prices.with_precision_and_scale(20, 2).unwrap())),
         ("at", Arc::new(times)),
         ("s", Arc::new(StructArray::from(vec![(field, x)]))),
     ]);
@@ -95,10 +84,7 @@ fn delta_statistics_are_exact_and_nested() {
         r#"{"numRecords":3,"minValues":{"at":"1969-12-31T23:59:59.999999Z","price":-0.01,"s":{"x":0.5}},"#,
         r#""maxValues":{"price":123456789012345678.91},"nullCount":{"at":0,"price":1,"s":{"x":0}},"tightBounds":true}"#
     );
-    assert_eq!(
-        spec.delta_stats(&write(&spec, &rows).unwrap()[0].stats),
-        expected
-    );
+    assert_eq!(spec.delta_stats(&write(&spec, &rows).unwrap()[0].stats), expected);
 }
 
 #[test]
@@ -130,11 +116,8 @@ fn iceberg_metrics_cover_all_row_groups() {
     let spec = iceberg(json!([]), properties).unwrap();
     let texts = StringArray::from(vec![Some("bcd"), Some("abc"), None, None, Some("b")]);
     let zeros = Float64Array::from(vec![Some(0.0), None, None, None, Some(-0.0)]);
-    let rows = batch([
-        ("n", longs([5, 3, 9, 7, 4])),
-        ("text", Arc::new(texts)),
-        ("x", Arc::new(zeros)),
-    ]);
+    let rows =
+        batch([("n", longs([5, 3, 9, 7, 4])), ("text", Arc::new(texts)), ("x", Arc::new(zeros))]);
     let entry = spec.iceberg_entry(String::new(), 1, &write(&spec, &rows).unwrap()[0].stats);
     assert_eq!((entry.n_records, entry.split_offsets.len()), (5, 3));
     let check = |found: &ColumnFacts, counts, lower: &[u8], upper: &[u8]| {
@@ -156,29 +139,17 @@ fn what_a_foreign_footer_leaves_open_stays_open() {
     let rows = batch([("x", Arc::new(Float64Array::from(vec![1.0, 2.0])))]);
     let bytes = Bytes::from(write(&spec, &rows).unwrap().remove(0).sink);
     for (is_deprecated, lower) in [(false, json!({ "x": 1.0 })), (true, json!({}))] {
-        let footer = ParquetMetaDataReader::new()
-            .parse_and_finish(&bytes)
-            .unwrap();
+        let footer = ParquetMetaDataReader::new().parse_and_finish(&bytes).unwrap();
         let foreign = Statistics::double(Some(1.0), Some(2.0), None, None, is_deprecated);
         let mut group = footer.row_group(0).clone();
-        let chunk = group
-            .column(0)
-            .clone()
-            .into_builder()
-            .set_statistics(foreign);
+        let chunk = group.column(0).clone().into_builder().set_statistics(foreign);
         group.columns_mut()[0] = chunk.build().unwrap();
         let stats = FileStats::of(&footer.into_builder().set_row_groups(vec![group]).build());
-        let x = spec
-            .iceberg_entry(String::new(), 1, &stats)
-            .columns
-            .remove(0);
+        let x = spec.iceberg_entry(String::new(), 1, &stats).columns.remove(0);
         assert_eq!((x.n_values, x.n_nulls, x.n_nans), (Some(2), None, None));
         assert_eq!((x.lower_bound, x.upper_bound), (None, None));
         let delta: Value = serde_json::from_str(&spec.delta_stats(&stats)).unwrap();
-        assert_eq!(
-            (&delta["minValues"], &delta["maxValues"]),
-            (&lower, &json!({}))
-        );
+        assert_eq!((&delta["minValues"], &delta["maxValues"]), (&lower, &json!({})));
     }
 }
 
@@ -216,10 +187,7 @@ fn a_shared_copy_survives_an_invalid_property_without_statistics() {
     assert_eq!(spec.properties().len(), 1);
     let files = write(&spec, &batch([("n", longs([1]))])).unwrap();
     let stats: Value = serde_json::from_str(&spec.delta_stats(&files[0].stats)).unwrap();
-    assert_eq!(
-        (&stats["numRecords"], &stats["minValues"]),
-        (&json!(1), &json!({}))
-    );
+    assert_eq!((&stats["numRecords"], &stats["minValues"]), (&json!(1), &json!({})));
 }
 
 #[test]
@@ -234,11 +202,7 @@ fn a_file_is_copied_only_if_it_meets_the_properties() {
         ("write.target-file-size-bytes", "500", false),
     ] {
         let spec = iceberg(json!([]), json!({ name: value })).unwrap();
-        assert_eq!(
-            spec.objection(&zstd, 1_000).is_none(),
-            is_copied,
-            "{name} {value}"
-        );
+        assert_eq!(spec.objection(&zstd, 1_000).is_none(), is_copied, "{name} {value}");
     }
 }
 
@@ -275,11 +239,7 @@ fn delta_partitions_are_in_the_log_and_files_have_the_target_size() {
     let table = delta_table(columns, &["p"], json!({ "delta.targetFileSize": "4kb" }));
     let spec = WriteSpec::delta(&table).unwrap();
     let texts: StringArray = (0..6_000).map(|n| (n > 0).then_some("a/b c")).collect();
-    let files = write(
-        &spec,
-        &batch([("p", Arc::new(texts)), ("n", longs(0..6_000))]),
-    )
-    .unwrap();
+    let files = write(&spec, &batch([("p", Arc::new(texts)), ("n", longs(0..6_000))])).unwrap();
     let (null, rest) = files.split_first().unwrap();
     assert_eq!(null.partition.folder, "p=__HIVE_DEFAULT_PARTITION__/");
     assert_eq!((read(null), &null.partition.values["p"]), (vec![0], &None));
@@ -288,14 +248,6 @@ fn delta_partitions_are_in_the_log_and_files_have_the_target_size() {
     assert_eq!(rest[0].partition.values["p"].as_deref(), Some("a/b c"));
     assert!(rest.iter().flat_map(read).eq(1..6_000));
 
-    let empty = batch([
-        ("p", Arc::new(StringArray::from(vec![""]))),
-        ("n", longs([1])),
-    ]);
-    assert!(
-        write(&spec, &empty)
-            .unwrap_err()
-            .to_string()
-            .contains("'p'")
-    );
+    let empty = batch([("p", Arc::new(StringArray::from(vec![""]))), ("n", longs([1]))]);
+    assert!(write(&spec, &empty).unwrap_err().to_string().contains("'p'"));
 }

@@ -29,9 +29,7 @@ pub(super) fn columns_of(metadata: &TableMetadata) -> Result<(Vec<Field>, i32), 
 }
 
 fn no_ids() -> Error {
-    Error::InvalidLog {
-        what: "the schema has column mapping, and columns without ids".to_owned(),
-    }
+    Error::InvalidLog { what: "the schema has column mapping, and columns without ids".to_owned() }
 }
 
 struct IdAssigner {
@@ -107,10 +105,7 @@ pub(super) fn iceberg_type(field: &Field) -> Option<SimpleType> {
         "timestamp" => SimpleType::TimestampTz,
         "timestamp_ntz" => SimpleType::Timestamp,
         // Spark's default precision and scale.
-        "decimal" => SimpleType::Decimal {
-            precision: 10,
-            scale: 0,
-        },
+        "decimal" => SimpleType::Decimal { precision: 10, scale: 0 },
         _ => match SimpleType::parse(name) {
             decimal @ SimpleType::Decimal { .. } => decimal,
             _ => return None,
@@ -140,11 +135,7 @@ impl Seen {
                 return Err(Error::Unsupported { what });
             }
             self.last_id = self.last_id.max(column.id.unwrap_or_default());
-            self.add(
-                column.children(),
-                &format!("{name}."),
-                &format!("{in_files}."),
-            )?;
+            self.add(column.children(), &format!("{name}."), &format!("{in_files}."))?;
         }
         Ok(())
     }
@@ -243,10 +234,7 @@ mod tests {
     #[test]
     fn field_ids_are_taken_from_the_mapping_or_assigned_in_order() {
         let (plain, last_id) = ids("none", "date").unwrap();
-        assert_eq!(
-            (&*plain.join(" "), last_id),
-            ("m=1 key=3 value=4 element=5 x=6 n=2", 6)
-        );
+        assert_eq!((&*plain.join(" "), last_id), ("m=1 key=3 value=4 element=5 x=6 n=2", 6));
         let (mapped, last_id) = ids("name", "date").unwrap();
         let expected = "col-7=7 key=10 value=11 element=3 col-8=8 col-9=9";
         assert_eq!((&*mapped.join(" "), last_id), (expected, 11));

@@ -45,30 +45,19 @@ fn internal(error: impl std::fmt::Display) -> Error {
 
 fn with_ids(column: &Field, field: &ArrowField) -> FieldRef {
     let inner = column.children().iter().zip(children(field.data_type()));
-    let inner: Fields = inner
-        .map(|(column, field)| with_ids(column, field))
-        .collect();
+    let inner: Fields = inner.map(|(column, field)| with_ids(column, field)).collect();
     let kind = match field.data_type() {
         DataType::Struct(_) => DataType::Struct(inner),
         DataType::List(_) => DataType::List(Arc::clone(&inner[0])),
-        DataType::Map(entry, _) => DataType::Map(
-            Arc::new(ArrowField::new_struct(entry.name(), inner, false)),
-            false,
-        ),
+        DataType::Map(entry, _) => {
+            DataType::Map(Arc::new(ArrowField::new_struct(entry.name(), inner, false)), false)
+        }
         // Parquet stores them alike, and Iceberg has no smaller integers.
         DataType::Int8 | DataType::Int16 => DataType::Int32,
         other => other.clone(),
     };
-    let id = (
-        PARQUET_FIELD_ID_META_KEY.to_owned(),
-        column.id.unwrap_or_default().to_string(),
-    );
-    Arc::new(
-        field
-            .clone()
-            .with_data_type(kind)
-            .with_metadata(HashMap::from([id])),
-    )
+    let id = (PARQUET_FIELD_ID_META_KEY.to_owned(), column.id.unwrap_or_default().to_string());
+    Arc::new(field.clone().with_data_type(kind).with_metadata(HashMap::from([id])))
 }
 
 impl CopyLayout {
@@ -78,9 +67,7 @@ impl CopyLayout {
     /// [`Error::Unsupported`] for a schema that Iceberg can't express.
     pub fn new(metadata: &TableMetadata, spec: &WriteSpec) -> Result<Self, Error> {
         let (columns, _) = columns_of(metadata)?;
-        let fields = columns
-            .iter()
-            .map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));
+        let fields = columns.iter().map(|c| Ok(with_ids(c, &c.to_arrow(LocalTimes::Kept)?)));
         let schema = Schema::new(fields.collect::<Result<Fields, Error>>()?);
         let leaf = |path: &[String]| {
             let (mut level, mut found) = (&columns[..], None);
@@ -91,9 +78,7 @@ impl CopyLayout {
             found?.id.zip(iceberg_type(found?))
         };
         Ok(Self {
-            descriptor: ArrowSchemaConverter::new()
-                .convert(&schema)
-                .map_err(internal)?,
+            descriptor: ArrowSchemaConverter::new().convert(&schema).map_err(internal)?,
             spec: spec.clone().with_field_ids(leaf),
         })
     }
@@ -118,15 +103,7 @@ fn data_file((path, size, metrics): (String, u64, String)) -> Result<NewDataFile
     let metrics: Metrics = serde_json::from_str(&metrics).map_err(internal)?;
     let facts = |ColumnMetrics(id, [size, n_values, n_nulls, n_nans], bounds)| {
         let [lower_bound, upper_bound] = bounds.map(|bound| hex::decode(bound?).ok());
-        ColumnFacts {
-            id,
-            size,
-            n_values,
-            n_nulls,
-            n_nans,
-            lower_bound,
-            upper_bound,
-        }
+        ColumnFacts { id, size, n_values, n_nulls, n_nans, lower_bound, upper_bound }
     };
     Ok(NewDataFile {
         path,
@@ -196,9 +173,6 @@ impl CopiedTable {
         let mut metadata = metadata(&table, location, &list, totals)?;
         // The files have field ids, so they need no name mapping.
         metadata["properties"] = serde_json::json!({});
-        Ok(Self {
-            metadata: metadata.to_string(),
-            manifests,
-        })
+        Ok(Self { metadata: metadata.to_string(), manifests })
     }
 }

@@ -65,10 +65,7 @@ pub(super) fn check_note(file: &FileMetaData) -> Result<(), Error> {
         let id = field_id(field);
         if id.is_some() && id != own.get(at).and_then(|field| field_id(field)) {
             return Err(Error::Unsupported {
-                what: format!(
-                    "column '{}' would be read wrongly: {FOREIGN_IDS}",
-                    field.name()
-                ),
+                what: format!("column '{}' would be read wrongly: {FOREIGN_IDS}", field.name()),
             });
         }
     }
@@ -95,9 +92,7 @@ enum Stored {
 }
 
 fn wrongly_read(column: &Field, why: &str) -> Error {
-    Error::Unsupported {
-        what: format!("column '{}' would be read wrongly: {why}", column.name),
-    }
+    Error::Unsupported { what: format!("column '{}' would be read wrongly: {why}", column.name) }
 }
 
 impl Check {
@@ -117,10 +112,7 @@ impl Check {
             let found = delta.columns[at];
             // Name mappings are case-sensitive.
             if found.is_some_and(|field| delta.fields[field].basis == Basis::Case) {
-                return Err(wrongly_read(
-                    column,
-                    "its name differs in case in some files",
-                ));
+                return Err(wrongly_read(column, "its name differs in case in some files"));
             }
             if found != iceberg.columns[at] {
                 return Err(wrongly_read(column, FOREIGN_IDS));
@@ -142,10 +134,7 @@ impl Check {
         let incompatible = || wrongly_read(column, INCOMPATIBLE);
         match &column.kind {
             Kind::Primitive(_) | Kind::Variant(_) => {
-                let (id, kind) = column
-                    .id
-                    .zip(iceberg_type(column))
-                    .ok_or_else(incompatible)?;
+                let (id, kind) = column.id.zip(iceberg_type(column)).ok_or_else(incompatible)?;
                 let stored = stored(kind, field).map_err(|why| wrongly_read(column, why))?;
                 self.fit.has_vague_times |= stored == Stored::VagueTime;
                 let measured = &mut self.fit.measured;
@@ -186,10 +175,7 @@ impl Check {
 
     /// The fields of a struct inside of a list or a map, which get no metrics.
     fn inner_fields(&mut self, columns: &[Field], group: &Type) -> Result<(), Error> {
-        let mut inner = Self {
-            fit: Fit::default(),
-            ..*self
-        };
+        let mut inner = Self { fit: Fit::default(), ..*self };
         inner.fields(columns, group, &[])?;
         self.fit.has_vague_times |= inner.fit.has_vague_times;
         Ok(())
@@ -230,10 +216,7 @@ fn stored(kind: SimpleType, field: &Type) -> Result<Stored, &'static str> {
     let info = field.get_basic_info();
     let (physical, converted) = (field.get_physical_type(), info.converted_type());
     // Newer logical types have no converted type.
-    let is_number = matches!(
-        info.logical_type_ref(),
-        None | Some(LogicalType::Integer(_))
-    );
+    let is_number = matches!(info.logical_type_ref(), None | Some(LogicalType::Integer(_)));
     let is_int = is_number
         && matches!(
             converted,
@@ -300,16 +283,10 @@ mod tests {
 
     #[test]
     fn two_fields_for_one_column_are_refused() {
-        let column = [Field {
-            id: Some(1),
-            ..Field::primitive("n", "long")
-        }];
+        let column = [Field { id: Some(1), ..Field::primitive("n", "long") }];
         for (mapping, fields) in [
             (ColumnMapping::None, "optional int64 n; optional int64 n;"),
-            (
-                ColumnMapping::Id,
-                "optional int64 a = 1; optional int64 b = 1;",
-            ),
+            (ColumnMapping::Id, "optional int64 a = 1; optional int64 b = 1;"),
         ] {
             let root = parse_message_type(&format!("message m {{ {fields} }}")).unwrap();
             let refused = check(&column, mapping, &root).unwrap_err().to_string();
@@ -319,10 +296,7 @@ mod tests {
 
     #[test]
     fn decimals_in_files() {
-        let price = SimpleType::Decimal {
-            precision: 10,
-            scale: 2,
-        };
+        let price = SimpleType::Decimal { precision: 10, scale: 2 };
         let check = |column: &str, expected: Result<Stored, &str>| {
             let root = parse_message_type(&format!("message m {{ optional {column}; }}")).unwrap();
             match (stored(price, &root.get_fields()[0]), expected) {
@@ -331,10 +305,7 @@ mod tests {
             }
         };
         check("int64 d (DECIMAL(10,2))", Ok(Stored::Same));
-        check(
-            "fixed_len_byte_array(5) d (DECIMAL(10,2))",
-            Ok(Stored::Same),
-        );
+        check("fixed_len_byte_array(5) d (DECIMAL(10,2))", Ok(Stored::Same));
         check("int32 d (DECIMAL(9,2))", Ok(Stored::Narrower));
         check("binary d (DECIMAL(10,2))", Err("Spark"));
         check("int64 d (DECIMAL(12,2))", Err("incompatible Parquet type"));

@@ -26,18 +26,13 @@ pub(super) fn read_footers(
     files: &Files,
     wanted: &[DataFile<'_>],
 ) -> Result<Vec<ParquetMetaData>, Error> {
-    let reads = wanted
-        .iter()
-        .map(|file| files.footer(file.key, file.size, FOOTER_BYTES_MAX));
+    let reads = wanted.iter().map(|file| files.footer(file.key, file.size, FOOTER_BYTES_MAX));
     let footers = files.wait(try_join_all(reads)).map_err(explain_store)?;
     let parse = |(file, footer): (&DataFile<'_>, Option<(Bytes, u64)>)| {
         let footer = footer.filter(|(_, size)| *size == file.size);
         let footer = footer.and_then(|(f, _)| ParquetMetaDataReader::decode_metadata(&f).ok());
         footer.ok_or_else(|| Error::InvalidLog {
-            what: format!(
-                "'{}' is not a readable Parquet file of {} bytes",
-                file.key, file.size
-            ),
+            what: format!("'{}' is not a readable Parquet file of {} bytes", file.key, file.size),
         })
     };
     wanted.iter().zip(footers).map(parse).collect()

@@ -88,10 +88,7 @@ impl ConvertedTable {
     /// [`Error::Unsupported`] for what Iceberg can't say.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         // A table that was made again may have the same version again.
-        Self::with_identity(
-            snapshot,
-            &snapshot.log()?.head().unwrap_or_default().to_string(),
-        )
+        Self::with_identity(snapshot, &snapshot.log()?.head().unwrap_or_default().to_string())
     }
 
     fn with_identity(snapshot: &TableSnapshot, identity: &str) -> Result<Self, Error> {
@@ -103,14 +100,7 @@ impl ConvertedTable {
         let (schema, names) = (schema.to_string(), Value::from(names).to_string());
         let (spec_fields, id) = (partitions.spec_fields().to_string(), &snapshot.metadata.id);
         let mapping = snapshot.schema.mapping;
-        let layout = digest(&[
-            RULES,
-            id,
-            &schema,
-            &names,
-            &spec_fields,
-            &format!("{mapping:?}"),
-        ]);
+        let layout = digest(&[RULES, id, &schema, &names, &spec_fields, &format!("{mapping:?}")]);
         let head = digest(&[id, &snapshot.version.to_string(), identity]);
         let uuid = Uuid::parse_str(id).unwrap_or_else(|_| Uuid::from_u64_pair(number(&layout), 0));
         Ok(Self {
@@ -160,15 +150,8 @@ impl ConvertedTable {
     /// can be generated again later.
     #[must_use]
     pub fn reproducible(self) -> Self {
-        let head = digest(&[
-            &self.layout,
-            &format!("{} {}", self.version, self.timestamp),
-        ]);
-        Self {
-            snapshot_id: (number(&head) >> 1).cast_signed(),
-            head,
-            ..self
-        }
+        let head = digest(&[&self.layout, &format!("{} {}", self.version, self.timestamp)]);
+        Self { snapshot_id: (number(&head) >> 1).cast_signed(), head, ..self }
     }
 
     /// Names what is written down of it, and the folder for that: the same on every node, and never the same for anything
@@ -219,10 +202,7 @@ pub fn write_iceberg_metadata<'a>(
     table: ConvertedTable,
     options: ShowOptions,
 ) -> BoxFuture<'a, Result<ConvertedFiles, Error>> {
-    let (files, snapshot) = (
-        reader.files_in(snapshot.table.clone()),
-        Arc::clone(snapshot),
-    );
+    let (files, snapshot) = (reader.files_in(snapshot.table.clone()), Arc::clone(snapshot));
     let show = move |cancel: &Cancel| {
         write::show(&files.until(cancel), &snapshot, &table, &options, cancel)
     };

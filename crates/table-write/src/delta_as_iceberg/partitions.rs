@@ -22,10 +22,7 @@ impl Partitions {
     /// # Errors
     /// [`Error::Unsupported`] for columns whose values can't be in a partition.
     pub(super) fn of(snapshot: &TableSnapshot, columns: &[Field]) -> Result<Self, Error> {
-        let mut this = Self {
-            fields: Vec::new(),
-            columns: Vec::new(),
-        };
+        let mut this = Self { fields: Vec::new(), columns: Vec::new() };
         for (id, name) in (FIRST_ID..).zip(&snapshot.metadata.partition_columns) {
             let column = columns.iter().find(|column| column.name == *name);
             let Some((column, source_id, kind)) =
@@ -34,11 +31,7 @@ impl Partitions {
                 let what = format!("partition column '{name}' does not exist");
                 return Err(Error::InvalidLog { what });
             };
-            this.fields.push(IdentityField {
-                id,
-                name: name.clone(),
-                kind,
-            });
+            this.fields.push(IdentityField { id, name: name.clone(), kind });
             this.columns.push((source_id, column.physical.clone()));
         }
         match IdentityField::partition_type(&this.fields) {
@@ -141,11 +134,7 @@ mod tests {
     #[test]
     fn values_as_logs_have_them() {
         let check = |kind: &str, text: &str, expected: Option<SingleValue<'_>>| {
-            assert_eq!(
-                value(SimpleType::parse(kind), text),
-                expected,
-                "{kind} {text}"
-            );
+            assert_eq!(value(SimpleType::parse(kind), text), expected, "{kind} {text}");
         };
         check("string", "a b", Some(SingleValue::Text("a b")));
         check("long", "-5", Some(SingleValue::Number(-5)));

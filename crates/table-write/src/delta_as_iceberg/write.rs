@@ -130,19 +130,11 @@ impl Walk<'_> {
             self.kept.insert(hash);
             return Ok(None);
         }
-        Ok(Some(NewFile {
-            partition: self.table.partitions.of_file(row)?,
-            key,
-            uri,
-            size,
-        }))
+        Ok(Some(NewFile { partition: self.table.partitions.of_file(row)?, key, uri, size }))
     }
 
     fn add_new(&mut self, new: &[NewFile]) -> Result<(), Error> {
-        let wanted = new.iter().map(|file| DataFile {
-            key: &file.key,
-            size: file.size,
-        });
+        let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
         let wanted: Vec<DataFile<'_>> = wanted.collect();
         let footers = read_footers(self.files, &wanted)?;
         // Manifests have the bounds of these files, so they take their encryption.
@@ -159,8 +151,7 @@ impl Walk<'_> {
             let measured = fit.measured.into_iter();
             let columns: Vec<_> = measured.map(ColumnSpec::converted).collect();
             let facts = FileStats::of(footer).to_iceberg(file.uri.clone(), file.size, &columns);
-            self.manifests
-                .add(&facts, &file.partition, fit.has_vague_times)?;
+            self.manifests.add(&facts, &file.partition, fit.has_vague_times)?;
         }
         Ok(())
     }

@@ -70,10 +70,7 @@ pub(crate) enum Operation {
 impl Change {
     /// Only adds files.
     pub(crate) fn adding(added: Vec<AddFile>) -> Self {
-        Self {
-            added,
-            ..Self::default()
-        }
+        Self { added, ..Self::default() }
     }
 }
 
@@ -104,10 +101,7 @@ pub(super) fn entry(
             line("protocol", protocol);
             line("metaData", metadata);
         }
-        Operation::Write {
-            metadata: Some(metadata),
-            ..
-        } => line("metaData", metadata),
+        Operation::Write { metadata: Some(metadata), .. } => line("metaData", metadata),
         _ => {}
     }
     let is_data_change = !matches!(operation, Operation::Optimize { .. });
@@ -229,10 +223,7 @@ pub(super) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String
         None => path.to_owned(),
         Some(vector) => {
             let offset = vector.offset.unwrap_or_default();
-            format!(
-                "{path}\n{}{}@{offset}",
-                vector.storage_type, vector.path_or_inline
-            )
+            format!("{path}\n{}{}@{offset}", vector.storage_type, vector.path_or_inline)
         }
     }
 }

@@ -74,13 +74,7 @@ impl<'a> Committer<'a> {
         reader: &'a Arc<TableReader>,
         base: &'a TableSnapshot,
     ) -> Self {
-        Self {
-            store,
-            reader,
-            base,
-            own_until: base.version,
-            source: SourceEncryption::default(),
-        }
+        Self { store, reader, base, own_until: base.version, source: SourceEncryption::default() }
     }
 
     /// Writes version 0 of a table.
@@ -105,10 +99,7 @@ impl<'a> Committer<'a> {
         operation: &Operation,
         changes: Vec<Change>,
     ) -> Result<Committed, CommitError> {
-        let mut done = Committed {
-            applied: changes,
-            ..Committed::default()
-        };
+        let mut done = Committed { applied: changes, ..Committed::default() };
         let result = self.commit_with_retries(operation, &mut done).await;
         let table = &self.base.table;
         delete_added(self.store, table, &done.conflicting).await;
@@ -138,13 +129,7 @@ impl<'a> Committer<'a> {
                 return Err(CommitError::Conflict(what.to_owned()));
             }
             let is_alone = latest.version == self.own_until;
-            if matches!(
-                operation,
-                Operation::Write {
-                    is_overwrite: true,
-                    ..
-                }
-            ) {
+            if matches!(operation, Operation::Write { is_overwrite: true, .. }) {
                 done.applied.retain(|change| change.removed.is_empty());
                 done.applied.extend(self.remove_all(&latest).await?);
             } else if !is_alone {
@@ -178,10 +163,7 @@ impl<'a> Committer<'a> {
         while let Some(batch) = files.next().await {
             for row in batch?.rows() {
                 let partition = row.partition_values().map(owned).collect();
-                partitions
-                    .entry(partition)
-                    .or_default()
-                    .push(OldFile::of(&row));
+                partitions.entry(partition).or_default().push(OldFile::of(&row));
                 n_files += 1;
             }
             if n_files > OVERWRITE_FILES_MAX {
@@ -220,8 +202,7 @@ impl<'a> Committer<'a> {
             let mut removed = change.removed.iter();
             removed.any(|file| missing.contains(&file.identity()))
         };
-        done.conflicting
-            .extend(done.applied.extract_if(.., conflicts));
+        done.conflicting.extend(done.applied.extract_if(.., conflicts));
         Ok(())
     }
 }
@@ -256,10 +237,7 @@ async fn write_version(
         let Err(error) = written.await else {
             return Ok(true);
         };
-        match (
-            store.read_all(bucket, &key, entry.len() as u64).await,
-            error,
-        ) {
+        match (store.read_all(bucket, &key, entry.len() as u64).await, error) {
             (Ok(stored), _) => return Ok(stored == entry),
             (Err(StoreError::TooLarge { .. }), _) => return Ok(false),
             // S3 may reject both of two simultaneous conditional writes.

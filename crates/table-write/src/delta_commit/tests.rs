@@ -21,16 +21,8 @@ fn added(path: &str) -> AddFile {
 }
 
 fn replacing(old: &str, new: &str) -> Change {
-    let old = OldFile {
-        path: old.to_owned(),
-        size: 7,
-        ..OldFile::default()
-    };
-    Change {
-        partition: partition(),
-        removed: vec![old],
-        added: vec![added(new)],
-    }
+    let old = OldFile { path: old.to_owned(), size: 7, ..OldFile::default() };
+    Change { partition: partition(), removed: vec![old], added: vec![added(new)] }
 }
 
 fn lines(entry: &[u8]) -> Vec<Value> {
@@ -50,11 +42,7 @@ impl Lake {
         let handle = tokio::runtime::Handle::current();
         let reader = TableReader::new(store.clone(), Settings::default(), handle).unwrap();
         let table = TableRef::new("lake", "t");
-        Self {
-            store,
-            reader,
-            table,
-        }
+        Self { store, reader, table }
     }
 
     /// Creates a table that is partitioned by `p` and has the files `a` and `b`.
@@ -76,8 +64,7 @@ impl Lake {
     }
 
     fn put(&self, path: &str, text: &'static str) {
-        self.store
-            .put("lake", &self.table.key(path), text, TimestampMs(1));
+        self.store.put("lake", &self.table.key(path), text, TimestampMs(1));
     }
 
     fn get(&self, path: &str) -> Option<Bytes> {
@@ -119,10 +106,7 @@ async fn an_append_names_its_partitions() {
     let base = lake.create("first").await;
     let mut committer = Committer::new(&*lake.store, &lake.reader, &base);
     let changes = vec![Change::adding(vec![added("c")])];
-    let append = Operation::Write {
-        is_overwrite: false,
-        metadata: None,
-    };
+    let append = Operation::Write { is_overwrite: false, metadata: None };
     committer.commit(&append, changes).await.unwrap();
     let lines = lines(&lake.get(&entry_path(1)).unwrap());
     let info = &lines[0]["commitInfo"];
@@ -137,10 +121,7 @@ async fn an_append_names_its_partitions() {
 async fn a_later_commit_does_not_bring_back_deleted_rows() {
     let lake = Lake::new();
     let base = lake.create("first").await;
-    lake.put(
-        &entry_path(1),
-        r#"{"remove":{"path":"b","dataChange":true}}"#,
-    );
+    lake.put(&entry_path(1), r#"{"remove":{"path":"b","dataChange":true}}"#);
     lake.put("new-b", "rows");
     let mut committer = Committer::new(&*lake.store, &lake.reader, &base);
     let first = committer.commit(&OPTIMIZE, vec![replacing("a", "new-a")]);

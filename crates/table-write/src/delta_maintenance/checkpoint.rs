@@ -67,13 +67,8 @@ impl DeltaMaintenance {
             });
             let key = self.table.key(HINT);
             let hint = Payload::from(hint.to_string()).derived_from(source);
-            self.store
-                .write(bucket, &key, hint, WriteMode::Overwrite)
-                .await?;
+            self.store.write(bucket, &key, hint, WriteMode::Overwrite).await?;
         }
-        Ok(Checkpointed {
-            version,
-            written: Some((made.n_files.unsigned_abs(), made.size)),
-        })
+        Ok(Checkpointed { version, written: Some((made.n_files.unsigned_abs(), made.size)) })
     }
 }

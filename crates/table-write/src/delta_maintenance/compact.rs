@@ -67,12 +67,7 @@ impl DeltaMaintenance {
                 break true;
             }
         };
-        Ok(CompactionPlan {
-            groups: planner.groups(),
-            snapshot,
-            target_bytes,
-            is_partial,
-        })
+        Ok(CompactionPlan { groups: planner.groups(), snapshot, target_bytes, is_partial })
     }
 
     /// Does what was planned. The table has the same rows after each entry, and the files that were done
@@ -165,21 +160,10 @@ impl DeltaMaintenance {
             let path = path_beside(&group, &format!("part-00000-{id}.parquet"));
             let content = Content::of_local(local);
             let files = [(content, self.table.resolve(&path)?)];
-            self.store
-                .upload(&self.table.bucket, &files, &source, &|_| ())
-                .await?;
-            added.push(AddFile {
-                path,
-                size,
-                partition_values: group.partition.clone(),
-                stats,
-            });
+            self.store.upload(&self.table.bucket, &files, &source, &|_| ()).await?;
+            added.push(AddFile { path, size, partition_values: group.partition.clone(), stats });
         }
-        let change = Change {
-            partition: group.partition,
-            removed: group.files,
-            added,
-        };
+        let change = Change { partition: group.partition, removed: group.files, added };
         Ok((change, outcome.skipped))
     }
 }
@@ -231,15 +215,8 @@ mod tests {
     use crate::delta_commit::{OldFile, Partition};
 
     fn group(path: &str, size: u64) -> Group {
-        let file = OldFile {
-            path: path.to_owned(),
-            size,
-            ..OldFile::default()
-        };
-        Group {
-            partition: Partition::new(),
-            files: vec![file],
-        }
+        let file = OldFile { path: path.to_owned(), size, ..OldFile::default() };
+        Group { partition: Partition::new(), files: vec![file] }
     }
 
     #[test]

@@ -54,10 +54,7 @@ impl MaintenanceError {
     }
 
     pub(crate) fn local(path: &Path, source: impl Into<io::Error>) -> Self {
-        Self::Local {
-            path: path.display().to_string(),
-            source: source.into(),
-        }
+        Self::Local { path: path.display().to_string(), source: source.into() }
     }
 }
 
@@ -73,10 +70,7 @@ impl From<CommitError> for MaintenanceError {
             CommitError::Table(error) => Self::Table(error),
             CommitError::Conflict(what) => Self::Overtaken { what },
             CommitError::Unsupported(what) => Self::refused(what),
-            CommitError::Unknown { version, cause } => Self::Unknown {
-                version,
-                what: cause,
-            },
+            CommitError::Unknown { version, cause } => Self::Unknown { version, what: cause },
         }
     }
 }

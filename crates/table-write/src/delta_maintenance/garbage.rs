@@ -137,10 +137,7 @@ impl DeltaMaintenance {
         let mut survey = Survey {
             prefix: self.table.key(""),
             partitions: partition_folders(&snapshot),
-            uniform: snapshot
-                .property(UNIFORM)
-                .unwrap_or_default()
-                .to_lowercase(),
+            uniform: snapshot.property(UNIFORM).unwrap_or_default().to_lowercase(),
             cutoff_ms,
             uncommitted_ms,
             needed,
@@ -303,10 +300,7 @@ impl Survey {
         let is_old = modified_ms < self.cutoff_ms;
         if is_old && is_data(name) && !is_hidden(name, &self.partitions) {
             let found = Found {
-                file: GarbageFile {
-                    key: object.key.clone(),
-                    size: object.size,
-                },
+                file: GarbageFile { key: object.key.clone(), size: object.size },
                 is_uncommitted: modified_ms >= self.uncommitted_ms
                     && !self.needed.is_gone(&object.key),
             };
@@ -326,11 +320,7 @@ impl Survey {
             )));
         }
         if let Some(kind) = self.cohabitant {
-            let article = if kind == TableKind::Iceberg {
-                "an"
-            } else {
-                "a"
-            };
+            let article = if kind == TableKind::Iceberg { "an" } else { "a" };
             return Err(MaintenanceError::refused(format!(
                 "{article} {} table is stored in the same folder, and needs files that the Delta log does not list: delete \
                  its metadata if it is no longer used",

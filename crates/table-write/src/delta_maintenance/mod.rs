@@ -68,10 +68,7 @@ impl DeltaMaintenance {
         scratch: PathBuf,
         handle: Handle,
     ) -> io::Result<Self> {
-        let settings = Settings {
-            threads: THREADS,
-            ..Settings::default()
-        };
+        let settings = Settings { threads: THREADS, ..Settings::default() };
         Ok(Self {
             reader: TableReader::new(Arc::clone(&store), settings, handle)?,
             store,

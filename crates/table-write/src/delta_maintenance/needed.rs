@@ -57,8 +57,7 @@ impl Needed {
 
     /// Adds one that the table had and that nobody reads any more. What lies elsewhere is none of its files now.
     fn add_gone(&mut self, table: &TableRef, path: &str, vector: Option<DeletionVector<'_>>) {
-        self.gone
-            .extend(ids(table, path, vector).into_iter().flatten());
+        self.gone.extend(ids(table, path, vector).into_iter().flatten());
     }
 
     /// Some writers don't escape paths as the protocol has it, and then the path is the key itself.

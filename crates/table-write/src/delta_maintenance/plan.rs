@@ -90,10 +90,7 @@ impl Group {
 
 impl Planner {
     pub(super) fn new(target_bytes: u64) -> Self {
-        Self {
-            target_bytes,
-            ..Self::default()
-        }
+        Self { target_bytes, ..Self::default() }
     }
 
     /// Looks at a live file.
@@ -113,10 +110,7 @@ impl Planner {
         let target_bytes = self.target_bytes;
         let groups = self.partitions.into_iter().flat_map(|(partition, files)| {
             let groups = pack(files, target_bytes).into_iter();
-            groups.map(move |files| Group {
-                partition: partition.clone(),
-                files,
-            })
+            groups.map(move |files| Group { partition: partition.clone(), files })
         });
         groups.collect()
     }
@@ -153,22 +147,11 @@ mod tests {
     #[test]
     fn a_file_is_not_rewritten_for_much_smaller_ones() {
         let kept = |mib: &[u64]| {
-            let file = |mib: &u64| OldFile {
-                size: mib << 20,
-                ..OldFile::default()
-            };
-            let mut group = Group {
-                partition: Partition::new(),
-                files: mib.iter().map(file).collect(),
-            };
+            let file = |mib: &u64| OldFile { size: mib << 20, ..OldFile::default() };
+            let mut group =
+                Group { partition: Partition::new(), files: mib.iter().map(file).collect() };
             let is_kept = group.skip_dominant_files();
-            is_kept.then(|| {
-                group
-                    .files
-                    .iter()
-                    .map(|file| file.size >> 20)
-                    .collect::<Vec<_>>()
-            })
+            is_kept.then(|| group.files.iter().map(|file| file.size >> 20).collect::<Vec<_>>())
         };
         assert_eq!(kept(&[100, 1]), None);
         assert_eq!(kept(&[100, 20, 1, 2]), Some(vec![1, 2]));

@@ -101,26 +101,10 @@ mod tests {
             assert_eq!(first_unknown(&names, known), expected, "{names:?}");
         };
         check(&[], &[&COMMON_FEATURES, &KEPT], None);
-        check(
-            &["appendOnly", "identityColumns"],
-            &[&COMMON_FEATURES, &KEPT],
-            None,
-        );
-        check(
-            &["appendOnly", "rowTracking"],
-            &[&COMMON_FEATURES, &KEPT],
-            Some("rowTracking"),
-        );
-        check(
-            &["rowTracking"],
-            &[&COMMON_FEATURES, &KEPT, &WITHOUT_FILES],
-            None,
-        );
+        check(&["appendOnly", "identityColumns"], &[&COMMON_FEATURES, &KEPT], None);
+        check(&["appendOnly", "rowTracking"], &[&COMMON_FEATURES, &KEPT], Some("rowTracking"));
+        check(&["rowTracking"], &[&COMMON_FEATURES, &KEPT, &WITHOUT_FILES], None);
         let all = [&KEPT[..], &WITHOUT_FILES[..]];
-        check(
-            &["clustering", "fromTheFuture"],
-            &all,
-            Some("fromTheFuture"),
-        );
+        check(&["clustering", "fromTheFuture"], &all, Some("fromTheFuture"));
     }
 }

@@ -141,10 +141,7 @@ impl Rewrite {
 }
 
 fn fault(old: &OldFile, what: String) -> MaintenanceError {
-    MaintenanceError::File {
-        path: old.path.clone(),
-        what,
-    }
+    MaintenanceError::File { path: old.path.clone(), what }
 }
 
 /// A file that the table needs and that is not there is the fault of the table.

@@ -94,10 +94,8 @@ impl DeltaMaintenance {
     /// Only that the record can't be written. Other failures are in the result.
     pub async fn run_scheduled(mut self) -> Result<ScheduledRun, StoreError> {
         self.files_at_once = 1;
-        let mut run = ScheduledRun {
-            started_ms: now_ms().unsigned_abs(),
-            ..ScheduledRun::default()
-        };
+        let mut run =
+            ScheduledRun { started_ms: now_ms().unsigned_abs(), ..ScheduledRun::default() };
         let source = match self.reader.open(&self.table, At::Latest).await {
             Ok(snapshot) => of_last_commit(&*self.store, &snapshot).await?,
             // The steps below report it.
@@ -137,9 +135,7 @@ impl DeltaMaintenance {
         run.added_files = done.n_added;
         run.warning = done.skipped.first().map(|file| {
             let (n, path, reason) = (done.skipped.len(), &file.path, &file.reason);
-            shortened(&format!(
-                "{n} files were not compacted, such as '{path}': {reason}"
-            ))
+            shortened(&format!("{n} files were not compacted, such as '{path}': {reason}"))
         });
         // Files that others committed in between were not in the plan.
         let version = done.version.unwrap_or(planned);
@@ -170,10 +166,7 @@ mod tests {
     fn the_stored_record_is_read() {
         let stored = include_str!("../../tests/golden/scheduled-run.json").trim_end();
         let run: ScheduledRun = serde_json::from_str(stored).unwrap();
-        assert_eq!(
-            (run.removed_files, run.checkpoint, run.complete),
-            (12, Some(13), true)
-        );
+        assert_eq!((run.removed_files, run.checkpoint, run.complete), (12, Some(13), true));
         assert_eq!(serde_json::to_string(&run).unwrap(), stored);
     }
 
@@ -181,16 +174,6 @@ mod tests {
     fn sizes() {
         let sizes = ["104857600", "100mb", "100M", "1", "9999g", "large"].map(parse_size);
         let hundred = Some(100 << 20);
-        assert_eq!(
-            sizes,
-            [
-                hundred,
-                hundred,
-                hundred,
-                Some(1 << 20),
-                Some(4 << 30),
-                None
-            ]
-        );
+        assert_eq!(sizes, [hundred, hundred, hundred, Some(1 << 20), Some(4 << 30), None]);
     }
 }

@@ -58,9 +58,8 @@ pub async fn current_manifests(
     let bytes = io.read(path).await?;
     let read = tokio::task::spawn_blocking(move || read_listed_manifests(&*bytes, MANIFESTS_MAX));
     let read = read.await.map_err(|error| FileError::Read(error.into()));
-    let mut list = read.flatten().map_err(|error| FileError::Invalid {
-        what: format!("{path}: {error}"),
-    })?;
+    let mut list =
+        read.flatten().map_err(|error| FileError::Invalid { what: format!("{path}: {error}") })?;
     list.retain(|listed| !listed.manifest.is_empty());
     Ok(list)
 }

@@ -40,11 +40,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(inputs: &'a Inputs<'a>, rows: Sender<Rows>) -> Self {
-        Self {
-            inputs,
-            rows,
-            room: Arc::new(Semaphore::new(WAITING_KB_MAX as usize)),
-        }
+        Self { inputs, rows, room: Arc::new(Semaphore::new(WAITING_KB_MAX as usize)) }
     }
 
     /// Reads one file after the other, without the rows that are deleted. Nothing is read of a single file that has

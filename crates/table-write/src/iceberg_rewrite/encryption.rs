@@ -29,9 +29,7 @@ fn sources<'a>(survey: &'a Survey, wanted: &[usize]) -> (BTreeSet<Box<str>>, Vec
         manifests.insert(&*file.manifest);
         // A file whose deletes can't be determined is not rewritten.
         if let Ok(deletes) = survey.deletes.of(&target_of(file)) {
-            let all = (deletes.vector.iter())
-                .chain(&deletes.positions)
-                .chain(&deletes.equalities);
+            let all = (deletes.vector.iter()).chain(&deletes.positions).chain(&deletes.equalities);
             inputs.extend(all.map(|delete| delete.uri.clone()));
         }
     }

@@ -16,10 +16,7 @@ impl From<Error> for Fault {
 impl Fault {
     /// Of reading a file.
     pub(super) fn of(at: usize, error: Error) -> Self {
-        Self {
-            at: is_about_files(&error).then_some(at),
-            error,
-        }
+        Self { at: is_about_files(&error).then_some(at), error }
     }
 }
 

@@ -95,10 +95,7 @@ pub(super) fn rewrite(
             break;
         }
     }
-    Ok(Rewritten {
-        left,
-        ..Rewritten::default()
-    })
+    Ok(Rewritten { left, ..Rewritten::default() })
 }
 
 /// Writes what is left of files, while the next rows are read.

@@ -74,16 +74,8 @@ pub(super) fn identify(
             || (mapping.is_none() && !has_field_ids(fields)),
         by_name: HashSet::new(),
     };
-    let top = Level {
-        parent: None,
-        path: "",
-        mapping,
-        is_dropped: false,
-    };
-    Ok(Identified {
-        fields: identifier.fields(fields, top)?,
-        by_name: identifier.by_name,
-    })
+    let top = Level { parent: None, path: "", mapping, is_dropped: false };
+    Ok(Identified { fields: identifier.fields(fields, top)?, by_name: identifier.by_name })
 }
 
 impl Identifier<'_> {
@@ -149,10 +141,7 @@ impl Identifier<'_> {
                 problem()
             ));
         };
-        let may_be_reused = self.unknown
-            == UnknownColumns::Ignored {
-                has_all_schemas: false,
-            };
+        let may_be_reused = self.unknown == UnknownColumns::Ignored { has_all_schemas: false };
         // Engines disagree on whether such a column is the table's.
         let needs_request = match matched.basis {
             Basis::Case => self.mode == RewriteMode::Compact,
@@ -191,10 +180,8 @@ impl Identifier<'_> {
             (DataType::Struct(fields), _) => DataType::Struct(self.fields(fields, level)?),
             (DataType::List(_), [element]) => DataType::List(Arc::clone(element)),
             (DataType::Map(entries, is_sorted), [_, _]) => {
-                let entries = entries
-                    .as_ref()
-                    .clone()
-                    .with_data_type(DataType::Struct(elements.clone()));
+                let entries =
+                    entries.as_ref().clone().with_data_type(DataType::Struct(elements.clone()));
                 DataType::Map(Arc::new(entries), *is_sorted)
             }
             _ => kind.clone(),
@@ -202,11 +189,7 @@ impl Identifier<'_> {
     }
 
     fn element(&mut self, element: Element<'_, '_>, level: Level<'_>) -> Result<FieldRef, Error> {
-        let Element {
-            role,
-            field,
-            mapping,
-        } = element;
+        let Element { role, field, mapping } = element;
         let column = self.columns.children(level.parent).find(|c| c.name == role);
         let Some(id) = column.and_then(|column| column.id) else {
             return Ok(Arc::clone(field));
@@ -255,9 +238,7 @@ mod tests {
     use serde_json::json;
 
     const COMPACT: (RewriteMode, UnknownColumns) = (RewriteMode::Compact, UnknownColumns::Refused);
-    const ALL: RewriteMode = RewriteMode::All {
-        truncates_timestamps: true,
-    };
+    const ALL: RewriteMode = RewriteMode::All { truncates_timestamps: true };
 
     /// The ids that the fields of a file get in a table with the columns `a` and `b`, whose mapping lists only `a`.
     fn ids(
@@ -274,9 +255,7 @@ mod tests {
         let columns = TableColumns::new(&table, table.current_schema());
         let mapping = NameMapping::of_entries([("a", Some(1), NameMapping::default())].into_iter());
         let fields = file.iter().map(|(name, id)| {
-            id.iter()
-                .copied()
-                .fold(Field::new(*name, DataType::Int64, true), with_id)
+            id.iter().copied().fold(Field::new(*name, DataType::Int64, true), with_id)
         });
         let found = identify(&fields.collect(), &columns, Some(&mapping), policy)
             .map_err(|e| e.to_string())?;
@@ -291,10 +270,7 @@ mod tests {
     fn only_a_full_rewrite_keeps_a_field_that_the_mapping_lacks() {
         let file = [("a", None), ("b", None)];
         assert_eq!(ids(&file, sharing(true)), Ok(vec![Some(1), None]));
-        assert_eq!(
-            ids(&file, (ALL, UnknownColumns::Refused)),
-            Ok(vec![Some(1), Some(2)])
-        );
+        assert_eq!(ids(&file, (ALL, UnknownColumns::Refused)), Ok(vec![Some(1), Some(2)]));
         assert!(ids(&file, COMPACT).unwrap_err().contains("field-id 2"));
     }
 
@@ -308,10 +284,6 @@ mod tests {
     #[test]
     fn a_mapped_name_in_another_case_needs_no_schema_history() {
         assert_eq!(ids(&[("A", None)], sharing(false)), Ok(vec![Some(1)]));
-        assert!(
-            ids(&[("A", None)], COMPACT)
-                .unwrap_err()
-                .contains("field-id 1")
-        );
+        assert!(ids(&[("A", None)], COMPACT).unwrap_err().contains("field-id 1"));
     }
 }

@@ -10,9 +10,8 @@ impl Survey {
     pub fn idle_deletes(&self, gone: &HashSet<&str>, is_alone: bool) -> HashSet<&str> {
         let by_path = self.deletes.by_path.iter();
         let by_path = by_path.filter(|(path, _)| gone.contains(&***path));
-        let mut idle: HashSet<&str> = by_path
-            .flat_map(|(_, deletes)| deletes.iter().map(|d| &*d.uri))
-            .collect();
+        let mut idle: HashSet<&str> =
+            by_path.flat_map(|(_, deletes)| deletes.iter().map(|d| &*d.uri)).collect();
         if !is_alone {
             return idle;
         }
@@ -26,10 +25,7 @@ impl Survey {
             let left = oldest.partitions.get(scope).copied().unwrap_or(i64::MAX);
             // Positions are deleted of files of the same age too, values only of older ones.
             let positions = group.positions.iter().filter(|d| d.sequence_number < left);
-            let equalities = group
-                .equalities
-                .iter()
-                .filter(|d| d.sequence_number <= left);
+            let equalities = group.equalities.iter().filter(|d| d.sequence_number <= left);
             idle.extend(positions.chain(equalities).map(|d| &*d.uri));
         }
         let left = oldest.all.unwrap_or(i64::MAX);

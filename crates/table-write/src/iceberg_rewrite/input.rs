@@ -45,10 +45,7 @@ const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
 const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
 
 /// For reading a footer alone.
-pub(super) const FOOTER: Windows = Windows {
-    bytes: 64 * 1024,
-    number: 1,
-};
+pub(super) const FOOTER: Windows = Windows { bytes: 64 * 1024, number: 1 };
 
 /// Opens the data files of a survey, to read them as the table is now.
 pub(super) struct Inputs<'a> {
@@ -100,18 +97,14 @@ impl<'a> Inputs<'a> {
     ) -> Result<Self, Error> {
         let target = Target::of_columns(schema, ids)?;
         Ok(Self {
-            unknown: UnknownColumns::Ignored {
-                has_all_schemas: survey.table.has_all_schemas(),
-            },
+            unknown: UnknownColumns::Ignored { has_all_schemas: survey.table.has_all_schemas() },
             ..Self::with_target(files, survey, schema, target)
         })
     }
 
     fn with_target(files: &'a Files, survey: &'a Survey, schema: &Schema, target: Target) -> Self {
         let columns = schema.columns();
-        let defaults = columns
-            .iter()
-            .filter_map(|c| Some((c.id, c.initial_default?.clone())));
+        let defaults = columns.iter().filter_map(|c| Some((c.id, c.initial_default?.clone())));
         Self {
             files,
             survey,
@@ -130,20 +123,12 @@ impl<'a> Inputs<'a> {
     pub(super) fn open(&self, at: usize) -> Result<Input<'_>, Error> {
         let file = &self.survey.files[at];
         let windows = match file.size <= WHOLE_BYTES {
-            true => Windows {
-                bytes: file.size,
-                number: 1,
-            },
+            true => Windows { bytes: file.size, number: 1 },
             false => Windows::default(),
         };
         let parquet = self.files.parquet_in(&file.uri, file.size, windows)?;
         let metadata = self.with_exact_int96(&parquet, read_footer(&parquet)?)?;
-        Ok(Input {
-            projection: self.project(file, &metadata)?,
-            metadata,
-            parquet,
-            file,
-        })
+        Ok(Input { projection: self.project(file, &metadata)?, metadata, parquet, file })
     }
 
     /// Reads a file's footer to see whether it needs a rewrite: see [`Projection::is_outdated`].
@@ -163,12 +148,7 @@ impl<'a> Inputs<'a> {
 
     fn identify(&self, metadata: &ArrowReaderMetadata) -> Result<Identified, Error> {
         let (mapping, mode) = (self.survey.mapping.as_ref(), self.survey.mode);
-        identify(
-            metadata.schema().fields(),
-            &self.columns,
-            mapping,
-            (mode, self.unknown),
-        )
+        identify(metadata.schema().fields(), &self.columns, mapping, (mode, self.unknown))
     }
 
     pub(super) fn project(
@@ -221,10 +201,7 @@ impl<'a> Inputs<'a> {
         let mapping = found.mapping().without(&is_partition);
         let values = compared.iter();
         let values = values.filter_map(|id| Some((*id, self.value_of_all(&lacking, *id)?)));
-        let told = Told {
-            mapping: Some(&mapping),
-            values: values.collect(),
-        };
+        let told = Told { mapping: Some(&mapping), values: values.collect() };
         keys.find_in(self.files, target, compared, &self.survey.columns, &told)
     }
 
@@ -246,9 +223,8 @@ impl<'a> Inputs<'a> {
         let specs = self.survey.table.partition_specs();
         let spec = specs.iter().find(|spec| spec.id() == file.spec_id);
         let partition = spec.and_then(|spec| identities(spec, &file.partition));
-        let unknown = || Error::Unsupported {
-            what: "a file has an unknown partition spec".to_owned(),
-        };
+        let unknown =
+            || Error::Unsupported { what: "a file has an unknown partition spec".to_owned() };
         Ok(Lacking {
             partition: partition.ok_or_else(unknown)?,
             defaults: &self.defaults,
@@ -264,9 +240,7 @@ fn check_comparable(
     compared: &BTreeSet<i32>,
 ) -> Result<(), Error> {
     let mut leaves = metadata.parquet_schema().columns().iter();
-    let keys = compared
-        .iter()
-        .filter_map(|id| find_field(&found.fields, *id));
+    let keys = compared.iter().filter_map(|id| find_field(&found.fields, *id));
     let mut keys = keys.map(|(_, field)| field);
     match keys.find(|field| matches!(field.data_type(), DataType::Timestamp(_, None))) {
         Some(key) if leaves.any(|leaf| is_int96(leaf)) => unsupported(format!(
@@ -296,9 +270,7 @@ impl<'a> Input<'a> {
     fn for_rows(&self) -> ParquetFile {
         match self.file.size <= WHOLE_BYTES {
             true => self.parquet.clone(),
-            false => self
-                .parquet
-                .with_windows(file_windows(self.file.size, &self.metadata)),
+            false => self.parquet.with_windows(file_windows(self.file.size, &self.metadata)),
         }
     }
 
@@ -312,10 +284,7 @@ impl<'a> Input<'a> {
         );
         let builder =
             ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
-        let batches = builder
-            .with_projection(mask)
-            .with_batch_size(n_rows)
-            .build();
+        let batches = builder.with_projection(mask).with_batch_size(n_rows).build();
         Ok(InputRows {
             file: self.file,
             batches: batches.map_err(|error| parquet.explain(&error))?,
@@ -342,10 +311,7 @@ pub(super) fn batch_rows(metadata: &ArrowReaderMetadata) -> usize {
 /// A small file is read whole. In a larger one a reader goes through all columns side by side, each in pieces of its own.
 pub(super) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows {
     if size <= WHOLE_BYTES {
-        return Windows {
-            bytes: size,
-            number: 1,
-        };
+        return Windows { bytes: size, number: 1 };
     }
     let n_columns = metadata.parquet_schema().num_columns();
     Windows {
@@ -410,10 +376,7 @@ fn or_inherited(
 ) -> Result<ArrayRef, ArrowError> {
     let misplaced = || ArrowError::SchemaError("a row id is not a number".to_owned());
     let own = own.as_primitive_opt::<Int64Type>().ok_or_else(misplaced)?;
-    let values = own
-        .iter()
-        .zip(0..)
-        .map(|(own, at)| own.or_else(|| inherited(at)));
+    let values = own.iter().zip(0..).map(|(own, at)| own.or_else(|| inherited(at)));
     Ok(Arc::new(values.collect::<Int64Array>()))
 }
 

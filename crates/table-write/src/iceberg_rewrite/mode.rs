@@ -15,12 +15,7 @@ pub enum RewriteMode {
 
 impl RewriteMode {
     pub(super) fn truncates_timestamps(self) -> bool {
-        matches!(
-            self,
-            Self::All {
-                truncates_timestamps: true
-            }
-        )
+        matches!(self, Self::All { truncates_timestamps: true })
     }
 }
 

@@ -39,11 +39,7 @@ impl Layout {
         let mut specs = table.partition_specs().iter();
         let fields = specs.find(|fields| fields.id() == file.spec_id);
         let partition = fields.and_then(|f| partition_folder(f, &spec.columns, &file.partition));
-        Ok(Self {
-            sort: sort.transpose()?,
-            partition: partition.unwrap_or_default(),
-            spec,
-        })
+        Ok(Self { sort: sort.transpose()?, partition: partition.unwrap_or_default(), spec })
     }
 }
 

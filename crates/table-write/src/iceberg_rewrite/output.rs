@@ -81,10 +81,7 @@ impl Upload {
             let (pieces, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
             let (store, uri) = (Arc::clone(&self.store), self.uri.clone());
             let write = async move { store.write(&uri, Payload::stream(body(receiver))).await };
-            Running {
-                pieces,
-                done: self.files.handle.spawn(write),
-            }
+            Running { pieces, done: self.files.handle.spawn(write) }
         });
         let cancel = &self.files.cancel;
         let sent = self.files.handle.block_on(async {
@@ -147,7 +144,5 @@ fn body(pieces: mpsc::Receiver<Piece>) -> Body {
 }
 
 fn given_up() -> StoreError {
-    StoreError::Unavailable {
-        what: "the work was cancelled".to_owned(),
-    }
+    StoreError::Unavailable { what: "the work was cancelled".to_owned() }
 }

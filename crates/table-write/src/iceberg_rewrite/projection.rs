@@ -80,12 +80,7 @@ impl Projection {
         lacking: &Lacking<'_>,
         mode: RewriteMode,
     ) -> Result<Self, Error> {
-        let mut planner = Planner {
-            lacking,
-            by_name: &file.by_name,
-            mode,
-            is_outdated: false,
-        };
+        let mut planner = Planner { lacking, by_name: &file.by_name, mode, is_outdated: false };
         let mut parts = planner.parts(target.fields(), &file.fields)?;
         let position = |part: &Part| match part.origin {
             Origin::File(at, _) => Some(at),
@@ -99,11 +94,7 @@ impl Projection {
                 *at = roots.partition_point(|root| *root < *at);
             }
         }
-        Ok(Self {
-            parts,
-            roots,
-            is_outdated: planner.is_outdated,
-        })
+        Ok(Self { parts, roots, is_outdated: planner.is_outdated })
     }
 
     /// The columns of the table, for some rows of the file.
@@ -156,11 +147,7 @@ impl Planner<'_> {
     }
 
     fn part(&self, field: &FieldRef, origin: Origin) -> Part {
-        Part {
-            field: Arc::clone(field),
-            path: self.lacking.path(field).to_owned(),
-            origin,
-        }
+        Part { field: Arc::clone(field), path: self.lacking.path(field).to_owned(), origin }
     }
 
     fn inner(&mut self, target: &Field, found: &DataType) -> Result<Inner, Error> {
@@ -171,10 +158,7 @@ impl Planner<'_> {
                 return Ok(Inner::Nested(self.parts(wanted, fields)?));
             }
             (D::List(_), D::List(_)) | (D::Map(..), D::Map(..)) => {
-                let elements = children(target.data_type())
-                    .iter()
-                    .zip(children(found))
-                    .enumerate();
+                let elements = children(target.data_type()).iter().zip(children(found)).enumerate();
                 let parts = elements
                     .map(|(at, (wanted, found))| self.present(wanted, at, found.data_type()));
                 return Ok(Inner::Nested(parts.collect::<Result<_, _>>()?));

@@ -58,11 +58,7 @@ impl<'a> ParquetReader<'a> {
         let leaves = metadata.parquet_schema().columns().iter();
         let are_int96: Vec<bool> = leaves.map(|leaf| is_int96(leaf)).collect();
         let metadata = read_as_micros(metadata, reader_options(), &are_int96);
-        Ok(Self {
-            metadata: metadata.map_err(|error| parquet.explain(&error))?,
-            files,
-            file,
-        })
+        Ok(Self { metadata: metadata.map_err(|error| parquet.explain(&error))?, files, file })
     }
 
     /// Its top-level columns.
@@ -92,10 +88,8 @@ impl<'a> ParquetReader<'a> {
         .ok()?;
         for (root, field) in roots.iter().zip(schema.fields()) {
             // Arrow writes a categorical column with its whole dictionary, which may have the values of deleted rows.
-            let is_categorical = matches!(
-                written.fields().get(*root)?.data_type(),
-                DataType::Dictionary(..)
-            );
+            let is_categorical =
+                matches!(written.fields().get(*root)?.data_type(), DataType::Dictionary(..));
             if is_categorical || self.columns().get(*root)?.data_type() != field.data_type() {
                 return None;
             }
@@ -114,12 +108,8 @@ impl<'a> ParquetReader<'a> {
         writer: FileWriter<impl std::io::Write + Send>,
     ) -> Result<FileStats, Error> {
         let (uri, size) = (self.file.uri(self.files), self.file.size);
-        let parquet = self
-            .files
-            .parquet_in(&uri, size, file_windows(size, &self.metadata))?;
-        writer
-            .finish_with(&parquet, chunks)
-            .map_err(|error| parquet.explain(&error))
+        let parquet = self.files.parquet_in(&uri, size, file_windows(size, &self.metadata))?;
+        writer.finish_with(&parquet, chunks).map_err(|error| parquet.explain(&error))
     }
 
     /// Passes on the top-level columns at these positions. A filter comes with the positions of its own.
@@ -135,12 +125,7 @@ impl<'a> ParquetReader<'a> {
         let (uri, size) = (self.file.uri(self.files), self.file.size);
         let windows = file_windows(size, &self.metadata);
         let parquet = self.files.parquet_in(&uri, size, windows)?;
-        Scan {
-            parquet,
-            metadata: self.metadata,
-        }
-        .read(roots, filter, each)
-        .map(drop)
+        Scan { parquet, metadata: self.metadata }.read(roots, filter, each).map(drop)
     }
 }
 
@@ -172,10 +157,7 @@ impl IcebergReader {
         let columns = columns.filter(|column| self.ids.contains(&column.id));
         let defaults = columns.filter_map(|column| Some((column.id, column.initial_default?)));
         let defaults: Vec<_> = defaults.collect();
-        format!(
-            "{defaults:?} {:?}",
-            self.table.properties().get(NAME_MAPPING)
-        )
+        format!("{defaults:?} {:?}", self.table.properties().get(NAME_MAPPING))
     }
 
     /// Whether new files are partitioned by the value of a column itself.
@@ -248,26 +230,15 @@ impl IcebergReader {
             let inputs = Inputs::for_sharing(files, &survey, self.schema()?, ids)?;
             let projection = inputs.project(&survey.files[0], &scan.metadata)?;
             Ok::<_, Error>(ProjectedFilter {
-                columns: Projected {
-                    projection,
-                    target: inputs.target,
-                    scan: &scan,
-                },
+                columns: Projected { projection, target: inputs.target, scan: &scan },
                 filter,
             })
         };
         let filter = filter.map(project).transpose()?;
-        let filter = filter.as_ref().map(|filter| {
-            (
-                &filter.columns.projection.roots[..],
-                filter as &dyn RowFilter,
-            )
-        });
-        let columns = Projected {
-            projection,
-            target: inputs.target,
-            scan: &scan,
-        };
+        let filter = filter
+            .as_ref()
+            .map(|filter| (&filter.columns.projection.roots[..], filter as &dyn RowFilter));
+        let columns = Projected { projection, target: inputs.target, scan: &scan };
         let n_rows = scan.read(&columns.projection.roots, filter, &mut |first, stored| {
             each(first, columns.of(&stored)?)
         })?;
@@ -308,9 +279,7 @@ impl IcebergReader {
             files: vec![file],
             has_more: false,
             skipped: BTreeMap::new(),
-            mode: RewriteMode::All {
-                truncates_timestamps: true,
-            },
+            mode: RewriteMode::All { truncates_timestamps: true },
             table: Arc::clone(&self.table),
             deletes: DeleteIndex::default(),
             columns: KeyColumns::new(),
@@ -344,8 +313,7 @@ struct ProjectedFilter<'a> {
 
 impl RowFilter for ProjectedFilter<'_> {
     fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error> {
-        self.filter
-            .may_pass(self.columns.of(&lower)?, self.columns.of(&upper)?)
+        self.filter.may_pass(self.columns.of(&lower)?, self.columns.of(&upper)?)
     }
 
     fn count(&self, rows: RecordBatch) -> Result<usize, Error> {

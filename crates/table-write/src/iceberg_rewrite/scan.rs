@@ -23,10 +23,7 @@ const MIXED_BATCHES_MAX: usize = 3;
 /// A footer that claims more is read without skipping.
 const BATCHES_MAX: usize = 1 << 20;
 /// For a filter's columns, which are a small part of a large file.
-const FILTER_WINDOWS: Windows = Windows {
-    bytes: 256 << 10,
-    number: 32,
-};
+const FILTER_WINDOWS: Windows = Windows { bytes: 256 << 10, number: 32 };
 
 /// A filter that lets a reader skip rows. It may still get rows that fail.
 pub trait RowFilter {
@@ -71,26 +68,17 @@ impl Batches {
     /// The row groups to read, and the rows among theirs.
     fn selection(&self) -> (Vec<usize>, RowSelection) {
         let (mut groups, mut ranges, mut n_rows) = (Vec::new(), Vec::new(), 0);
-        for (at, group) in self
-            .groups
-            .iter()
-            .enumerate()
-            .filter(|(_, group)| !group.is_empty())
-        {
+        for (at, group) in self.groups.iter().enumerate().filter(|(_, group)| !group.is_empty()) {
             let (before, left_out) = (ranges.len(), group.start - n_rows);
             ranges.extend(
-                self.within(group.clone())
-                    .map(|rows| rows.start - left_out..rows.end - left_out),
+                self.within(group.clone()).map(|rows| rows.start - left_out..rows.end - left_out),
             );
             if ranges.len() > before {
                 groups.push(at);
                 n_rows += group.len();
             }
         }
-        (
-            groups,
-            RowSelection::from_consecutive_ranges(ranges.into_iter(), n_rows),
-        )
+        (groups, RowSelection::from_consecutive_ranges(ranges.into_iter(), n_rows))
     }
 }
 
@@ -104,20 +92,13 @@ impl Scan {
     ) -> Result<u64, Error> {
         let mut batches = None;
         if let Some((roots, filter)) = filter.filter(|(roots, _)| !roots.is_empty()) {
-            batches = self
-                .choose(roots, filter)?
-                .filter(|batches| batches.wanted.contains(&false));
+            batches = self.choose(roots, filter)?.filter(|batches| batches.wanted.contains(&false));
         }
         let mut n_read = 0;
-        self.decode(
-            &self.parquet,
-            roots,
-            batches.as_ref(),
-            &mut |first, rows| {
-                n_read += rows.num_rows();
-                each(first as u64, rows).map(|()| true)
-            },
-        )?;
+        self.decode(&self.parquet, roots, batches.as_ref(), &mut |first, rows| {
+            n_read += rows.num_rows();
+            each(first as u64, rows).map(|()| true)
+        })?;
         let n_rows = batches.map_or(n_read, |batches| batches.n_rows());
         metrics::counter!("lakeport_sharing_rewrite_rows_total", "result" => "decoded")
             .increment(n_read as u64);
@@ -138,11 +119,7 @@ impl Scan {
         let n_batches = end.div_ceil(len);
         let is_plausible = usize::try_from(footer.file_metadata().num_rows()) == Ok(end)
             && (2..=BATCHES_MAX).contains(&n_batches);
-        is_plausible.then(|| Batches {
-            groups,
-            len,
-            wanted: vec![false; n_batches],
-        })
+        is_plausible.then(|| Batches { groups, len, wanted: vec![false; n_batches] })
     }
 
     fn choose(&self, roots: &[usize], filter: &dyn RowFilter) -> Result<Option<Batches>, Error> {
@@ -158,11 +135,7 @@ impl Scan {
         self.decode(&parquet, roots, Some(&candidates), &mut |first, rows| {
             let (n_rows, n_passing) = (rows.num_rows(), filter.count(rows)?);
             batches.wanted[first / batches.len] = n_passing > 0;
-            n_mixed = if (1..n_rows).contains(&n_passing) {
-                n_mixed + 1
-            } else {
-                0
-            };
+            n_mixed = if (1..n_rows).contains(&n_passing) { n_mixed + 1 } else { 0 };
             Ok(n_mixed < MIXED_BATCHES_MAX)
         })?;
         Ok(Some(batches))
@@ -192,10 +165,8 @@ impl Scan {
                 .with_row_selection_policy(RowSelectionPolicy::Selectors);
         }
         let miscounted = || parquet.explain(&"its footer has a wrong number of rows");
-        let (mut expected, mut first) = (
-            batches.map(|batches| batches.within(0..batches.n_rows())),
-            0,
-        );
+        let (mut expected, mut first) =
+            (batches.map(|batches| batches.within(0..batches.n_rows())), 0);
         for rows in builder.build().map_err(|error| parquet.explain(&error))? {
             let rows = rows.map_err(|error| parquet.explain(&error))?;
             let n_rows = rows.num_rows();

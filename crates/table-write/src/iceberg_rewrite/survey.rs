@@ -203,10 +203,7 @@ impl Look<'_> {
             *rows = rows.saturating_add(file.n_records);
         }
         if let Some(reason) = self.skip_reason(file) {
-            let first = || Skipped {
-                example: file.path.into(),
-                n_files: 0,
-            };
+            let first = || Skipped { example: file.path.into(), n_files: 0 };
             let skipped = self.survey.skipped.entry(reason).or_insert_with(first);
             skipped.n_files += 1;
             self.survey.leave(&scope, entry.sequence_number);
@@ -289,10 +286,8 @@ impl Look<'_> {
         // Nobody could name the file before it was there.
         let first = entry.file_sequence_number;
         deletes.positions.retain(|d| d.sequence_number >= first);
-        let mut wear = Wear {
-            by_position: self.by_position(&target, &deletes)?,
-            ..Wear::default()
-        };
+        let mut wear =
+            Wear { by_position: self.by_position(&target, &deletes)?, ..Wear::default() };
         for values in &deletes.equalities {
             if values.may_match(file, &self.survey.columns) {
                 let deleted = match values.is_global() {
@@ -313,9 +308,7 @@ impl Look<'_> {
             return Ok(at_most);
         }
         let (index, columns) = (&self.survey.deletes, &self.survey.columns);
-        let rows = self
-            .delete_reader
-            .by_position(self.files, index, columns, target, deletes)?;
+        let rows = self.delete_reader.by_position(self.files, index, columns, target, deletes)?;
         Ok(rows.len())
     }
 

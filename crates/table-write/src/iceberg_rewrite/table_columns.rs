@@ -43,18 +43,10 @@ impl TableColumns {
                 Some(Current { path, .. }) => format!("{path}.{}", column.name),
                 None => column.name.to_owned(),
             };
-            children
-                .entry(parent)
-                .or_default()
-                .push((column.name.to_owned(), column.id));
+            children.entry(parent).or_default().push((column.name.to_owned(), column.id));
             current.insert(column.id, Current { parent, path });
         }
-        Self {
-            current,
-            children,
-            history,
-            last_id: table.last_column_id(),
-        }
+        Self { current, children, history, last_id: table.last_column_id() }
     }
 
     /// The dotted name of a current column.

@@ -14,10 +14,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// The columns that keep a row's identity and age when it moves to another file.
-const LINEAGE: [(&str, i32); 2] = [
-    ("_row_id", 2_147_483_540),
-    ("_last_updated_sequence_number", 2_147_483_539),
-];
+const LINEAGE: [(&str, i32); 2] =
+    [("_row_id", 2_147_483_540), ("_last_updated_sequence_number", 2_147_483_539)];
 
 /// Bytes of a UUID.
 const UUID_BYTES: i32 = 16;
@@ -60,12 +58,8 @@ impl Target {
         for (at, column) in columns.iter().enumerate().filter(|(_, c)| is_wanted(c.id)) {
             children[column.parent.unwrap_or(columns.len())].push(at);
         }
-        let walk = Walk {
-            columns: &columns,
-            children: &children,
-            names,
-            unshreds: shared.is_some(),
-        };
+        let walk =
+            Walk { columns: &columns, children: &children, names, unshreds: shared.is_some() };
         let mut fields: Vec<FieldRef> = walk.fields(columns.len())?.to_vec();
         if fields.is_empty() {
             return unsupported("a table without columns".to_owned());
@@ -75,10 +69,7 @@ impl Target {
                 if fields.iter().any(|field| field.name() == name) {
                     return unsupported(format!("it has a column with the reserved name '{name}'"));
                 }
-                fields.push(Arc::new(with_id(
-                    Field::new(name, DataType::Int64, true),
-                    id,
-                )));
+                fields.push(Arc::new(with_id(Field::new(name, DataType::Int64, true), id)));
             }
         }
         let schema = ArrowSchema::new(fields);
@@ -166,10 +157,7 @@ impl Walk<'_> {
             },
             ColumnType::Unknown => return odd(),
         };
-        let name = self
-            .names
-            .get(&column.id)
-            .map_or(column.name, String::as_str);
+        let name = self.names.get(&column.id).map_or(column.name, String::as_str);
         Ok(with_id(Field::new(name, kind, !column.required), column.id))
     }
 }
@@ -214,10 +202,7 @@ fn with_uuids(
 ) -> Result<SchemaDescriptor, ParquetError> {
     match uuids.is_empty() {
         true => Ok(plain),
-        false => Ok(SchemaDescriptor::new(marked(
-            &plain.root_schema_ptr(),
-            uuids,
-        )?)),
+        false => Ok(SchemaDescriptor::new(marked(&plain.root_schema_ptr(), uuids)?)),
     }
 }
 

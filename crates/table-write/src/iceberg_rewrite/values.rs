@@ -17,10 +17,7 @@ use uuid::Uuid;
 
 /// Gives a column another type. What does not fit is an error, and never silently null.
 pub(super) fn cast(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
-    let strict = CastOptions {
-        safe: false,
-        ..CastOptions::default()
-    };
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
     let column = match (column.data_type(), kind) {
         // With a zone or without, times in files are counted from the same moment.
         (DataType::Timestamp(_, zone), DataType::Timestamp(unit, other)) if zone != other => {

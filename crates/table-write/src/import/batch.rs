@@ -56,11 +56,7 @@ fn match_all(matcher: &Matcher<'_>, names: &[&str]) -> Result<Vec<Option<usize>>
     let matches = matcher.match_fields(names.iter().copied(), Rule::Name);
     let matches =
         matches.map_err(|twice| Problem::new(twice.to_string(), "rename one of the two"))?;
-    match matches
-        .fields
-        .iter()
-        .position(|field| field.column.is_none())
-    {
+    match matches.fields.iter().position(|field| field.column.is_none()) {
         Some(at) => Err(unexpected(names[at])),
         None => Ok(matches.columns),
     }
@@ -84,15 +80,9 @@ impl Destination<'_> {
         partitions: &[Partition],
         first_row: u64,
     ) -> Result<RecordBatch, Problem> {
-        let names: Vec<&str> = batch
-            .columns
-            .iter()
-            .map(|(name, _)| name.as_str())
-            .collect();
+        let names: Vec<&str> = batch.columns.iter().map(|(name, _)| name.as_str()).collect();
         let found = match_all(&self.matcher, &names)?.into_iter();
-        let mut arrays: Vec<_> = found
-            .map(|at| Some(Arc::clone(&batch.columns[at?].1)))
-            .collect();
+        let mut arrays: Vec<_> = found.map(|at| Some(Arc::clone(&batch.columns[at?].1))).collect();
         for partition in partitions {
             let at = self.position(&partition.name)?;
             let one: ArrayRef = Arc::new(StringArray::from(vec![partition.value.as_deref()]));
@@ -173,10 +163,7 @@ impl Destination<'_> {
         let mut values = Values::new(to, Reading::given(self.options), self.options);
         for text in texts {
             match text {
-                Some(text) => values.push(Cell {
-                    text,
-                    origin: Origin::String,
-                })?,
+                Some(text) => values.push(Cell { text, origin: Origin::String })?,
                 None => values.push_null(),
             }
         }
@@ -186,17 +173,10 @@ impl Destination<'_> {
     /// Casts simple values, and proves by casting back that none changed.
     fn convert(&self, array: &ArrayRef, to: &DataType, path: &str) -> Result<ArrayRef, Problem> {
         let (from, remedy) = (array.data_type(), "use a type that holds every value");
-        let strict = CastOptions {
-            safe: false,
-            ..CastOptions::default()
-        };
+        let strict = CastOptions { safe: false, ..CastOptions::default() };
         let converted = cast_with_options(array, to, &strict).map_err(|error| {
             Problem::new(
-                format!(
-                    "cannot convert {} to {}: {error}",
-                    type_name(from),
-                    type_name(to)
-                ),
+                format!("cannot convert {} to {}: {error}", type_name(from), type_name(to)),
                 remedy,
             )
         })?;
@@ -209,12 +189,7 @@ impl Destination<'_> {
             )
         {
             let nanos = cast(array, &DataType::Int64).map_err(Problem::damaged)?;
-            if nanos
-                .as_primitive::<Int64Type>()
-                .iter()
-                .flatten()
-                .any(|n| n % 1_000 != 0)
-            {
+            if nanos.as_primitive::<Int64Type>().iter().flatten().any(|n| n % 1_000 != 0) {
                 self.notes.warn(format!(
                     "column '{path}': nanoseconds are truncated to microseconds. Give it the type string or long with --type \
                      to keep every digit"
@@ -240,9 +215,6 @@ impl Destination<'_> {
             return Ok(converted);
         };
         let value = printable(&value);
-        Err(Problem::new(
-            format!("'{value}' would change as {}", type_name(to)),
-            remedy,
-        ))
+        Err(Problem::new(format!("'{value}' would change as {}", type_name(to)), remedy))
     }
 }

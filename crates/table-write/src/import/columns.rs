@@ -192,10 +192,7 @@ impl Kind {
                 DataType::Map(Arc::new(Field::new_struct("key_value", pair, false)), false)
             }
             Self::Struct(columns) => DataType::Struct(
-                columns
-                    .iter()
-                    .map(|c| c.kind.field(&c.name, path, required))
-                    .collect(),
+                columns.iter().map(|c| c.kind.field(&c.name, path, required)).collect(),
             ),
         }
     }
@@ -203,11 +200,7 @@ impl Kind {
     /// An Arrow field of this type inside the field at `outer`.
     pub(super) fn field(&self, name: &str, outer: &[String], required: &Required) -> Field {
         let path = [outer, &[name.to_owned()]].concat();
-        Field::new(
-            name,
-            self.data_type_at(&path, required),
-            !required.contains(&path),
-        )
+        Field::new(name, self.data_type_at(&path, required), !required.contains(&path))
     }
 }
 
@@ -235,10 +228,8 @@ impl fmt::Display for Kind {
             Self::List(element) => return write!(f, "list<{element}>"),
             Self::Map(key, value) => return write!(f, "map<{key}, {value}>"),
             Self::Struct(columns) => {
-                let fields: Vec<String> = columns
-                    .iter()
-                    .map(|c| format!("{}: {}", c.name, c.kind))
-                    .collect();
+                let fields: Vec<String> =
+                    columns.iter().map(|c| format!("{}: {}", c.name, c.kind)).collect();
                 return write!(f, "struct<{}>", fields.join(", "));
             }
         })
@@ -340,10 +331,7 @@ pub(super) fn check_names(columns: &[Column]) -> Result<(), Problem> {
         }
         if !seen.insert(fold_case(name)) {
             let message = format!("duplicate column '{name}' (names are case-insensitive)");
-            return Err(Problem::new(
-                message,
-                "rename one of the two and export the file again",
-            ));
+            return Err(Problem::new(message, "rename one of the two and export the file again"));
         }
         let mut kind = kind;
         while let Kind::List(inner) | Kind::Map(_, inner) = kind {
@@ -358,10 +346,7 @@ pub(super) fn check_names(columns: &[Column]) -> Result<(), Problem> {
 
 /// Whether two lists have the same names and types. Their order may differ, since readers find columns by name or id.
 pub(super) fn are_same(a: &[Column], b: &[Column]) -> bool {
-    let is_in_b = |a: &Column| {
-        b.iter()
-            .any(|b| a.name == b.name && is_same(&a.kind, &b.kind))
-    };
+    let is_in_b = |a: &Column| b.iter().any(|b| a.name == b.name && is_same(&a.kind, &b.kind));
     a == b || (a.len() == b.len() && a.iter().all(is_in_b))
 }
 
@@ -380,9 +365,8 @@ mod tests {
     use super::*;
 
     fn schema(fields: &[(&str, DataType)]) -> Schema {
-        let fields = fields
-            .iter()
-            .map(|(name, data_type)| Field::new(*name, data_type.clone(), true));
+        let fields =
+            fields.iter().map(|(name, data_type)| Field::new(*name, data_type.clone(), true));
         Schema::new(fields.collect::<Vec<_>>())
     }
 
@@ -404,25 +388,14 @@ mod tests {
         let kinds: Vec<String> = read.unwrap().iter().map(|c| c.kind.to_string()).collect();
         assert_eq!(
             kinds,
-            [
-                "long",
-                "timestamptz",
-                "list<string>",
-                "decimal(9,2)",
-                "time",
-                "fixed[32]"
-            ]
+            ["long", "timestamptz", "list<string>", "decimal(9,2)", "time", "fixed[32]"]
         );
     }
 
     #[test]
     fn what_is_refused_is_named() {
         let long = DataType::Decimal256(50, 2);
-        let both = schema(&[
-            ("t", long.clone()),
-            ("u", list(long)),
-            ("id", DataType::Int32),
-        ]);
+        let both = schema(&[("t", long.clone()), ("u", list(long)), ("id", DataType::Int32)]);
         let why = columns(&both).unwrap_err().message;
         assert!(why.contains("'t'") && why.contains("'u'"), "{why}");
         assert!(!why.contains("'id'"), "{why}");
@@ -444,11 +417,7 @@ mod tests {
         ] {
             let [a, b] = [a, b].map(|name| parse_kind(name).unwrap());
             let expected = expected.and_then(parse_kind);
-            assert_eq!(
-                (a.widen(&b), b.widen(&a)),
-                (expected.clone(), expected),
-                "{a} {b}"
-            );
+            assert_eq!((a.widen(&b), b.widen(&a)), (expected.clone(), expected), "{a} {b}");
         }
     }
 }

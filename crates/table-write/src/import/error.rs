@@ -108,36 +108,22 @@ impl RequestError {
 
 impl ImportError {
     pub(super) fn usage(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Usage {
-            message: message.into(),
-            remedy: remedy.into(),
-        }
+        Self::Usage { message: message.into(), remedy: remedy.into() }
     }
 
     pub(super) fn local(what: impl Into<String>, source: io::Error) -> Self {
-        Self::Local {
-            what: what.into(),
-            source,
-        }
+        Self::Local { what: what.into(), source }
     }
 
     pub(super) fn exists(table: &str) -> Self {
-        Self::TableExists {
-            table: table.to_owned(),
-        }
+        Self::TableExists { table: table.to_owned() }
     }
 
     pub(super) fn unsupported(table: &str, reason: &str) -> Self {
-        Self::Unsupported {
-            table: table.to_owned(),
-            reason: reason.to_owned(),
-        }
+        Self::Unsupported { table: table.to_owned(), reason: reason.to_owned() }
     }
 
     pub(super) fn conflict(table: &str, reason: &str) -> Self {
-        Self::Conflict {
-            table: table.to_owned(),
-            reason: reason.to_owned(),
-        }
+        Self::Conflict { table: table.to_owned(), reason: reason.to_owned() }
     }
 }

@@ -59,9 +59,8 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
     };
     let (n_rows, declared) = (count_rows(&metadata)?, metadata.file_metadata().num_rows());
     if n_rows != declared {
-        rewrite_reason = Some(format!(
-            "its footer says {declared} rows but its row groups hold {n_rows}"
-        ));
+        rewrite_reason =
+            Some(format!("its footer says {declared} rows but its row groups hold {n_rows}"));
     }
     let mut columns = with_uuids(columns(&schema)?, descriptor.columns());
     let time_types = TimeTypes::find(metadata.file_metadata(), &mut columns);
@@ -71,12 +70,7 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
     let index = range_index(&metadata, n_rows);
     Ok(ParquetFile {
         index: index.filter(|index| super::columns::find(&columns, &index.column.name).is_none()),
-        footer: Footer {
-            columns,
-            n_rows,
-            stats: FileStats::of(&metadata),
-            codecs,
-        },
+        footer: Footer { columns, n_rows, stats: FileStats::of(&metadata), codecs },
         rewrite_reason: time_types.rewrite_reason().or(rewrite_reason),
         time_types,
     })
@@ -87,16 +81,11 @@ fn count_rows(metadata: &ParquetMetaData) -> Result<i64, Problem> {
     let mut total = 0_i64;
     for (at, group) in metadata.row_groups().iter().enumerate() {
         let n_rows = group.num_rows();
-        let mut flat = group
-            .columns()
-            .iter()
-            .filter(|c| c.column_descr().max_rep_level() == 0);
+        let mut flat = group.columns().iter().filter(|c| c.column_descr().max_rep_level() == 0);
         let is_consistent = n_rows >= 0 && flat.all(|chunk| chunk.num_values() == n_rows);
         let sum = total.checked_add(n_rows).filter(|_| is_consistent);
         total = sum.ok_or_else(|| {
-            Problem::damaged(format!(
-                "the row count of row group {at} does not match its columns"
-            ))
+            Problem::damaged(format!("the row count of row group {at} does not match its columns"))
         })?;
     }
     Ok(total)
@@ -104,32 +93,18 @@ fn count_rows(metadata: &ParquetMetaData) -> Result<i64, Problem> {
 
 fn range_index(metadata: &ParquetMetaData, n_rows: i64) -> Option<RangeIndex> {
     let mut entries = metadata.file_metadata().key_value_metadata()?.iter();
-    let pandas = entries
-        .find(|entry| entry.key == "pandas")?
-        .value
-        .as_ref()?;
+    let pandas = entries.find(|entry| entry.key == "pandas")?.value.as_ref()?;
     let pandas: Value = serde_json::from_str(pandas).ok()?;
     let index = &pandas["index_columns"][0];
-    let name = index["name"]
-        .as_str()
-        .filter(|name| !name.is_empty())?
-        .to_owned();
+    let name = index["name"].as_str().filter(|name| !name.is_empty())?.to_owned();
     let (start, step) = (index["start"].as_i64()?, index["step"].as_i64()?);
     // The files of a partitioned dataset all repeat the range of the whole, which pandas then ignores too.
-    let excess = start
-        .checked_add(step.checked_mul(n_rows)?)?
-        .checked_sub(index["stop"].as_i64()?)?;
+    let excess =
+        start.checked_add(step.checked_mul(n_rows)?)?.checked_sub(index["stop"].as_i64()?)?;
     let has_length =
         excess.unsigned_abs() < step.unsigned_abs() && excess.signum() != -step.signum();
-    let column = Column {
-        name,
-        kind: Kind::Long,
-    };
-    (index["kind"] == "range" && has_length).then_some(RangeIndex {
-        column,
-        start,
-        step,
-    })
+    let column = Column { name, kind: Kind::Long };
+    (index["kind"] == "range" && has_length).then_some(RangeIndex { column, start, step })
 }
 
 /// Tells UUIDs from other bytes. `leaves` are the columns of simple values, in the order in which the others hold them.
@@ -176,9 +151,7 @@ pub(super) mod tests {
         let columns = columns.map(|(name, array)| (name, array, true));
         let batch = RecordBatch::try_from_iter_with_nullable(columns).unwrap();
         let file = tempfile::tempfile().unwrap();
-        let properties = WriterProperties::builder()
-            .set_max_row_group_row_count(Some(2))
-            .build();
+        let properties = WriterProperties::builder().set_max_row_group_row_count(Some(2)).build();
         let out = file.try_clone().unwrap();
         let mut writer = ArrowWriter::try_new(out, batch.schema(), Some(properties)).unwrap();
         writer.write(&batch).unwrap();

@@ -194,10 +194,7 @@ mod tests {
             for format in [Format::Iceberg, Format::Delta] {
                 let columns = format!("required int32 a; optional {column}; optional binary b;");
                 let Reencode { schema, why } = reencode_of(&columns, format).unwrap();
-                let types = schema
-                    .fields()
-                    .iter()
-                    .map(|field| field.data_type().clone());
+                let types = schema.fields().iter().map(|field| field.data_type().clone());
                 let types: Vec<_> = types.collect();
                 let others = (DataType::Int32, DataType::Binary);
                 assert_eq!(types, [others.0, expected.clone(), others.1], "{column}");
@@ -208,30 +205,14 @@ mod tests {
         let time_of_day = DataType::Time64(TimeUnit::Microsecond);
         check("int64 t (TIMESTAMP(MILLIS,true))", moment(), "millisecond");
         check("int64 t (TIMESTAMP_MILLIS)", moment(), "millisecond");
-        check(
-            "int64 t (TIMESTAMP(MILLIS,false))",
-            local.clone(),
-            "millisecond",
-        );
+        check("int64 t (TIMESTAMP(MILLIS,false))", local.clone(), "millisecond");
         check("int64 t (TIMESTAMP(NANOS,false))", local, "nanosecond");
         check("int96 t", moment(), "INT96");
-        check(
-            "int32 t (TIME(MILLIS,true))",
-            time_of_day.clone(),
-            "millisecond",
-        );
+        check("int32 t (TIME(MILLIS,true))", time_of_day.clone(), "millisecond");
         check("int64 t (TIME(NANOS,true))", time_of_day, "nanosecond");
         check("int32 t (UINT_32)", DataType::Int64, "unsigned");
-        check(
-            "int64 t (INTEGER(64,false))",
-            DataType::Decimal128(20, 0),
-            "unsigned",
-        );
-        check(
-            "binary t (DECIMAL(9,2))",
-            DataType::Decimal128(9, 2),
-            "decimals",
-        );
+        check("int64 t (INTEGER(64,false))", DataType::Decimal128(20, 0), "unsigned");
+        check("binary t (DECIMAL(9,2))", DataType::Decimal128(9, 2), "decimals");
         check("binary t (JSON)", DataType::Utf8, "JSON");
         check("binary t (ENUM)", DataType::Utf8, "ENUM");
         check("binary t (BSON)", DataType::Binary, "annotated");
@@ -244,10 +225,7 @@ mod tests {
                        optional int64 b;";
         let Reencode { schema, why } = reencode_of(columns, Format::Delta).unwrap();
         let rendered = format!("{schema:?}");
-        assert!(
-            why.contains("'a'") && !rendered.contains("field_id"),
-            "{why} {rendered}"
-        );
+        assert!(why.contains("'a'") && !rendered.contains("field_id"), "{why} {rendered}");
         let file = file(columns);
         let by_itself = parquet_to_arrow_schema(&file, None).unwrap();
         let read = to_read(&by_itself, file.columns()).unwrap();

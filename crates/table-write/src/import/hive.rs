@@ -60,9 +60,7 @@ mod tests {
     fn names_values_and_types() {
         let path = "/d/y=1999/=x/m=01/my%20day=2024-03-05/r=a%2Fb+c=%/n=__HIVE_DEFAULT_PARTITION__/y=-3/k=v.csv";
         let found = partitions(Path::new(path));
-        let found = found
-            .iter()
-            .map(|p| (p.name.as_str(), p.value.as_deref(), &p.kind));
+        let found = found.iter().map(|p| (p.name.as_str(), p.value.as_deref(), &p.kind));
         let expected = [
             ("m", Some("01"), &Kind::Text),
             ("my day", Some("2024-03-05"), &Kind::Date),

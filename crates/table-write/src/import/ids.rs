@@ -63,11 +63,7 @@ pub(super) fn content(file: &DataFile, fields: Option<&Value>) -> Result<Content
         None => without_ids(&file.file, file.size),
     };
     let end = end.map_err(|cause| Problem::damaged(cause).in_file(&rendered()))?;
-    Ok(Content {
-        file: file.file.clone(),
-        kept: end.start,
-        end: end.bytes,
-    })
+    Ok(Content { file: file.file.clone(), kept: end.start, end: end.bytes })
 }
 
 /// The end of a file, with the ids of an Iceberg schema's `fields`.
@@ -94,10 +90,7 @@ fn without_ids(file: &impl ChunkReader, size: u64) -> Result<End, String> {
     let mut pairs = metadata.key_value_metadata().into_iter().flatten();
     match has_ids || pairs.any(|pair| EMBEDDED_SCHEMAS.contains(&pair.key.as_str())) {
         true => with_marks(file, size, &vec![Mark::default(); n_parts]),
-        false => Ok(End {
-            start: size,
-            bytes: Bytes::new(),
-        }),
+        false => Ok(End { start: size, bytes: Bytes::new() }),
     }
 }
 
@@ -135,10 +128,7 @@ fn with_marks(file: &impl ChunkReader, size: u64, marks: &[Mark]) -> Result<End,
     let len = u32::try_from(bytes.len()).map_err(|_| damaged())?;
     bytes.extend_from_slice(&len.to_le_bytes());
     bytes.extend_from_slice(MAGIC);
-    Ok(End {
-        start,
-        bytes: bytes.into(),
-    })
+    Ok(End { start, bytes: bytes.into() })
 }
 
 /// The marks of a group's parts, in the order in which the schema lists them.
@@ -151,10 +141,7 @@ fn add_fields(group: &Type, fields: &[Value], marks: &mut Vec<Mark>) -> Option<(
 }
 
 fn add(part: &Type, id: &Value, kind: &Value, marks: &mut Vec<Mark>) -> Option<()> {
-    marks.push(Mark {
-        id: Some(i32::try_from(id.as_i64()?).ok()?),
-        is_uuid: *kind == "uuid",
-    });
+    marks.push(Mark { id: Some(i32::try_from(id.as_i64()?).ok()?), is_uuid: *kind == "uuid" });
     if !part.is_group() {
         return Some(());
     }
@@ -207,10 +194,7 @@ fn rewrite(metadata: &[u8], marks: &[Mark]) -> Option<Vec<u8>> {
 /// # Panics
 /// If a second rewrite changes the result of the first.
 pub fn fuzz_footer(metadata: &[u8]) -> bool {
-    let marks = (0..7).map(|n| Mark {
-        id: (n % 3 > 0).then_some(n * 100),
-        is_uuid: n == 2,
-    });
+    let marks = (0..7).map(|n| Mark { id: (n % 3 > 0).then_some(n * 100), is_uuid: n == 2 });
     let marks: Vec<Mark> = marks.collect();
     (1..=marks.len()).any(|n| {
         let Some(once) = rewrite(metadata, &marks[..n]) else {
@@ -263,9 +247,7 @@ fn is_embedded_schema(pair: &[u8]) -> bool {
         let len = input.length()?;
         input.take(len)
     });
-    EMBEDDED_SCHEMAS
-        .iter()
-        .any(|name| key == Some(name.as_bytes()))
+    EMBEDDED_SCHEMAS.iter().any(|name| key == Some(name.as_bytes()))
 }
 
 fn rewrite_part(input: &mut Input<'_>, mark: Mark, out: &mut Vec<u8>) -> Option<()> {
@@ -292,9 +274,7 @@ fn rewrite_part(input: &mut Input<'_>, mark: Mark, out: &mut Vec<u8>) -> Option<
     let mut last = 0;
     for (field, kind, value) in fields {
         // Fields further apart would be written in another way, and there are none.
-        let step = u8::try_from(field - last)
-            .ok()
-            .filter(|s| (1..=15).contains(s))?;
+        let step = u8::try_from(field - last).ok().filter(|s| (1..=15).contains(s))?;
         out.push((step << 4) | kind);
         out.extend_from_slice(&value);
         last = field;
@@ -478,10 +458,7 @@ mod tests {
         let metadata = metadata.unwrap();
         let mut found = Vec::new();
         ids_in(metadata.file_metadata().schema(), &mut found);
-        let found: Vec<_> = found
-            .iter()
-            .map(|(name, id)| (name.as_str(), *id))
-            .collect();
+        let found: Vec<_> = found.iter().map(|(name, id)| (name.as_str(), *id)).collect();
         assert_eq!(found.len(), 5, "{found:?}");
         for expected in [("id", 300), ("who", 2), ("name", 5), ("lists", 3)] {
             assert!(found.contains(&expected), "{expected:?} in {found:?}");
@@ -489,9 +466,7 @@ mod tests {
         let rows = ParquetRecordBatchReaderBuilder::try_new(whole).unwrap();
         let rows: usize = rows.build().unwrap().map(|b| b.unwrap().num_rows()).sum();
         assert_eq!(rows, 3);
-        let plain = ParquetMetaDataReader::new()
-            .parse_and_finish(&file)
-            .unwrap();
+        let plain = ParquetMetaDataReader::new().parse_and_finish(&file).unwrap();
         assert_eq!(plain.row_groups().len(), metadata.row_groups().len());
         assert_eq!(footer(&file).n_rows, 3);
     }

@@ -28,21 +28,9 @@ const UNSUPPORTED: [(&[u8], &str, &str); 9] = [
     (b"Obj\x01", "an Avro file", "convert it to Parquet"),
     (b"ARROW1\0", "an Arrow file", "convert it to Parquet"),
     (b"PARE\x15", "an encrypted Parquet file", "decrypt it first"),
-    (
-        b"PAR1\x15",
-        "a compressed Parquet file",
-        "decompress it first",
-    ),
-    (
-        b"\xfd7zXZ",
-        "compressed with xz",
-        "decompress it, or use gzip or zstd",
-    ),
-    (
-        b"BZh91AY",
-        "compressed with bzip2",
-        "decompress it, or use gzip or zstd",
-    ),
+    (b"PAR1\x15", "a compressed Parquet file", "decompress it first"),
+    (b"\xfd7zXZ", "compressed with xz", "decompress it, or use gzip or zstd"),
+    (b"BZh91AY", "compressed with bzip2", "decompress it, or use gzip or zstd"),
     (b"\xff\xfe\0\0", "UTF-32 text", "convert the file to UTF-8"),
     (b"\0\0\xfe\xff", "UTF-32 text", "convert the file to UTF-8"),
 ];
@@ -131,10 +119,7 @@ impl Finder<'_> {
             }
         }
         if inputs.is_empty() {
-            let message = format!(
-                "no data found in {}",
-                words.first().map_or("", String::as_str)
-            );
+            let message = format!("no data found in {}", words.first().map_or("", String::as_str));
             return Err(Problem::new(
                 message,
                 "name Parquet, CSV or JSON files that are not empty",
@@ -209,9 +194,7 @@ impl Finder<'_> {
                     "skipped because the name starts with '_'. Name it as an argument to import it";
                 self.notes.warn_about(&path, text.to_owned());
             }
-            false => self
-                .notes
-                .info_about(&path, "Skipped (hidden or not a data file)".to_owned()),
+            false => self.notes.info_about(&path, "Skipped (hidden or not a data file)".to_owned()),
         }
     }
 
@@ -244,16 +227,11 @@ impl Finder<'_> {
         let path = file.path();
         let metadata = std::fs::metadata(path).map_err(local(path))?;
         if metadata.len() == 0 {
-            self.notes
-                .warn_about(name, "the file is empty and is skipped".to_owned());
+            self.notes.warn_about(name, "the file is empty and is skipped".to_owned());
             return Ok(());
         }
         let mut magic = [0; 4];
-        let start = if metadata.len() < 4 {
-            &mut magic[..0]
-        } else {
-            &mut magic[..]
-        };
+        let start = if metadata.len() < 4 { &mut magic[..0] } else { &mut magic[..] };
         file.read_exact_at(start, 0).map_err(local(path))?;
         let format = match &magic {
             PARQUET => Ok(InputFormat::Parquet),
@@ -277,9 +255,8 @@ impl Finder<'_> {
     /// By the file's name, or else by its first characters.
     fn text_format(&self, file: &LocalFile, name: &str) -> Result<InputFormat, Problem> {
         let head = head(file).map_err(Problem::damaged)?;
-        if let Some((_, what, remedy)) = UNSUPPORTED
-            .iter()
-            .find(|(start, ..)| head.starts_with(start))
+        if let Some((_, what, remedy)) =
+            UNSUPPORTED.iter().find(|(start, ..)| head.starts_with(start))
         {
             return Err(Problem::new(
                 format!("the file is {what}, which is not supported"),
@@ -322,24 +299,14 @@ fn check_one_format(found: &[Input], folder: &str) -> Result<(), ImportError> {
 
 /// The paths that match a pattern. Wildcards do not descend into hidden folders, such as Spark's `_temporary`.
 fn expand(pattern: &str) -> Result<Vec<PathBuf>, ImportError> {
-    let options = glob::MatchOptions {
-        require_literal_leading_dot: true,
-        ..glob::MatchOptions::new()
-    };
-    let missing = || {
-        ImportError::local(
-            pattern,
-            io::Error::new(io::ErrorKind::NotFound, "no file matches"),
-        )
-    };
+    let options =
+        glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+    let missing =
+        || ImportError::local(pattern, io::Error::new(io::ErrorKind::NotFound, "no file matches"));
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in glob::glob_with(pattern, options).map_err(|_| missing())? {
         let path = path.map_err(|error| ImportError::local(pattern, error.into()))?;
-        let mut folders = path
-            .parent()
-            .into_iter()
-            .flatten()
-            .map(|name| name.to_string_lossy());
+        let mut folders = path.parent().into_iter().flatten().map(|name| name.to_string_lossy());
         let is_hidden = folders.any(|name| is_ignored(&name, true) && !pattern.contains(&*name));
         // `**` matches a folder and then its contents, which the folder brings along anyway.
         let is_covered = paths.last().is_some_and(|last| path.starts_with(last));
@@ -376,12 +343,8 @@ pub(super) fn check_not_a_table(path: &Path) -> Result<(), ImportError> {
 
 /// Files that engines write beside their data. They are skipped even when a shell pattern names them.
 pub(super) fn is_bookkeeping(name: &str) -> bool {
-    matches!(
-        name,
-        "_SUCCESS" | "_metadata" | "_common_metadata" | "_temporary" | ".DS_Store"
-    ) || ["_committed_", "_started_"]
-        .iter()
-        .any(|start| name.starts_with(start))
+    matches!(name, "_SUCCESS" | "_metadata" | "_common_metadata" | "_temporary" | ".DS_Store")
+        || ["_committed_", "_started_"].iter().any(|start| name.starts_with(start))
         || [".crc", "_$folder$"].iter().any(|end| name.ends_with(end))
 }
 
@@ -396,10 +359,7 @@ pub(super) fn is_ignored(name: &str, is_folder: bool) -> bool {
 }
 
 fn file_name(path: &Path) -> String {
-    path.file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned()
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 fn extension(name: &str) -> String {

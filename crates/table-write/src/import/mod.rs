@@ -157,11 +157,7 @@ impl Import {
         store: Arc<dyn TableStore>,
     ) -> LocalBoxFuture<'a, Outcome> {
         self.preparation.format = Format::Delta;
-        let table = delta::Table {
-            name,
-            folder: table,
-            store,
-        };
+        let table = delta::Table { name, folder: table, store };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
             Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),
@@ -178,11 +174,7 @@ impl Import {
         catalog: &'a dyn CatalogClient,
         store: Arc<dyn TableStore>,
     ) -> LocalBoxFuture<'a, Outcome> {
-        let table = iceberg::Table {
-            name,
-            catalog,
-            store,
-        };
+        let table = iceberg::Table { name, catalog, store };
         match self.preparation.mode {
             Mode::Create => Box::pin(table.create(self.preparation)),
             Mode::Append | Mode::Overwrite => Box::pin(table.update(self.preparation)),

@@ -33,11 +33,7 @@ impl List {
         if let Some(known) = self.notes.iter_mut().find(|note| note.text == text) {
             known.n_other_files += u64::from(known.file.as_deref() != file);
         } else if self.notes.len() < NOTES_MAX {
-            self.notes.push(Note {
-                file: file.map(str::to_owned),
-                n_other_files: 0,
-                text,
-            });
+            self.notes.push(Note { file: file.map(str::to_owned), n_other_files: 0, text });
         } else {
             self.n_dropped += 1;
         }
@@ -45,15 +41,13 @@ impl List {
 
     fn take(&mut self) -> Vec<String> {
         let Self { notes, n_dropped } = std::mem::take(self);
-        let lines = notes
-            .into_iter()
-            .map(|note| match (note.file, note.n_other_files) {
-                (None, _) => note.text,
-                (Some(file), 0) => format!("{file}: {}", note.text),
-                (Some(file), n) => {
-                    format!("{file} and {}: {}", counted(n, "other file"), note.text)
-                }
-            });
+        let lines = notes.into_iter().map(|note| match (note.file, note.n_other_files) {
+            (None, _) => note.text,
+            (Some(file), 0) => format!("{file}: {}", note.text),
+            (Some(file), n) => {
+                format!("{file} and {}: {}", counted(n, "other file"), note.text)
+            }
+        });
         let rest =
             (n_dropped > 0).then(|| format!("{} not shown", counted(n_dropped, "more message")));
         lines.chain(rest).collect()

@@ -147,19 +147,8 @@ mod tests {
     #[test]
     fn columns_and_transforms() {
         let all = parse("region, Days(at),bucket(16, id),price (EUR),truncate(2,a b)").unwrap();
-        assert_eq!(
-            all.to_string(),
-            "region,day(at),bucket(16,id),price (EUR),truncate(2,a b)"
-        );
-        for bad in [
-            "",
-            "a,",
-            "a,A",
-            "day()",
-            "bucket(id)",
-            "bucket(0,id)",
-            "year(t),month(t)",
-        ] {
+        assert_eq!(all.to_string(), "region,day(at),bucket(16,id),price (EUR),truncate(2,a b)");
+        for bad in ["", "a,", "a,A", "day()", "bucket(id)", "bucket(0,id)", "year(t),month(t)"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }

@@ -194,10 +194,8 @@ impl Preparation {
         let sources = inputs.into_iter().map(|input| scanner.scan(input));
         let sources: Vec<Source> = sources.collect::<Result<_, _>>()?;
         if sources.iter().all(|source| source.columns().is_empty()) {
-            let problem = Problem::new(
-                "the file has no columns",
-                "check that the export is complete",
-            );
+            let problem =
+                Problem::new("the file has no columns", "check that the export is complete");
             return Err(problem.in_file(&sources[0].input.name));
         }
         let partitions = sources.iter().flat_map(|source| &source.input.partitions);

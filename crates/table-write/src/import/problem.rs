@@ -14,10 +14,7 @@ pub(crate) struct Problem {
 
 impl Problem {
     pub(crate) fn new(message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            remedy: remedy.into(),
-        }
+        Self { message: message.into(), remedy: remedy.into() }
     }
 
     /// A file that its own format's decoder rejects.
@@ -43,10 +40,7 @@ impl Problem {
 
 impl From<Problem> for ImportError {
     fn from(problem: Problem) -> Self {
-        Self::InvalidFile {
-            message: problem.message,
-            remedy: problem.remedy,
-        }
+        Self::InvalidFile { message: problem.message, remedy: problem.remedy }
     }
 }
 

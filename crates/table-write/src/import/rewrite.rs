@@ -32,21 +32,13 @@ pub(super) fn read(
     for rows in open(file, all_rows, limit).map_err(|error| damaged(&error))? {
         let rows = rows.map_err(|error| damaged(&error))?;
         let n_rows = rows.num_rows();
-        let names = rows
-            .schema_ref()
-            .fields()
-            .iter()
-            .map(|field| field.name().clone());
+        let names = rows.schema_ref().fields().iter().map(|field| field.name().clone());
         let mut columns: Vec<(String, ArrayRef)> = names.zip(rows.columns().to_vec()).collect();
         if let Some(index) = &described.index {
-            let values = row_numbers
-                .by_ref()
-                .take(n_rows)
-                .map(|row| index.start + row * index.step);
-            columns.push((
-                index.column.name.clone(),
-                Arc::new(Int64Array::from_iter_values(values)),
-            ));
+            let values =
+                row_numbers.by_ref().take(n_rows).map(|row| index.start + row * index.step);
+            columns
+                .push((index.column.name.clone(), Arc::new(Int64Array::from_iter_values(values))));
         }
         sink(Batch { n_rows, columns })?;
         progress.add(input.size.saturating_mul(n_rows as u64) / all_rows.unsigned_abs().max(1));
@@ -63,14 +55,8 @@ fn open(
     // The reader sizes its batches by the file's total, and reads nothing if that is wrongly 0.
     let head = stored.file_metadata();
     let created_by = head.created_by().map(str::to_owned);
-    let head = FileMetaData::new(
-        head.version(),
-        n_rows,
-        created_by,
-        None,
-        head.schema_descr_ptr(),
-        None,
-    );
+    let head =
+        FileMetaData::new(head.version(), n_rows, created_by, None, head.schema_descr_ptr(), None);
     let metadata = Arc::new(ParquetMetaData::new(head, stored.row_groups().to_vec()));
     let mut found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), ArrowReaderOptions::new())?;
     if let Some(schema) = forms::to_read(found.schema(), found.parquet_schema().columns()) {

@@ -57,10 +57,7 @@ impl Target {
             columns.push(column.as_new(text, types, notes)?);
         }
         check_names(&columns)?;
-        let target = Self {
-            columns,
-            ..Self::default()
-        };
+        let target = Self { columns, ..Self::default() };
         target.check_missing(sources, notes)?;
         Ok(target)
     }
@@ -75,9 +72,7 @@ impl Target {
     ) -> Result<Self, ImportError> {
         for source in sources {
             let own = source.columns();
-            let is_known = own
-                .iter()
-                .any(|(name, _)| find(&self.columns, name).is_some());
+            let is_known = own.iter().any(|(name, _)| find(&self.columns, name).is_some());
             if !own.is_empty() && !is_known {
                 return Err(unrelated(source, "the table"));
             }
@@ -126,10 +121,8 @@ impl Target {
                     }
                 };
                 let known = listed(self.columns.iter().map(|c| c.name.as_str()));
-                let message = format!(
-                    "the table has no column '{}' (it has {known})",
-                    printable(name)
-                );
+                let message =
+                    format!("the table has no column '{}' (it has {known})", printable(name));
                 let remedy = format!("pass --add-columns to add it to the table, or {remedy}");
                 return Err(Problem::new(message, remedy).in_file(&source.input.name));
             }
@@ -147,10 +140,7 @@ impl Target {
                     "remove the option; the table's columns keep their types",
                 ));
             }
-            let other = column
-                .declared
-                .iter()
-                .find(|(found, _)| !found.converts_to(kind));
+            let other = column.declared.iter().find(|(found, _)| !found.converts_to(kind));
             if let (Some((found, file)), None) = (other, given) {
                 let message =
                     format!("column '{name}' is {found} in the file and {kind} in the table");
@@ -172,9 +162,8 @@ impl Target {
         for source in sources.iter().filter(|source| source.n_rows() > 0) {
             let present: HashSet<String> = names(source).map(fold_case).collect();
             let all = self.columns.iter().map(|column| column.name.as_str());
-            let missing: Vec<&str> = all
-                .filter(|name| !present.contains(&fold_case(name)))
-                .collect();
+            let missing: Vec<&str> =
+                all.filter(|name| !present.contains(&fold_case(name))).collect();
             for name in &missing {
                 let why = match (
                     self.required.contains(&[(*name).to_owned()][..]),
@@ -221,19 +210,13 @@ impl Occurrences<'_> {
     fn common_kind(&self, text: &Inference<'_>, notes: &Notes) -> Result<Kind, ImportError> {
         let mut declared = Kind::Unknown;
         for (kind, file) in &self.declared {
-            declared = declared
-                .widen(kind)
-                .ok_or_else(|| self.conflict(kind, file))?;
+            declared = declared.widen(kind).ok_or_else(|| self.conflict(kind, file))?;
         }
         // Text has no type of its own: it is parsed as the type that the Parquet files declare.
         if self.is_in_text && declared == Kind::Text {
             return Ok(declared);
         }
-        let in_text = if self.is_in_text {
-            text.kind(self.name)
-        } else {
-            Kind::Unknown
-        };
+        let in_text = if self.is_in_text { text.kind(self.name) } else { Kind::Unknown };
         let mut kinds = self.partitions.iter().map(|partition| &partition.kind);
         let inferred = kinds.try_fold(in_text, |all, kind| all.widen(kind));
         let inferred = inferred.unwrap_or(Kind::Text);
@@ -260,16 +243,10 @@ impl Occurrences<'_> {
                     type_option(self.name, "timestamptz")
                 )
             }
-            _ => format!(
-                "choose one type, such as {}",
-                type_option(self.name, "string")
-            ),
+            _ => format!("choose one type, such as {}", type_option(self.name, "string")),
         };
-        Problem::new(
-            format!("column '{}' is {kind} here and {other}", self.name),
-            remedy,
-        )
-        .in_file(file)
+        Problem::new(format!("column '{}' is {kind} here and {other}", self.name), remedy)
+            .in_file(file)
     }
 
     fn explain_text_partition(&self, notes: &Notes) {
@@ -317,11 +294,7 @@ fn add_fields(kind: &mut Kind, found: &Kind, path: &str, added: &mut Vec<String>
 /// The columns of a file, those of its folders included.
 fn names(source: &Source) -> impl Iterator<Item = &str> {
     let partitions = source.input.partitions.iter().map(|p| p.name.as_str());
-    source
-        .columns()
-        .into_iter()
-        .map(|(name, _)| name)
-        .chain(partitions)
+    source.columns().into_iter().map(|(name, _)| name).chain(partitions)
 }
 
 /// All columns in the order in which they appear, partition columns last.
@@ -332,10 +305,7 @@ fn occurrences<'a>(
     let (mut all, mut index) = (Vec::<Occurrences<'a>>::new(), HashMap::new());
     let mut slot = |all: &mut Vec<Occurrences<'a>>, name: &'a str| -> usize {
         *index.entry(fold_case(name)).or_insert_with(|| {
-            all.push(Occurrences {
-                name,
-                ..Occurrences::default()
-            });
+            all.push(Occurrences { name, ..Occurrences::default() });
             all.len() - 1
         })
     };
@@ -344,11 +314,7 @@ fn occurrences<'a>(
             let at = slot(&mut all, name);
             match declared {
                 None => all[at].is_in_text = true,
-                Some(column)
-                    if all[at]
-                        .declared
-                        .iter()
-                        .any(|(kind, _)| **kind == column.kind) => {}
+                Some(column) if all[at].declared.iter().any(|(kind, _)| **kind == column.kind) => {}
                 Some(column) => all[at].declared.push((&column.kind, &source.input.name)),
             }
         }
@@ -371,11 +337,7 @@ fn occurrences<'a>(
 fn check_related(sources: &[Source]) -> Result<(), ImportError> {
     let mut known = HashSet::new();
     for source in sources {
-        let own: Vec<String> = source
-            .columns()
-            .iter()
-            .map(|(name, _)| fold_case(name))
-            .collect();
+        let own: Vec<String> = source.columns().iter().map(|(name, _)| fold_case(name)).collect();
         if !known.is_empty() && !own.is_empty() && !own.iter().any(|name| known.contains(name)) {
             return Err(unrelated(source, &sources[0].input.name));
         }
@@ -392,9 +354,7 @@ fn unrelated(source: &Source, other: &str) -> ImportError {
 
 pub(super) fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
     let rendered = names.by_ref().take(NAMES_LISTED);
-    let rendered: Vec<String> = rendered
-        .map(|name| format!("'{}'", printable(name)))
-        .collect();
+    let rendered: Vec<String> = rendered.map(|name| format!("'{}'", printable(name))).collect();
     match names.count() {
         0 => rendered.join(", "),
         n_more => format!("{} and {n_more} more", rendered.join(", ")),

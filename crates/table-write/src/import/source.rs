@@ -75,21 +75,13 @@ impl Source {
                 columns.map(|c| (c.name.as_str(), Some(c))).collect()
             }
             Content::Csv(file) => file.names().map(|name| (name, None)).collect(),
-            Content::Json(file) => file
-                .names
-                .iter()
-                .map(|name| (name.as_str(), None))
-                .collect(),
+            Content::Json(file) => file.names.iter().map(|name| (name.as_str(), None)).collect(),
         }
     }
 
     /// Some writers keep partition columns in the files too. Those values are exact, while a folder's name may be a summary.
     fn drop_stored_partitions(&mut self, notes: &Notes) {
-        let stored: Vec<String> = self
-            .columns()
-            .iter()
-            .map(|(name, _)| fold_case(name))
-            .collect();
+        let stored: Vec<String> = self.columns().iter().map(|(name, _)| fold_case(name)).collect();
         self.input.partitions.retain(|partition| {
             let is_stored = stored.contains(&fold_case(&partition.name));
             if is_stored {

@@ -20,19 +20,14 @@ impl Types {
         let mut types = BTreeMap::new();
         for word in words {
             // A column's name may contain the sign.
-            let parts = word
-                .rsplit_once('=')
-                .filter(|(column, _)| !column.is_empty());
+            let parts = word.rsplit_once('=').filter(|(column, _)| !column.is_empty());
             let given = parts.and_then(|(column, name)| Some((column, parse_kind(name)?)));
             let (column, kind) = given.ok_or_else(|| {
                 let remedy = "use --type COLUMN=TYPE with one of boolean, int, long, float, double, decimal(P,S), date, time, \
                               timestamp, timestamptz, string, uuid, binary";
                 ImportError::usage(format!("invalid --type '{word}'"), remedy)
             })?;
-            if types
-                .insert(key(column), (column.to_owned(), kind))
-                .is_some()
-            {
+            if types.insert(key(column), (column.to_owned(), kind)).is_some() {
                 let what = format!("--type is given twice for column '{column}'");
                 return Err(ImportError::usage(what, "remove one of them"));
             }
@@ -106,10 +101,7 @@ mod tests {
             "id=list<int>",
             "id=fixed[3]",
         ] {
-            assert!(
-                matches!(parse(&[bad]), Err(ImportError::Usage { .. })),
-                "{bad}"
-            );
+            assert!(matches!(parse(&[bad]), Err(ImportError::Usage { .. })), "{bad}");
         }
         assert!(parse(&["id=long", "id=int"]).is_err());
     }

@@ -31,12 +31,7 @@ pub(crate) struct MemoryCatalog {
 }
 
 fn failure(status: Option<u16>, code: &str, cause: String) -> RequestError {
-    RequestError {
-        status,
-        code: code.to_owned(),
-        is_retryable: false,
-        cause: cause.into(),
-    }
+    RequestError { status, code: code.to_owned(), is_retryable: false, cause: cause.into() }
 }
 
 impl MemoryCatalog {
@@ -65,21 +60,12 @@ impl MemoryCatalog {
             new_location: None,
         };
         let table = self.table();
-        match commit(
-            Some(&table),
-            &request.requirements,
-            &request.updates,
-            &context,
-        ) {
+        match commit(Some(&table), &request.requirements, &request.updates, &context) {
             Ok(Committed::Changed(change)) => drop(self.table.replace(Some(change.metadata))),
             Ok(Committed::Unchanged) => {}
             Err(error) => {
                 assert_ne!(error.class(), ErrorClass::InvalidInput, "{error}");
-                return Err(failure(
-                    Some(409),
-                    "CommitFailedException",
-                    error.to_string(),
-                ));
+                return Err(failure(Some(409), "CommitFailedException", error.to_string()));
             }
         }
         Ok(())

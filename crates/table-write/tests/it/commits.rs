@@ -37,11 +37,7 @@ impl Progress for Quiet {
 
 /// An import of two rows, and the folder that it needs.
 fn import(is_append: bool) -> (Import, TempDir) {
-    import_with(if is_append {
-        Mode::Append
-    } else {
-        Mode::Create
-    })
+    import_with(if is_append { Mode::Append } else { Mode::Create })
 }
 
 fn import_with(mode: Mode) -> (Import, TempDir) {
@@ -127,16 +123,10 @@ async fn a_delta_overwrite_removes_each_file_with_its_deletion_vector() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_only_table_is_not_overwritten() {
     let (lake, properties) = (Lake::new(), json!({"delta.appendOnly": "true"}));
-    let first = [
-        protocol(),
-        metadata_with(&["p"], properties),
-        add("old", "a", 0, 9),
-    ];
+    let first = [protocol(), metadata_with(&["p"], properties), add("old", "a", 0, 9)];
     lake.commit(0, &first);
     let (import, _folder) = import_with(Mode::Overwrite);
-    let result = import
-        .into_delta("t", &lake.table, lake.store.clone())
-        .await;
+    let result = import.into_delta("t", &lake.table, lake.store.clone()).await;
     assert!(matches!(result, Err(ImportError::AppendOnly { .. })));
     assert_eq!(lake.paths(At::Latest).await.unwrap(), ["old"]);
 }
@@ -238,10 +228,7 @@ impl Table {
                     let values: Vec<&[u8]> = key.values().unwrap().into_iter().flatten().collect();
                     let partition = String::from_utf8(values.concat()).unwrap();
                     let (path, row_id) = (entry.file.path, entry.file.first_row_id.unwrap_or(-1));
-                    files.push(format!(
-                        "{path} {partition} {} {row_id}",
-                        entry.sequence_number
-                    ));
+                    files.push(format!("{path} {partition} {} {row_id}", entry.sequence_number));
                 }
             }
         }
@@ -260,12 +247,7 @@ impl Table {
 }
 
 fn file(name: &str, n_records: i64) -> NewDataFile {
-    NewDataFile {
-        path: name.to_owned(),
-        n_records,
-        size: 100,
-        ..NewDataFile::default()
-    }
+    NewDataFile { path: name.to_owned(), n_records, size: 100, ..NewDataFile::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -318,10 +300,7 @@ async fn an_iceberg_overwrite_removes_the_rows_of_the_winner_too() {
         ]);
         let files = table.files().await;
         assert_eq!(files.len(), 2);
-        assert!(
-            files.iter().all(|file| file.starts_with("s3://")),
-            "{files:?}"
-        );
+        assert!(files.iter().all(|file| file.starts_with("s3://")), "{files:?}");
     }
 }
 
@@ -333,10 +312,7 @@ async fn a_retry_gets_its_own_sequence_number_and_row_ids() {
     table.commit(&table.append(&[("c1", 7)]).await).await;
     assert!(table.catalog.apply(&stale).is_err());
     table.commit(&loser).await;
-    assert_eq!(
-        table.files().await,
-        ["a1 a 2 7", "a2 a 2 37", "b1 b 2 17", "c1 c 1 0"]
-    );
+    assert_eq!(table.files().await, ["a1 a 2 7", "a2 a 2 37", "b1 b 2 17", "c1 c 1 0"]);
     assert_eq!(table.catalog.table().next_row_id(), 42);
     table.check_summary(&[
         ("operation", "append"),
@@ -350,14 +326,11 @@ async fn a_retry_gets_its_own_sequence_number_and_row_ids() {
 
 #[tokio::test]
 async fn replaced_files_keep_their_partition_and_sequence_number() {
-    for (version, expected) in [
-        (1, ["a2 a 0 -1", "b1 b 0 -1", "c1 c 0 -1"]),
-        (2, ["a2 a 1 -1", "b1 b 1 -1", "c1 c 2 -1"]),
-    ] {
+    for (version, expected) in
+        [(1, ["a2 a 0 -1", "b1 b 0 -1", "c1 c 0 -1"]), (2, ["a2 a 1 -1", "b1 b 1 -1", "c1 c 2 -1"])]
+    {
         let table = Table::new(version, true);
-        table
-            .commit(&table.append(&[("a1", 10), ("b1", 20)]).await)
-            .await;
+        table.commit(&table.append(&[("a1", 10), ("b1", 20)]).await).await;
         let mut builder = table.without("a1").await;
         assert!(builder.replace("b1", &[], 1).is_err());
         builder.replace("a1", &[file("a2", 8)], 1).unwrap();
@@ -378,18 +351,11 @@ async fn replaced_files_keep_their_partition_and_sequence_number() {
 #[tokio::test]
 async fn rows_that_another_writer_deleted_do_not_return() {
     let table = Table::new(2, true);
-    table
-        .commit(&table.append(&[("a1", 1), ("b1", 2)]).await)
-        .await;
+    table.commit(&table.append(&[("a1", 1), ("b1", 2)]).await).await;
     let mut deletes = Vec::new();
     for name in ["a1", "b1", "missing"] {
         let builder = table.without(name).await;
-        deletes.push(
-            builder
-                .finish(SnapshotOperation::Delete, &table.io)
-                .await
-                .unwrap(),
-        );
+        deletes.push(builder.finish(SnapshotOperation::Delete, &table.io).await.unwrap());
     }
     assert!(deletes[2].is_empty());
     table.commit(&deletes[0]).await;

@@ -152,17 +152,11 @@ async fn each_version_takes_over_the_files_of_the_last() {
     let metadata = TableMetadata::parse(text.as_bytes()).unwrap();
     assert_eq!(metadata.format_version(), 2);
     let spec = &metadata.partition_specs()[0].fields()[0];
-    assert_eq!(
-        (&*spec.name, &*spec.transform, &spec.source_ids[..]),
-        ("p", "identity", &[2][..])
-    );
+    assert_eq!((&*spec.name, &*spec.transform, &spec.source_ids[..]), ("p", "identity", &[2][..]));
     assert!(metadata.current_snapshot().is_some());
     assert_eq!(
         files_of(&lake, &first),
-        [
-            numbers("2", false, 1, -5, -5),
-            numbers("p=a/1", false, 2, 1, 2)
-        ]
+        [numbers("2", false, 1, -5, -5), numbers("p=a/1", false, 2, 1, 2)]
     );
 
     // What was looked at once is not read again.
@@ -206,11 +200,7 @@ async fn what_would_be_read_wrongly_is_refused() {
         (&long, ("other", &one, Some(1)), Some("ids")),
         (&long, ("n", &text, None), Some("incompatible Parquet type")),
         (&long, ("n", &narrow, None), None),
-        (
-            &time,
-            ("n", &millis, None),
-            Some("incompatible Parquet type"),
-        ),
+        (&time, ("n", &millis, None), Some("incompatible Parquet type")),
     ] {
         let lake = Lake::new();
         let (name, array, id) = column;
@@ -237,9 +227,7 @@ async fn ids_that_only_the_note_has_are_refused() {
     let numbered = |id: Option<i32>| {
         let id = id.map(|id| ("PARQUET:field_id".to_owned(), id.to_string()));
         let field = Field::new("n", DataType::Int64, true);
-        Arc::new(Schema::new(vec![
-            field.with_metadata(HashMap::from_iter(id)),
-        ]))
+        Arc::new(Schema::new(vec![field.with_metadata(HashMap::from_iter(id))]))
     };
     let note = encode_arrow_schema(&numbered(Some(1)));
     let note = KeyValue::new("ARROW:schema".to_owned(), note);
@@ -274,10 +262,7 @@ async fn deleted_rows_and_foreign_types_are_refused() {
         "readerFeatures": ["deletionVectors"], "writerFeatures": ["deletionVectors"]}});
     lake.commit(0, &[features, table(&long, &[], json!({})), deleted]);
     let refused = show(&lake, None).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("deletion vectors"),
-        "{refused}"
-    );
+    assert!(refused.to_string().contains("deletion vectors"), "{refused}");
 
     let lake = Lake::new();
     let bytes = json!([field("n", "long"), field("p", "binary")]);

@@ -48,9 +48,7 @@ fn data(lake: &Lake, path: &str, numbers: Range<i64>, deleted: &[u64]) -> Value 
     writer.close().unwrap();
     let size = bytes.len();
     lake.put(path, bytes);
-    let partition = path
-        .split_once('/')
-        .map(|(folder, _)| folder.replace("p=", ""));
+    let partition = path.split_once('/').map(|(folder, _)| folder.replace("p=", ""));
     let mut add = json!({
         "path": path, "partitionValues": {"p": partition}, "size": size, "dataChange": true,
         "modificationTime": EPOCH, "stats": json!({"numRecords": numbers.count()}).to_string(),
@@ -104,9 +102,7 @@ fn last_entry(lake: &Lake, version: u64) -> Vec<Value> {
     let key = lake.table.key(&format!("_delta_log/{version:020}.json"));
     let entry = lake.store.get("lake", &key).unwrap();
     let lines = std::str::from_utf8(&entry).unwrap().lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,16 +117,10 @@ async fn small_files_and_deleted_rows_become_one_file_of_each_partition() {
     lake.commit(0, &table(&[with_vectors(), metadata()], &files));
     let (maintenance, _scratch) = open(&lake);
     let plan = maintenance.plan_compaction(TARGET_BYTES).await.unwrap();
-    assert_eq!(
-        (plan.n_files(), plan.n_new_files(), plan.is_partial),
-        (3, 2, false)
-    );
+    assert_eq!((plan.n_files(), plan.n_new_files(), plan.is_partial), (3, 2, false));
     let done = maintenance.compact(plan, |_| ()).await.unwrap();
     // Of the last partition no row is left, and no file either.
-    assert_eq!(
-        (done.version, done.n_removed, done.n_added, done.n_left),
-        (Some(1), 3, 1, 0)
-    );
+    assert_eq!((done.version, done.n_removed, done.n_added, done.n_left), (Some(1), 3, 1, 0));
     assert_eq!(numbers(&lake, "a").await, [0, 1, 2, 3, 4, 6, 7, 8]);
     assert_eq!(numbers(&lake, "b").await, [10, 11]);
     assert_eq!(numbers(&lake, "c").await, [0_i64; 0]);
@@ -138,15 +128,9 @@ async fn small_files_and_deleted_rows_become_one_file_of_each_partition() {
     let added = entry.iter().find(|line| !line["add"].is_null()).unwrap();
     let added = &added["add"];
     assert_eq!(added["dataChange"], false);
-    assert!(
-        added["path"].as_str().unwrap().starts_with("p=a/part-"),
-        "{added}"
-    );
+    assert!(added["path"].as_str().unwrap().starts_with("p=a/part-"), "{added}");
     let stats: Value = serde_json::from_str(added["stats"].as_str().unwrap()).unwrap();
-    assert_eq!(
-        (&stats["numRecords"], &stats["maxValues"]["n"]),
-        (&json!(8), &json!(8))
-    );
+    assert_eq!((&stats["numRecords"], &stats["maxValues"]["n"]), (&json!(8), &json!(8)));
     // Earlier versions have their files, and a second time there is nothing to do.
     assert_eq!(lake.paths(At::Version(0)).await.unwrap().len(), 4);
     assert_eq!(compact(&maintenance).await.unwrap(), Compacted::default());
@@ -193,10 +177,7 @@ async fn nothing_is_written_from_inputs_with_different_keys() {
         let before = lake.store.keys("lake", "");
         let (maintenance, _scratch) = open(&lake);
         let error = compact(&maintenance).await.unwrap_err().to_string();
-        assert!(
-            error.contains("different KMS keys (finance, hr)"),
-            "{error}"
-        );
+        assert!(error.contains("different KMS keys (finance, hr)"), "{error}");
         assert_eq!(lake.store.keys("lake", ""), before, "{other}");
     }
 }
@@ -216,10 +197,7 @@ async fn others_write_in_between() {
     lake.commit(1, &[data(&lake, "p=a/3", 7..8, &[])]);
     lake.commit(2, &[remove("p=b/1")]);
     let done = maintenance.compact(plan, |_| ()).await.unwrap();
-    assert_eq!(
-        (done.version, done.n_removed, done.n_added, done.n_left),
-        (Some(3), 2, 1, 2)
-    );
+    assert_eq!((done.version, done.n_removed, done.n_added, done.n_left), (Some(3), 2, 1, 2));
     assert_eq!(numbers(&lake, "a").await, [0, 1, 7]);
     assert_eq!(numbers(&lake, "b").await, [3]);
     assert_eq!(last_entry(&lake, 3)[0]["commitInfo"]["readVersion"], 2);
@@ -230,22 +208,13 @@ async fn others_write_in_between() {
 #[tokio::test(flavor = "multi_thread")]
 async fn other_columns_or_properties_end_it() {
     let lake = Lake::new();
-    let files = [
-        data(&lake, "p=a/1", 0..1, &[]),
-        data(&lake, "p=a/2", 1..2, &[]),
-    ];
+    let files = [data(&lake, "p=a/1", 0..1, &[]), data(&lake, "p=a/2", 1..2, &[])];
     lake.commit(0, &table(&[protocol(), metadata()], &files));
     let (maintenance, _scratch) = open(&lake);
     let plan = maintenance.plan_compaction(TARGET_BYTES).await.unwrap();
-    lake.commit(
-        1,
-        &[metadata_with(&["p"], json!({"delta.appendOnly": "true"}))],
-    );
+    lake.commit(1, &[metadata_with(&["p"], json!({"delta.appendOnly": "true"}))]);
     let ended = maintenance.compact(plan, |_| ()).await;
-    assert!(
-        matches!(ended, Err(MaintenanceError::Overtaken { .. })),
-        "{ended:?}"
-    );
+    assert!(matches!(ended, Err(MaintenanceError::Overtaken { .. })), "{ended:?}");
     assert_eq!(lake.paths(At::Latest).await.unwrap(), ["p=a/1", "p=a/2"]);
 }
 
@@ -258,10 +227,7 @@ async fn times_in_the_log_go_on() {
     // A clock that was wrong by a century.
     let time = EPOCH + 100 * 365 * 86_400_000;
     let info = json!({"commitInfo": {"timestamp": time, "inCommitTimestamp": time}});
-    let files = [
-        data(&lake, "p=a/1", 0..1, &[]),
-        data(&lake, "p=a/2", 1..2, &[]),
-    ];
+    let files = [data(&lake, "p=a/1", 0..1, &[]), data(&lake, "p=a/2", 1..2, &[])];
     lake.commit(0, &table(&[info, features, properties], &files));
     let (maintenance, _scratch) = open(&lake);
     assert_eq!(compact(&maintenance).await.unwrap().version, Some(1));
@@ -289,18 +255,12 @@ async fn what_would_not_be_kept_right_is_refused_by_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_takes_the_place_of_the_log() {
     let lake = Lake::new();
-    let files = [
-        data(&lake, "p=a/1", 0..1, &[]),
-        data(&lake, "p=a/2", 1..2, &[]),
-    ];
+    let files = [data(&lake, "p=a/1", 0..1, &[]), data(&lake, "p=a/2", 1..2, &[])];
     lake.commit(0, &[protocol(), metadata(), files[0].clone()]);
     lake.commit(1, &[files[1].clone(), remove("p=a/1")]);
     let (maintenance, _scratch) = open(&lake);
     let made = maintenance.checkpoint().await.unwrap();
-    assert_eq!(
-        (made.version, made.written.map(|(n_files, _)| n_files)),
-        (1, Some(1))
-    );
+    assert_eq!((made.version, made.written.map(|(n_files, _)| n_files)), (1, Some(1)));
     assert_eq!(maintenance.checkpoint().await.unwrap().written, None);
     for version in 0..2 {
         let key = lake.table.key(&format!("_delta_log/{version:020}.json"));
@@ -312,9 +272,7 @@ async fn a_checkpoint_takes_the_place_of_the_log() {
 
 fn keys(garbage: &Garbage) -> Vec<String> {
     let files = garbage.files().map(Result::unwrap);
-    files
-        .map(|file| file.key.replace("some/table/", ""))
-        .collect()
+    files.map(|file| file.key.replace("some/table/", "")).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -345,18 +303,12 @@ async fn files_that_nothing_needs() {
     ] {
         lake.put(stray, "x");
     }
-    lake.store
-        .put("lake", "some/table/p=a/new.parquet", "x", now);
-    lake.store
-        .put("lake", "some/table2/x.parquet", "x", TimestampMs(EPOCH));
+    lake.store.put("lake", "some/table/p=a/new.parquet", "x", now);
+    lake.store.put("lake", "some/table2/x.parquet", "x", TimestampMs(EPOCH));
     let (maintenance, _scratch) = open(&lake);
     // Data files without an ending are not found, so nothing says that they may go.
-    let expected = [
-        "_change_data/cdc.parquet",
-        "deletion_vector_1.bin",
-        "inner.parquet",
-        "p=a/lost.parquet",
-    ];
+    let expected =
+        ["_change_data/cdc.parquet", "deletion_vector_1.bin", "inner.parquet", "p=a/lost.parquet"];
     let garbage = maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap();
     assert_eq!(keys(&garbage), expected);
     assert_eq!((garbage.n_files, garbage.bytes), (4, 4));
@@ -374,25 +326,16 @@ async fn files_that_nothing_needs() {
 async fn removed_files_stay_for_their_time() {
     let lake = Lake::new();
     let files = ["old.parquet", "young.parquet"].map(|path| data(&lake, path, 0..1, &[]));
-    lake.commit(
-        0,
-        &table(&[protocol(), metadata_with(&[], json!({}))], &files),
-    );
+    lake.commit(0, &table(&[protocol(), metadata_with(&[], json!({}))], &files));
     let mut young = remove("young.parquet");
     young["remove"]["deletionTimestamp"] = json!(u64::MAX / 2);
     lake.commit(1, &[remove("old.parquet"), young]);
     let (maintenance, _scratch) = open(&lake);
-    assert_eq!(
-        keys(&maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap()),
-        ["old.parquet"]
-    );
+    assert_eq!(keys(&maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap()), ["old.parquet"]);
     // A checkpoint remembers the young one, and no other.
     maintenance.checkpoint().await.unwrap();
     let (maintenance, _scratch) = open(&lake);
-    assert_eq!(
-        keys(&maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap()),
-        ["old.parquet"]
-    );
+    assert_eq!(keys(&maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap()), ["old.parquet"]);
     // The log can't say more than it remembers.
     let longer = maintenance.find_garbage(2 * WEEK, COMMIT_TIME).await;
     assert!(matches!(longer, Err(MaintenanceError::Refused { .. })));
@@ -417,16 +360,10 @@ async fn files_that_somebody_may_be_about_to_commit() {
     let garbage = maintenance.find_garbage(MINUTE, COMMIT_TIME).await.unwrap();
     assert_eq!(keys(&garbage), ["removed.parquet"]);
     assert_eq!((garbage.n_files, garbage.n_uncommitted), (1, 1));
-    let garbage = maintenance
-        .find_garbage(MINUTE, Duration::ZERO)
-        .await
-        .unwrap();
+    let garbage = maintenance.find_garbage(MINUTE, Duration::ZERO).await.unwrap();
     assert_eq!(keys(&garbage), ["removed.parquet", "written.parquet"]);
     assert_eq!((garbage.n_files, garbage.n_uncommitted), (2, 0));
-    let garbage = maintenance
-        .find_garbage(WEEK, Duration::ZERO)
-        .await
-        .unwrap();
+    let garbage = maintenance.find_garbage(WEEK, Duration::ZERO).await.unwrap();
     assert_eq!(keys(&garbage), [""; 0]);
 }
 
@@ -461,10 +398,7 @@ async fn changed_rows_go_with_their_version() {
     let garbage = maintenance.find_garbage(HOURS, COMMIT_TIME).await.unwrap();
     assert_eq!(keys(&garbage), ["_change_data/p=a/old 1.parquet"]);
     assert_eq!((garbage.n_files, garbage.n_uncommitted), (1, 1));
-    let garbage = maintenance
-        .find_garbage(HOURS, Duration::ZERO)
-        .await
-        .unwrap();
+    let garbage = maintenance.find_garbage(HOURS, Duration::ZERO).await.unwrap();
     assert_eq!(garbage.n_files, 2);
     // One of them is committed after all.
     lake.commit_at(600, now, &[cdc(written[0])]);
@@ -491,10 +425,7 @@ async fn nothing_goes_when_files_of_the_table_are_not_found() {
 async fn an_entry_without_an_answer_is_looked_for() {
     for fault in [Fault::Silent, Fault::Lost, Fault::Late, Fault::Closed] {
         let lake = Lake::new();
-        let files = [
-            data(&lake, "p=a/1", 0..1, &[]),
-            data(&lake, "p=a/2", 1..2, &[]),
-        ];
+        let files = [data(&lake, "p=a/1", 0..1, &[]), data(&lake, "p=a/2", 1..2, &[])];
         lake.commit(0, &table(&[protocol(), metadata()], &files));
         let store = Faulty::new(&lake.store, fault);
         let (maintenance, _scratch) = open_by(&lake, Arc::new(store));

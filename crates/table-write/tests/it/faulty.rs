@@ -35,11 +35,7 @@ pub(crate) struct Faulty {
 
 impl Faulty {
     pub(crate) fn new(store: &Arc<MemoryTableStore>, fault: Fault) -> Self {
-        Self {
-            store: Arc::clone(store),
-            fault,
-            first: OnceLock::new(),
-        }
+        Self { store: Arc::clone(store), fault, first: OnceLock::new() }
     }
 }
 

@@ -44,21 +44,15 @@ async fn survey(lake: &Lake, name: &str) -> Arc<Survey> {
 async fn survey_with(lake: &Lake, name: &str, metadata: &[u8]) -> Arc<Survey> {
     let location = lake.story(name).last().location;
     let table = Arc::new(TableMetadata::parse(metadata).unwrap());
-    let selection = Selection {
-        mode: RewriteMode::Compact,
-        small_bytes: u64::MAX,
-        run: "new".to_owned(),
-    };
+    let selection =
+        Selection { mode: RewriteMode::Compact, small_bytes: u64::MAX, run: "new".to_owned() };
     let survey = survey_files(&lake.reader, &folder(&location), table, selection).await;
     survey.unwrap().unwrap()
 }
 
 fn metadata(lake: &Lake, name: &str) -> Bytes {
     let state = lake.story(name).last();
-    let mut text = lake
-        .store
-        .get("lake", key_of(&state.metadata_location))
-        .unwrap();
+    let mut text = lake.store.get("lake", key_of(&state.metadata_location)).unwrap();
     if state.metadata_location.contains(".gz.") {
         let mut plain = Vec::new();
         let mut unpacked = flate2::read::GzDecoder::new(&text[..]);
@@ -83,19 +77,10 @@ async fn rewrite(name: &str, bytes_max: u64, columns: &[&str]) -> (usize, Rows) 
     }
     let mut new = Vec::new();
     for (n, files) in partitions.into_values().enumerate() {
-        let (options, folder) = (
-            options(&location, &format!("new-{n}"), bytes_max),
-            folder(&location),
-        );
+        let (options, folder) =
+            (options(&location, &format!("new-{n}"), bytes_max), folder(&location));
         let store = Arc::new(FileIo::new(lake.store.clone()));
-        let written = rewrite_files(
-            &lake.reader,
-            &folder,
-            &survey,
-            files.clone(),
-            options,
-            store,
-        );
+        let written = rewrite_files(&lake.reader, &folder, &survey, files.clone(), options, store);
         let written = written.await.unwrap();
         assert_eq!(written.old, files, "none is left alone");
         for file in written.new {

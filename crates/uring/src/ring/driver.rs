@@ -19,12 +19,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(ring: KernelRing, queue: Arc<Queue>) -> Self {
-        Self {
-            ring,
-            backlog: VecDeque::new(),
-            _last: CloseQueue(Arc::clone(&queue)),
-            queue,
-        }
+        Self { ring, backlog: VecDeque::new(), _last: CloseQueue(Arc::clone(&queue)), queue }
     }
 
     /// Runs until the queue is closed and everything is done, or the ring breaks.
@@ -53,9 +48,7 @@ impl Driver {
                 Request::Transfer(transfer) => self.ring.push(InFlight::Transfer(transfer)),
                 Request::Sync(mut guard) => match guard.begin() {
                     Ok(()) => self.ring.push(InFlight::Sync(guard)),
-                    Err(error) => self
-                        .backlog
-                        .extend(guard.end(Err(error)).map(Request::Sync)),
+                    Err(error) => self.backlog.extend(guard.end(Err(error)).map(Request::Sync)),
                 },
             }
         }

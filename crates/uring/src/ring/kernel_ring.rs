@@ -148,9 +148,7 @@ impl KernelRing {
 
     fn take(&mut self, user_data: u64) -> InFlight {
         let slot = usize::try_from(user_data).expect("a slot, as pushed");
-        let operation = self.slots[slot]
-            .take()
-            .expect("the kernel completes an operation once");
+        let operation = self.slots[slot].take().expect("the kernel completes an operation once");
         self.free.push(slot);
         operation
     }
@@ -237,9 +235,7 @@ fn check_operations(ring: &IoUring) -> Result<(), NoUring> {
         Ok(()) => {}
         // The probe itself came with 5.6, and so did plain reads and writes.
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            return Err(NoUring::TooOld {
-                operation: "list its operations",
-            });
+            return Err(NoUring::TooOld { operation: "list its operations" });
         }
         Err(error) => return Err(NoUring::diagnose(error)),
     }
@@ -248,10 +244,7 @@ fn check_operations(ring: &IoUring) -> Result<(), NoUring> {
         (opcode::Write::CODE, "write"),
         (opcode::Fsync::CODE, "fsync"),
     ];
-    match needed
-        .into_iter()
-        .find(|&(code, _)| !probe.is_supported(code))
-    {
+    match needed.into_iter().find(|&(code, _)| !probe.is_supported(code)) {
         None => Ok(()),
         Some((_, operation)) => Err(NoUring::TooOld { operation }),
     }

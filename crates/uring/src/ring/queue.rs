@@ -24,11 +24,7 @@ struct State {
 impl Queue {
     pub(super) fn new(bell: Arc<OwnedFd>) -> Self {
         Self {
-            state: Mutex::new(State {
-                requests: VecDeque::new(),
-                open: true,
-                awake: true,
-            }),
+            state: Mutex::new(State { requests: VecDeque::new(), open: true, awake: true }),
             bell,
         }
     }

@@ -70,10 +70,7 @@ impl RingThread {
             // It holds the drive's lock until it has ended.
             threads.wait_for_end();
         }
-        Ok(Self {
-            queue: queue?,
-            threads,
-        })
+        Ok(Self { queue: queue?, threads })
     }
 }
 

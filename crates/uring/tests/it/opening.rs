@@ -53,11 +53,8 @@ async fn a_lock_from_above_covers_the_drive() {
     let inside = dir.path().join("segments");
     std::fs::create_dir(&inside).unwrap();
     let lock = DriveLock::acquire(dir.path()).unwrap();
-    let settings = Settings {
-        label: "d1".to_owned(),
-        lock: Some(lock.clone()),
-        ..Settings::default()
-    };
+    let settings =
+        Settings { label: "d1".to_owned(), lock: Some(lock.clone()), ..Settings::default() };
     let opened = open_drive_io_with(&inside, Choice::Auto, settings).unwrap();
     drop(lock);
     let refused = DriveLock::acquire(dir.path());
@@ -89,10 +86,7 @@ async fn dropping_a_drive_waits_for_its_operations() {
             }
             sync.await.unwrap();
             let (file, _) = opened.io.open("a").await.unwrap();
-            let (result, buf) = opened
-                .io
-                .read_at(file, 0, AlignedBuf::zeroed(64 << 20))
-                .await;
+            let (result, buf) = opened.io.read_at(file, 0, AlignedBuf::zeroed(64 << 20)).await;
             result.unwrap();
             assert!(buf.iter().all(|&byte| byte == 9));
         }
@@ -148,20 +142,14 @@ fn the_backend_is_told() {
     drop(opened);
     let opened = open_drive_io(dir.path(), Choice::Auto).unwrap();
     assert_eq!(opened.io.backend(), opened.backend.as_str());
-    assert_eq!(
-        opened.why_not_uring.is_some(),
-        opened.backend == Backend::Threads
-    );
+    assert_eq!(opened.why_not_uring.is_some(), opened.backend == Backend::Threads);
 }
 
 /// io_uring through the page cache is slower than threads, so `Auto` doesn't take it.
 #[test]
 fn without_direct_io_threads_are_taken() {
     let dir = tempfile::tempdir().unwrap();
-    let settings = Settings {
-        direct: DirectIo::Never,
-        ..Settings::default()
-    };
+    let settings = Settings { direct: DirectIo::Never, ..Settings::default() };
     let opened = open_drive_io_with(dir.path(), Choice::Auto, settings).unwrap();
     assert_eq!(opened.backend, Backend::Threads);
     assert!(!opened.direct);

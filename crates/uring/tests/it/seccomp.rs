@@ -28,20 +28,14 @@ fn forbid(syscall: libc::c_long, errno: i32) {
         statement(libc::BPF_RET | libc::BPF_K, refuse),
         allow,
     ];
-    let program = libc::sock_fprog {
-        len: u16::try_from(filter.len()).unwrap(),
-        filter: filter.as_mut_ptr(),
-    };
+    let program =
+        libc::sock_fprog { len: u16::try_from(filter.len()).unwrap(), filter: filter.as_mut_ptr() };
     // SAFETY: the first call takes no memory; the second reads `program` and `filter`, which
     // outlive it, and copies them.
     let (privileges, filtered) = unsafe {
         (
             libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0),
-            libc::prctl(
-                libc::PR_SET_SECCOMP,
-                libc::SECCOMP_MODE_FILTER,
-                &raw const program,
-            ),
+            libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program),
         )
     };
     assert_eq!((privileges, filtered), (0, 0));
@@ -52,24 +46,14 @@ fn check(syscall: libc::c_long, errno: i32) {
         forbid(syscall, errno);
         let dir = tempfile::tempdir().unwrap();
         let refused = open_drive_io(dir.path(), Choice::Uring).err().unwrap();
-        assert!(
-            matches!(
-                refused,
-                Error::NoUring {
-                    reason: NoUring::Seccomp
-                }
-            ),
-            "{refused}"
-        );
+        assert!(matches!(refused, Error::NoUring { reason: NoUring::Seccomp }), "{refused}");
         assert!(refused.to_string().starts_with("E-DRIVE-001"), "{refused}");
 
         let opened = open_drive_io(dir.path(), Choice::Auto).unwrap();
         assert_eq!(opened.backend, Backend::Threads);
         let why = opened.why_not_uring.unwrap();
         assert!(why.contains("seccomp"), "{why}");
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let file = opened.io.create("a", 4096).await.unwrap();
             let written = AlignedBuf::from_slice(&[7; 4096]);

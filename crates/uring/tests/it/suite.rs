@@ -7,11 +7,7 @@ use std::path::Path;
 
 fn drive(parent: &Path, choice: Choice, direct: DirectIo) -> Subject {
     let dir = tempfile::tempdir_in(parent).unwrap();
-    let settings = Settings {
-        label: "test".to_owned(),
-        direct,
-        lock: None,
-    };
+    let settings = Settings { label: "test".to_owned(), direct, lock: None };
     let opened = open_drive_io_with(dir.path(), choice, settings).unwrap();
     Subject::keeping(opened.io, dir)
 }

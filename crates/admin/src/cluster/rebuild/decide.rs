@@ -234,9 +234,7 @@ fn rebuilding(map: &ClusterMap) -> BTreeSet<Target> {
     let groups = map.placement_groups.values();
     let active = groups.filter(|group| !group.positions.iter().any(is_stalled));
     let drives = active.flat_map(|g| &g.positions).flat_map(drives_of);
-    let targets = drives
-        .filter(is_given_up)
-        .filter_map(|id| target_of(id, map));
+    let targets = drives.filter(is_given_up).filter_map(|id| target_of(id, map));
     targets.map(|(target, _)| target).collect()
 }
 

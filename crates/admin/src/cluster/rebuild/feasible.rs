@@ -16,10 +16,7 @@ pub(super) fn check_feasible(facts: &Facts<'_>, target: Target) -> Result<(), Re
     let map = facts.map;
     let drives: BTreeSet<DriveId> = target.drives(map).map(|drive| drive.id).collect();
     // A rebuild passes over what it can't decode, and then releases the drive that may have had the missing shard.
-    if !facts
-        .backlog
-        .is_some_and(|backlog| has_enough_shards(map, backlog, &drives))
-    {
+    if !facts.backlog.is_some_and(|backlog| has_enough_shards(map, backlog, &drives)) {
         let why = "not all data is known to be readable without it; bring back the drives and nodes that are down";
         return Err((Wait::Unreadable, why.to_owned()));
     }
@@ -48,9 +45,7 @@ fn has_enough_shards(map: &ClusterMap, backlog: &HealBacklog, without: &BTreeSet
     whole.chain(degraded).all(|(group, shards)| {
         let positions = group.positions.iter().enumerate();
         let written = positions.filter(|(shard, _)| shards & (1 << shard) != 0);
-        let sources = written
-            .clone()
-            .filter_map(|(_, position)| map.source(position));
+        let sources = written.clone().filter_map(|(_, position)| map.source(position));
         let n_usable = sources.filter(|drive| is_usable(drive.id)).count();
         n_usable >= group.geometry.k() || written.count() < group.geometry.k()
     })
@@ -60,9 +55,7 @@ fn has_enough_shards(map: &ClusterMap, backlog: &HealBacklog, without: &BTreeSet
 /// worse. The planner does both as a last resort.
 fn concentrates(map: &ClusterMap, all: &[Move], own: &[&Move]) -> bool {
     let mut after: BTreeMap<PlacementGroupId, PlacementGroup> = BTreeMap::new();
-    let groups = own
-        .iter()
-        .filter_map(|m| map.placement_groups.get(&m.group));
+    let groups = own.iter().filter_map(|m| map.placement_groups.get(&m.group));
     after.extend(groups.map(|group| (group.id, group.clone())));
     for made in all {
         let group = after.get_mut(&made.group);
@@ -101,9 +94,7 @@ fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Ref
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
     for position in positions.filter(|position| position.previous.is_some()) {
         *incoming.entry(position.drive).or_default() += 1;
-        filled
-            .entry(position.drive)
-            .and_modify(|n| *n = n.saturating_sub(1));
+        filled.entry(position.drive).and_modify(|n| *n = n.saturating_sub(1));
     }
     for made in all {
         *incoming.entry(made.to).or_default() += 1;
@@ -117,10 +108,7 @@ fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Ref
     for drive in receivers {
         let name = Target::Drive(drive).name(map);
         let Some(space) = facts.responding.iter().find(|space| space.drive == drive) else {
-            return Err((
-                Wait::NoSpace,
-                format!("the free space of {name} is unknown"),
-            ));
+            return Err((Wait::NoSpace, format!("the free space of {name} is unknown")));
         };
         let free = u128::from(space.free_bytes);
         let reserve = (free + u128::from(space.used_bytes)) * RESERVE_PERCENT / 100;

@@ -57,11 +57,7 @@ async fn hold(
         find_node(&*admin.map().await?, &scope)?;
     }
     // While the two differ, either may turn out to be right.
-    let clock = admin
-        .control(Freshness::Linearizable)
-        .await?
-        .clock()
-        .status();
+    let clock = admin.control(Freshness::Linearizable).await?.clock().status();
     let until = clock.trusted.0.max(clock.wall.0) + duration.as_secs() * 1_000;
     retry_if_stale(ATTEMPTS, || store(&admin, &caller, &scope, Some(until))).await?;
     Ok(Json(describe(scope, until)))
@@ -82,9 +78,9 @@ fn parse_scope(text: &str) -> Result<String, AdminError> {
     match text.parse::<u64>() {
         Ok(node) => Ok(node.to_string()),
         Err(_) if text == CLUSTER => Ok(CLUSTER.to_owned()),
-        Err(_) => Err(AdminError::invalid(format!(
-            "'{text}' is neither '{CLUSTER}' nor a node number"
-        ))),
+        Err(_) => {
+            Err(AdminError::invalid(format!("'{text}' is neither '{CLUSTER}' nor a node number")))
+        }
     }
 }
 

@@ -64,8 +64,7 @@ impl Store {
                 zone: (*zone).to_owned(),
                 ..NodeRow::default()
             };
-            map.nodes
-                .insert(NodeId(node_id), Node::try_from(row).unwrap());
+            map.nodes.insert(NodeId(node_id), Node::try_from(row).unwrap());
             for id in [drive(node_id * 10), drive(node_id * 10 + 1)] {
                 let row = DriveRow {
                     drive_id: id.0.as_bytes().to_vec().into(),
@@ -126,8 +125,7 @@ impl Store {
     /// Observes for so many minutes, and decides.
     fn after(&mut self, minutes: u32) -> Decision {
         let (map, probes, responding) = (&self.map, &self.probes, self.responding());
-        self.timers
-            .observe(map, &responding, probes, Duration::ZERO);
+        self.timers.observe(map, &responding, probes, Duration::ZERO);
         for _ in 0..minutes * 2 {
             self.timers.observe(map, &responding, probes, MINUTE / 2);
         }
@@ -240,9 +238,7 @@ fn nothing_shortens_the_delay() {
     store.waits(20, &[Wait::Delay]);
     // A leader that was suspended.
     let (responding, hours) = (store.responding(), 600 * MINUTE);
-    store
-        .timers
-        .observe(&store.map, &responding, &store.probes, hours);
+    store.timers.observe(&store.map, &responding, &store.probes, hours);
     store.waits(9, &[Wait::Delay]);
     store.takes(1, give_up_node(2));
     assert!(store.map.is_node_given_up(&store.map.nodes[&NodeId(2)]));
@@ -330,9 +326,7 @@ fn what_may_hold_needed_shards_is_not_given_up() {
     store.waits(60, &[Wait::Unreadable]);
     let mut groups = store.map.placement_groups.values();
     let at = |group: &PlacementGroup| group.positions.iter().position(|p| p.drive == drive(10));
-    let (group, at) = groups
-        .find_map(|group| Some((group.id, at(group)?)))
-        .unwrap();
+    let (group, at) = groups.find_map(|group| Some((group.id, at(group)?))).unwrap();
     let with_shards = |shards: u32| {
         let mut backlog = HealBacklog::default();
         backlog.found.insert((group, shards));
@@ -369,15 +363,9 @@ fn a_rebuild_never_concentrates_shards() {
     // The planner would put two shards of a closed group on one node.
     let mut newer = store.map.placement_groups[&PlacementGroupId(0)].clone();
     (newer.id, newer.layout_generation) = (PlacementGroupId(99), 2);
-    newer
-        .positions
-        .retain(|p| store.map.drives[&p.drive].node != NodeId(1));
+    newer.positions.retain(|p| store.map.drives[&p.drive].node != NodeId(1));
     newer.geometry = Geometry::new(2, 1).unwrap();
-    store
-        .map
-        .placement_groups
-        .values_mut()
-        .for_each(|group| group.open = false);
+    store.map.placement_groups.values_mut().for_each(|group| group.open = false);
     store.map.placement_groups.insert(newer.id, newer);
     store.waits(0, &[Wait::NoPlace]);
 
@@ -415,8 +403,5 @@ fn a_drain_continues_when_its_drive_returns() {
     store.waits(60, &[]);
     store.set_node(1, NodeState::NodeUp);
     store.takes(1, Step::Readmit(drive(10)));
-    assert_eq!(
-        store.map.drives[&drive(10)].state,
-        DriveState::DriveDraining
-    );
+    assert_eq!(store.map.drives[&drive(10)].state, DriveState::DriveDraining);
 }

@@ -60,11 +60,7 @@ impl Timers {
                     && !probes.reached.contains_key(&node.id)
             });
             let elapsed = before.map_or(Duration::ZERO, |t| t.elapsed + step.min(STEP_MAX));
-            let timer = Timer {
-                is_down,
-                revisions,
-                elapsed,
-            };
+            let timer = Timer { is_down, revisions, elapsed };
             Some((drive.id, timer))
         };
         self.0 = map.drives.values().filter_map(timer).collect();

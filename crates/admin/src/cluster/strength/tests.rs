@@ -56,14 +56,9 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
             ..NodeRow::default()
         };
         let mut node = Node::try_from(row).unwrap();
-        let mut drives: Vec<_> = (0..n_drives)
-            .map(|_| add_drive(&mut map, node.id))
-            .collect();
+        let mut drives: Vec<_> = (0..n_drives).map(|_| add_drive(&mut map, node.id)).collect();
         drives.truncate(copies);
-        node.metadata_copies = Some(MetadataCopies {
-            drives,
-            ..MetadataCopies::default()
-        });
+        node.metadata_copies = Some(MetadataCopies { drives, ..MetadataCopies::default() });
         map.nodes.insert(node.id, node);
         let voters = (n..n + n_voters).map(|v| NodeId((v % n_nodes) as u64 + 1));
         let group = IndexGroup {
@@ -119,10 +114,7 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
     let is_lost = |d: &&Drive| matches!(d.state, DriveState::DriveDown | DriveState::DriveFailed);
     let lost: u64 = map.drives.values().filter(is_lost).map(|d| bit(d.id)).sum();
     let shards = map.placement_groups.values().map(|group| {
-        let drives = group
-            .positions
-            .iter()
-            .map(|p| p.previous.unwrap_or(p.drive));
+        let drives = group.positions.iter().map(|p| p.previous.unwrap_or(p.drive));
         let drives = drives.map(|drive| (bit(drive), map.drives[&drive].node));
         (group.geometry.k(), drives.collect::<Vec<_>>())
     });
@@ -134,9 +126,7 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
         let serves = |(drive, node): &&(u64, NodeId)| drive & dead == 0 && runs(*node);
         has_quorum(control)
             && map.index_groups.values().all(|g| has_quorum(&g.voters))
-            && shards
-                .iter()
-                .all(|(k, at)| at.iter().filter(serves).count() >= *k)
+            && shards.iter().all(|(k, at)| at.iter().filter(serves).count() >= *k)
     };
     // Sets of one size, each with the device from which it may be extended.
     let (mut sets, mut size) = (vec![(0u64, 0)], 0u8);
@@ -202,39 +192,23 @@ fn a_new_store_can_lose_as_many_drives_as_it_has_parity() {
     for (n_nodes, n_drives) in [(1, 4), (1, 12), (3, 4), (4, 2), (4, 4), (6, 2)] {
         let (map, control) = store(n_nodes, n_drives);
         let parity = map.placement_groups[&PlacementGroupId(0)].geometry.parity;
-        assert_eq!(
-            brute_force(&map, &control),
-            Some(parity),
-            "{n_nodes}x{n_drives}"
-        );
+        assert_eq!(brute_force(&map, &control), Some(parity), "{n_nodes}x{n_drives}");
         assert_eq!(can_lose(&map, &control), Some(parity));
     }
 }
 
 #[test]
 fn can_lose_equals_brute_force_after_any_changes() {
-    for (n_nodes, n_drives) in [
-        (1, 1),
-        (1, 4),
-        (1, 6),
-        (2, 3),
-        (3, 3),
-        (4, 1),
-        (4, 2),
-        (4, 4),
-        (5, 2),
-    ] {
+    for (n_nodes, n_drives) in
+        [(1, 1), (1, 4), (1, 6), (2, 3), (3, 3), (4, 1), (4, 2), (4, 4), (5, 2)]
+    {
         for seed in 0..12 {
             let (mut map, control) = store(n_nodes, n_drives);
             let random = SeededRandom::new(seed);
             for step in 0..6 {
                 change(&mut map, &random);
                 let what = format!("{n_nodes}x{n_drives}, seed {seed}, step {step}");
-                assert_eq!(
-                    can_lose(&map, &control),
-                    brute_force(&map, &control),
-                    "{what}"
-                );
+                assert_eq!(can_lose(&map, &control), brute_force(&map, &control), "{what}");
                 if map.nodes.values().any(|n| n.state == NodeState::NodeDown) {
                     break;
                 }

@@ -31,8 +31,7 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
             zone: (*zone).to_owned(),
             ..NodeRow::default()
         };
-        map.nodes
-            .insert(NodeId(node_id), Node::try_from(row).unwrap());
+        map.nodes.insert(NodeId(node_id), Node::try_from(row).unwrap());
         for _ in 0..*n_drives {
             let id = Uuid::from_u128(map.drives.len() as u128 + 1);
             let row = DriveRow {
@@ -42,8 +41,7 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
                 state: DriveState::DriveOk.into(),
                 ..DriveRow::default()
             };
-            map.drives
-                .insert(DriveId(id), Drive::try_from(row).unwrap());
+            map.drives.insert(DriveId(id), Drive::try_from(row).unwrap());
         }
     }
     let places: Vec<DrivePlace> = map.drives.values().map(|d| place_of(d, &map)).collect();
@@ -80,10 +78,7 @@ fn random_store(seed: u64) -> (ClusterMap, Vec<NodeId>) {
     let random = SeededRandom::new(seed);
     let below = |n: u64| u8::try_from(random.next_u64() % n).unwrap();
     let mut nodes = Vec::new();
-    for zone in ["a", "b", "c", "d"]
-        .into_iter()
-        .take(2 + usize::from(below(3)))
-    {
+    for zone in ["a", "b", "c", "d"].into_iter().take(2 + usize::from(below(3))) {
         nodes.extend((0..=below(2)).map(|_| (zone, 3 + u16::from(below(2)))));
     }
     let (mut map, voters) = store(&nodes, Geometry::new(1 + below(2), 1 + below(4)));
@@ -132,9 +127,7 @@ fn any_write_quorum_survives_a_zone_if_all_writable_drives_do() {
         for group in map.placement_groups.values() {
             let bits = |wanted: &dyn Fn(DriveId) -> bool| {
                 let positions = group.positions.iter().enumerate();
-                positions.fold(0u32, |bits, (n, p)| {
-                    bits | (u32::from(wanted(p.drive)) << n)
-                })
+                positions.fold(0u32, |bits, (n, p)| bits | (u32::from(wanted(p.drive)) << n))
             };
             let survives = |shards: u32| {
                 zones.keys().all(|zone| {
@@ -171,30 +164,12 @@ fn reasons_say_what_would_help() {
         };
     let (no, yes) = ((false, false), (true, true));
     check(&["a", "b", "c"], false, "", yes, "");
-    check(
-        &["a", "b", "c"],
-        false,
-        "12+4",
-        no,
-        "expand` changes to 9+6",
-    );
-    check(
-        &["a", "b", "c", "d"],
-        false,
-        "12+4",
-        (true, false),
-        "changes to 11+5",
-    );
+    check(&["a", "b", "c"], false, "12+4", no, "expand` changes to 9+6");
+    check(&["a", "b", "c", "d"], false, "12+4", (true, false), "changes to 11+5");
     check(&["a", "b"], false, "", no, "--witness");
     check(&["a", "b"], true, "", yes, "");
     check(&["a"], false, "", no, "all nodes are in zone a");
-    check(
-        &["a", ""],
-        false,
-        "",
-        no,
-        "no zone, so nothing is spread over zones: 5, 6, 7, 8",
-    );
+    check(&["a", ""], false, "", no, "no zone, so nothing is spread over zones: 5, 6, 7, 8");
     let (map, voters) = store(&[("", 4); 4], None);
     assert_eq!(judge(&map, &voters), None);
 }

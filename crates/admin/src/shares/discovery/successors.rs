@@ -53,10 +53,7 @@ fn is_delta(table: &SharedTable) -> bool {
 
 /// Whether the same request may succeed later.
 fn is_temporary(error: &TableError) -> bool {
-    !matches!(
-        error.class(),
-        ErrorClass::InvalidInput | ErrorClass::NotFound
-    )
+    !matches!(error.class(), ErrorClass::InvalidInput | ErrorClass::NotFound)
 }
 
 impl Followed {
@@ -230,7 +227,5 @@ impl ShareDiscovery {
 
 fn unreadable(table: &SharedTable, error: &TableError) -> AdminError {
     let (schema, name) = (&table.schema, &table.name);
-    AdminError::unavailable(format!(
-        "table '{schema}.{name}' can't be read now: {error}"
-    ))
+    AdminError::unavailable(format!("table '{schema}.{name}' can't be read now: {error}"))
 }

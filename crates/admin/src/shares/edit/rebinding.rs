@@ -29,17 +29,8 @@ impl Addressed {
         change: &TableOptionsView,
     ) -> Self {
         let (old, new) = (Terms::of_source(old).options, Terms::of_source(new).options);
-        let is_same = (
-            &old.columns,
-            &old.masks,
-            &old.row_filter,
-            &old.partition_filter,
-        ) == (
-            &new.columns,
-            &new.masks,
-            &new.row_filter,
-            &new.partition_filter,
-        );
+        let is_same = (&old.columns, &old.masks, &old.row_filter, &old.partition_filter)
+            == (&new.columns, &new.masks, &new.row_filter, &new.partition_filter);
         match is_same && sets_filters(change) && kept_filters(&old, change).is_empty() {
             true => Self::Confirmed,
             false => Self::Implicitly,
@@ -60,10 +51,7 @@ impl Edit<'_> {
         if binding.is_empty() || (addressed == Addressed::Itself && !sets_filters(change)) {
             return Ok(false);
         }
-        let closed = match source
-            .check(rewriter, &self.name, &mut old.options.clone())
-            .await
-        {
+        let closed = match source.check(rewriter, &self.name, &mut old.options.clone()).await {
             Err(error) if error.class() == ErrorClass::InvalidInput => error,
             other => return other.map(|_| false),
         };
@@ -105,12 +93,7 @@ impl Edit<'_> {
         }
         for schema in self.view.schemas(self.id, None, usize::MAX)? {
             let (folded, old) = (fold_name(&schema.name), schema.source);
-            if self
-                .command
-                .remove_schemas
-                .iter()
-                .any(|name| fold_name(name) == folded)
-            {
+            if self.command.remove_schemas.iter().any(|name| fold_name(name) == folded) {
                 continue;
             }
             let kept = old.iter().filter(|_| !self.confirmed.contains(&folded));

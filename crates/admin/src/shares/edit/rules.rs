@@ -19,13 +19,7 @@ impl Edit<'_> {
     ) -> Result<Publishing, AdminError> {
         let new = text.map_or(Ok(Publishing::Immediate), str::parse);
         let new = new.map_err(|why| AdminError::invalid(format!("publish: {why}")))?;
-        if new
-            != self
-                .existing
-                .clone()
-                .map(|share| share.publishing)
-                .unwrap_or_default()
-        {
+        if new != self.existing.clone().map(|share| share.publishing).unwrap_or_default() {
             self.may_read_all().await?;
             self.command.publishing = Some(new.clone().into());
         }
@@ -104,12 +98,7 @@ impl Edit<'_> {
         });
         let created = self.admin.propose(put, "the key of hash masks").await;
         // Another request may have created it first.
-        match self
-            .admin
-            .control(Freshness::Linearizable)
-            .await?
-            .sealed_secret(MASK_KEY)?
-        {
+        match self.admin.control(Freshness::Linearizable).await?.sealed_secret(MASK_KEY)? {
             Some(_) => Ok(()),
             None => created.map(drop),
         }

@@ -44,23 +44,17 @@ impl From<Refusal> for String {
 }
 
 fn path_of(table: &AuditTable) -> String {
-    format!(
-        "{BASE}/{}/namespaces/{}/tables/{}",
-        table.warehouse, table.namespace, table.name
-    )
+    format!("{BASE}/{}/namespaces/{}/tables/{}", table.warehouse, table.namespace, table.name)
 }
 
 impl TableAccess {
     /// A GET without a body, and a POST with one.
     async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value, Refusal> {
-        let failed = |message: String| Refusal {
-            status: StatusCode::INTERNAL_SERVER_ERROR,
-            message,
-        };
+        let failed =
+            |message: String| Refusal { status: StatusCode::INTERNAL_SERVER_ERROR, message };
         let request = match body {
             Some(body) => {
-                self.gateway
-                    .own_request(Method::POST, path, body.to_string().into_bytes())
+                self.gateway.own_request(Method::POST, path, body.to_string().into_bytes())
             }
             None => self.gateway.own_request(Method::GET, path, Vec::new()),
         };
@@ -73,10 +67,7 @@ impl TableAccess {
         if status.is_success() {
             return Ok(body);
         }
-        let message = body["error"]["message"]
-            .as_str()
-            .unwrap_or(status.as_str())
-            .to_owned();
+        let message = body["error"]["message"].as_str().unwrap_or(status.as_str()).to_owned();
         Err(Refusal { status, message })
     }
 
@@ -120,18 +111,9 @@ impl TableAccess {
             },
         });
         let steps = [
-            (
-                format!("{BASE}/warehouses"),
-                json!({ "name": table.warehouse }),
-            ),
-            (
-                namespaces.clone(),
-                json!({ "namespace": [table.namespace] }),
-            ),
-            (
-                format!("{namespaces}/{}/tables", table.namespace),
-                new_table,
-            ),
+            (format!("{BASE}/warehouses"), json!({ "name": table.warehouse })),
+            (namespaces.clone(), json!({ "namespace": [table.namespace] })),
+            (format!("{namespaces}/{}/tables", table.namespace), new_table),
         ];
         let mut conflict = String::new();
         for (path, body) in steps {
@@ -142,10 +124,7 @@ impl TableAccess {
                     conflict = format!(" ({})", refusal.message)
                 }
                 Err(refusal) => {
-                    return Err(format!(
-                        "{table} can't be created: {}{conflict}",
-                        refusal.message
-                    ));
+                    return Err(format!("{table} can't be created: {}{conflict}", refusal.message));
                 }
             }
         }

@@ -38,10 +38,7 @@ const COLUMNS: [(&str, Column); 30] = [
     ("api", Column::Text(|r| Some(r.api.as_str()))),
     ("action", Column::Text(|r| r.action.as_deref())),
     ("outcome", Column::Text(|r| Some(r.outcome.as_str()))),
-    (
-        "http_status",
-        Column::Long(|r| r.http_status.map(u64::from)),
-    ),
+    ("http_status", Column::Long(|r| r.http_status.map(u64::from))),
     ("method", Column::Text(|r| Some(r.method.as_str()))),
     ("path", Column::Text(|r| r.path.as_deref())),
     ("principal", Column::Text(|r| r.principal.as_deref())),
@@ -71,19 +68,15 @@ const LATER_COLUMNS: [(&str, Column); 4] = [
     ("source", Column::Text(|r| r.source.as_deref())),
     ("source_id", Column::Text(|r| r.source_id.as_deref())),
     ("revision", Column::Long(|r| r.revision)),
-    (
-        "changes",
-        Column::Json(|r| (!r.changes.is_empty()).then(|| json!(r.changes).to_string())),
-    ),
+    ("changes", Column::Json(|r| (!r.changes.is_empty()).then(|| json!(r.changes).to_string()))),
 ];
 
 impl Column {
     fn types(&self) -> (&'static str, DataType) {
         match self {
-            Self::Time => (
-                "timestamptz",
-                DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into())),
-            ),
+            Self::Time => {
+                ("timestamptz", DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into())))
+            }
             Self::Text(_) | Self::Json(_) => ("string", DataType::Utf8),
             Self::Long(_) => ("long", DataType::Int64),
             Self::Double(_) => ("double", DataType::Float64),
@@ -95,19 +88,13 @@ impl Column {
         match self {
             Self::Time => {
                 let times = records.map(|record| times::parse(&record.time).map(micros));
-                Arc::new(
-                    times
-                        .collect::<TimestampMicrosecondArray>()
-                        .with_timezone(UTC),
-                )
+                Arc::new(times.collect::<TimestampMicrosecondArray>().with_timezone(UTC))
             }
             Self::Text(get) => Arc::new(records.map(get).collect::<StringArray>()),
             Self::Json(get) => Arc::new(records.map(get).collect::<StringArray>()),
-            Self::Long(get) => Arc::new(
-                records
-                    .map(|r| i64::try_from(get(r)?).ok())
-                    .collect::<Int64Array>(),
-            ),
+            Self::Long(get) => {
+                Arc::new(records.map(|r| i64::try_from(get(r)?).ok()).collect::<Int64Array>())
+            }
             Self::Double(get) => Arc::new(records.map(get).collect::<Float64Array>()),
         }
     }
@@ -131,13 +118,8 @@ pub(super) fn schema() -> Value {
 /// The commit that adds the later columns to a table with this metadata; `None` unless one was never in it. A column
 /// that its owner has dropped stays dropped.
 pub(super) fn upgrade(metadata: &Value) -> Option<Value> {
-    let (schemas, current) = (
-        metadata["schemas"].as_array()?,
-        &metadata["current-schema-id"],
-    );
-    let fields = schemas
-        .iter()
-        .filter_map(|schema| schema["fields"].as_array());
+    let (schemas, current) = (metadata["schemas"].as_array()?, &metadata["current-schema-id"]);
+    let fields = schemas.iter().filter_map(|schema| schema["fields"].as_array());
     let names: Vec<&Value> = fields.flatten().map(|field| &field["name"]).collect();
     let missing = LATER_COLUMNS
         .iter()
@@ -168,13 +150,10 @@ pub(super) fn later_ids(table: &TableMetadata) -> LaterIds {
     let columns = table.current_schema().columns();
     LATER_COLUMNS.map(|(name, column)| {
         let kind = ColumnType::Simple(column.types().0);
-        let mut own = columns
-            .iter()
-            .filter(|c| c.parent.is_none() && c.name == name && c.kind == kind);
+        let mut own =
+            columns.iter().filter(|c| c.parent.is_none() && c.name == name && c.kind == kind);
         let id = own.next()?.id;
-        usize::try_from(id)
-            .is_ok_and(|id| id > COLUMNS.len())
-            .then_some(id)
+        usize::try_from(id).is_ok_and(|id| id > COLUMNS.len()).then_some(id)
     })
 }
 
@@ -220,13 +199,8 @@ pub(super) fn encode(
         let parse = |(_, line): &(u64, &[u8])| serde_json::from_slice(line).ok();
         let records: Vec<AuditRecord> = chunk.iter().filter_map(parse).collect();
         n_damaged -= records.len();
-        let arrays = columns
-            .iter()
-            .map(|(_, (_, column))| column.array(&records));
-        writer.write(&RecordBatch::try_new(
-            Arc::clone(&schema),
-            arrays.collect(),
-        )?)?;
+        let arrays = columns.iter().map(|(_, (_, column))| column.array(&records));
+        writer.write(&RecordBatch::try_new(Arc::clone(&schema), arrays.collect())?)?;
     }
     Ok((writer.finish()?, n_damaged as u64))
 }

@@ -80,39 +80,24 @@ impl Deliver for TableSink {
         }
         if let Some((retention, now_ms)) = config.table_retention.zip(audit.cluster_time_ms()) {
             let interval = (retention / 8).min(EXPIRY_INTERVAL_MAX);
-            if self
-                .last_expiry
-                .is_none_or(|last| last.elapsed() >= interval)
-            {
-                self.expire(table, now_ms.saturating_sub(millis(retention)))
-                    .await?;
+            if self.last_expiry.is_none_or(|last| last.elapsed() >= interval) {
+                self.expire(table, now_ms.saturating_sub(millis(retention))).await?;
             }
         }
-        Ok(if has_more {
-            Next::Now
-        } else {
-            Next::After(config.table_interval)
-        })
+        Ok(if has_more { Next::Now } else { Next::After(config.table_interval) })
     }
 }
 
 impl TableSink {
     pub(super) fn new(access: TableAccess) -> Self {
-        Self {
-            access,
-            known: None,
-            last_expiry: None,
-        }
+        Self { access, known: None, last_expiry: None }
     }
 
     /// Commits one batch, and returns whether more records are ready.
     async fn append(&self, audit: &Audit, table: &AuditTable) -> Result<bool, String> {
         let (journal, property) = (
             &audit.0.journal,
-            format!(
-                "lakeport.audit.cursor.{}",
-                audit.0.journal.state().first_node
-            ),
+            format!("lakeport.audit.cursor.{}", audit.0.journal.state().first_node),
         );
         let io = self.access.files();
         let mut earlier: Option<Prepared> = None;
@@ -144,9 +129,7 @@ impl TableSink {
             earlier = Some(prepared);
             back_off(n_tries).await;
         }
-        Err(format!(
-            "other writers of {table} came first {COMMIT_TRIES} times"
-        ))
+        Err(format!("other writers of {table} came first {COMMIT_TRIES} times"))
     }
 
     async fn prepare(
@@ -183,11 +166,7 @@ impl TableSink {
         let added = builder.append(spec_id, &partition_type, &files);
         added.map_err(failed)?;
         let snapshot = builder.finish(SnapshotOperation::Append, io).await;
-        Ok(Prepared {
-            basis,
-            snapshot: snapshot.map_err(failed)?,
-            batch,
-        })
+        Ok(Prepared { basis, snapshot: snapshot.map_err(failed)?, batch })
     }
 
     fn builder(&self, metadata: &TableMetadata) -> Result<SnapshotBuilder, String> {

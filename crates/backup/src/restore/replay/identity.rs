@@ -22,21 +22,15 @@ fn denies(
     object: &Object,
     name: &str,
 ) -> Result<bool, ApplyError> {
-    let later = all
-        .iter()
-        .filter(|subject| subject.object == *object && subject.name == name);
+    let later = all.iter().filter(|subject| subject.object == *object && subject.name == name);
     let later = later.flat_map(|subject| subject.states.iter().flatten());
     if *object == Object::Policy {
         let stored = view.policy(name)?.map(|policy| policy.document);
-        let mut documents = later
-            .filter_map(|state| state.policy.as_deref())
-            .chain(stored.as_deref());
+        let mut documents =
+            later.filter_map(|state| state.policy.as_deref()).chain(stored.as_deref());
         return Ok(documents.any(|text| Document::parse(text).is_none_or(|policy| policy.denies())));
     }
-    let stored = view
-        .group(name)?
-        .map(|group| group.policies)
-        .unwrap_or_default();
+    let stored = view.group(name)?.map(|group| group.policies).unwrap_or_default();
     for policy in later.flat_map(|state| &state.policies).chain(&stored) {
         if denies(view, all, &Object::Policy, policy)? {
             return Ok(true);
@@ -69,10 +63,7 @@ impl Work<'_> {
         last: &[String],
     ) -> Result<Vec<String>, ApplyError> {
         let (view, mut done) = (self.view()?, Vec::new());
-        for (names, verb) in [
-            (except(last, held), "added"),
-            (except(held, last), "removed"),
-        ] {
+        for (names, verb) in [(except(last, held), "added"), (except(held, last), "removed")] {
             for name in names {
                 if denies(&view, all, object, &name)? {
                     let change = format!("{object} {name}, which has a Deny, was {verb}");
@@ -98,24 +89,12 @@ impl Work<'_> {
         };
         // A later user of the same name is somebody else.
         let Some(last) = last.filter(|_| !subject.was_removed) else {
-            let delete = Kind::DeleteUser(DeleteUser {
-                name: user.name,
-                based_on: None,
-            });
+            let delete = Kind::DeleteUser(DeleteUser { name: user.name, based_on: None });
             return self.apply(object, name, "removed", delete);
         };
-        let mut done = self.detach(
-            (subject, all),
-            &Object::Policy,
-            &mut user.policies,
-            &last.policies,
-        )?;
-        done.extend(self.detach(
-            (subject, all),
-            &Object::Group,
-            &mut user.groups,
-            &last.groups,
-        )?);
+        let mut done =
+            self.detach((subject, all), &Object::Policy, &mut user.policies, &last.policies)?;
+        done.extend(self.detach((subject, all), &Object::Group, &mut user.groups, &last.groups)?);
         let is_disabled = user.enabled && last.enabled == Some(false);
         done.extend(is_disabled.then(|| "disabled".to_owned()));
         let row = UserRow {
@@ -126,10 +105,7 @@ impl Work<'_> {
             description: user.description,
             ..UserRow::default()
         };
-        let put = Kind::PutUser(PutUser {
-            user: Some(row),
-            based_on: None,
-        });
+        let put = Kind::PutUser(PutUser { user: Some(row), based_on: None });
         self.apply_all(subject, &done, put)
     }
 
@@ -144,20 +120,11 @@ impl Work<'_> {
         let (Some(mut group), Some(last)) = (view.group(&subject.name)?, last) else {
             return Ok(());
         };
-        let mut done = self.detach(
-            (subject, all),
-            &Object::Policy,
-            &mut group.policies,
-            &last.policies,
-        )?;
+        let mut done =
+            self.detach((subject, all), &Object::Policy, &mut group.policies, &last.policies)?;
         if group.enabled && last.enabled == Some(false) {
             if denies(&view, all, &Object::Group, &subject.name)? {
-                self.list(
-                    &subject.object,
-                    &subject.name,
-                    "it has a Deny, and was disabled",
-                    false,
-                );
+                self.list(&subject.object, &subject.name, "it has a Deny, and was disabled", false);
             } else {
                 group.enabled = false;
                 done.push("disabled".to_owned());
@@ -170,10 +137,7 @@ impl Work<'_> {
             description: group.description,
             ..GroupRow::default()
         };
-        let put = Kind::PutGroup(PutGroup {
-            group: Some(row),
-            based_on: None,
-        });
+        let put = Kind::PutGroup(PutGroup { group: Some(row), based_on: None });
         self.apply_all(subject, &done, put)
     }
 
@@ -182,18 +146,14 @@ impl Work<'_> {
             return Ok(());
         };
         let Some(last) = last.filter(|_| !subject.was_removed) else {
-            let delete = Kind::DeleteAccessKey(DeleteAccessKey {
-                access_key_id: key.id,
-                based_on: None,
-            });
+            let delete =
+                Kind::DeleteAccessKey(DeleteAccessKey { access_key_id: key.id, based_on: None });
             return self.apply(&subject.object, &subject.name, "removed", delete);
         };
         // The backup's digest alone would not tell: a rotation of the sealing key changes it too.
-        let was_replaced = subject
-            .before
-            .as_ref()
-            .is_some_and(|before| before.document != last.document)
-            && digest_of(&key.sealed_secret) != last.document;
+        let was_replaced =
+            subject.before.as_ref().is_some_and(|before| before.document != last.document)
+                && digest_of(&key.sealed_secret) != last.document;
         let relation = key_relation(key.policy.as_deref(), last.policy.as_deref());
         let disabled = match (key.enabled, last.enabled == Some(false), was_replaced) {
             (true, _, true) => {
@@ -217,10 +177,7 @@ impl Work<'_> {
             row.policy = last.policy.clone().unwrap_or_default();
             done.push("policy tightened".to_owned());
         }
-        let put = Kind::PutAccessKey(PutAccessKey {
-            key: Some(row),
-            based_on: None,
-        });
+        let put = Kind::PutAccessKey(PutAccessKey { key: Some(row), based_on: None });
         self.apply_all(subject, &done, put)
     }
 
@@ -264,10 +221,8 @@ impl Work<'_> {
             description: old.description,
             ..IdentityProviderRow::default()
         };
-        let put = Kind::PutIdentityProvider(PutIdentityProvider {
-            provider: Some(row),
-            based_on: None,
-        });
+        let put =
+            Kind::PutIdentityProvider(PutIdentityProvider { provider: Some(row), based_on: None });
         self.apply(&subject.object, &subject.name, change, put)
     }
 
@@ -277,11 +232,8 @@ impl Work<'_> {
         let (Some(old), Some(new)) = (old, last.and_then(|last| last.policy.as_ref())) else {
             return Ok(());
         };
-        let put = Kind::PutPolicy(PutPolicy {
-            name: old.name,
-            document: new.clone(),
-            based_on: None,
-        });
+        let put =
+            Kind::PutPolicy(PutPolicy { name: old.name, document: new.clone(), based_on: None });
         self.tighten(subject, (&old.document, new), put)
     }
 
@@ -292,9 +244,7 @@ impl Work<'_> {
             return Ok(());
         };
         let mut access = view.bucket_access(&bucket.name)?.unwrap_or_default();
-        let new = last
-            .and_then(|last| last.policy.clone())
-            .unwrap_or_default();
+        let new = last.and_then(|last| last.policy.clone()).unwrap_or_default();
         let old = std::mem::replace(&mut access.policy, new.clone());
         let put = Kind::PutBucketAccess(PutBucketAccess {
             name: bucket.name,

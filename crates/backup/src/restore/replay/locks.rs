@@ -69,10 +69,7 @@ impl LockReplay {
     pub(super) fn new<'a>(entries: impl Iterator<Item = &'a Entry>, created_ms: u64) -> Self {
         let mut replay = Self::default();
         for entry in entries {
-            for change in entry
-                .changes
-                .iter()
-                .filter(|change| change.object == Object::ObjectLock)
+            for change in entry.changes.iter().filter(|change| change.object == Object::ObjectLock)
             {
                 if let Some(wanted) = replay.note(change, entry.is_uncertain) {
                     wanted.is_later |= entry.time_ms >= created_ms;
@@ -92,10 +89,7 @@ impl LockReplay {
     /// Of a change with an unknown outcome, a hold counts, since it can be released; a retention and a release do not.
     fn note(&mut self, change: &AccessChange, is_uncertain: bool) -> Option<&mut Wanted> {
         let (after, (_, key)) = (change.after.as_ref()?, change.name.split_once('/')?);
-        let keys = self
-            .buckets
-            .entry(after.source_id.as_ref()?.parse().ok()?)
-            .or_default();
+        let keys = self.buckets.entry(after.source_id.as_ref()?.parse().ok()?).or_default();
         let versions = keys.entry(key.as_bytes().to_vec()).or_default();
         let version = change.id.as_deref().unwrap_or("unknown");
         let wanted = versions.entry(version.to_owned()).or_default();
@@ -104,10 +98,7 @@ impl LockReplay {
             Some(is_held) => wanted.is_held = is_held || (is_uncertain && wanted.is_held),
             None if is_uncertain => {}
             None => {
-                let mode = after
-                    .retention_mode
-                    .as_deref()
-                    .and_then(RetentionMode::from_str_name);
+                let mode = after.retention_mode.as_deref().and_then(RetentionMode::from_str_name);
                 wanted.retention = mode.zip(after.expires_at.as_deref().and_then(parse_time));
             }
         }
@@ -131,10 +122,7 @@ impl LockReplay {
                 Ok(value)
             }
             Some(RestoredRow::Version(id, name)) => {
-                let Some(versions) = self
-                    .buckets
-                    .get_mut(&id)
-                    .and_then(|keys| keys.get_mut(name))
+                let Some(versions) = self.buckets.get_mut(&id).and_then(|keys| keys.get_mut(name))
                 else {
                     return Ok(None);
                 };
@@ -145,8 +133,7 @@ impl LockReplay {
                     wanted.is_found = true;
                     let done = wanted.strengthen(lock);
                     if !done.is_empty() {
-                        self.done
-                            .push(wanted.restriction(version, done.join(", "), true));
+                        self.done.push(wanted.restriction(version, done.join(", "), true));
                     }
                 })
             }

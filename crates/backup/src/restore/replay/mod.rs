@@ -100,10 +100,7 @@ impl Replay {
                 continue;
             };
             entries.extend(journal.entries.iter().cloned());
-            let later = journal
-                .gaps
-                .iter()
-                .filter(|(_, until_ms)| *until_ms >= backup.created_ms);
+            let later = journal.gaps.iter().filter(|(_, until_ms)| *until_ms >= backup.created_ms);
             gaps.extend(later.map(|(why, _)| why.clone()));
         }
         entries.sort_by_key(|entry| (entry.revision, entry.time_ms));
@@ -118,10 +115,7 @@ impl Replay {
     /// The locks to set while the index rows pass.
     pub fn locks(&self) -> LockReplay {
         let since_ms = self.created_ms.saturating_sub(MARGIN_MS);
-        let entries = self
-            .entries
-            .iter()
-            .filter(|entry| entry.time_ms >= since_ms);
+        let entries = self.entries.iter().filter(|entry| entry.time_ms >= since_ms);
         LockReplay::new(entries, self.created_ms)
     }
 
@@ -135,15 +129,9 @@ impl Replay {
         revision: u64,
         locks: LockReplay,
     ) -> Result<Replayed, Error> {
-        let later = self
-            .entries
-            .iter()
-            .filter(|entry| self.is_later(entry, revision));
+        let later = self.entries.iter().filter(|entry| self.is_later(entry, revision));
         let later: Vec<&Entry> = later.collect();
-        let mut work = Work {
-            control,
-            restrictions: Vec::new(),
-        };
+        let mut work = Work { control, restrictions: Vec::new() };
         work.repeat(&subjects(&later)).map_err(Error::failed)?;
         let mut restrictions = work.restrictions;
         restrictions.extend(locks.finish());
@@ -154,10 +142,7 @@ impl Replay {
             change: "its record does not say what it changed".to_owned(),
             repeatable: false,
         }));
-        Ok(Replayed {
-            restrictions,
-            gaps: self.gaps,
-        })
+        Ok(Replayed { restrictions, gaps: self.gaps })
     }
 
     /// Whether the backup may lack a change. Revisions decide where they can, since they need no clock.
@@ -202,29 +187,23 @@ fn subjects(entries: &[&Entry]) -> Vec<Subject> {
                 Object::Grant => {
                     let name = access.and_then(|access| access.recipient.as_ref());
                     let recipient = name.or(entry.recipient.as_ref());
-                    (
-                        recipient.map(|name| fold_name(name)),
-                        fold_name(&change.name),
-                    )
+                    (recipient.map(|name| fold_name(name)), fold_name(&change.name))
                 }
-                Object::BucketPolicy => (
-                    access.and_then(|a| a.source_id.clone()),
-                    change.name.clone(),
-                ),
+                Object::BucketPolicy => {
+                    (access.and_then(|a| a.source_id.clone()), change.name.clone())
+                }
                 _ => (None, change.id.as_ref().unwrap_or(&change.name).clone()),
             };
             let owner = owner.unwrap_or_default();
-            let subject = all
-                .entry((rank, owner.clone(), name))
-                .or_insert_with(|| Subject {
-                    object: change.object.clone(),
-                    owner,
-                    name: change.name.clone(),
-                    id: change.id.clone(),
-                    before: change.before.clone(),
-                    is_discovered: true,
-                    ..Subject::default()
-                });
+            let subject = all.entry((rank, owner.clone(), name)).or_insert_with(|| Subject {
+                object: change.object.clone(),
+                owner,
+                name: change.name.clone(),
+                id: change.id.clone(),
+                before: change.before.clone(),
+                is_discovered: true,
+                ..Subject::default()
+            });
             if !entry.is_uncertain {
                 subject.states.clear();
             }

@@ -56,30 +56,22 @@ impl Document {
     /// Whether it gives nothing that `other` does not.
     fn is_within(&self, other: &Self) -> bool {
         let all_covered = |inner: &[Statement], outer: &[Statement]| {
-            inner
-                .iter()
-                .all(|inner| outer.iter().any(|outer| covers(outer, inner)))
+            inner.iter().all(|inner| outer.iter().any(|outer| covers(outer, inner)))
         };
         all_covered(&self.allows, &other.allows) && all_covered(&other.denies, &self.denies)
     }
 }
 
 fn list(value: &Value) -> &[Value] {
-    value
-        .as_array()
-        .map_or(std::slice::from_ref(value), Vec::as_slice)
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
 /// Whether `outer` applies to every request that `inner` applies to.
 fn covers(outer: &Statement, inner: &Statement) -> bool {
     let includes = |pattern: &Value, name: &Value| {
-        let prefix = pattern
-            .as_str()
-            .and_then(|pattern| pattern.strip_suffix('*'));
+        let prefix = pattern.as_str().and_then(|pattern| pattern.strip_suffix('*'));
         pattern == name
-            || prefix
-                .zip(name.as_str())
-                .is_some_and(|(prefix, name)| name.starts_with(prefix))
+            || prefix.zip(name.as_str()).is_some_and(|(prefix, name)| name.starts_with(prefix))
     };
     let is_covered = |field: &String| match (field.as_str(), outer.get(field), inner.get(field)) {
         ("Action" | "Resource", Some(patterns), Some(names)) => list(names)

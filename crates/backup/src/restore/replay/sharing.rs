@@ -46,17 +46,11 @@ fn place<'a>(
 }
 
 fn update(share: &Share) -> UpdateShare {
-    UpdateShare {
-        share_id: bytes_of(share.id),
-        ..UpdateShare::default()
-    }
+    UpdateShare { share_id: bytes_of(share.id), ..UpdateShare::default() }
 }
 
 fn table_name(schema: &str, table: &str) -> TableName {
-    TableName {
-        schema: schema.to_owned(),
-        table: table.to_owned(),
-    }
+    TableName { schema: schema.to_owned(), table: table.to_owned() }
 }
 
 fn set_source(schema: &str, source: Option<SchemaSource>) -> Vec<SetSchemaSource> {
@@ -89,10 +83,7 @@ fn withholds_more(options: &TableOptions, last: &Access) -> bool {
     let has_fewer_columns =
         options.columns.is_empty() || !except(&options.columns, &last.columns).is_empty();
     (!last.columns.is_empty() && has_fewer_columns)
-        || last
-            .masks
-            .iter()
-            .any(|(column, mask)| options.masks.get(column) != Some(mask))
+        || last.masks.iter().any(|(column, mask)| options.masks.get(column) != Some(mask))
         || differs(&last.row_filter, &options.row_filter)
         || differs(&last.partition_filter, &options.partition_filter)
 }
@@ -102,11 +93,7 @@ fn narrow(history: &mut bool, options: &mut TableOptions, last: &Access) -> Vec<
     let mut done = Vec::new();
     for (switch, is_on, name) in [
         (history, last.history != Some(false), "history"),
-        (
-            &mut options.directory_access,
-            last.directory_access,
-            "directory access",
-        ),
+        (&mut options.directory_access, last.directory_access, "directory access"),
         (&mut options.by_name, last.by_name, "sharing by name"),
     ] {
         if *switch && !is_on {
@@ -140,29 +127,17 @@ impl Work<'_> {
         };
         if let Some(last) = last {
             // A mode that this release does not know publishes nothing.
-            let wanted = last
-                .publish
-                .as_ref()
-                .map(|text| text.parse().unwrap_or(Publishing::Manual));
+            let wanted =
+                last.publish.as_ref().map(|text| text.parse().unwrap_or(Publishing::Manual));
             let Some(wanted) = wanted.filter(|wanted| *wanted != share.publishing) else {
                 return Ok(());
             };
             let change = format!("publishing set to {wanted}");
-            let set = UpdateShare {
-                publishing: Some(wanted.into()),
-                ..update(&share)
-            };
-            return self.apply(
-                &subject.object,
-                &share.name,
-                &change,
-                Kind::UpdateShare(set),
-            );
+            let set = UpdateShare { publishing: Some(wanted.into()), ..update(&share) };
+            return self.apply(&subject.object, &share.name, &change, Kind::UpdateShare(set));
         }
-        let remove = Kind::RemoveShare(RemoveShare {
-            share_id: bytes_of(share.id),
-            based_on: None,
-        });
+        let remove =
+            Kind::RemoveShare(RemoveShare { share_id: bytes_of(share.id), based_on: None });
         self.apply(&subject.object, &share.name, "removed", remove)
     }
 
@@ -224,10 +199,8 @@ impl Work<'_> {
 
     pub(super) fn grant(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let view = self.view()?;
-        let (share, recipient) = (
-            view.share(&subject.name)?,
-            view.recipient_by_name(&subject.owner)?,
-        );
+        let (share, recipient) =
+            (view.share(&subject.name)?, view.recipient_by_name(&subject.owner)?);
         let (Some(share), Some(recipient), None) = (share, recipient, last) else {
             return Ok(());
         };
@@ -272,9 +245,7 @@ impl Work<'_> {
         let Some((share, schema, _)) = place(&view, subject)? else {
             return Ok(());
         };
-        let Some(mut source) = view
-            .schema(share.id, schema)?
-            .and_then(|schema| schema.source)
+        let Some(mut source) = view.schema(share.id, schema)?.and_then(|schema| schema.source)
         else {
             return Ok(());
         };
@@ -286,10 +257,8 @@ impl Work<'_> {
         let Some(last) = last.filter(|last| !is_filtered && !has_other_source(subject, last))
         else {
             command.set_sources = set_source(schema, None);
-            command.remove_tables = discovered
-                .iter()
-                .map(|t| table_name(schema, &t.name))
-                .collect();
+            command.remove_tables =
+                discovered.iter().map(|t| table_name(schema, &t.name)).collect();
             let change = if is_filtered { FILTERED } else { "removed" };
             return self.apply(&subject.object, &name, change, Kind::UpdateShare(command));
         };
@@ -310,20 +279,13 @@ impl Work<'_> {
             };
             match !excluded.is_empty() && all.iter().any(has_left) {
                 true => command.remove_tables.push(table_name(schema, &table.name)),
-                false => command
-                    .alter_tables
-                    .extend(altered(table, last).map(|(alter, _)| alter)),
+                false => command.alter_tables.extend(altered(table, last).map(|(alter, _)| alter)),
             }
         }
         source.exclude.extend(excluded);
         source.options = Some(options);
         command.set_sources = set_source(schema, Some(source));
-        self.apply(
-            &subject.object,
-            &name,
-            &done.join(", "),
-            Kind::UpdateShare(command),
-        )
+        self.apply(&subject.object, &name, &done.join(", "), Kind::UpdateShare(command))
     }
 
     pub(super) fn table(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
@@ -334,9 +296,7 @@ impl Work<'_> {
             return Ok(());
         };
         let (label, mut command) = (format!("{}/{}", share.name, subject.name), update(&share));
-        let source = view
-            .schema(share.id, schema)?
-            .and_then(|schema| schema.source);
+        let source = view.schema(share.id, schema)?.and_then(|schema| schema.source);
         let Some(table) = view.table(share.id, schema, name)? else {
             // It was created after the backup. When it is written again, discovery would share it whole.
             let is_withheld = |source: &SchemaSource| {
@@ -387,9 +347,8 @@ impl Work<'_> {
 /// The change that leaves a table no more than the last state gives, in words too; `None` if it has no more.
 fn altered(mut table: SharedTable, last: &Access) -> Option<(AlterTable, String)> {
     let mut done = narrow(&mut table.history, &mut table.options, last);
-    if let Some(start) = last
-        .start_version
-        .filter(|start| table.history && *start > table.start_version)
+    if let Some(start) =
+        last.start_version.filter(|start| table.history && *start > table.start_version)
     {
         table.start_version = start;
         done.push(format!("history starts at version {start}"));

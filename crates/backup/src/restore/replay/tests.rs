@@ -42,19 +42,13 @@ fn share() -> CreateShare {
         discovered: true,
         ..NewTable::default()
     };
-    let source = SchemaSource {
-        bucket: "lake".to_owned(),
-        history: true,
-        ..SchemaSource::default()
-    };
+    let source =
+        SchemaSource { bucket: "lake".to_owned(), history: true, ..SchemaSource::default() };
     CreateShare {
         share_id: bytes(SHARE),
         name: "sales".to_owned(),
         tables: vec![table(10, "a"), table(11, "b")],
-        sources: vec![SetSchemaSource {
-            schema: "s".to_owned(),
-            source: Some(source),
-        }],
+        sources: vec![SetSchemaSource { schema: "s".to_owned(), source: Some(source) }],
         ..CreateShare::default()
     }
 }
@@ -73,11 +67,7 @@ fn backed_up() -> OfflineControl {
         Kind::Initialize(Initialize {
             cluster_id: bytes(SHARE),
             feature_level: PROTECTION,
-            nodes: vec![NodeRow {
-                node_id: 1,
-                feature_level: PROTECTION,
-                ..NodeRow::default()
-            }],
+            nodes: vec![NodeRow { node_id: 1, feature_level: PROTECTION, ..NodeRow::default() }],
             index_groups: vec![IndexGroupRow {
                 index_group: 1,
                 voters: vec![1],
@@ -153,10 +143,7 @@ fn restore(feature_level: u32, records: Vec<AuditRecord>) -> (ControlView, Vec<b
     let surveys: Vec<Survey> = records.into_iter().rev().map(survey).collect();
     let (replay, mut control) = (Replay::new(&backup, &surveys), backed_up());
     let (locks, revision) = (replay.locks(), control.view().unwrap().revision());
-    let listed = replay
-        .run(&mut control, revision, locks)
-        .unwrap()
-        .restrictions;
+    let listed = replay.run(&mut control, revision, locks).unwrap().restrictions;
     let repeated = listed.iter().map(|one| one.repeatable).collect();
     (control.view().unwrap(), repeated)
 }
@@ -165,10 +152,7 @@ fn restore(feature_level: u32, records: Vec<AuditRecord>) -> (ControlView, Vec<b
 fn only_the_last_certain_state_after_the_backup_lifts_a_revocation() {
     let revoke = |revision| record(revision, "grant", "sales", Value::Null);
     let grant = record(LATER + 1, "grant", "Sales", json!({ "recipient": "ACME" }));
-    let uncertain = AuditRecord {
-        outcome: AuditOutcome::Unknown,
-        ..grant.clone()
-    };
+    let uncertain = AuditRecord { outcome: AuditOutcome::Unknown, ..grant.clone() };
     for (records, is_granted) in [
         (vec![revoke(LATER)], false),
         (vec![revoke(1)], true),
@@ -184,27 +168,15 @@ fn only_the_last_certain_state_after_the_backup_lifts_a_revocation() {
 
 #[test]
 fn a_table_that_was_filtered_leaves_the_share_and_is_not_discovered_again() {
-    let filtered = record(
-        LATER,
-        "table",
-        "s.a",
-        json!({ "rowFilter": "sha256:1", "history": true }),
-    );
-    let shortened = record(
-        LATER,
-        "table",
-        "s.b",
-        json!({ "history": true, "startVersion": 4 }),
-    );
+    let filtered =
+        record(LATER, "table", "s.a", json!({ "rowFilter": "sha256:1", "history": true }));
+    let shortened = record(LATER, "table", "s.b", json!({ "history": true, "startVersion": 4 }));
     let (view, listed) = restore(PROTECTION, vec![filtered, shortened]);
     assert_eq!(listed, [true, true]);
     assert_eq!(view.table(SHARE, "s", "a").unwrap(), None);
     let source = view.schema(SHARE, "s").unwrap().unwrap().source.unwrap();
     assert_eq!(source.exclude, ["a"]);
-    assert_eq!(
-        view.table(SHARE, "s", "b").unwrap().unwrap().start_version,
-        4
-    );
+    assert_eq!(view.table(SHARE, "s", "b").unwrap().unwrap().start_version, 4);
 }
 
 #[test]
@@ -224,12 +196,7 @@ fn discovery_is_repeated_only_with_the_change_of_its_source() {
     };
     let (view, listed) = restore(PROTECTION, vec![left.clone()]);
     assert!(listed.is_empty() && view.table(SHARE, "s", "a").unwrap().is_some());
-    let source = record(
-        LATER,
-        "source",
-        "s.*",
-        json!({ "exclude": ["a*"], "history": false }),
-    );
+    let source = record(LATER, "source", "s.*", json!({ "exclude": ["a*"], "history": false }));
     let (view, _) = restore(PROTECTION, vec![source, left]);
     assert_eq!(view.table(SHARE, "s", "a").unwrap(), None);
     assert!(!view.table(SHARE, "s", "b").unwrap().unwrap().history);
@@ -238,18 +205,9 @@ fn discovery_is_repeated_only_with_the_change_of_its_source() {
 #[test]
 fn a_rotated_token_ends_and_a_user_keeps_a_deny() {
     let end = TimestampMs(BACKUP_MS + 1_000);
-    let rotated = record(
-        LATER,
-        "token",
-        &TOKEN.to_string(),
-        json!({ "expiresAt": print_time(end) }),
-    );
-    let user = record(
-        LATER,
-        "user",
-        "ann",
-        json!({ "enabled": true, "policies": ["readwrite"] }),
-    );
+    let rotated =
+        record(LATER, "token", &TOKEN.to_string(), json!({ "expiresAt": print_time(end) }));
+    let user = record(LATER, "user", "ann", json!({ "enabled": true, "policies": ["readwrite"] }));
     let (view, listed) = restore(PROTECTION, vec![rotated, user]);
     assert_eq!(listed, [true, false, true]);
     assert_eq!(view.token(TOKEN).unwrap().unwrap().expires, Some(end));
@@ -270,34 +228,19 @@ fn records_of_an_earlier_release_are_read_by_their_path() {
     let records = vec![
         old("DELETE", &format!("/tokens/{TOKEN}"), "", ""),
         old("DELETE", "/users/%61nn", "", ""),
-        old(
-            "POST",
-            "/recipients/acme/revoke",
-            "",
-            r#"recipient=acme shares=["sales"]"#,
-        ),
-        old(
-            "PATCH",
-            "/shares/sales",
-            "admin:DeltaSharingUpdateShare",
-            "",
-        ),
+        old("POST", "/recipients/acme/revoke", "", r#"recipient=acme shares=["sales"]"#),
+        old("PATCH", "/shares/sales", "admin:DeltaSharingUpdateShare", ""),
     ];
     let (view, listed) = restore(PROTECTION - 1, records);
     assert_eq!(listed, [true, true, true, false]);
-    assert_eq!(
-        (view.token(TOKEN).unwrap(), view.user("ann").unwrap()),
-        (None, None)
-    );
+    assert_eq!((view.token(TOKEN).unwrap(), view.user("ann").unwrap()), (None, None));
     assert!(!view.is_granted(RECIPIENT, SHARE).unwrap());
 }
 
 #[test]
 fn a_policy_is_tighter_only_if_it_evidently_gives_nothing_new() {
     let relation = |old: &str, new: &str| {
-        Document::parse(new)
-            .unwrap()
-            .relative_to(&Document::parse(old).unwrap())
+        Document::parse(new).unwrap().relative_to(&Document::parse(old).unwrap())
     };
     let (all, get) = (("Allow", "s3:*"), ("Allow", "s3:GetObject"));
     for (loose, tight) in [

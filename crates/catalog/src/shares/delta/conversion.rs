@@ -89,9 +89,9 @@ impl Conversion {
             let (mut files, mut data_files, bucket) = (HashMap::new(), Vec::new(), folder.bucket());
             let find = |uri: &str| {
                 let found = key_in(bucket, uri).and_then(|key| written.get(key));
-                found.cloned().ok_or_else(|| FileError::Invalid {
-                    what: format!("{uri} was not generated"),
-                })
+                found
+                    .cloned()
+                    .ok_or_else(|| FileError::Invalid { what: format!("{uri} was not generated") })
             };
             let mut keep = |bytes: Bytes| {
                 let name = format!("{}.avro", &blake3::hash(&bytes).to_hex()[..32]);
@@ -121,12 +121,7 @@ impl Conversion {
             sync.copy_from_slice(&blake3::hash(&list).as_bytes()[..16]);
             snapshot["manifest-list"] = keep(head.write(&all, sync)?.into()).into();
             data_files.sort_unstable();
-            Ok(Self {
-                record: converted.into(),
-                made: Instant::now(),
-                files,
-                data_files,
-            })
+            Ok(Self { record: converted.into(), made: Instant::now(), files, data_files })
         };
         on_own_thread(&place.url(), name).await
     }
@@ -207,11 +202,7 @@ mod tests {
     fn a_generated_key_names_its_version() {
         let version = |rest: &str| generated_version(&format!("t/.lakeport-shared/{rest}"));
         assert_eq!(version(".lakeport-generated/7/00.avro"), Some(7));
-        for other in [
-            "7/00.avro",
-            "x.lakeport-generated/7/00.avro",
-            ".lakeport-generated/7",
-        ] {
+        for other in ["7/00.avro", "x.lakeport-generated/7/00.avro", ".lakeport-generated/7"] {
             assert_eq!(version(other), None, "{other}");
         }
     }

@@ -126,10 +126,7 @@ async fn forget(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
         return Ok(());
     };
     let erased = eraser(api, &bucket).folder(place.key(), 0..=u64::MAX);
-    erased
-        .await
-        .map(drop)
-        .map_err(|error| of_place(&error, &place))
+    erased.await.map(drop).map_err(|error| of_place(&error, &place))
 }
 
 /// Deletes what is written down of earlier versions, and says whether anything is left.
@@ -152,11 +149,7 @@ async fn tidy(api: &CatalogApi, table: &DeltaTable, now_ms: u64) -> Result<bool,
 }
 
 fn eraser<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle) -> Eraser<'a> {
-    Eraser {
-        engine: &api.engine,
-        bucket,
-        owner: &bucket.owner,
-    }
+    Eraser { engine: &api.engine, bucket, owner: &bucket.owner }
 }
 
 fn of_place(error: &lakeport_object::Error, place: &Place) -> Error {
@@ -210,9 +203,7 @@ async fn list(
 
 /// Names of what nobody can be reading.
 fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
-    let noted = written
-        .iter()
-        .filter_map(|(name, w)| Some((w.noted_ms?, name.as_str())));
+    let noted = written.iter().filter_map(|(name, w)| Some((w.noted_ms?, name.as_str())));
     let mut noted: Vec<(u64, &str)> = noted.collect();
     noted.sort_unstable();
     // Clients got each of them until the next one was written.

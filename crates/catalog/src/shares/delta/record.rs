@@ -32,11 +32,7 @@ fn is_false(value: &bool) -> bool {
 
 impl Record {
     pub(super) fn refused(why: String) -> Self {
-        Self {
-            refusal: Some(why),
-            metadata: Value::Null,
-            has_vague_times: false,
-        }
+        Self { refusal: Some(why), metadata: Value::Null, has_vague_times: false }
     }
 
     /// The metadata for a client.
@@ -45,13 +41,8 @@ impl Record {
     /// [`crate::error::Kind::Invalid`] if it would read other rows than those of the table.
     pub(in crate::shares) fn metadata_for(self, is_duckdb: bool) -> Result<Value, Error> {
         match self {
-            Self {
-                refusal: Some(why), ..
-            } => Err(refused(&why)),
-            Self {
-                has_vague_times: true,
-                ..
-            } if is_duckdb => Err(refused(
+            Self { refusal: Some(why), .. } => Err(refused(&why)),
+            Self { has_vague_times: true, .. } if is_duckdb => Err(refused(
                 "its files have timestamps with an ambiguous time zone, such as the INT96 that Spark writes, \
                  and DuckDB would read them as local times",
             )),
@@ -155,10 +146,7 @@ mod tests {
         assert_eq!(refused.manifest_list(), None);
         for (text, expected) in [
             (include_str!("../../../tests/data/v1/shown.json"), converted),
-            (
-                include_str!("../../../tests/data/v1/not-shown.json"),
-                refused,
-            ),
+            (include_str!("../../../tests/data/v1/not-shown.json"), refused),
         ] {
             let text = text.trim_end();
             assert_eq!(serde_json::from_str::<Record>(text).unwrap(), expected);

@@ -71,17 +71,10 @@ impl State {
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
         let source = source.map_err(|error| unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-        let head = api
-            .rewriter
-            .head(&view, shared)
-            .await
-            .map_err(|error| unreadable(&error))?;
+        let head = api.rewriter.head(&view, shared).await.map_err(|error| unreadable(&error))?;
         let snapshot = api
             .reader
-            .open(
-                &source,
-                head.map_or(At::Latest, |head| At::Version(head.version)),
-            )
+            .open(&source, head.map_or(At::Latest, |head| At::Version(head.version)))
             .await;
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         if shared
@@ -152,14 +145,9 @@ impl State {
             max_keys: PAGE,
         };
         let page = api.engine.list_objects(&request).await;
-        let mut records = page
-            .map_err(|error| Error::of_file(&error, &folder))?
-            .objects;
+        let mut records = page.map_err(|error| Error::of_file(&error, &folder))?.objects;
         records.sort_by_key(|object| object.commit_order);
-        let Some(name) = records
-            .last()
-            .and_then(|object| object.key.strip_prefix(&folder))
-        else {
+        let Some(name) = records.last().and_then(|object| object.key.strip_prefix(&folder)) else {
             return Ok(None);
         };
         // An earlier table in this folder may have left a record of the same version.
@@ -268,9 +256,7 @@ impl State {
                 };
             Ok(Arc::new(conversion))
         };
-        conversions
-            .get_or_insert_async(&key, Box::pin(convert))
-            .await
+        conversions.get_or_insert_async(&key, Box::pin(convert)).await
     }
 
     fn commit_key(&self, version: u64) -> String {
@@ -295,10 +281,7 @@ impl State {
         }
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
-        let (store, earlier) = (
-            FileIo::new(Arc::new(store)),
-            self.earlier(api, &bucket).await?,
-        );
+        let (store, earlier) = (FileIo::new(Arc::new(store)), self.earlier(api, &bucket).await?);
         // The schema is from the log, and entries are taken over from the earlier manifests.
         let commit = self.commit_key(self.version());
         let commit = format!("s3://{}/{commit}", self.table.bucket);

@@ -59,9 +59,7 @@ impl Obstacles {
     }
 
     pub(super) fn note_unreadable(&mut self, table: &str) {
-        self.unreadable
-            .get_or_insert_with(|| (0, table.to_owned()))
-            .0 += 1;
+        self.unreadable.get_or_insert_with(|| (0, table.to_owned())).0 += 1;
     }
 
     /// `None` if nothing was kept.
@@ -73,23 +71,17 @@ impl Obstacles {
             )
         });
         let unreadable = self.unreadable.as_ref().map(|(n_files, table)| {
-            format!(
-                "{n_files} files stay for now, because {}",
-                Borrowed::unreadable_message(table)
-            )
+            format!("{n_files} files stay for now, because {}", Borrowed::unreadable_message(table))
         });
         // Only the end of a retention can be foreseen.
-        let end_ms = self
-            .first_end_ms
-            .filter(|_| self.n_held == 0 && unreadable.is_none());
+        let end_ms = self.first_end_ms.filter(|_| self.n_held == 0 && unreadable.is_none());
         let reasons: Vec<String> = locked.into_iter().chain(unreadable).collect();
         (!self.is_empty()).then(|| Delay {
             locked_files: self.n_locked,
             message: reasons.join("; "),
             tried_ms: now_ms,
-            retry_ms: end_ms.map_or(now_ms, |end_ms| {
-                end_ms.min(now_ms.saturating_add(WAIT_MS_MAX))
-            }),
+            retry_ms: end_ms
+                .map_or(now_ms, |end_ms| end_ms.min(now_ms.saturating_add(WAIT_MS_MAX))),
         })
     }
 }
@@ -105,10 +97,7 @@ pub(super) async fn forecast(
 ) -> Result<Option<String>, Error> {
     const LATER: &str = "locked files of the table are deleted when their locks end";
     let (mut n_locked, mut n_pages) = (0, 0);
-    for place in places
-        .iter()
-        .filter(|_| bucket.settings.object_lock.is_some())
-    {
+    for place in places.iter().filter(|_| bucket.settings.object_lock.is_some()) {
         let mut next = Some(Default::default());
         while let Some((key_marker, version_marker)) = next {
             if n_pages == PAGES_MAX {

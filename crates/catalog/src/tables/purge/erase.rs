@@ -70,24 +70,15 @@ pub(super) async fn erase(
     warehouse: &Warehouse,
     bucket: &BucketHandle,
 ) -> Result<(u64, Obstacles), Error> {
-    let current = Location {
-        location: purge.location.clone(),
-        first_commit_order: purge.first_commit_order,
-    };
+    let current =
+        Location { location: purge.location.clone(), first_commit_order: purge.first_commit_order };
     let locations: Vec<&Location> = [&current].into_iter().chain(&purge.previous).collect();
     let places = purge.places()?;
-    let site = Site {
-        engine: &api.engine,
-        bucket,
-        place: &places[0],
-        owner: &warehouse.row.owner,
-    };
+    let site = Site { engine: &api.engine, bucket, place: &places[0], owner: &warehouse.row.owner };
     let loaded = match &purge.metadata {
-        Some(file) => if_readable(
-            api.files
-                .read(bucket, file, TableMetadata::parse_foreign)
-                .await,
-        )?,
+        Some(file) => {
+            if_readable(api.files.read(bucket, file, TableMetadata::parse_foreign).await)?
+        }
         None => None,
     };
     let table = loaded.as_ref().map(|loaded| &loaded.metadata);
@@ -107,21 +98,14 @@ pub(super) async fn erase(
         folders,
         areas,
         // A record of an earlier version names no metadata file: the table's files are known by their names alone.
-        unnamed_since_ms: purge
-            .metadata
-            .as_ref()
-            .map_or(Some(0), |_| purge.unnamed_since_ms),
+        unnamed_since_ms: purge.metadata.as_ref().map_or(Some(0), |_| purge.unnamed_since_ms),
         n_spared: AtomicU64::new(0),
         obstacles: Mutex::default(),
     };
     let n_deleted = erasure.run(purge.metadata.as_deref(), table).await?;
     let (files, location) = (erasure.n_spared.into_inner(), &purge.location);
     if files > 0 {
-        tracing::warn!(
-            files,
-            location,
-            "the purge kept files that another table may use"
-        );
+        tracing::warn!(files, location, "the purge kept files that another table may use");
     }
     Ok((n_deleted, erasure.obstacles.into_inner()))
 }
@@ -160,9 +144,7 @@ impl Erasure<'_> {
         named.lists.extend(earlier.filter_map(|e| print(&e.file)));
         let statistics = table.statistics().iter();
         let statistics = statistics.chain(table.partition_statistics());
-        named
-            .lists
-            .extend(statistics.filter_map(|s| print(s.path())));
+        named.lists.extend(statistics.filter_map(|s| print(s.path())));
         for snapshot in table.snapshots() {
             named.lists.extend(snapshot.manifest_list().and_then(print));
             let manifests = if_readable(site.manifests(snapshot).await)?;
@@ -185,11 +167,8 @@ impl Erasure<'_> {
 
     /// `is_complete` says that all metadata has been read, so that other files are known not to be named.
     async fn delete(&self, named: &Named, stage: Stage, is_complete: bool) -> Result<u64, Error> {
-        let eraser = Eraser {
-            engine: self.site.engine,
-            bucket: self.site.bucket,
-            owner: self.site.owner,
-        };
+        let eraser =
+            Eraser { engine: self.site.engine, bucket: self.site.bucket, owner: self.site.owner };
         let mut n_deleted = 0;
         // Later stages then only count what is locked.
         let may_delete = stage == Stage::Data || self.obstacles.lock().is_empty();
@@ -215,9 +194,7 @@ impl Erasure<'_> {
                     || stage == Stage::Lists && !self.folders.is_metadata(&object.key);
                 !self.must_wait(area, object, is_data) && may_delete
             };
-            let erased = eraser
-                .some_of_folder(area.place.key(), area.own.clone(), &goes)
-                .await;
+            let erased = eraser.some_of_folder(area.place.key(), area.own.clone(), &goes).await;
             let erased = erased.map_err(|error| Error::of_file(&error, &area.place.url()))?;
             n_deleted += erased.n_deleted;
             self.obstacles.lock().note_refused(erased.n_refused);
@@ -267,11 +244,7 @@ impl Named {
 impl Area<'_> {
     /// A table in the same folder can name any data file that was there when its log was last written.
     fn spares(&self, object: &ObjectInfo, stage: Stage) -> bool {
-        let sharing = self
-            .others
-            .sharing
-            .as_ref()
-            .filter(|_| stage == Stage::Data);
+        let sharing = self.others.sharing.as_ref().filter(|_| stage == Stage::Data);
         sharing.is_some_and(|(_, newest)| object.commit_order < newest.commit_order)
             || self.others.is_nested(&object.key)
             || self.borrowed.has(&object.key)

@@ -157,10 +157,7 @@ async fn mark(
     let loaded = api.table(warehouse, table).await?;
     if is_gc_disabled(&loaded.metadata) {
         let table = &table.name;
-        tracing::info!(
-            table,
-            "a dropped table keeps its files: gc.enabled is false"
-        );
+        tracing::info!(table, "a dropped table keeps its files: gc.enabled is false");
         return Ok(None);
     }
     let (bucket, id) = (api.bucket(warehouse).await?, id_of("entry", &table.uuid)?);
@@ -194,10 +191,7 @@ async fn mark(
         location: place.url(),
         first_commit_order: arrivals.own,
         last_commit_order,
-        request: Some(DropRequest {
-            principal: req.principal(),
-            key: once.key(),
-        }),
+        request: Some(DropRequest { principal: req.principal(), key: once.key() }),
         metadata: Some(file_of(table).to_owned()),
         previous,
         unnamed_since_ms: (!is_registered).then_some(since_ms),
@@ -220,9 +214,7 @@ async fn write_mark(
         what: "the table's location is too long",
     })?;
     let source = SourceEncryption::default();
-    let sse = engine
-        .bookkeeping_encryption(bucket, key.as_str(), &source)
-        .await?;
+    let sse = engine.bookkeeping_encryption(bucket, key.as_str(), &source).await?;
     let mut request = PutRequest::new(bucket, key, owner, Some(0));
     request.meta.encryption = sse;
     let put = engine.put_exempt(request, body_of(""), Exemption::Bookkeeping);
@@ -307,14 +299,9 @@ impl Purge {
         match (erased.as_ref().and_then(delay), erased) {
             (Some(delay), _) => {
                 tracing::info!(table = %self.table, why = delay.message, "a purge has to wait");
-                let waiting = Self {
-                    delay: Some(delay),
-                    ..self.clone()
-                };
+                let waiting = Self { delay: Some(delay), ..self.clone() };
                 let next = record::record_of(api, warehouse, &waiting)?;
-                api.files
-                    .write(&bucket, &next, &warehouse.row.owner)
-                    .await?;
+                api.files.write(&bucket, &next, &warehouse.row.owner).await?;
             }
             (None, Some((files, _))) => tracing::info!(table = %self.table, files, "purged"),
             (None, None) => {
@@ -352,10 +339,7 @@ impl Purge {
         drop(view);
         let bucket = api.bucket(warehouse).await?;
         for place in self.places()? {
-            if api
-                .was_any_registered_after(&bucket, &place, self.last_commit_order)
-                .await?
-            {
+            if api.was_any_registered_after(&bucket, &place, self.last_commit_order).await? {
                 return Ok(true);
             }
         }

@@ -72,10 +72,7 @@ pub(super) async fn open(
 ) -> Result<Option<(Purge, Place)>, Error> {
     let bucket = api.bucket(warehouse).await?;
     let Some((purge, record)) = read(api, warehouse, &bucket, key).await else {
-        tracing::debug!(
-            key,
-            "skipping an object that is not a purge record or can't be read now"
-        );
+        tracing::debug!(key, "skipping an object that is not a purge record or can't be read now");
         return Ok(None);
     };
     if purge.request.is_none() {
@@ -83,10 +80,7 @@ pub(super) async fn open(
     }
     let owner = &warehouse.row.owner;
     let opened = if is_dropped(api, warehouse, &purge).await? {
-        let purge = Purge {
-            request: None,
-            ..purge
-        };
+        let purge = Purge { request: None, ..purge };
         let record = record_of(api, warehouse, &purge)?;
         api.files.write(&bucket, &record, owner).await?;
         Some((purge, record.place))
@@ -112,15 +106,8 @@ pub(super) async fn remove(
 ) -> Result<(), Error> {
     let (engine, owner) = (&api.engine, warehouse.row.owner.as_str());
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &record.url());
-    let eraser = Eraser {
-        engine,
-        bucket,
-        owner,
-    };
-    let n_deleted = eraser
-        .file(record.key(), 0..=u64::MAX)
-        .await
-        .map_err(failed)?;
+    let eraser = Eraser { engine, bucket, owner };
+    let n_deleted = eraser.file(record.key(), 0..=u64::MAX).await.map_err(failed)?;
     if let (0, Ok(key)) = (n_deleted, ObjectKey::new(record.key())) {
         let mut hide = DeleteItem::new(key, None);
         hide.precondition.if_match_any = true;
@@ -301,14 +288,8 @@ mod tests {
     use std::sync::Arc;
 
     fn warehouse(bucket_id: u64) -> Warehouse {
-        let row = WarehouseRow {
-            bucket_id,
-            ..WarehouseRow::default()
-        };
-        Warehouse {
-            id: Uuid::nil(),
-            row,
-        }
+        let row = WarehouseRow { bucket_id, ..WarehouseRow::default() };
+        Warehouse { id: Uuid::nil(), row }
     }
 
     /// An earlier version ignores the fields that it does not know, and would delete the files that they protect. So it
@@ -329,10 +310,7 @@ mod tests {
             assert_eq!(Purge::unseal(&sealer, &warehouse(8), &sealed), None);
             assert_eq!(Purge::unseal(&sealer, &warehouse(7), &sealed), Some(purge));
         };
-        let request = DropRequest {
-            principal: "anna".to_owned(),
-            key: Uuid::from_u128(2),
-        };
+        let request = DropRequest { principal: "anna".to_owned(), key: Uuid::from_u128(2) };
         let metadata = "s3://lake/t/metadata/1.metadata.json";
         check(&|_| {}, [true, true]);
         check(&|p| p.first_commit_order = 3, [false, true]);
@@ -373,10 +351,7 @@ mod tests {
         };
         let req = Purge {
             first_commit_order: 3,
-            request: Some(DropRequest {
-                principal: "anna".to_owned(),
-                key: Uuid::from_u128(2),
-            }),
+            request: Some(DropRequest { principal: "anna".to_owned(), key: Uuid::from_u128(2) }),
             ..purge.clone()
         };
         let delayed = Purge {
@@ -393,14 +368,8 @@ mod tests {
         for (text, expected) in [
             (include_str!("../../../tests/data/v1/purge.json"), purge),
             (include_str!("../../../tests/data/v1/purge-asked.json"), req),
-            (
-                include_str!("../../../tests/data/v1/purge-delayed.json"),
-                delayed,
-            ),
-            (
-                include_str!("../../../tests/data/v1/purge-named.json"),
-                named,
-            ),
+            (include_str!("../../../tests/data/v1/purge-delayed.json"), delayed),
+            (include_str!("../../../tests/data/v1/purge-named.json"), named),
         ] {
             let text = text.trim_end();
             assert_eq!(serde_json::from_str::<Purge>(text).unwrap(), expected);

@@ -135,10 +135,7 @@ unsafe fn rounds(state: [__m256i; 4], words: &[__m256i; 16]) -> [__m256i; 4] {
             _mm256_xor_si256($b, _mm256_xor_si256($c, $d))
         };
         (I, $b:ident, $c:ident, $d:ident) => {
-            _mm256_xor_si256(
-                $c,
-                _mm256_or_si256($b, _mm256_xor_si256($d, _mm256_set1_epi32(-1))),
-            )
+            _mm256_xor_si256($c, _mm256_or_si256($b, _mm256_xor_si256($d, _mm256_set1_epi32(-1))))
         };
     }
     macro_rules! step {

@@ -22,16 +22,8 @@ const HEADINGS: [&str; 12] = [
     "ADDRESSES",
 ];
 
-const READER_HEADINGS: [&str; 8] = [
-    "SHARE",
-    "TABLE",
-    "RECIPIENT",
-    "SOURCE",
-    "COLUMNS",
-    "ROWS",
-    "HISTORY",
-    "CAN READ",
-];
+const READER_HEADINGS: [&str; 8] =
+    ["SHARE", "TABLE", "RECIPIENT", "SOURCE", "COLUMNS", "ROWS", "HISTORY", "CAN READ"];
 
 /// Show who queried and downloaded shared tables, over all nodes
 #[derive(clap::Args)]
@@ -107,11 +99,7 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
     };
     if args.records {
         let fetch = async |limit, page_token| {
-            let query = ActivityQuery {
-                limit: Some(limit),
-                page_token,
-                ..query.clone()
-            };
+            let query = ActivityQuery { limit: Some(limit), page_token, ..query.clone() };
             let found = api.call(&api::GET_SHARE_ACTIVITY, [], &query).await?;
             Ok(AuditPage {
                 records: found.records,
@@ -126,22 +114,13 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
         if !context.out.json {
             context.out.note(&format!("who can read {}", plain(source)));
         }
-        context.out.list(
-            "SourceReader",
-            &found.readers,
-            &READER_HEADINGS,
-            reader_cells,
-        )?;
+        context.out.list("SourceReader", &found.readers, &READER_HEADINGS, reader_cells)?;
     }
     if !context.out.json {
-        context
-            .out
-            .note(&format!("activity since {}", local(&found.since)));
+        context.out.note(&format!("activity since {}", local(&found.since)));
     }
     let headings = &HEADINGS[usize::from(query.interval.is_none())..];
-    context
-        .out
-        .list("ShareActivity", &found.summary, headings, cells)?;
+    context.out.list("ShareActivity", &found.summary, headings, cells)?;
     print_warnings(context, &found.warnings)
 }
 
@@ -159,11 +138,7 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
         match access.columns.is_empty() {
             true => "all".to_owned(),
             false => access.columns.join(","),
-        } + if access.masks.is_empty() {
-            ""
-        } else {
-            " (with masks)"
-        },
+        } + if access.masks.is_empty() { "" } else { " (with masks)" },
         match access.row_filter.is_some() || access.partition_filter.is_some() {
             true => "filtered".to_owned(),
             false => "all".to_owned(),
@@ -191,33 +166,21 @@ fn cells(row: &ActivityRow) -> Vec<String> {
     };
     let versions = match row.min_version.zip(row.max_version) {
         Some((min, max)) if min < max => format!("{min}-{max}"),
-        versions => versions
-            .map(|(version, _)| version.to_string())
-            .unwrap_or_default(),
+        versions => versions.map(|(version, _)| version.to_string()).unwrap_or_default(),
     };
     let cells = [
         row.share.clone(),
-        table.map_or_else(
-            || "-".to_owned(),
-            |(schema, table)| format!("{schema}.{table}"),
-        ),
+        table.map_or_else(|| "-".to_owned(), |(schema, table)| format!("{schema}.{table}")),
         recipient,
         row.queries.to_string(),
         row.reads.to_string(),
         human_bytes(row.bytes),
         (row.denied + row.throttled + row.failed).to_string(),
         versions,
-        if row.reads > 0 {
-            millis(row.read_latency.p99_ms)
-        } else {
-            String::new()
-        },
+        if row.reads > 0 { millis(row.read_latency.p99_ms) } else { String::new() },
         local(&row.last_at),
         row.addresses.join(","),
     ];
     let start = row.start.as_deref().map(local);
-    start
-        .into_iter()
-        .chain(cells.iter().map(|cell| plain(cell)))
-        .collect()
+    start.into_iter().chain(cells.iter().map(|cell| plain(cell))).collect()
 }

@@ -130,19 +130,13 @@ pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), Client
         Verb::Search(args) => search(*args, context).await,
         Verb::Status(AliasArg { alias }) | Verb::Webhook(WebhookVerb::Info(AliasArg { alias })) => {
             let status = context.api(&alias)?.get(&api::GET_AUDIT_STATUS, []).await?;
-            context
-                .out
-                .result("AuditStatus", &status, || status_text(&status))?;
+            context.out.result("AuditStatus", &status, || status_text(&status))?;
             for warning in &status.warnings {
                 context.out.warning(&plain(&warning.message));
             }
             Ok(())
         }
-        Verb::Webhook(WebhookVerb::Set {
-            alias,
-            url,
-            token_file,
-        }) => {
+        Verb::Webhook(WebhookVerb::Set { alias, url, token_file }) => {
             let token = token_file.as_deref().map(read_input).transpose()?;
             let token = token.map(|token| token.trim().to_owned());
             let (api, webhook) = (context.api(&alias)?, AuditWebhook { url, token });
@@ -150,9 +144,7 @@ pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), Client
             let text = format!(
                 "The webhook is set. `lakeport admin audit status {alias}` shows whether it takes the records."
             );
-            context
-                .out
-                .done("AuditWebhook", &json!({ "configured": true }), &text)
+            context.out.done("AuditWebhook", &json!({ "configured": true }), &text)
         }
         Verb::Webhook(WebhookVerb::Remove(AliasArg { alias })) => {
             let api = context.api(&alias)?;
@@ -184,11 +176,7 @@ async fn search(args: SearchArgs, context: &Context) -> Result<(), ClientError> 
         ..AuditQuery::default()
     };
     let fetch = async |limit, page_token| {
-        let query = AuditQuery {
-            limit: Some(limit),
-            page_token,
-            ..query.clone()
-        };
+        let query = AuditQuery { limit: Some(limit), page_token, ..query.clone() };
         api.call(&api::SEARCH_AUDIT, [], &query).await
     };
     print_records(context, args.limit, fetch).await
@@ -212,10 +200,8 @@ fn status_text(status: &AuditStatus) -> String {
                 ),
                 _ => "ok".to_owned(),
             };
-            let state = sink
-                .error
-                .as_deref()
-                .map_or(stored, |error| format!("failing: {}", plain(error)));
+            let state =
+                sink.error.as_deref().map_or(stored, |error| format!("failing: {}", plain(error)));
             rows.push(vec![
                 node.node.to_string(),
                 sink.name.clone(),
@@ -227,18 +213,11 @@ fn status_text(status: &AuditStatus) -> String {
     }
     format!(
         "Recording  {}\nRetention  {retention}, at most {} on each node\nFile       {}\nWebhook    {}\nTable      {}\n\n{}",
-        if status.enabled {
-            "on"
-        } else {
-            "admin changes only"
-        },
+        if status.enabled { "on" } else { "admin changes only" },
         human_bytes(status.max_bytes),
         or_off(&status.file),
         or_off(&status.webhook),
         or_off(&status.table),
-        table(
-            &["NODE", "SINK", "PENDING", "DROPPED", "STATE"],
-            rows.into_iter()
-        ),
+        table(&["NODE", "SINK", "PENDING", "DROPPED", "STATE"], rows.into_iter()),
     )
 }

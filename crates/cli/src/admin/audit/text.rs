@@ -9,9 +9,8 @@ use lakeport_admin_api::{
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-const HEADINGS: [&str; 10] = [
-    "TIME", "WHO", "ACTION", "ON", "VERSION", "OUTCOME", "BYTES", "LATENCY", "ADDRESS", "DETAIL",
-];
+const HEADINGS: [&str; 10] =
+    ["TIME", "WHO", "ACTION", "ON", "VERSION", "OUTCOME", "BYTES", "LATENCY", "ADDRESS", "DETAIL"];
 
 /// Changes of a record that its row shows.
 const CHANGES_MAX: usize = 3;
@@ -36,9 +35,7 @@ pub(super) async fn print_records(
     loop {
         let size = u32::try_from(left).map_or(AUDIT_PAGE_MAX, |left| left.min(AUDIT_PAGE_MAX));
         let page = fetch(size, token).await?;
-        context
-            .out
-            .list("AuditRecord", &page.records, &HEADINGS, row)?;
+        context.out.list("AuditRecord", &page.records, &HEADINGS, row)?;
         for warning in page.warnings {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
@@ -51,9 +48,7 @@ pub(super) async fn print_records(
         }
     }
     if token.is_some() {
-        context.out.note(&format!(
-            "these are the newest {limit} records; --limit 0 prints all"
-        ));
+        context.out.note(&format!("these are the newest {limit} records; --limit 0 prints all"));
     }
     print_warnings(context, &warnings)
 }
@@ -98,46 +93,27 @@ fn change_text(change: &AccessChange) -> String {
         _ => '~',
     };
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let terms = names
-        .into_iter()
-        .filter_map(|name| match (old.get(name), new.get(name)) {
-            (old, new) if sign != '~' || (old == new && name == "source") => {
-                Some(format!(" {name}={}", text(new.or(old))))
-            }
-            (old, new) => (old != new).then(|| format!(" {name}={}->{}", text(old), text(new))),
-        });
-    format!(
-        "{sign}{} {}{}",
-        change.object,
-        change.name,
-        terms.collect::<String>()
-    )
+    let terms = names.into_iter().filter_map(|name| match (old.get(name), new.get(name)) {
+        (old, new) if sign != '~' || (old == new && name == "source") => {
+            Some(format!(" {name}={}", text(new.or(old))))
+        }
+        (old, new) => (old != new).then(|| format!(" {name}={}->{}", text(old), text(new))),
+    });
+    format!("{sign}{} {}{}", change.object, change.name, terms.collect::<String>())
 }
 
 fn row(record: &AuditRecord) -> Vec<String> {
     let who = record.principal.as_ref().or(record.recipient.as_ref());
-    let who = who
-        .cloned()
-        .or_else(|| record.access_key.as_ref().map(|key| format!("key:{key}")));
+    let who = who.cloned().or_else(|| record.access_key.as_ref().map(|key| format!("key:{key}")));
     let on = match (&record.share, &record.schema, &record.table) {
         (Some(share), Some(schema), Some(table)) => format!("{share}.{schema}.{table}"),
         (Some(share), ..) => share.clone(),
-        _ => record
-            .path
-            .as_ref()
-            .map(|path| format!("{} {path}", record.method))
-            .unwrap_or_default(),
+        _ => {
+            record.path.as_ref().map(|path| format!("{} {path}", record.method)).unwrap_or_default()
+        }
     };
-    let status = record
-        .http_status
-        .map(|status| format!(" ({status})"))
-        .unwrap_or_default();
-    let mut details: Vec<String> = record
-        .reason
-        .iter()
-        .chain(&record.detail)
-        .cloned()
-        .collect();
+    let status = record.http_status.map(|status| format!(" ({status})")).unwrap_or_default();
+    let mut details: Vec<String> = record.reason.iter().chain(&record.detail).cloned().collect();
     details.extend(record.changes.iter().take(CHANGES_MAX).map(change_text));
     if record.changes.len() > CHANGES_MAX {
         let more = record.changes.len() - CHANGES_MAX;
@@ -148,10 +124,7 @@ fn row(record: &AuditRecord) -> Vec<String> {
         who.unwrap_or_else(|| "-".to_owned()),
         record.action.clone().unwrap_or_else(|| record.api.clone()),
         on,
-        record
-            .version
-            .map(|version| version.to_string())
-            .unwrap_or_default(),
+        record.version.map(|version| version.to_string()).unwrap_or_default(),
         format!("{}{status}", record.outcome),
         human_bytes(record.bytes),
         millis(record.latency_ms),
@@ -165,9 +138,6 @@ fn row(record: &AuditRecord) -> Vec<String> {
 mod tests {
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(
-            super::plain("é\n\x1b[2J\u{202e}"),
-            "é\\n\\u{1b}[2J\\u{202e}"
-        );
+        assert_eq!(super::plain("é\n\x1b[2J\u{202e}"), "é\\n\\u{1b}[2J\\u{202e}");
     }
 }

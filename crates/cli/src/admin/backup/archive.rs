@@ -76,12 +76,7 @@ pub(super) fn open_location(
             path.display().to_string()
         }
     };
-    let authorities = context
-        .trust
-        .ca_file
-        .as_ref()
-        .map(std::fs::read)
-        .transpose();
+    let authorities = context.trust.ca_file.as_ref().map(std::fs::read).transpose();
     let authorities = authorities.map_err(|error| ClientError::local("--ca-file", error))?;
     let location = Location::parse(&text, s3.read()?)?;
     Ok(Repository::open(&location, authorities.as_deref())?)
@@ -105,9 +100,7 @@ impl Files for ThroughStore {
             Some(number) => self.api.get(&api::GET_BACKUP_PART, [&id, number]).await,
         };
         let file = file.map_err(|error| Error::failed(self.failure.lock().insert(error)))?;
-        let bytes = file
-            .content
-            .map(|text| STANDARD.decode(text).map(Bytes::from));
+        let bytes = file.content.map(|text| STANDARD.decode(text).map(Bytes::from));
         bytes.transpose().map_err(Error::failed)
     }
 }
@@ -126,18 +119,16 @@ pub(super) async fn list(source: Source, context: &Context) -> Result<(), Client
         context.out.warning(error);
     }
     let headings = ["ID", "CREATED", "OBJECTS", "SIZE", "KEY ID"];
-    context
-        .out
-        .list("Backup", &backups, &headings, |backup| match backup.error {
-            Some(_) => vec![backup.id.clone(), "unreadable".to_owned()],
-            None => vec![
-                backup.id.clone(),
-                local(&backup.created_at),
-                backup.objects.to_string(),
-                human_bytes(backup.bytes),
-                backup.key_id.clone(),
-            ],
-        })
+    context.out.list("Backup", &backups, &headings, |backup| match backup.error {
+        Some(_) => vec![backup.id.clone(), "unreadable".to_owned()],
+        None => vec![
+            backup.id.clone(),
+            local(&backup.created_at),
+            backup.objects.to_string(),
+            human_bytes(backup.bytes),
+            backup.key_id.clone(),
+        ],
+    })
 }
 
 pub(super) async fn verify(args: VerifyArgs, context: &Context) -> Result<(), ClientError> {
@@ -157,9 +148,5 @@ pub(super) async fn verify(args: VerifyArgs, context: &Context) -> Result<(), Cl
     let (objects, size) = (summary.objects, human_bytes(summary.bytes));
     let text = format!("Backup {id} is complete and authentic: {objects} object versions, {size}.");
     let summary = Ok(summary);
-    context.out.done(
-        "BackupVerified",
-        &api::Backup::from(&Listed { id, summary }),
-        &text,
-    )
+    context.out.done("BackupVerified", &api::Backup::from(&Listed { id, summary }), &text)
 }

@@ -52,24 +52,18 @@ pub(super) async fn configure(args: ConfigureArgs, context: &Context) -> Result<
     };
     let status = api.call(&api::CONFIGURE_BACKUP, [], &spec).await?;
     warn(&status, context);
-    context
-        .out
-        .done("BackupStatus", &status, &status_text(&status))
+    context.out.done("BackupStatus", &status, &status_text(&status))
 }
 
 pub(super) async fn disable(api: &Api, context: &Context) -> Result<(), ClientError> {
     api.get(&api::DISABLE_BACKUP, []).await?;
-    context
-        .out
-        .done("BackupDisabled", &json!({}), "Backups are disabled.")
+    context.out.done("BackupDisabled", &json!({}), "Backups are disabled.")
 }
 
 pub(super) async fn status(api: &Api, context: &Context) -> Result<(), ClientError> {
     let status = api.get(&api::GET_BACKUP_STATUS, []).await?;
     warn(&status, context);
-    context
-        .out
-        .result("BackupStatus", &status, || status_text(&status))
+    context.out.result("BackupStatus", &status, || status_text(&status))
 }
 
 pub(super) fn warn(status: &api::BackupStatus, context: &Context) {
@@ -94,29 +88,15 @@ fn status_text(status: &api::BackupStatus) -> String {
     match &status.config {
         None => lines.push("Backups are not configured.".to_owned()),
         Some(config) => {
-            let at = config
-                .endpoint
-                .as_ref()
-                .map(|endpoint| format!(" at {endpoint}"));
-            let every = config
-                .every
-                .as_ref()
-                .map_or("off".to_owned(), |every| format!("every {every}"));
-            lines.push(format!(
-                "Location: {}{}",
-                config.location,
-                at.unwrap_or_default()
-            ));
+            let at = config.endpoint.as_ref().map(|endpoint| format!(" at {endpoint}"));
+            let every =
+                config.every.as_ref().map_or("off".to_owned(), |every| format!("every {every}"));
+            lines.push(format!("Location: {}{}", config.location, at.unwrap_or_default()));
             lines.push(format!("Key ID: {}", config.key_id));
             lines.push(format!("Schedule: {every}, keeping {}", config.keep));
         }
     }
-    lines.extend(
-        status
-            .next_at
-            .as_deref()
-            .map(|at| format!("Next: {}", local(at))),
-    );
+    lines.extend(status.next_at.as_deref().map(|at| format!("Next: {}", local(at))));
     for (label, run) in [
         ("Running", &status.running),
         ("Last success", &status.last_success),
@@ -186,12 +166,8 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             };
             *count += 1;
             let (bucket, version) = (&object.bucket, &object.version_id);
-            let text = || {
-                format!(
-                    "{word}: {bucket}/{} (version {version})",
-                    object.key.escape_debug()
-                )
-            };
+            let text =
+                || format!("{word}: {bucket}/{} (version {version})", object.key.escape_debug());
             context.out.result("UnreadableObject", object, text)?;
         }
         request.cursor = page.cursor;

@@ -19,12 +19,7 @@ pub(super) struct NodeArgs {
     #[arg(required = true, value_name = "DRIVE")]
     drives: Vec<String>,
     /// The server's --meta-dir, if it has one (repeatable)
-    #[arg(
-        long,
-        env = "LAKEPORT_META_DIR",
-        value_name = "DIR",
-        value_delimiter = ','
-    )]
+    #[arg(long, env = "LAKEPORT_META_DIR", value_name = "DIR", value_delimiter = ',')]
     meta_dir: Vec<PathBuf>,
 }
 
@@ -75,10 +70,7 @@ pub(super) struct RestoreArgs {
 
 impl From<NodeArgs> for StoppedNode {
     fn from(args: NodeArgs) -> Self {
-        Self {
-            drives: args.drives,
-            meta_dirs: args.meta_dir,
-        }
+        Self { drives: args.drives, meta_dirs: args.meta_dir }
     }
 }
 
@@ -88,10 +80,7 @@ pub(super) async fn survey(
     restorer: &dyn Restorer,
 ) -> Result<(), ClientError> {
     let survey = restorer.survey(&node.into()).await?;
-    let out = Output {
-        json: true,
-        ..context.out
-    };
+    let out = Output { json: true, ..context.out };
     out.result("Survey", &survey, String::new)
 }
 
@@ -103,11 +92,7 @@ pub(super) async fn restore(
     let mut request = Request {
         key: args.key.read()?,
         id: args.id.as_deref().map(BackupId::parse).transpose()?,
-        surveys: args
-            .survey
-            .iter()
-            .map(|path| read_survey(path))
-            .collect::<Result<_, _>>()?,
+        surveys: args.survey.iter().map(|path| read_survey(path)).collect::<Result<_, _>>()?,
         repository: open_location(&args.location, args.s3, context)?,
         node: args.node.into(),
         overwrite_metadata: args.overwrite_metadata,
@@ -122,9 +107,7 @@ pub(super) async fn restore(
              the backup are undone",
         );
         if !args.yes || new.nodes.len() > 1 {
-            return context
-                .out
-                .result("NewDrives", &new, || new_drives_text(&new, args.yes));
+            return context.out.result("NewDrives", &new, || new_drives_text(&new, args.yes));
         }
         request.id = Some(new.backup);
     }
@@ -178,11 +161,7 @@ fn read_survey(path: &Path) -> Result<Survey, ClientError> {
 fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: bool) -> String {
     let (backup, found) = (&report.backup, &report.findings);
     let mut lines = vec![
-        format!(
-            "Backup: {} of {}",
-            backup.id,
-            print_time(TimestampMs(backup.created_ms))
-        ),
+        format!("Backup: {} of {}", backup.id, print_time(TimestampMs(backup.created_ms))),
         format!(
             "Contents: {} buckets, {} object versions, {} Iceberg tables and views, {} shares",
             found.buckets, backup.objects, found.tables, found.shares
@@ -190,22 +169,13 @@ fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: boo
     ];
     if is_cluster {
         lines.push(format!("Node: {}", report.node));
-        lines.push(format!(
-            "Plan: {} (must be the same on every node)",
-            report.plan
-        ));
+        lines.push(format!("Plan: {} (must be the same on every node)", report.plan));
     }
     if !found.added_nodes.is_empty() {
-        lines.push(format!(
-            "Nodes added since: {}",
-            list_text(&found.added_nodes)
-        ));
+        lines.push(format!("Nodes added since: {}", list_text(&found.added_nodes)));
     }
     if !found.added_drives.is_empty() {
-        lines.push(format!(
-            "Drives added since: {}",
-            found.added_drives.join(", ")
-        ));
+        lines.push(format!("Drives added since: {}", found.added_drives.join(", ")));
     }
     if found.moved_positions > 0 {
         lines.push(format!("Positions moved since: {}", found.moved_positions));

@@ -119,10 +119,7 @@ fn read_keys(path: &str) -> Result<String, ClientError> {
 /// A list with commas.
 fn words(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
-    words
-        .filter(|word| !word.is_empty())
-        .map(str::to_owned)
-        .collect()
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

@@ -23,34 +23,19 @@ pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), 
         Verb::Add(args) => return add(args, context).await,
         Verb::Status { alias } => {
             let status = context.api(&alias)?.get(&api::GET_REPLICATION, []).await?;
-            return context
-                .out
-                .result("ReplicationStatus", &status, || text::status(&status));
+            return context.out.result("ReplicationStatus", &status, || text::status(&status));
         }
         Verb::Verify { replica, data } => return verify(&replica, data, context).await,
-        Verb::Switchover {
-            replica,
-            endpoint,
-            yes,
-        } => return switch_over(&replica, endpoint, yes, context).await,
+        Verb::Switchover { replica, endpoint, yes } => {
+            return switch_over(&replica, endpoint, yes, context).await;
+        }
         Verb::Promote { alias, force, yes } => return promote(&alias, force, yes, context).await,
-        Verb::Rebuild {
-            alias,
-            copy,
-            address,
-            force,
-        } => {
-            let spec = api::CopyRebuildSpec {
-                address: address.resolve(&copy)?.1,
-                force,
-            };
+        Verb::Rebuild { alias, copy, address, force } => {
+            let spec = api::CopyRebuildSpec { address: address.resolve(&copy)?.1, force };
             return rebuild(&context.api(&alias)?, &spec, context).await;
         }
         Verb::Remove(replica) => {
-            replica
-                .api(context)?
-                .call(&api::REMOVE_REPLICA, [&replica.name], &())
-                .await?;
+            replica.api(context)?.call(&api::REMOVE_REPLICA, [&replica.name], &()).await?;
             return replica.done("ReplicaRemoved", "is removed, and keeps its data", context);
         }
         Verb::Resync(replica) => {
@@ -70,10 +55,7 @@ pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), 
             (replica, "is updated")
         }
     };
-    replica
-        .api(context)?
-        .call(&api::UPDATE_REPLICA, [&replica.name], &change)
-        .await?;
+    replica.api(context)?.call(&api::UPDATE_REPLICA, [&replica.name], &change).await?;
     replica.done("ReplicaUpdated", done, context)
 }
 
@@ -123,56 +105,32 @@ impl AddressArgs {
 
 async fn add(args: AddArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, address) = args.address.resolve(&args.target)?;
-    let replica = Replica {
-        alias: args.alias,
-        name: args.name.unwrap_or(alias),
-    };
+    let replica = Replica { alias: args.alias, name: args.name.unwrap_or(alias) };
     let spec = api::ReplicaSpec {
         address,
         buckets: args.buckets,
         bandwidth: args.bandwidth,
         discard_changes: args.discard_changes,
     };
-    replica
-        .api(context)?
-        .call(&api::ADD_REPLICA, [&replica.name], &spec)
-        .await?;
+    replica.api(context)?.call(&api::ADD_REPLICA, [&replica.name], &spec).await?;
     if spec.address.key.is_some() {
-        context
-            .out
-            .note("Keep the key file outside this site: without it the copy can't be used.");
+        context.out.note("Keep the key file outside this site: without it the copy can't be used.");
     }
     replica.done(
         "ReplicaAdded",
-        &format!(
-            "is added. Follow it with `lakeport admin replication status {}`",
-            replica.alias
-        ),
+        &format!("is added. Follow it with `lakeport admin replication status {}`", replica.alias),
         context,
     )
 }
 
 async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), ClientError> {
-    let (client, mut check) = (
-        replica.api(context)?,
-        api::ReplicaCheck { cursor: None, data },
-    );
-    let (bar, mut versions, mut differences) = (
-        context
-            .out
-            .bar("{spinner} {human_pos} versions compared", 0),
-        0,
-        0,
-    );
+    let (client, mut check) = (replica.api(context)?, api::ReplicaCheck { cursor: None, data });
+    let (bar, mut versions, mut differences) =
+        (context.out.bar("{spinner} {human_pos} versions compared", 0), 0, 0);
     loop {
-        let page = client
-            .call(&api::VERIFY_REPLICA, [&replica.name], &check)
-            .await?;
-        (versions, differences, check.cursor) = (
-            versions + page.versions,
-            differences + page.differences.len(),
-            page.next,
-        );
+        let page = client.call(&api::VERIFY_REPLICA, [&replica.name], &check).await?;
+        (versions, differences, check.cursor) =
+            (versions + page.versions, differences + page.differences.len(), page.next);
         bar.iter().for_each(|bar| bar.set_position(versions));
         for difference in &page.differences {
             context.out.result(
@@ -185,8 +143,7 @@ async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), 
             break;
         }
     }
-    bar.iter()
-        .for_each(indicatif::ProgressBar::finish_and_clear);
+    bar.iter().for_each(indicatif::ProgressBar::finish_and_clear);
     let summary =
         format!("{versions} versions and all metadata compared, {differences} different.");
     context.out.done(
@@ -196,15 +153,13 @@ async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), 
     )?;
     match differences {
         0 => Ok(()),
-        _ => Err(ClientError::refused(
-            409,
-            "ReplicaDiffers",
-            "the replica differs from the primary",
-        )
-        .with_remedy(&format!(
-            "run `lakeport admin replication resync {} {}`",
-            replica.alias, replica.name
-        ))),
+        _ => {
+            Err(ClientError::refused(409, "ReplicaDiffers", "the replica differs from the primary")
+                .with_remedy(&format!(
+                    "run `lakeport admin replication resync {} {}`",
+                    replica.alias, replica.name
+                )))
+        }
     }
 }
 
@@ -215,23 +170,15 @@ async fn switch_over(
     context: &Context,
 ) -> Result<(), ClientError> {
     let (client, name) = (replica.api(context)?, parse_alias(&replica.alias)?);
-    let spec = api::SwitchoverSpec {
-        endpoint: endpoint.unwrap_or(alias_of(&name)?.url),
-        name,
-    };
+    let spec = api::SwitchoverSpec { endpoint: endpoint.unwrap_or(alias_of(&name)?.url), name };
     if !yes {
         confirm(
-            &format!(
-                "Make {} read-only, and {} the primary?",
-                spec.name, replica.name
-            ),
+            &format!("Make {} read-only, and {} the primary?", spec.name, replica.name),
             "--yes",
         )
         .await?;
     }
-    let changed = client
-        .call(&api::SWITCH_OVER, [&replica.name], &spec)
-        .await?;
+    let changed = client.call(&api::SWITCH_OVER, [&replica.name], &spec).await?;
     role_changed(&replica.name, &changed, context)
 }
 
@@ -251,9 +198,7 @@ async fn promote(
     }
     role_changed(
         alias,
-        &client
-            .call(&api::PROMOTE, [], &api::PromoteSpec { force })
-            .await?,
+        &client.call(&api::PROMOTE, [], &api::PromoteSpec { force }).await?,
         context,
     )
 }
@@ -263,10 +208,7 @@ fn role_changed(
     changed: &api::RoleChanged,
     context: &Context,
 ) -> Result<(), ClientError> {
-    changed
-        .warnings
-        .iter()
-        .for_each(|warning| context.out.warning(warning));
+    changed.warnings.iter().for_each(|warning| context.out.warning(warning));
     context.out.done("RoleChanged", changed, &format!("{name} is the primary now, in epoch {}. Point the clients' DNS name or load balancer at it.", changed.epoch))
 }
 
@@ -276,13 +218,8 @@ async fn rebuild(
     context: &Context,
 ) -> Result<(), ClientError> {
     client.call(&api::REBUILD_FROM_COPY, [], spec).await?;
-    context
-        .out
-        .note("The store is rebuilding, and goes on if this command is interrupted.");
-    let (bar, mut n_failed) = (
-        context.out.bar("{spinner} {human_pos} versions copied", 0),
-        0,
-    );
+    context.out.note("The store is rebuilding, and goes on if this command is interrupted.");
+    let (bar, mut n_failed) = (context.out.bar("{spinner} {human_pos} versions copied", 0), 0);
     loop {
         tokio::time::sleep(POLL_EVERY).await;
         let status = match client.get(&api::GET_REPLICATION, []).await {
@@ -294,26 +231,19 @@ async fn rebuild(
             }
         };
         let Some(standby) = &status.standby else {
-            bar.iter()
-                .for_each(indicatif::ProgressBar::finish_and_clear);
+            bar.iter().for_each(indicatif::ProgressBar::finish_and_clear);
             return context.out.done(
                 "ReplicationStatus",
                 &status,
-                &format!(
-                    "The store is rebuilt, and the primary of epoch {}.",
-                    status.epoch
-                ),
+                &format!("The store is rebuilt, and the primary of epoch {}.", status.epoch),
             );
         };
         if let Some(error) = &standby.error {
-            return Err(
-                ClientError::refused(409, "RebuildFailed", error).with_remedy(
-                    "the store keeps trying: remove the cause, and repeat the command to follow it",
-                ),
-            );
+            return Err(ClientError::refused(409, "RebuildFailed", error).with_remedy(
+                "the store keeps trying: remove the cause, and repeat the command to follow it",
+            ));
         }
         n_failed = 0;
-        bar.iter()
-            .for_each(|bar| bar.set_position(standby.rebuilt_versions));
+        bar.iter().for_each(|bar| bar.set_position(standby.rebuilt_versions));
     }
 }

@@ -29,11 +29,7 @@ fn role(status: &api::ReplicationStatus) -> Vec<String> {
             ));
             lines.push(format!(
                 "Recipients: {}",
-                if standby.serves_recipients {
-                    "served"
-                } else {
-                    "refused"
-                }
+                if standby.serves_recipients { "served" } else { "refused" }
             ));
         }
         (None, _) if status.replicas.is_empty() => {
@@ -63,9 +59,7 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
         lines.extend([
             String::new(),
             table(
-                &[
-                    "REPLICA", "TARGET", "BUCKETS", "STATE", "LAG", "PENDING", "LIMIT",
-                ],
+                &["REPLICA", "TARGET", "BUCKETS", "STATE", "LAG", "PENDING", "LIMIT"],
                 status.replicas.iter().map(row),
             ),
         ]);
@@ -73,10 +67,7 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
     let mut tables = Vec::new();
     for replica in &status.replicas {
         lines.extend(
-            replica
-                .error
-                .iter()
-                .map(|error| format!("! {}: {}", replica.name, printable(error))),
+            replica.error.iter().map(|error| format!("! {}: {}", replica.name, printable(error))),
         );
         tables.extend(replica.tables.iter().map(|lag| {
             vec![
@@ -90,10 +81,7 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
     if !tables.is_empty() {
         lines.extend([
             String::new(),
-            table(
-                &["REPLICA", "TABLE", "COMMITS BEHIND", "LAG"],
-                tables.into_iter(),
-            ),
+            table(&["REPLICA", "TABLE", "COMMITS BEHIND", "LAG"], tables.into_iter()),
         ]);
     }
     lines.join("\n")
@@ -102,17 +90,10 @@ pub(super) fn status(status: &api::ReplicationStatus) -> String {
 fn row(replica: &api::ReplicaStatus) -> Vec<String> {
     vec![
         replica.name.clone(),
-        replica
-            .location
-            .as_ref()
-            .map_or(replica.endpoint.clone(), |location| {
-                format!("{location} at {}", replica.endpoint)
-            }),
-        if replica.buckets.is_empty() {
-            "all".to_owned()
-        } else {
-            replica.buckets.join(", ")
-        },
+        replica.location.as_ref().map_or(replica.endpoint.clone(), |location| {
+            format!("{location} at {}", replica.endpoint)
+        }),
+        if replica.buckets.is_empty() { "all".to_owned() } else { replica.buckets.join(", ") },
         match replica.state.as_str() {
             "comparing" => format!("comparing ({} versions)", replica.compared_versions),
             state => state.to_owned(),

@@ -106,10 +106,8 @@ impl Connection {
     /// Nothing is sent yet.
     pub(super) fn new(args: &SourceArgs, context: &Context) -> Result<Self, ClientError> {
         if !matches!(args.kind.as_str(), "rest" | "nessie") {
-            let message = format!(
-                "--source-type {}: only Iceberg REST catalogs are supported",
-                args.kind
-            );
+            let message =
+                format!("--source-type {}: only Iceberg REST catalogs are supported", args.kind);
             let remedy =
                 "use the catalog's REST endpoint, or `lakeport table register` for each table";
             return Err(ClientError::refused(501, "NotImplemented", &message).with_remedy(remedy));
@@ -154,9 +152,7 @@ impl Connection {
             let response = self.send(request, &url).await;
             let may_pass = match &response {
                 // The token may have expired.
-                Err(ClientError::Refused {
-                    status: 401 | 419, ..
-                }) => {
+                Err(ClientError::Refused { status: 401 | 419, .. }) => {
                     self.oauth_token.lock().take();
                     matches!(self.auth, Auth::OAuth2 { .. })
                 }
@@ -225,10 +221,7 @@ impl Connection {
         let at = &url[..url::Position::AfterPath];
         let unreachable = |cause: String| {
             let is_tls = cause.contains("certificate");
-            match (ClientError::Network {
-                url: at.to_owned(),
-                cause,
-            }) {
+            match (ClientError::Network { url: at.to_owned(), cause }) {
                 error if is_tls => error,
                 error => ClientError::refused(503, "Unreachable", &error.to_string())
                     .with_remedy(CHECK_URI),
@@ -237,14 +230,10 @@ impl Connection {
         let sent = request.headers(self.headers.clone()).send().await;
         let response = sent.map_err(|error| unreachable(chain(&error)))?;
         let status = response.status();
-        let body = self
-            .http
-            .body(response)
-            .await
-            .map_err(|error| match error {
-                ClientError::OutcomeUnknown { cause, .. } => unreachable(cause),
-                error => error,
-            })?;
+        let body = self.http.body(response).await.map_err(|error| match error {
+            ClientError::OutcomeUnknown { cause, .. } => unreachable(cause),
+            error => error,
+        })?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         if status.is_success() {
             let object = Some(body).filter(Value::is_object);
@@ -252,10 +241,7 @@ impl Connection {
         }
         let fields = ["/error/message", "/error_description", "/error", "/message"];
         let mut message = format!("the source responded with {status} at {at}");
-        if let Some(text) = fields
-            .iter()
-            .find_map(|field| body.pointer(field)?.as_str())
-        {
+        if let Some(text) = fields.iter().find_map(|field| body.pointer(field)?.as_str()) {
             message.push_str(": ");
             message.extend(text.chars().take(MESSAGE_MAX));
         }
@@ -267,17 +253,9 @@ impl Auth {
     fn new(args: &SourceArgs, properties: &Properties, base: &str) -> Result<Self, ClientError> {
         let property = |name: &str| properties.get(name).map(String::as_str);
         let wrong = |message| Err(ClientError::usage(message, CHECK_CREDENTIALS));
-        let [id, secret, token] = [&args.access_key, &args.secret_key, &args.token].map(|value| {
-            value
-                .as_deref()
-                .map(str::trim)
-                .filter(|value| !value.is_empty())
-        });
-        if [id, token]
-            .iter()
-            .flatten()
-            .any(|value| value.contains(char::is_control))
-        {
+        let [id, secret, token] = [&args.access_key, &args.secret_key, &args.token]
+            .map(|value| value.as_deref().map(str::trim).filter(|value| !value.is_empty()));
+        if [id, token].iter().flatten().any(|value| value.contains(char::is_control)) {
             return wrong("the credentials of the source contain control characters");
         }
         let client = match (id, secret) {
@@ -290,40 +268,34 @@ impl Auth {
         let signs =
             property("rest.sigv4-enabled").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
         let owned = |name| property(name).map(str::to_owned);
-        Ok(
-            match (
-                client,
-                token.or(property("token")),
-                owned("rest.auth.basic.username"),
-            ) {
-                (None, ..) if signs => return wrong("SigV4 needs an access key and a secret key"),
-                (None, None, None) => Self::None,
-                (None, Some(token), None) => Self::Bearer(token.to_owned()),
-                (None, None, Some(user)) => Self::Basic(user, owned("rest.auth.basic.password")),
-                (Some((id, secret)), None, None) if signs => Self::SigV4(AwsCredential {
-                    key_id: id.to_owned(),
-                    secret_key: secret.to_owned(),
-                    token: owned("rest.session-token"),
-                }),
-                (Some((id, secret)), None, None) => {
-                    let url = owned("oauth2-server-uri")
-                        .unwrap_or_else(|| format!("{base}/oauth/tokens"));
-                    let fields = [
-                        ("grant_type", "client_credentials"),
-                        ("client_id", id),
-                        ("client_secret", secret),
-                        ("scope", property("scope").unwrap_or("catalog")),
-                        ("audience", property("audience").unwrap_or_default()),
-                        ("resource", property("resource").unwrap_or_default()),
-                    ];
-                    Self::OAuth2 {
-                        url: parse_url("oauth2-server-uri", &url)?,
-                        form: form(fields.into_iter().filter(|(_, value)| !value.is_empty())),
-                    }
+        Ok(match (client, token.or(property("token")), owned("rest.auth.basic.username")) {
+            (None, ..) if signs => return wrong("SigV4 needs an access key and a secret key"),
+            (None, None, None) => Self::None,
+            (None, Some(token), None) => Self::Bearer(token.to_owned()),
+            (None, None, Some(user)) => Self::Basic(user, owned("rest.auth.basic.password")),
+            (Some((id, secret)), None, None) if signs => Self::SigV4(AwsCredential {
+                key_id: id.to_owned(),
+                secret_key: secret.to_owned(),
+                token: owned("rest.session-token"),
+            }),
+            (Some((id, secret)), None, None) => {
+                let url =
+                    owned("oauth2-server-uri").unwrap_or_else(|| format!("{base}/oauth/tokens"));
+                let fields = [
+                    ("grant_type", "client_credentials"),
+                    ("client_id", id),
+                    ("client_secret", secret),
+                    ("scope", property("scope").unwrap_or("catalog")),
+                    ("audience", property("audience").unwrap_or_default()),
+                    ("resource", property("resource").unwrap_or_default()),
+                ];
+                Self::OAuth2 {
+                    url: parse_url("oauth2-server-uri", &url)?,
+                    form: form(fields.into_iter().filter(|(_, value)| !value.is_empty())),
                 }
-                _ => return wrong("the source has more than one kind of credentials"),
-            },
-        )
+            }
+            _ => return wrong("the source has more than one kind of credentials"),
+        })
     }
 }
 
@@ -335,17 +307,12 @@ fn form<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
 /// Errors quote no value, which may be a secret.
 fn parse_properties(pairs: &[String]) -> Result<(Properties, HeaderMap), ClientError> {
     let wrong = |what: &str| {
-        let remedy = format!(
-            "write KEY=VALUE with one of header.NAME, {}",
-            PROPERTIES.join(", ")
-        );
+        let remedy = format!("write KEY=VALUE with one of header.NAME, {}", PROPERTIES.join(", "));
         ClientError::usage(format!("--source-property: {what}"), remedy)
     };
     let (mut properties, mut headers) = (Properties::new(), HeaderMap::new());
     for pair in pairs {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| wrong("expected KEY=VALUE"))?;
+        let (key, value) = pair.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE"))?;
         let invalid = || wrong(&format!("'{key}' has an invalid character"));
         let checked = HeaderValue::from_str(value).map_err(|_| invalid())?;
         if let Some(name) = key.strip_prefix("header.") {

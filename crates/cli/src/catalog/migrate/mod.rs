@@ -59,13 +59,9 @@ pub(crate) async fn run(args: &MigrateArgs, context: &Context) -> Result<(), Cli
         context.out.warning("the source has no namespaces: check --source-warehouse, and what its credentials may list");
     }
 
-    let bar = context
-        .out
-        .bar("checking {wide_bar} {pos}/{len}", items.len() as u64);
+    let bar = context.out.bar("checking {wide_bar} {pos}/{len}", items.len() as u64);
     let steps = stream::iter(items).map(|item| target.plan(&source, item));
-    let steps = steps
-        .buffered(CONCURRENCY)
-        .inspect(|_| bar.iter().for_each(|bar| bar.inc(1)));
+    let steps = steps.buffered(CONCURRENCY).inspect(|_| bar.iter().for_each(|bar| bar.inc(1)));
     let mut steps: Vec<Step> = steps.try_collect().await?;
     drop(bar);
     plan::refuse_overlaps(&mut steps);
@@ -115,28 +111,18 @@ fn report(step: &Step, is_applied: bool, context: &Context) -> Result<(), Client
     });
     let mut text = format!("{verb:<14} {item}");
     let Some(error) = &step.error else {
-        return context
-            .out
-            .done("MigrationItem", &object, &printable(&text));
+        return context.out.done("MigrationItem", &object, &printable(&text));
     };
     object["status"] = "error".into();
     object["error"] = error.to_json()["error"].take();
     text = format!("{text}: {error}\n{:<14} {}", "", error.remedy());
-    context
-        .out
-        .result("MigrationItem", &object, || printable(text.trim_end()))
+    context.out.result("MigrationItem", &object, || printable(text.trim_end()))
 }
 
 fn summarize(steps: &[Step], is_applied: bool, context: &Context) -> Result<(), ClientError> {
     let count = |action| steps.iter().filter(|step| step.action == action).count();
-    let [created, registered, updated, unchanged, failed] = [
-        Action::Create,
-        Action::Register,
-        Action::Update,
-        Action::Skip,
-        Action::Fail,
-    ]
-    .map(count);
+    let [created, registered, updated, unchanged, failed] =
+        [Action::Create, Action::Register, Action::Update, Action::Skip, Action::Fail].map(count);
     let object = json!({
         "applied": is_applied, "created": created, "registered": registered,
         "updated": updated, "unchanged": unchanged, "failed": failed,
@@ -156,11 +142,7 @@ fn summarize(steps: &[Step], is_applied: bool, context: &Context) -> Result<(), 
     if failed == 0 {
         return Ok(());
     }
-    let or_else = if is_applied {
-        ""
-    } else {
-        ", or migrate the rest with --keep-going"
-    };
+    let or_else = if is_applied { "" } else { ", or migrate the rest with --keep-going" };
     Err(ClientError::ChecksFailed(format!(
         "{failed} of {} failed: fix that and run the command again{or_else}",
         steps.len()

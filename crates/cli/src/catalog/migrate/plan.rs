@@ -34,9 +34,7 @@ pub(super) struct Pointer {
 impl Pointer {
     fn of(loaded: &Value, kind: Kind) -> Result<Self, ClientError> {
         let metadata = &loaded["metadata"];
-        let paths = loaded["metadata-location"]
-            .as_str()
-            .zip(metadata["location"].as_str());
+        let paths = loaded["metadata-location"].as_str().zip(metadata["location"].as_str());
         let (file, location) =
             paths.ok_or_else(|| malformed("it names no metadata file or location"))?;
         let uuid = metadata[format!("{}-uuid", kind.noun())].as_str();
@@ -44,9 +42,7 @@ impl Pointer {
             file: canonical(file),
             location: canonical(location),
             uuid: uuid.map(str::to_lowercase),
-            snapshot: metadata["current-snapshot-id"]
-                .as_i64()
-                .filter(|id| *id != -1),
+            snapshot: metadata["current-snapshot-id"].as_i64().filter(|id| *id != -1),
         })
     }
 
@@ -66,9 +62,7 @@ fn canonical(path: &str) -> String {
 /// Whether the history of one loaded table or view includes the state of another.
 fn descends(later: &Value, earlier: &Value) -> bool {
     fn log<'a>(loaded: &'a Value, name: &str) -> &'a [Value] {
-        loaded["metadata"][name]
-            .as_array()
-            .map_or(&[], Vec::as_slice)
+        loaded["metadata"][name].as_array().map_or(&[], Vec::as_slice)
     }
     let file = earlier["metadata-location"].as_str().map(canonical);
     let version = log(earlier, "version-log").last();
@@ -103,8 +97,7 @@ impl Step {
         match result {
             Err(
                 error @ ClientError::Refused {
-                    status: 400 | 403 | 404 | 409 | 413 | 422 | 500,
-                    ..
+                    status: 400 | 403 | 404 | 409 | 413 | 422 | 500, ..
                 },
             ) => {
                 self.fail(error);
@@ -135,11 +128,7 @@ impl Target {
             ),
             _ => error,
         })?;
-        Ok(Self {
-            catalog,
-            warehouse,
-            separator,
-        })
+        Ok(Self { catalog, warehouse, separator })
     }
 
     fn holds(&self, path: &str) -> bool {
@@ -147,10 +136,8 @@ impl Target {
     }
 
     async fn load(&self, item: &Item) -> Result<Option<Value>, ClientError> {
-        let (namespace, list) = (
-            item.levels.join(&self.separator),
-            format!("{}s", item.kind.noun()),
-        );
+        let (namespace, list) =
+            (item.levels.join(&self.separator), format!("{}s", item.kind.noun()));
         let mut path = vec![self.warehouse.as_str(), "namespaces", &namespace];
         path.extend(item.name.iter().flat_map(|name| [list.as_str(), name]));
         match self.catalog.get(&path, item.load_query()).await {
@@ -170,10 +157,8 @@ impl Target {
         path.extend(register_route(item.kind));
         path.push("dry-run");
         let query = [("pageToken", page)];
-        self.catalog
-            .attempt(Method::POST, &path, &query, request)
-            .await
-            .map_err(|error| match error.code() {
+        self.catalog.attempt(Method::POST, &path, &query, request).await.map_err(
+            |error| match error.code() {
                 "NoSuchEndpointException" => ClientError::refused(
                     501,
                     "NotImplemented",
@@ -181,7 +166,8 @@ impl Target {
                 )
                 .with_remedy("upgrade all its nodes"),
                 _ => harmless(error),
-            })
+            },
+        )
     }
 
     /// Changes nothing.
@@ -195,12 +181,7 @@ impl Target {
             request: Value::Null,
         };
         let planned = match step.item.kind {
-            _ if step
-                .item
-                .levels
-                .iter()
-                .any(|level| level.contains(&self.separator)) =>
-            {
+            _ if step.item.levels.iter().any(|level| level.contains(&self.separator)) => {
                 Err(conflict(
                     "a level of the namespace contains this store's namespace separator",
                     "change the setting iceberg.namespace_separator",
@@ -230,9 +211,7 @@ impl Target {
                     continue;
                 }
             };
-            step.warnings.push(format!(
-                "the property '{name}' {problem}, and is not copied"
-            ));
+            step.warnings.push(format!("the property '{name}' {problem}, and is not copied"));
         }
         let creation = json!({ "namespace": step.item.levels, "properties": properties });
         (step.action, step.request) = match ours {
@@ -247,10 +226,8 @@ impl Target {
         let (kind, theirs) = (step.item.kind, source.load(&step.item).await?);
         let pointer = &*step.pointer.insert(Pointer::of(&theirs, kind)?);
         if !self.holds(&pointer.file) {
-            let message = format!(
-                "{} is not in the bucket of warehouse '{}'",
-                pointer.file, self.warehouse
-            );
+            let message =
+                format!("{} is not in the bucket of warehouse '{}'", pointer.file, self.warehouse);
             let remedy = "migrate it to the warehouse with its bucket's name, or rewrite its paths with Spark's rewrite_table_path";
             return Err(ClientError::refused(400, "OutsideWarehouse", &message).with_remedy(remedy));
         }
@@ -267,8 +244,7 @@ impl Target {
                 } else if own.file == pointer.file {
                     return Ok(());
                 } else if descends(&ours, &theirs) {
-                    step.warnings
-                        .push("it is newer here than in the source".to_owned());
+                    step.warnings.push("it is newer here than in the source".to_owned());
                     return Ok(());
                 } else if kind == Kind::View || !descends(&theirs, &ours) {
                     let remedy = "to take the source's state, drop it here without --purge; to keep this one, leave it out";
@@ -282,8 +258,7 @@ impl Target {
                 Action::Update
             }
         };
-        step.warnings
-            .extend(self.check_files(&step.item, &step.request, pointer).await?);
+        step.warnings.extend(self.check_files(&step.item, &step.request, pointer).await?);
         Ok(())
     }
 
@@ -325,16 +300,10 @@ impl Target {
             Action::Skip | Action::Fail => return Ok(()),
             Action::Create => {}
             Action::Register | Action::Update => {
-                path.extend([
-                    &namespace,
-                    register_route(step.item.kind).unwrap_or("properties"),
-                ]);
+                path.extend([&namespace, register_route(step.item.kind).unwrap_or("properties")]);
             }
         }
-        let done = self
-            .catalog
-            .change(Method::POST, &path, &[], &step.request)
-            .await;
+        let done = self.catalog.change(Method::POST, &path, &[], &step.request).await;
         step.record(done.map(drop))
     }
 }
@@ -359,9 +328,7 @@ pub(super) fn refuse_overlaps(steps: &mut [Step]) {
     pointers.sort_by_key(|(_, pointer)| pointer.location.len());
     let (mut owners, mut pairs) = (HashMap::new(), Vec::new());
     for (at, Pointer { location, uuid, .. }) in pointers {
-        let own = [Some(location.as_str()), uuid.as_deref()]
-            .into_iter()
-            .flatten();
+        let own = [Some(location.as_str()), uuid.as_deref()].into_iter().flatten();
         let outer = location.match_indices('/').map(|(end, _)| &location[..end]);
         if let Some(&other) = outer.chain(own.clone()).find_map(|claim| owners.get(claim)) {
             pairs.extend([(at, other), (other, at)]);
@@ -370,9 +337,7 @@ pub(super) fn refuse_overlaps(steps: &mut [Step]) {
     }
     for (at, other) in pairs {
         let message = format!("it shares its folder or UUID with {}", steps[other].item);
-        steps[at].fail(conflict(
-            &message,
-            "rewrite one of them into a folder of its own in the source",
-        ));
+        steps[at]
+            .fail(conflict(&message, "rewrite one of them into a folder of its own in the source"));
     }
 }

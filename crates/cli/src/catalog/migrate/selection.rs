@@ -46,9 +46,7 @@ impl Selection {
             let text = read_input(file)?;
             let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
             names.extend(
-                lines
-                    .filter(|line| !line.is_empty() && !line.starts_with('#'))
-                    .map(str::to_owned),
+                lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned),
             );
             if names.is_empty() {
                 return Err(ClientError::malformed(file, "it names no table or view"));
@@ -57,10 +55,7 @@ impl Selection {
         let are_namespaces = names.is_empty();
         let names = names.iter().chain(&args.namespaces);
         let names = names.map(|name| name.trim().trim_end_matches(" [view]").to_owned());
-        Ok(Self {
-            names: names.collect(),
-            are_namespaces,
-        })
+        Ok(Self { names: names.collect(), are_namespaces })
     }
 
     /// Whether everything in a namespace is selected.
@@ -89,23 +84,15 @@ impl Selection {
 
     /// A misspelt name must not look like a finished migration.
     pub(super) fn check_found(&self, items: &[Item]) -> Result<(), ClientError> {
-        let found = items
-            .iter()
-            .filter(|item| (item.kind == Kind::Namespace) == self.are_namespaces);
+        let found =
+            items.iter().filter(|item| (item.kind == Kind::Namespace) == self.are_namespaces);
         let found: BTreeSet<String> = found.map(Item::dotted).collect();
         let Some(name) = self.names.difference(&found).next() else {
             return Ok(());
         };
-        let noun = if self.are_namespaces {
-            "namespace"
-        } else {
-            "table or view"
-        };
-        let error = ClientError::refused(
-            404,
-            "NotFound",
-            &format!("the source has no {noun} '{name}'"),
-        );
+        let noun = if self.are_namespaces { "namespace" } else { "table or view" };
+        let error =
+            ClientError::refused(404, "NotFound", &format!("the source has no {noun} '{name}'"));
         Err(error.with_remedy("--dry-run without a selection lists what it has"))
     }
 }

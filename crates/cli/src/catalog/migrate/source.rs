@@ -80,9 +80,7 @@ impl Source {
             return Err(malformed("/v1/config has no defaults or overrides"));
         }
         let setting = |name: &str| {
-            let value = config["overrides"][name]
-                .as_str()
-                .or(connection.property(name));
+            let value = config["overrides"][name].as_str().or(connection.property(name));
             value.or(config["defaults"][name].as_str())
         };
         let separator = percent_decode_str(setting("namespace-separator").unwrap_or("%1F"));
@@ -91,9 +89,7 @@ impl Source {
         let prefix = encode_path(prefix.trim_matches('/')).replace("%25", "%");
         let endpoints = config["endpoints"].as_array().filter(|all| !all.is_empty());
         Ok(Self {
-            namespaces: format!("{prefix}/namespaces")
-                .trim_start_matches('/')
-                .to_owned(),
+            namespaces: format!("{prefix}/namespaces").trim_start_matches('/').to_owned(),
             separator: separator.decode_utf8_lossy().into_owned(),
             has_views: endpoints.map(|all| all.iter().any(|endpoint| endpoint == LIST_VIEWS)),
             connection,
@@ -101,11 +97,7 @@ impl Source {
     }
 
     fn path_of(&self, levels: &[String]) -> String {
-        format!(
-            "{}/{}",
-            self.namespaces,
-            encode(&levels.join(&self.separator))
-        )
+        format!("{}/{}", self.namespaces, encode(&levels.join(&self.separator)))
     }
 
     pub(super) async fn load(&self, item: &Item) -> Result<Value, ClientError> {
@@ -134,12 +126,9 @@ impl Source {
                     Kind::Table => false,
                 };
                 let children = match self.children(&levels, kind).await {
-                    Err(
-                        error @ ClientError::Refused {
-                            status: 400 | 404..=406 | 501,
-                            ..
-                        },
-                    ) if is_optional => {
+                    Err(error @ ClientError::Refused { status: 400 | 404..=406 | 501, .. })
+                        if is_optional =>
+                    {
                         if unsupported.insert(kind) {
                             let noun = kind.noun();
                             context.out.warning(&format!(
@@ -174,25 +163,16 @@ impl Source {
                     .map_err(|_| malformed("a namespace is not a list of names"))?;
                 // Some catalogs list nested namespaces without their parents.
                 for depth in 1..=levels.len().min(DEPTH_MAX + 1) {
-                    items.push(Item {
-                        kind,
-                        levels: levels[..depth].to_vec(),
-                        name: None,
-                    });
+                    items.push(Item { kind, levels: levels[..depth].to_vec(), name: None });
                 }
             }
             return Ok(items);
         }
         let path = format!("{}/{}s", self.path_of(levels), kind.noun());
         for listed in self.list(&path, None, "identifiers").await? {
-            let name = listed["name"]
-                .as_str()
-                .ok_or_else(|| malformed("an identifier has no name"))?;
-            items.push(Item {
-                kind,
-                levels: levels.to_vec(),
-                name: Some(name.to_owned()),
-            });
+            let name =
+                listed["name"].as_str().ok_or_else(|| malformed("an identifier has no name"))?;
+            items.push(Item { kind, levels: levels.to_vec(), name: Some(name.to_owned()) });
         }
         Ok(items)
     }

@@ -53,10 +53,7 @@ pub(super) struct Key {
 
 impl Identities {
     pub(super) fn root_keys(&self) -> impl Iterator<Item = &String> {
-        self.keys
-            .iter()
-            .filter(|(_, key)| key.user == ROOT)
-            .map(|(id, _)| id)
+        self.keys.iter().filter(|(_, key)| key.user == ROOT).map(|(id, _)| id)
     }
 
     pub(super) fn is_enabled(&self, key: &Key) -> bool {
@@ -71,21 +68,14 @@ pub(super) fn translate(
     policy: &Value,
     bucket: Option<&str>,
 ) -> Option<Value> {
-    let translation = minio::translate(policy, bucket)
-        .inspect_err(|why| report.block(item, why))
-        .ok()?;
+    let translation =
+        minio::translate(policy, bucket).inspect_err(|why| report.block(item, why)).ok()?;
     if !translation.omitted_actions.is_empty() {
         let actions = Vec::from_iter(translation.omitted_actions).join(", ");
-        report.note(
-            item,
-            format!("left out, because no request in Lakeport has them: {actions}"),
-        );
+        report.note(item, format!("left out, because no request in Lakeport has them: {actions}"));
     }
     if translation.restricts_version_listing {
-        report.note(
-            item,
-            "it denies only one of s3:ListBucket and s3:ListBucketVersions",
-        );
+        report.note(item, "it denies only one of s3:ListBucket and s3:ListBucketVersions");
         report.block(VERSION_LISTING, "MinIO lists versions if one of these two actions is allowed, even if the other is denied. Lakeport would deny it");
     }
     Some(translation.document)

@@ -29,22 +29,13 @@ struct Planner<'a> {
 impl Identities {
     pub(in crate::migrate) fn plan(run: &Migration, target: &Contents) -> Self {
         let (iam, report) = (&run.source.iam, &run.report);
-        let mut planner = Planner {
-            run,
-            iam,
-            report,
-            target,
-            names: BTreeMap::new(),
-            planned: Self::default(),
-        };
+        let mut planner =
+            Planner { run, iam, report, target, names: BTreeMap::new(), planned: Self::default() };
         planner.policies();
         planner.users();
         planner.groups();
         planner.keys();
-        let groups = iam
-            .group_policies
-            .keys()
-            .filter(|name| !iam.groups.contains_key(*name));
+        let groups = iam.group_policies.keys().filter(|name| !iam.groups.contains_key(*name));
         let users = iam.user_policies.keys().chain(iam.external_policies.keys());
         let n_external =
             groups.count() + users.filter(|name| !iam.users.contains_key(*name)).count();
@@ -54,13 +45,7 @@ impl Identities {
             );
             report.block("external-identities", why);
         }
-        if iam
-            .users
-            .len()
-            .max(iam.groups.len())
-            .max(iam.policies.len())
-            >= LISTED_MAX
-        {
+        if iam.users.len().max(iam.groups.len()).max(iam.policies.len()) >= LISTED_MAX {
             report.block_always(
                 "identities",
                 format!("there must be fewer than {LISTED_MAX} users, groups and policies each"),
@@ -105,11 +90,7 @@ impl Planner<'_> {
     fn rename(&self, item: &str, original: &str, is_reserved: bool) -> String {
         let prefix = if is_reserved { "minio-" } else { "" };
         let valid = |c: char| {
-            if check_identity_name(&format!("a{c}")).is_ok() {
-                c
-            } else {
-                '_'
-            }
+            if check_identity_name(&format!("a{c}")).is_ok() { c } else { '_' }
         };
         let name: String = prefix
             .chars()
@@ -117,27 +98,17 @@ impl Planner<'_> {
             .take(IDENTITY_NAME_CHARS_MAX)
             .collect();
         if name != original {
-            self.report
-                .note(item, format!("named '{name}' in Lakeport"));
+            self.report.note(item, format!("named '{name}' in Lakeport"));
         }
         name
     }
 
     fn holder(&self, item: &str, status: &str, mapping: Option<&Mapping>) -> Holder {
-        let mut holder = Holder {
-            enabled: status == "enabled",
-            ..Holder::default()
-        };
-        for original in mapping
-            .iter()
-            .flat_map(|m| m.policy.split(','))
-            .map(str::trim)
-        {
+        let mut holder = Holder { enabled: status == "enabled", ..Holder::default() };
+        for original in mapping.iter().flat_map(|m| m.policy.split(',')).map(str::trim) {
             // MinIO ignores a policy that no longer exists.
-            let Some((name, document)) = self
-                .names
-                .get(original)
-                .zip(self.iam.policies.get(original))
+            let Some((name, document)) =
+                self.names.get(original).zip(self.iam.policies.get(original))
             else {
                 continue;
             };
@@ -152,10 +123,8 @@ impl Planner<'_> {
             holder.paths.extend(minio::named_paths(document));
         }
         if holder.policies.len() > ATTACHED_POLICIES_MAX {
-            self.report.block_always(
-                item,
-                format!("it has more than {ATTACHED_POLICIES_MAX} policies"),
-            );
+            self.report
+                .block_always(item, format!("it has more than {ATTACHED_POLICIES_MAX} policies"));
         }
         holder
     }
@@ -170,8 +139,7 @@ impl Planner<'_> {
                 self.report.block(&item, "Lakeport reserves this name");
             }
             if self.is_foreign(self.target.users.get(name).map(|user| &user.description)) {
-                self.report
-                    .block(&item, "Lakeport has its own user of this name");
+                self.report.block(&item, "Lakeport has its own user of this name");
             }
             let holder = self.holder(&item, &user.status, self.iam.user_policies.get(name));
             self.planned.users.insert(name.clone(), holder);
@@ -191,11 +159,7 @@ impl Planner<'_> {
                 original,
                 [CLAIM_GROUP, ROOT, "anonymous"].contains(&original.as_str()),
             );
-            let there = self
-                .target
-                .groups
-                .get(&name)
-                .map(|group| &group.description);
+            let there = self.target.groups.get(&name).map(|group| &group.description);
             if self.planned.groups.contains_key(&name) || self.is_foreign(there) {
                 self.report.block_always(
                     &item,
@@ -258,17 +222,10 @@ impl Planner<'_> {
             *n_keys.entry(&key.user).or_default() += 1;
         }
         self.check_counts(&n_keys, ACCESS_KEYS_PER_USER_MAX, "access keys");
-        for user in self
-            .target
-            .users
-            .values()
-            .filter(|user| self.is_foreign(Some(&user.description)))
+        for user in
+            self.target.users.values().filter(|user| self.is_foreign(Some(&user.description)))
         {
-            for id in user
-                .access_keys
-                .iter()
-                .filter(|id| self.planned.keys.contains_key(*id))
-            {
+            for id in user.access_keys.iter().filter(|id| self.planned.keys.contains_key(*id)) {
                 self.report.block_always(
                     &format!("key:{id}"),
                     format!("Lakeport's own user '{}' has this key", user.name),
@@ -278,25 +235,16 @@ impl Planner<'_> {
     }
 
     fn add_key(&mut self, item: &str, id: &str, mut key: Key) {
-        let is_ours = || {
-            self.target
-                .claim()
-                .is_some_and(|claim| claim.root_keys.iter().any(|key| key == id))
-        };
+        let is_ours =
+            || self.target.claim().is_some_and(|claim| claim.root_keys.iter().any(|key| key == id));
         let is_taken =
             self.target.root_keys.contains(id) && !self.run.args.verify_only && !is_ours();
         if let Err(why) = check_access_key_id(id) {
-            self.report
-                .block(item, format!("not an access key ID in Lakeport: {why}"));
+            self.report.block(item, format!("not an access key ID in Lakeport: {why}"));
         } else if is_taken || id == self.run.target.s3.store().alias().access_key {
-            self.report
-                .block(item, "this is an access key of Lakeport's root");
+            self.report.block(item, "this is an access key of Lakeport's root");
         }
-        let of_user = self
-            .planned
-            .users
-            .get(&key.user)
-            .map(|user| user.paths.clone());
+        let of_user = self.planned.users.get(&key.user).map(|user| user.paths.clone());
         key.paths.extend(of_user.unwrap_or_default());
         key.is_compared = !self.report.skips(&format!("rights:{id}"));
         self.planned.keys.insert(id.to_owned(), key);

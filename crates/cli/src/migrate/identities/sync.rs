@@ -24,35 +24,26 @@ impl<'a> Changes<'a> {
     fn between(plan: &'a Identities, target: &'a Contents) -> Self {
         let policies = plan.policies.keys().chain(target.policies.keys());
         let policies =
-            policies.filter(
-                |name| match (plan.policies.get(*name), target.policies.get(*name)) {
-                    (None, Some(found)) => {
-                        is_migrated(&found.document) && !plan.replaced.contains(*name)
-                    }
-                    (wanted, found) => wanted != found.map(|policy| &policy.document),
-                },
-            );
+            policies.filter(|name| match (plan.policies.get(*name), target.policies.get(*name)) {
+                (None, Some(found)) => {
+                    is_migrated(&found.document) && !plan.replaced.contains(*name)
+                }
+                (wanted, found) => wanted != found.map(|policy| &policy.document),
+            });
         let users = plan.users.keys().chain(target.users.keys());
-        let users = users.filter(
-            |name| match (plan.users.get(*name), target.users.get(*name)) {
-                (Some(wanted), Some(found)) => !wanted.equals(found.enabled, &found.policies, &[]),
-                (_, found) => found.is_none_or(|user| user.description == DESCRIPTION),
-            },
-        );
+        let users = users.filter(|name| match (plan.users.get(*name), target.users.get(*name)) {
+            (Some(wanted), Some(found)) => !wanted.equals(found.enabled, &found.policies, &[]),
+            (_, found) => found.is_none_or(|user| user.description == DESCRIPTION),
+        });
         let groups = plan.groups.keys().chain(target.groups.keys());
         let groups =
-            groups.filter(
-                |name| match (plan.groups.get(*name), target.groups.get(*name)) {
-                    (Some(wanted), Some(found)) => {
-                        !wanted.equals(found.enabled, &found.policies, &found.members)
-                    }
-                    (_, found) => found.is_none_or(|group| group.description == DESCRIPTION),
-                },
-            );
-        let migrated = target
-            .users
-            .values()
-            .filter(|user| user.description == DESCRIPTION);
+            groups.filter(|name| match (plan.groups.get(*name), target.groups.get(*name)) {
+                (Some(wanted), Some(found)) => {
+                    !wanted.equals(found.enabled, &found.policies, &found.members)
+                }
+                (_, found) => found.is_none_or(|group| group.description == DESCRIPTION),
+            });
+        let migrated = target.users.values().filter(|user| user.description == DESCRIPTION);
         let keys = migrated.flat_map(|user| user.access_keys.clone());
         let keys = keys.chain(target.claim().into_iter().flat_map(|claim| claim.root_keys));
         Self {
@@ -82,19 +73,11 @@ pub(in crate::migrate) async fn apply(
     for id in &changes.stale_keys {
         optional(api.call(&api::DELETE_ACCESS_KEY, [id], &()).await)?;
     }
-    for (name, document) in plan
-        .policies
-        .iter()
-        .filter(|(name, _)| changes.policies.contains(name))
+    for (name, document) in plan.policies.iter().filter(|(name, _)| changes.policies.contains(name))
     {
-        api.call_raw(&api::PUT_POLICY, [name], json_body(document)?, Basis::Any)
-            .await?;
+        api.call_raw(&api::PUT_POLICY, [name], json_body(document)?, Basis::Any).await?;
     }
-    for (name, user) in plan
-        .users
-        .iter()
-        .filter(|(name, _)| changes.users.contains(name))
-    {
+    for (name, user) in plan.users.iter().filter(|(name, _)| changes.users.contains(name)) {
         let spec = api::UserSpec {
             policies: user.policies.iter().cloned().collect(),
             description: DESCRIPTION.to_owned(),
@@ -105,23 +88,14 @@ pub(in crate::migrate) async fn apply(
     for name in changes.groups {
         put_group(run, name, plan.groups.get(name), target.groups.get(name)).await?;
     }
-    for name in changes
-        .users
-        .into_iter()
-        .filter(|name| !plan.users.contains_key(*name))
-    {
+    for name in changes.users.into_iter().filter(|name| !plan.users.contains_key(*name)) {
         api.call(&api::DELETE_USER, [name], &()).await?;
     }
-    for name in changes
-        .policies
-        .into_iter()
-        .filter(|name| !plan.policies.contains_key(*name))
-    {
+    for name in changes.policies.into_iter().filter(|name| !plan.policies.contains_key(*name)) {
         api.call(&api::DELETE_POLICY, [name], &()).await?;
     }
     for (done, (id, key)) in (0..).zip(&plan.keys) {
-        run.report
-            .progress("copying access keys", done, Some(plan.keys.len() as u64));
+        run.report.progress("copying access keys", done, Some(plan.keys.len() as u64));
         if !(plan.is_enabled(key)
             && has_key(run, id, key).await?
             && accepts_secret(run, id, key).await)
@@ -140,10 +114,7 @@ async fn put_group(
 ) -> Result<(), ClientError> {
     let empty = Holder::default();
     let group = wanted.unwrap_or(&empty);
-    let members: BTreeSet<String> = found
-        .iter()
-        .flat_map(|group| group.members.clone())
-        .collect();
+    let members: BTreeSet<String> = found.iter().flat_map(|group| group.members.clone()).collect();
     let change = api::UserGroupChange {
         policies: Some(group.policies.iter().cloned().collect()),
         description: Some(DESCRIPTION.to_owned()),
@@ -151,15 +122,9 @@ async fn put_group(
         add_members: group.members.difference(&members).cloned().collect(),
         remove_members: members.difference(&group.members).cloned().collect(),
     };
-    run.target
-        .api
-        .call(&api::PUT_USER_GROUP, [name], &change)
-        .await?;
+    run.target.api.call(&api::PUT_USER_GROUP, [name], &change).await?;
     if wanted.is_none() {
-        run.target
-            .api
-            .call(&api::DELETE_USER_GROUP, [name], &())
-            .await?;
+        run.target.api.call(&api::DELETE_USER_GROUP, [name], &()).await?;
     }
     Ok(())
 }
@@ -170,20 +135,14 @@ async fn has_key(run: &Migration, id: &str, key: &Key) -> Result<bool, ClientErr
     Ok(found.is_some_and(|found| {
         let expires_ms = found.expires_at.as_deref().and_then(parse_time_ms);
         (&found.user, found.enabled, &found.policy) == (&key.user, key.enabled, &key.policy)
-            && expires_ms
-                .unwrap_or(0)
-                .abs_diff(key.expires_ms.unwrap_or(0))
-                <= EXPIRY_SKEW_MS
+            && expires_ms.unwrap_or(0).abs_diff(key.expires_ms.unwrap_or(0)) <= EXPIRY_SKEW_MS
     }))
 }
 
 /// A stored secret can't be read, only tried.
 async fn accepts_secret(run: &Migration, id: &str, key: &Key) -> bool {
     let s3 = S3::new(run.target.s3.store().with_credentials(id, &key.secret));
-    s3.buckets(None)
-        .await
-        .err()
-        .is_none_or(|error| error.code() == "AccessDenied")
+    s3.buckets(None).await.err().is_none_or(|error| error.code() == "AccessDenied")
 }
 
 async fn put_key(run: &Migration, id: &str, key: &Key) -> Result<(), ClientError> {
@@ -192,21 +151,14 @@ async fn put_key(run: &Migration, id: &str, key: &Key) -> Result<(), ClientError
         access_key: Some(id.to_owned()),
         secret_key: Some(key.secret.clone()),
         description: key.description.clone(),
-        expires: key
-            .expires_ms
-            .map(|at| format!("{}s", (at.saturating_sub(now.0) / 1_000).max(1))),
+        expires: key.expires_ms.map(|at| format!("{}s", (at.saturating_sub(now.0) / 1_000).max(1))),
         policy: key.policy.clone(),
     };
     optional(api.call(&api::DELETE_ACCESS_KEY, [id], &()).await)?;
-    api.call(&api::CREATE_ACCESS_KEY, [&key.user], &spec)
-        .await?;
+    api.call(&api::CREATE_ACCESS_KEY, [&key.user], &spec).await?;
     if !key.enabled {
-        api.call(
-            &api::SET_ACCESS_KEY_STATUS,
-            [id],
-            &api::AccessKeyStatus { enabled: false },
-        )
-        .await?;
+        api.call(&api::SET_ACCESS_KEY_STATUS, [id], &api::AccessKeyStatus { enabled: false })
+            .await?;
     }
     Ok(())
 }
@@ -229,10 +181,8 @@ pub(in crate::migrate) async fn compare(
         ("key", keys),
     ] {
         for name in names {
-            run.report.difference(
-                &format!("{kind}:{name}"),
-                "it differs, or only one store has it",
-            );
+            run.report
+                .difference(&format!("{kind}:{name}"), "it differs, or only one store has it");
         }
     }
     Ok(())

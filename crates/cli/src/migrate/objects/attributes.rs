@@ -40,41 +40,29 @@ impl Attributes {
         object: Object<'_>,
         headers: &HeaderMap,
     ) -> Result<Self, ClientError> {
-        let get = |name: &str| {
-            headers
-                .get(name)
-                .map(text)
-                .filter(|value| !value.is_empty())
-        };
+        let get = |name: &str| headers.get(name).map(text).filter(|value| !value.is_empty());
         let is_kept = |name: &str, value: &HeaderValue| match name {
             // Other classes are MinIO's remote tiers.
             STORAGE_CLASS => value == "REDUCED_REDUNDANCY",
             _ => is_stored_header(name) && (!value.is_empty() || name.starts_with("x-amz-meta-")),
         };
-        let kept = headers
-            .iter()
-            .filter(|(name, value)| is_kept(name.as_str(), value));
+        let kept = headers.iter().filter(|(name, value)| is_kept(name.as_str(), value));
         let key = get(KMS_KEY).map(|id| lakeport_kms::key_name(&id).unwrap_or(&id).to_owned());
         let until = get(UNTIL)
             .filter(|until| parse_time_ms(until).is_none_or(|ms| ms > s3.store().now().0));
         let mut attributes = Self {
-            headers: kept
-                .map(|(name, value)| (name.to_string(), text(value)))
-                .collect(),
+            headers: kept.map(|(name, value)| (name.to_string(), text(value))).collect(),
             encryption: get(ENCRYPTION).map(|algorithm| (algorithm, key)),
             tags: BTreeMap::new(),
             retention: get(MODE).map(|mode| mode.to_uppercase()).zip(until),
             has_legal_hold: get(LEGAL_HOLD).is_some_and(|hold| hold.eq_ignore_ascii_case("ON")),
         };
         if get("x-amz-tagging-count").is_some_and(|count| count != "0") {
-            let tagging = s3
-                .fetch_xml(&object.request(Method::GET).query("tagging", ""))
-                .await?;
+            let tagging = s3.fetch_xml(&object.request(Method::GET).query("tagging", "")).await?;
             for tag in tagging.children.iter().flat_map(|set| &set.children) {
-                attributes.tags.insert(
-                    tag.text_at("Key").to_owned(),
-                    tag.text_at("Value").to_owned(),
-                );
+                attributes
+                    .tags
+                    .insert(tag.text_at("Key").to_owned(), tag.text_at("Value").to_owned());
             }
         }
         Ok(attributes)
@@ -92,10 +80,8 @@ impl Attributes {
             }
         }
         if !self.tags.is_empty() {
-            let pairs = self
-                .tags
-                .iter()
-                .map(|(key, value)| format!("{}={}", encode(key), encode(value)));
+            let pairs =
+                self.tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value)));
             request = request.header("x-amz-tagging", &Vec::from_iter(pairs).join("&"))?;
         }
         if let Some((mode, until)) = &self.retention {
@@ -128,27 +114,18 @@ impl Attributes {
         let mut updates = Vec::new();
         if self.tags != copy.tags {
             let tag = |(key, value)| {
-                Element::parent(
-                    "Tag",
-                    [Element::leaf("Key", key), Element::leaf("Value", value)],
-                )
+                Element::parent("Tag", [Element::leaf("Key", key), Element::leaf("Value", value)])
             };
             updates.push((
                 "tagging",
-                Element::parent(
-                    "Tagging",
-                    [Element::parent("TagSet", self.tags.iter().map(tag))],
-                ),
+                Element::parent("Tagging", [Element::parent("TagSet", self.tags.iter().map(tag))]),
             ));
         }
         let exact = |(mode, until): &(String, String)| (mode.clone(), parse_time_ms(until));
         if self.retention.as_ref().map(exact) != copy.retention.as_ref().map(exact) {
             let fields = self.retention.iter();
             let fields = fields.flat_map(|(mode, until)| {
-                [
-                    Element::leaf("Mode", mode),
-                    Element::leaf("RetainUntilDate", until),
-                ]
+                [Element::leaf("Mode", mode), Element::leaf("RetainUntilDate", until)]
             });
             updates.push(("retention", Element::parent("Retention", fields)));
         }
@@ -169,13 +146,8 @@ pub(super) async fn update(
     object: Object<'_>,
     (name, document): (&str, Element),
 ) -> Result<(), ClientError> {
-    let request = object
-        .request(Method::PUT)
-        .query(name, "")
-        .header(BYPASS, "true")?;
-    s3.send(&request.document(document.to_xml())?)
-        .await
-        .map(drop)
+    let request = object.request(Method::PUT).query(name, "").header(BYPASS, "true")?;
+    s3.send(&request.document(document.to_xml())?).await.map(drop)
 }
 
 /// UTF-8, or else Latin-1, as the server reads it.

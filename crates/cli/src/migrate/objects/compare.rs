@@ -21,11 +21,7 @@ pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<
     let report = &run.report;
     let (mut of_source, of_target) =
         try_join(bucket_names(&run.source.s3), bucket_names(&run.target.s3)).await?;
-    let total: u64 = plan
-        .buckets
-        .iter()
-        .map(|bucket| bucket.inventory.versions)
-        .sum();
+    let total: u64 = plan.buckets.iter().map(|bucket| bucket.inventory.versions).sum();
     let copier = &Copier::new(run, None);
     for listing in plan.buckets.iter().map(|bucket| &bucket.listing) {
         if !of_target.contains(&listing.bucket) {
@@ -43,21 +39,11 @@ pub(in crate::migrate) async fn compare(run: &Migration, plan: &Plan) -> Result<
             );
             settle(run, &path, "comparing", result)
         };
-        listing
-            .histories(run)
-            .try_for_each_concurrent(run.parallel(), compare)
-            .await?;
+        listing.histories(run).try_for_each_concurrent(run.parallel(), compare).await?;
     }
-    let left = plan
-        .removed
-        .iter()
-        .map(|listing| &listing.bucket)
-        .filter(|name| of_target.contains(*name));
-    for item in of_source
-        .iter()
-        .chain(left)
-        .map(|name| format!("bucket:{name}"))
-    {
+    let left =
+        plan.removed.iter().map(|listing| &listing.bucket).filter(|name| of_target.contains(*name));
+    for item in of_source.iter().chain(left).map(|name| format!("bucket:{name}")) {
         if !report.skips(&item) {
             report.difference(&item, "only one store has it");
         }
@@ -76,12 +62,7 @@ async fn compare_key(
         run.report.difference(&item, difference);
         return Ok(());
     }
-    for (at, version) in history
-        .source
-        .iter()
-        .enumerate()
-        .filter(|(_, v)| !v.is_marker)
-    {
+    for (at, version) in history.source.iter().enumerate().filter(|(_, v)| !v.is_marker) {
         let object = Object { path, version };
         let read = |s3| State::read(s3, object, run.args.compare_content);
         let (wanted, mut found) = try_join(read(&run.source.s3), read(&run.target.s3)).await?;
@@ -98,10 +79,7 @@ async fn compare_key(
             found = read(&run.target.s3).await?;
         }
         if let Some(what) = wanted.difference(&found) {
-            run.report.difference(
-                &item,
-                format!("version {} differs in its {what}", version.id),
-            );
+            run.report.difference(&item, format!("version {} differs in its {what}", version.id));
         }
     }
     Ok(())
@@ -115,11 +93,7 @@ struct State {
 
 impl State {
     async fn read(s3: &S3, object: Object<'_>, with_content: bool) -> Result<Self, ClientError> {
-        let method = if with_content {
-            Method::GET
-        } else {
-            Method::HEAD
-        };
+        let method = if with_content { Method::GET } else { Method::HEAD };
         let mut response = s3.send(&object.read(method)?).await?;
         let broken = |error| {
             ClientError::job_failed(
@@ -144,7 +118,6 @@ impl State {
 
     fn difference(&self, copy: &Self) -> Option<String> {
         let update = || self.attributes.updates(&copy.attributes).pop();
-        self.fixed_difference(copy)
-            .or_else(|| Some(update()?.0.to_owned()))
+        self.fixed_difference(copy).or_else(|| Some(update()?.0.to_owned()))
     }
 }

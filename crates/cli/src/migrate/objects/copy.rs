@@ -31,17 +31,9 @@ pub(super) struct Copier<'a> {
 }
 
 pub(in crate::migrate) async fn copy(run: &Migration, plan: &Plan) -> Result<(), ClientError> {
-    let total = plan
-        .buckets
-        .iter()
-        .map(|bucket| bucket.inventory.bytes_to_copy)
-        .sum();
+    let total = plan.buckets.iter().map(|bucket| bucket.inventory.bytes_to_copy).sum();
     let copier = &Copier::new(run, Some(Progress::new(total, run.report.out)));
-    for listing in plan
-        .removed
-        .iter()
-        .chain(plan.buckets.iter().map(|bucket| &bucket.listing))
-    {
+    for listing in plan.removed.iter().chain(plan.buckets.iter().map(|bucket| &bucket.listing)) {
         abort_uploads(run, listing).await?;
         let follow = |history: History| async move {
             check_imported(listing, &history)?;
@@ -49,10 +41,7 @@ pub(in crate::migrate) async fn copy(run: &Migration, plan: &Plan) -> Result<(),
             let result = Box::pin(copier.replace(&path, &stale, missing)).await;
             settle(run, &path, "copying", result)
         };
-        listing
-            .histories(run)
-            .try_for_each_concurrent(run.parallel(), follow)
-            .await?;
+        listing.histories(run).try_for_each_concurrent(run.parallel(), follow).await?;
         if !listing.is_in_source {
             run.target.s3.delete_bucket(&listing.bucket).await?;
         }
@@ -71,10 +60,7 @@ async fn abort_uploads(run: &Migration, listing: &Listing) -> Result<(), ClientE
         {
             let abort = Request::new(Method::DELETE, &listing.path(&key));
             optional(
-                run.target
-                    .s3
-                    .send(&abort.query("uploadId", upload.text_at("UploadId")))
-                    .await,
+                run.target.s3.send(&abort.query("uploadId", upload.text_at("UploadId"))).await,
             )?;
         }
     }
@@ -83,11 +69,7 @@ async fn abort_uploads(run: &Migration, listing: &Listing) -> Result<(), ClientE
 
 impl<'a> Copier<'a> {
     pub(super) fn new(run: &'a Migration, progress: Option<Progress>) -> Self {
-        Self {
-            run,
-            memory: Semaphore::new(MEMORY_BYTES as usize),
-            progress,
-        }
+        Self { run, memory: Semaphore::new(MEMORY_BYTES as usize), progress }
     }
 
     pub(super) async fn replace(
@@ -142,17 +124,14 @@ impl<'a> Copier<'a> {
     async fn copy_whole(&self, object: Object<'_>) -> Result<(), ClientError> {
         let size = object.version.size;
         let _memory = self.reserve(size).await;
-        let get = object
-            .read(Method::GET)?
-            .header("x-amz-checksum-mode", "ENABLED")?;
+        let get = object.read(Method::GET)?.header("x-amz-checksum-mode", "ENABLED")?;
         let (headers, body) = self.download(&get, size).await?;
         let attributes = Attributes::of(&self.run.source.s3, object, &headers).await?;
         let mut put = attributes.add_to(import_request(Method::PUT, object)?)?;
         // The target verifies these against the bytes. The ETag of an encrypted object need not be its MD5.
-        if let (None, Ok(md5)) = (
-            &attributes.encryption,
-            Md5Digest::parse_hex(&object.version.etag),
-        ) {
+        if let (None, Ok(md5)) =
+            (&attributes.encryption, Md5Digest::parse_hex(&object.version.etag))
+        {
             put = put.header("content-md5", &md5.to_base64())?;
         }
         if let Some((name, value)) = full_checksum(&headers) {
@@ -167,32 +146,22 @@ impl<'a> Copier<'a> {
         let s3 = &self.run.target.s3;
         let attributes = Attributes::read(&self.run.source.s3, object).await?;
         let post = import_request(Method::POST, object)?;
-        let created = s3
-            .fetch_xml(&attributes.add_to(post.clone())?.query("uploads", ""))
-            .await?;
+        let created = s3.fetch_xml(&attributes.add_to(post.clone())?.query("uploads", "")).await?;
         let upload = created.text_at("UploadId");
         let part_bytes = PART_BYTES.max(object.version.size.div_ceil(PARTS_MAX));
         let parts = (0..object.version.size.div_ceil(part_bytes))
             .map(|at| self.copy_part(object, upload, at, part_bytes));
         let completed = async {
-            let parts: Vec<Element> = stream::iter(parts)
-                .buffered(PARTS_AT_ONCE)
-                .try_collect()
-                .await?;
+            let parts: Vec<Element> =
+                stream::iter(parts).buffered(PARTS_AT_ONCE).try_collect().await?;
             let parts = Element::parent("CompleteMultipartUpload", parts).to_xml();
-            s3.fetch_xml(&post.query("uploadId", upload).body(parts.into()))
-                .await
-                .map(drop)
+            s3.fetch_xml(&post.query("uploadId", upload).body(parts.into())).await.map(drop)
         }
         .await;
-        if completed
-            .as_ref()
-            .is_err_and(|error| error.exit_code() != 3)
-        {
+        if completed.as_ref().is_err_and(|error| error.exit_code() != 3) {
             // Otherwise the next run aborts it.
-            let _ = s3
-                .send(&Request::new(Method::DELETE, object.path).query("uploadId", upload))
-                .await;
+            let _ =
+                s3.send(&Request::new(Method::DELETE, object.path).query("uploadId", upload)).await;
         }
         completed
     }
@@ -215,17 +184,11 @@ impl<'a> Copier<'a> {
             .query("partNumber", &number)
             .query("uploadId", upload);
         let response = self.run.target.s3.send(&put.body(body)).await?;
-        let etag = response
-            .headers()
-            .get("etag")
-            .and_then(|etag| etag.to_str().ok());
+        let etag = response.headers().get("etag").and_then(|etag| etag.to_str().ok());
         self.count(size);
         Ok(Element::parent(
             "Part",
-            [
-                Element::leaf("PartNumber", number),
-                Element::leaf("ETag", etag.unwrap_or_default()),
-            ],
+            [Element::leaf("PartNumber", number), Element::leaf("ETag", etag.unwrap_or_default())],
         ))
     }
 
@@ -282,15 +245,8 @@ fn import_request(
 /// The header with a checksum of all bytes. That of a multipart upload may be one of its parts' checksums.
 fn full_checksum(headers: &HeaderMap) -> Option<(&'static str, &str)> {
     headers.iter().find_map(|(name, value)| {
-        let algorithm = Algorithm::from_name(
-            &name
-                .as_str()
-                .strip_prefix("x-amz-checksum-")?
-                .to_uppercase(),
-        )?;
-        Some((
-            algorithm.header(),
-            value.to_str().ok().filter(|value| !value.contains('-'))?,
-        ))
+        let algorithm =
+            Algorithm::from_name(&name.as_str().strip_prefix("x-amz-checksum-")?.to_uppercase())?;
+        Some((algorithm.header(), value.to_str().ok().filter(|value| !value.contains('-'))?))
     })
 }

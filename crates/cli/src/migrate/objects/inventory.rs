@@ -63,8 +63,7 @@ impl Inventory {
         self.versions_to_copy += missing.len() as u64;
         self.bytes_to_copy += size(missing);
         self.versions_to_remove += stale.len() as u64;
-        self.kms_keys
-            .extend(history.source.iter().map(|version| version.kms_key.clone()));
+        self.kms_keys.extend(history.source.iter().map(|version| version.kms_key.clone()));
         if self.sample.is_none() && !history.key.ends_with('/') {
             let current = history.source.pop().filter(|version| !version.is_marker);
             self.sample = current.map(|version| (history.key, version.id));

@@ -27,11 +27,7 @@ type Histories<'a> = LocalBoxStream<'a, Result<History, ClientError>>;
 
 impl Listing {
     pub(in crate::migrate) fn new(bucket: &str, is_in_source: bool, is_in_target: bool) -> Self {
-        Self {
-            bucket: bucket.to_owned(),
-            is_in_source,
-            is_in_target,
-        }
+        Self { bucket: bucket.to_owned(), is_in_source, is_in_target }
     }
 
     pub(super) fn path(&self, key: &str) -> String {
@@ -51,9 +47,8 @@ impl Listing {
     }
 
     pub(super) fn join<'a>(&self, run: &'a Migration, lists_target: bool) -> Histories<'a> {
-        let source = self
-            .is_in_source
-            .then(|| Versions::new(&run.source.s3, &self.bucket).with_metadata());
+        let source =
+            self.is_in_source.then(|| Versions::new(&run.source.s3, &self.bucket).with_metadata());
         let target = lists_target.then(|| Versions::new(&run.target.s3, &self.bucket));
         let joined = stream::try_unfold([source, target], |mut sides| async move {
             Ok(next(&mut sides).await?.map(|history| (history, sides)))
@@ -70,14 +65,8 @@ async fn next(sides: &mut [Option<Versions<'_>>; 2]) -> Result<Option<History>, 
     let Some(key) = keys.into_iter().min() else {
         return Ok(None);
     };
-    let mut history = History {
-        key,
-        ..History::default()
-    };
-    for (side, versions) in sides
-        .iter_mut()
-        .zip([&mut history.source, &mut history.target])
-    {
+    let mut history = History { key, ..History::default() };
+    for (side, versions) in sides.iter_mut().zip([&mut history.source, &mut history.target]) {
         if let Some(side) = side {
             *versions = side.take(&history.key).await?;
         }
@@ -110,12 +99,7 @@ impl History {
 
     /// The first difference between the two listings.
     pub(super) fn difference(&self) -> Option<String> {
-        if self
-            .source
-            .iter()
-            .map(identity)
-            .eq(self.target.iter().map(identity))
-        {
+        if self.source.iter().map(identity).eq(self.target.iter().map(identity)) {
             return None;
         }
         let mut found: HashMap<_, _> = self.target.iter().map(|v| (&v.id, identity(v))).collect();
@@ -135,11 +119,5 @@ impl History {
 }
 
 fn identity(version: &Version) -> (&str, bool, u64, u64, &str) {
-    (
-        &version.id,
-        version.is_marker,
-        version.modified_ms,
-        version.size,
-        &version.etag,
-    )
+    (&version.id, version.is_marker, version.modified_ms, version.size, &version.etag)
 }

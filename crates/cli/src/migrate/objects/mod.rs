@@ -30,8 +30,7 @@ impl Object<'_> {
 
     /// Fails if the version was overwritten since it was listed.
     fn read(self, method: Method) -> Result<Request, ClientError> {
-        self.request(method)
-            .header("if-match", &format!("\"{}\"", self.version.etag))
+        self.request(method).header("if-match", &format!("\"{}\"", self.version.etag))
     }
 }
 
@@ -52,8 +51,7 @@ fn settle(
         Err(ClientError::Foreign { url, status, .. }) => format!("status {status} from {url}"),
         Err(error) => format!("{error} ({})", error.code()),
     };
-    run.report
-        .difference(&format!("object:{path}"), format!("{doing} failed: {why}"));
+    run.report.difference(&format!("object:{path}"), format!("{doing} failed: {why}"));
     Ok(())
 }
 

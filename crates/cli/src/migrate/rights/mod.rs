@@ -32,16 +32,10 @@ struct Comparison<'a> {
 
 pub(super) async fn compare(run: &Migration, plan: &Plan) -> Result<(), ClientError> {
     let probes = Probes::new(run, plan.buckets.first()).await?;
-    let comparison = Comparison {
-        run,
-        plan,
-        probes,
-        propagated: Instant::now() + PROPAGATION,
-    };
+    let comparison = Comparison { run, plan, probes, propagated: Instant::now() + PROPAGATION };
     let keys = &plan.identities.keys;
     for (done, (id, key)) in (0..).zip(keys).filter(|(_, (_, key))| key.is_compared) {
-        run.report
-            .progress("comparing rights", done, Some(keys.len() as u64));
+        run.report.progress("comparing rights", done, Some(keys.len() as u64));
         let mut probes = probes::of_server();
         if plan.identities.is_enabled(key) {
             probes.extend(comparison.of_user(&key.user, &key.paths)?);
@@ -49,20 +43,10 @@ pub(super) async fn compare(run: &Migration, plan: &Plan) -> Result<(), ClientEr
         comparison.send(id, &key.secret, probes).await?;
         run.report.totals.borrow_mut().compared_identities += 1;
     }
-    for bucket in plan
-        .buckets
-        .iter()
-        .filter(|bucket| !bucket.settings.skips_policy)
-    {
+    for bucket in plan.buckets.iter().filter(|bucket| !bucket.settings.skips_policy) {
         let paths = bucket.settings.policy.iter().flat_map(minio::named_paths);
         let patterns = paths.filter_map(|path| Some(path.split_once('/')?.1.to_owned()));
-        comparison
-            .send(
-                "",
-                "",
-                comparison.probes.of_bucket(bucket, patterns.collect())?,
-            )
-            .await?;
+        comparison.send("", "", comparison.probes.of_bucket(bucket, patterns.collect())?).await?;
     }
     run.report.totals.borrow_mut().compared_identities += 1;
     Ok(())
@@ -70,14 +54,10 @@ pub(super) async fn compare(run: &Migration, plan: &Plan) -> Result<(), ClientEr
 
 impl Comparison<'_> {
     fn of_user(&self, user: &str, paths: &BTreeSet<String>) -> Result<Vec<Probe>, ClientError> {
-        let paths: Vec<String> = paths
-            .iter()
-            .map(|path| path.replace("${aws:username}", user))
-            .collect();
-        let paths: Vec<(&str, &str)> = paths
-            .iter()
-            .map(|path| path.split_once('/').unwrap_or((path, "*")))
-            .collect();
+        let paths: Vec<String> =
+            paths.iter().map(|path| path.replace("${aws:username}", user)).collect();
+        let paths: Vec<(&str, &str)> =
+            paths.iter().map(|path| path.split_once('/').unwrap_or((path, "*"))).collect();
         let first = |selects: &dyn Fn(&Bucket) -> bool| -> Vec<usize> {
             let all = self.plan.buckets.iter().enumerate();
             all.filter(|(_, bucket)| selects(bucket))
@@ -88,20 +68,15 @@ impl Comparison<'_> {
         let matches =
             |pattern: &str, bucket: &Bucket| minio::matches(pattern, &bucket.listing.bucket);
         let mut chosen = BTreeSet::from_iter(first(&|bucket| bucket.settings.policy.is_some()));
-        chosen.extend(first(&|bucket| {
-            !paths.iter().any(|(pattern, _)| matches(pattern, bucket))
-        }));
+        chosen.extend(first(&|bucket| !paths.iter().any(|(pattern, _)| matches(pattern, bucket))));
         chosen.extend(
-            paths
-                .iter()
-                .flat_map(|(pattern, _)| first(&|bucket| matches(pattern, bucket))),
+            paths.iter().flat_map(|(pattern, _)| first(&|bucket| matches(pattern, bucket))),
         );
         let mut probes = Vec::new();
         for bucket in chosen.into_iter().map(|at| &self.plan.buckets[at]) {
             let named = paths.iter().filter(|(pattern, _)| matches(pattern, bucket));
             probes.extend(
-                self.probes
-                    .of_bucket(bucket, named.map(|(_, key)| (*key).to_owned()).collect())?,
+                self.probes.of_bucket(bucket, named.map(|(_, key)| (*key).to_owned()).collect())?,
             );
         }
         Ok(probes)
@@ -109,12 +84,7 @@ impl Comparison<'_> {
 
     /// Without an `id` the requests are anonymous.
     async fn send(&self, id: &str, secret: &str, probes: Vec<Probe>) -> Result<(), ClientError> {
-        let Migration {
-            source,
-            target,
-            report,
-            ..
-        } = self.run;
+        let Migration { source, target, report, .. } = self.run;
         let [source, target] =
             &[&source.s3, &target.s3].map(|s3| S3::new(s3.store().with_credentials(id, secret)));
         let item = &format!("rights:{}", if id.is_empty() { "anonymous" } else { id });
@@ -151,10 +121,7 @@ impl Comparison<'_> {
             );
             Ok(())
         };
-        stream::iter(probes)
-            .map(Ok)
-            .try_for_each_concurrent(self.run.parallel(), compare)
-            .await
+        stream::iter(probes).map(Ok).try_for_each_concurrent(self.run.parallel(), compare).await
     }
 }
 

@@ -52,11 +52,7 @@ pub(super) struct Probes {
 }
 
 fn probe(operation: &'static str, place: &str, request: Request) -> Probe {
-    Probe {
-        operation,
-        place: place.to_owned(),
-        request,
-    }
+    Probe { operation, place: place.to_owned(), request }
 }
 
 /// Each store refuses a write with one of these headers after it has authorised it: MinIO a delete with the first, and
@@ -72,11 +68,7 @@ pub(super) fn of_server() -> Vec<Probe> {
     vec![
         probe(LIST_BUCKETS, "", Request::new(Method::GET, "")),
         probe("admin:ListGroups", "", admin("groups")),
-        probe(
-            "admin:GetUser",
-            "",
-            admin("user-info").query("accessKey", INVALID),
-        ),
+        probe("admin:GetUser", "", admin("user-info").query("accessKey", INVALID)),
     ]
 }
 
@@ -85,15 +77,8 @@ impl Probes {
         let random = format!("probe-{:016x}", SystemRandom.next_u64());
         let mut checks_deletes = false;
         if let Some(bucket) = any {
-            let delete = write(
-                Method::DELETE,
-                &format!("{}/{random}", bucket.listing.bucket),
-            )?;
-            let result = run
-                .source
-                .s3
-                .send(&delete.query("versionId", INVALID))
-                .await;
+            let delete = write(Method::DELETE, &format!("{}/{random}", bucket.listing.bucket))?;
+            let result = run.source.s3.send(&delete.query("versionId", INVALID)).await;
             checks_deletes =
                 result.is_err_and(|error| error.code() == "ReplicationPermissionCheck");
             if !checks_deletes {
@@ -103,10 +88,7 @@ impl Probes {
                 );
             }
         }
-        Ok(Self {
-            random,
-            checks_deletes,
-        })
+        Ok(Self { random, checks_deletes })
     }
 
     /// Requests on a bucket, and on a key for each of the patterns.
@@ -122,9 +104,7 @@ impl Probes {
             BUCKET_READS.map(|(operation, part)| probe(operation, name, get().query(part, ""))),
         );
         for (operation, part) in BUCKET_WRITES {
-            let put = write(Method::PUT, name)?
-                .query(part, "")
-                .document(MALFORMED.to_owned())?;
+            let put = write(Method::PUT, name)?.query(part, "").document(MALFORMED.to_owned())?;
             probes.push(probe(operation, name, put));
         }
         if let Some((key, version)) = &bucket.inventory.sample {
@@ -147,18 +127,10 @@ impl Probes {
                 continue;
             }
             let prefix = pattern.split(['*', '?']).next().unwrap_or_default();
-            let list = || {
-                get()
-                    .query("prefix", prefix)
-                    .query("delimiter", "/")
-                    .query("max-keys", "1")
-            };
+            let list =
+                || get().query("prefix", prefix).query("delimiter", "/").query("max-keys", "1");
             let (folder, path) = (format!("{name}/{prefix}"), format!("{name}/{key}"));
-            probes.push(probe(
-                "ListObjects",
-                &folder,
-                list().query("list-type", "2"),
-            ));
+            probes.push(probe("ListObjects", &folder, list().query("list-type", "2")));
             probes.push(probe(LIST_VERSIONS, &folder, list().query("versions", "")));
             probes.extend(reads(&path, NO_VERSION));
             if pattern.contains('*') {
@@ -170,30 +142,18 @@ impl Probes {
 
     fn writes(&self, path: &str) -> Result<Vec<Probe>, ClientError> {
         let (put, delete) = (write(Method::PUT, path)?, write(Method::DELETE, path)?);
-        let part = put
-            .clone()
-            .query("partNumber", "1")
-            .query("uploadId", INVALID);
+        let part = put.clone().query("partNumber", "1").query("uploadId", INVALID);
         let of_version = |part| put.clone().query(part, "").query("versionId", INVALID);
         let mut requests = vec![
             ("PutObject", part.document(INVALID.to_owned())?),
-            (
-                "AbortMultipartUpload",
-                delete.clone().query("uploadId", INVALID),
-            ),
+            ("AbortMultipartUpload", delete.clone().query("uploadId", INVALID)),
             (
                 "PutObjectTagging",
                 of_version("tagging")
                     .document("<Tagging><TagSet></TagSet></Tagging>".to_owned())?,
             ),
-            (
-                "PutObjectLegalHold",
-                of_version("legal-hold").document(MALFORMED.to_owned())?,
-            ),
-            (
-                "DeleteObjectVersion",
-                delete.clone().query("versionId", INVALID),
-            ),
+            ("PutObjectLegalHold", of_version("legal-hold").document(MALFORMED.to_owned())?),
+            ("DeleteObjectVersion", delete.clone().query("versionId", INVALID)),
         ];
         requests.extend(self.checks_deletes.then_some(("DeleteObject", delete)));
         Ok(requests

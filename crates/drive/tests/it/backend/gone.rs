@@ -70,10 +70,7 @@ fn the_folder_is_removed_under_a_writer() {
             put(drive, id(1), BLOCK).await.unwrap();
             std::fs::remove_dir_all(subject.data().unwrap()).unwrap();
             let result = put(drive, id(2), 100).await;
-            assert!(
-                matches!(result, Err(Error::OutcomeUnknown { .. })),
-                "{choice:?}: {result:?}"
-            );
+            assert!(matches!(result, Err(Error::OutcomeUnknown { .. })), "{choice:?}: {result:?}");
             assert!(is_failed(drive), "{:?}", drive.state());
             // What is open can be read, and is: a reader is helped by it.
             assert_here(drive, id(1), BLOCK).await;
@@ -142,9 +139,7 @@ fn a_segment_is_truncated_under_a_drive() {
                         assert!(loud, "{answer}");
                         n_lost += 1;
                         let bytes = contents(id(n), BLOCK);
-                        put_bytes(drive, id(n), &bytes, Purpose::Heal)
-                            .await
-                            .unwrap();
+                        put_bytes(drive, id(n), &bytes, Purpose::Heal).await.unwrap();
                     }
                 }
             }

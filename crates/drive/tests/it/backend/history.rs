@@ -49,9 +49,7 @@ async fn step(drive: &Arc<Drive>, rng: &mut StdRng, here: &mut BTreeMap<u64, usi
             match rng.random_bool(0.2) {
                 true => {
                     let bytes = contents(id(n), len);
-                    put_bytes(drive, id(n), &bytes, Purpose::Heal)
-                        .await
-                        .unwrap();
+                    put_bytes(drive, id(n), &bytes, Purpose::Heal).await.unwrap();
                 }
                 false => put(drive, id(n), len).await.unwrap(),
             }
@@ -78,8 +76,6 @@ async fn check(drive: &Arc<Drive>, here: &BTreeMap<u64, usize>) {
             None => assert_gone(drive, id(n)).await,
         }
     }
-    let listed = drive
-        .shards_of(place().placement_group, None, usize::MAX)
-        .await;
+    let listed = drive.shards_of(place().placement_group, None, usize::MAX).await;
     assert_eq!(listed.unwrap().len(), here.len());
 }

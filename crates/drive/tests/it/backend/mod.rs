@@ -46,11 +46,5 @@ macro_rules! drive_suite {
 }
 
 drive_suite!(simulated, super::subject::Subject::simulated());
-drive_suite!(
-    uring,
-    super::subject::Subject::folder(lakeport_uring::Choice::Uring)
-);
-drive_suite!(
-    threads,
-    super::subject::Subject::folder(lakeport_uring::Choice::Threads)
-);
+drive_suite!(uring, super::subject::Subject::folder(lakeport_uring::Choice::Uring));
+drive_suite!(threads, super::subject::Subject::folder(lakeport_uring::Choice::Threads));

@@ -8,10 +8,7 @@ use std::time::Duration;
 /// The device takes everything and answers nothing, as a disk does that resets itself. The drive
 /// says so without asking it, and is well again when the answers come.
 pub(super) fn a_device_that_does_not_answer(subject: impl Fn() -> Subject) {
-    let subject = subject().with(Settings {
-        slow_after: Duration::from_millis(1),
-        ..settings()
-    });
+    let subject = subject().with(Settings { slow_after: Duration::from_millis(1), ..settings() });
     subject.boot(async |drive| {
         put(drive, id(1), BLOCK).await.unwrap();
         until(drive, |state| *state == DriveState::Ok).await;

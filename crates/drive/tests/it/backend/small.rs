@@ -49,20 +49,13 @@ impl Drop for Mounted {
 async fn formatted(mount: &Path, choice: Choice) -> Arc<Drive> {
     std::fs::create_dir(mount.join("data")).unwrap();
     let opened = open_drive_io(&mount.join("data"), choice).unwrap();
-    let options = RocksOptions {
-        memory: RocksMemory::new(8 << 20, 8 << 20),
-        ..RocksOptions::default()
-    };
+    let options =
+        RocksOptions { memory: RocksMemory::new(8 << 20, 8 << 20), ..RocksOptions::default() };
     let kv = RocksKv::open(&mount.join("map"), &FAMILIES, options);
     let (io, kv) = (opened.io, Arc::new(kv.unwrap()));
-    let settings = Settings {
-        maintenance_every: None,
-        ..Settings::default()
-    };
+    let settings = Settings { maintenance_every: None, ..Settings::default() };
     let random = SeededRandom::new(7);
-    Drive::format(io.clone(), kv.clone(), identity(), &settings, &random)
-        .await
-        .unwrap();
+    Drive::format(io.clone(), kv.clone(), identity(), &settings, &random).await.unwrap();
     let drive = Drive::open(io, kv, expect(), settings).await.unwrap();
     drive.ready().await.unwrap();
     drive
@@ -107,9 +100,7 @@ async fn full_and_back(mount: &Path, choice: Choice) {
     assert_eq!(drive.state(), DriveState::Full);
     // Healing and deletes have space of their own, and so has the map.
     let healed = contents(id(1000), BLOCK);
-    put_bytes(&drive, id(1000), &healed, Purpose::Heal)
-        .await
-        .unwrap();
+    put_bytes(&drive, id(1000), &healed, Purpose::Heal).await.unwrap();
     for k in 0..n / 2 {
         drive.delete(&[id(k)]).await.unwrap();
     }

@@ -113,10 +113,7 @@ impl Subject {
     }
 
     fn renew_hand(&self) {
-        let small = self.data().map(|folder| SmallFolder {
-            folder,
-            capacity: CAPACITY,
-        });
+        let small = self.data().map(|folder| SmallFolder { folder, capacity: CAPACITY });
         *self.hand.lock() = Hand::new(small);
     }
 
@@ -247,9 +244,5 @@ fn live(boot: Pin<&mut dyn Future<Output = ()>>) {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
+    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }

@@ -11,17 +11,7 @@ use lakeport_types::{PlacementGroupId, ShardId};
 use std::sync::Arc;
 
 /// Lengths around everything that is rounded.
-const LENGTHS: [usize; 9] = [
-    0,
-    1,
-    4095,
-    4096,
-    4097,
-    BLOCK - 1,
-    BLOCK,
-    3 * BLOCK + 5,
-    12 * BLOCK,
-];
+const LENGTHS: [usize; 9] = [0, 1, 4095, 4096, 4097, BLOCK - 1, BLOCK, 3 * BLOCK + 5, 12 * BLOCK];
 
 pub(super) fn shards_are_read_as_written(subject: impl Fn() -> Subject) {
     let subject = subject();
@@ -71,9 +61,7 @@ pub(super) fn long_trailers(subject: impl Fn() -> Subject) {
         for (n, len, n_blocks) in cases {
             let bytes = contents(id(n), len);
             let trailer = of(n, len, n_blocks);
-            put_with(drive, id(n), &bytes, Purpose::Client, trailer)
-                .await
-                .unwrap();
+            put_with(drive, id(n), &bytes, Purpose::Client, trailer).await.unwrap();
         }
     });
     subject.lose_map();
@@ -120,11 +108,7 @@ pub(super) fn deleted_is_not_absent(subject: impl Fn() -> Subject) {
 pub(super) fn epochs_outlive_the_process(subject: impl Fn() -> Subject) {
     let subject = subject();
     let group = place().placement_group;
-    let stale = Error::StaleEpoch {
-        group,
-        known: 6,
-        given: 5,
-    };
+    let stale = Error::StaleEpoch { group, known: 6, given: 5 };
     subject.boot(async |drive| {
         drive.set_epoch(group, 5).await.unwrap();
         put(drive, id(1), 10).await.unwrap();
@@ -253,9 +237,7 @@ pub(super) fn the_image_of_the_drive_as_a_shard(subject: impl Fn() -> Subject) {
     };
     subject.boot(async |drive| {
         drive.delete(&[id(0), id(3)]).await.unwrap();
-        put_bytes(drive, id(100), &image, Purpose::Client)
-            .await
-            .unwrap();
+        put_bytes(drive, id(100), &image, Purpose::Client).await.unwrap();
         maintenance(drive).await.unwrap();
     });
     subject.lose_map();
@@ -272,16 +254,12 @@ pub(super) fn damage_is_told(subject: impl Fn() -> Subject) {
     let segment = subject.segments().remove(0);
     // Segment header, extent header, then data.
     subject.flip(&segment, 4096 + 4096 + 77, 0x20);
-    let damaged = Answer::Corrupt {
-        damage: Damage::Block { block: 0 },
-    };
+    let damaged = Answer::Corrupt { damage: Damage::Block { block: 0 } };
     subject.boot(async |drive| {
         assert_eq!(drive.verify(id(1)).await, Err(damaged.clone()));
         assert_here(drive, id(2), 100).await;
         let bytes = contents(id(1), 2 * BLOCK);
-        put_bytes(drive, id(1), &bytes, Purpose::Heal)
-            .await
-            .unwrap();
+        put_bytes(drive, id(1), &bytes, Purpose::Heal).await.unwrap();
     });
     subject.lose_map();
     subject.boot(async |drive| assert_here(drive, id(1), 2 * BLOCK).await);
@@ -302,17 +280,12 @@ pub(super) fn the_six_answers(subject: impl Fn() -> Subject) {
     let lived = subject.raw_boot(async |drive| {
         // The start runs beside: it has ended, or nothing is known.
         let early = drive.verify(id(1)).await;
-        assert!(
-            matches!(early, Ok(()) | Err(Answer::Unknown { .. })),
-            "{early:?}"
-        );
+        assert!(matches!(early, Ok(()) | Err(Answer::Unknown { .. })), "{early:?}");
         drive.ready().await.unwrap();
         assert_eq!(drive.verify(id(1)).await, Ok(()));
         assert_eq!(drive.verify(id(2)).await, Err(Answer::Deleted));
         let corrupt = drive.verify(id(3)).await;
-        let header = Answer::Corrupt {
-            damage: Damage::Header,
-        };
+        let header = Answer::Corrupt { damage: Damage::Header };
         assert_eq!(corrupt, Err(header));
         assert_eq!(drive.verify(id(9)).await, Err(Answer::Absent));
         subject.hand().break_device();
@@ -382,9 +355,7 @@ pub(super) fn a_full_drive_is_not_dead(subject: impl Fn() -> Subject) {
         assert!(n > 50, "{n}");
         assert_eq!(drive.state(), DriveState::Full);
         let healed = id(10_000);
-        put_bytes(drive, healed, &contents(healed, CELL), Purpose::Heal)
-            .await
-            .unwrap();
+        put_bytes(drive, healed, &contents(healed, CELL), Purpose::Heal).await.unwrap();
         for k in 0..n {
             assert_here(drive, id(k), CELL).await;
             drive.delete(&[id(k)]).await.unwrap();
@@ -404,19 +375,13 @@ pub(super) fn a_formatted_drive_is_never_formatted_again(subject: impl Fn() -> S
     subject.boot(async |drive| put(drive, id(1), 100).await.unwrap());
     let before = subject.image();
     let again = subject.format();
-    assert!(
-        matches!(again, Err(Error::AlreadyFormatted { .. })),
-        "{again:?}"
-    );
+    assert!(matches!(again, Err(Error::AlreadyFormatted { .. })), "{again:?}");
     // Not with its superblocks lost either.
     for copy in 0..2 {
         subject.flip(&format!("superblock.{copy}"), 4097, 1);
     }
     let lost = subject.format();
-    assert!(
-        matches!(lost, Err(Error::SuperblockLost { .. })),
-        "{lost:?}"
-    );
+    assert!(matches!(lost, Err(Error::SuperblockLost { .. })), "{lost:?}");
     for copy in 0..2 {
         subject.flip(&format!("superblock.{copy}"), 4097, 1);
     }

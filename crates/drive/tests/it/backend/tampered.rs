@@ -42,10 +42,7 @@ impl SmallFolder {
     }
 
     fn space(&self) -> Space {
-        Space {
-            total: self.capacity,
-            free: self.capacity.saturating_sub(self.used()),
-        }
+        Space { total: self.capacity, free: self.capacity.saturating_sub(self.used()) }
     }
 }
 

@@ -47,9 +47,7 @@ impl Gateway {
         if requested.grant != Grant::ClientCredentials {
             return Err(explained(Problem::GrantType));
         }
-        let client = requested
-            .client
-            .ok_or_else(|| explained(Problem::NoClient))?;
+        let client = requested.client.ok_or_else(|| explained(Problem::NoClient))?;
         let found = self.recipient_client(&client, address).await;
         let (view, found) = found.map_err(|error| self.client_refusal(error, &client, address))?;
         let now = view.now(self.clock.wall());
@@ -133,10 +131,7 @@ fn explained(problem: Problem) -> OauthError {
         Problem::BadClient => "the client ID or the client secret is wrong, or was revoked",
         other => return other.into(),
     };
-    OauthError {
-        description: description.to_owned(),
-        ..problem.into()
-    }
+    OauthError { description: description.to_owned(), ..problem.into() }
 }
 
 async fn token(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> Response {

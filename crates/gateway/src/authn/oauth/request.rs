@@ -42,10 +42,7 @@ pub(super) struct ClientSecret {
 impl ClientSecret {
     /// The ways to read them, the likely one first.
     pub(super) fn readings(&self) -> impl Iterator<Item = (&str, &Secret<String>)> {
-        let decoded = self
-            .decoded
-            .iter()
-            .map(|(id, secret)| (id.as_str(), secret));
+        let decoded = self.decoded.iter().map(|(id, secret)| (id.as_str(), secret));
         std::iter::once((self.id.as_str(), &self.secret)).chain(decoded)
     }
 }
@@ -71,9 +68,7 @@ impl TokenRequest {
         };
         let client = match (basic(headers)?, field("client_secret")) {
             (Some(_), Some(_)) => {
-                return Err(Problem::Request(
-                    "the request has more than one set of credentials",
-                ));
+                return Err(Problem::Request("the request has more than one set of credentials"));
             }
             (Some(client), None) => Some(client),
             (None, Some(secret)) => Some(ClientSecret {
@@ -91,15 +86,11 @@ impl TokenRequest {
                     return Err(Problem::Request("actor tokens are not supported"));
                 }
                 if field("subject_token_type").is_some_and(|kind| !EXCHANGED.contains(&kind)) {
-                    return Err(Problem::Request(
-                        "subject_token must be an access token or a JWT",
-                    ));
+                    return Err(Problem::Request("subject_token must be an access token or a JWT"));
                 }
                 let token = field("subject_token");
                 let token = token.ok_or(Problem::Request("subject_token is missing"))?;
-                Grant::Exchange {
-                    token: token.to_owned(),
-                }
+                Grant::Exchange { token: token.to_owned() }
             }
             Some(_) => return Err(Problem::GrantType),
         };
@@ -171,10 +162,7 @@ mod tests {
         assert_eq!(readings(Some("Bearer x"), form), [pair("AK", "a+b/c")]);
         let plain = "grant_type=client_credentials";
         let header = |text: &str| format!("Basic {}", STANDARD.encode(text));
-        assert_eq!(
-            readings(Some(&header("AK:abc")), plain),
-            [pair("AK", "abc")]
-        );
+        assert_eq!(readings(Some(&header("AK:abc")), plain), [pair("AK", "abc")]);
         // As the RFC has it, and as most clients do it.
         assert_eq!(
             readings(Some(&header("AK:a%2Bb")), plain),
@@ -197,10 +185,7 @@ mod tests {
         assert_eq!(code(None, twice), "invalid_request");
         let both = "grant_type=client_credentials&client_id=a&client_secret=b";
         assert_eq!(code(Some("Basic YTpi"), both), "invalid_request");
-        assert_eq!(
-            code(Some("Basic !"), "grant_type=client_credentials"),
-            "invalid_request"
-        );
+        assert_eq!(code(Some("Basic !"), "grant_type=client_credentials"), "invalid_request");
         let exchange = format!("grant_type={EXCHANGE}");
         assert_eq!(code(None, &exchange), "invalid_request");
         let of_user = format!(

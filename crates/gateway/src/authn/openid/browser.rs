@@ -25,10 +25,8 @@ pub struct SignIn<'a> {
 
 impl SignIn<'_> {
     fn derive(&self, gateway: &Gateway, what: &str) -> String {
-        let key = hmac::Key::new(
-            hmac::HMAC_SHA256,
-            gateway.sealer.derive("console sign-in").expose(),
-        );
+        let key =
+            hmac::Key::new(hmac::HMAC_SHA256, gateway.sealer.derive("console sign-in").expose());
         let input = format!("{what}\0{}\0{}", self.provider.id, self.seed);
         URL_SAFE_NO_PAD.encode(hmac::sign(&key, input.as_bytes()))
     }
@@ -47,10 +45,7 @@ impl SignIn<'_> {
         scopes: &'a str,
     ) -> BoxFuture<'a, Result<String, String>> {
         Box::pin(async move {
-            let url = gateway
-                .openid
-                .fetcher
-                .authorization_endpoint(&self.provider.config_url);
+            let url = gateway.openid.fetcher.authorization_endpoint(&self.provider.config_url);
             let mut url = url.await.map_err(|error| error.to_string())?;
             let challenge = digest(&SHA256, self.derive(gateway, "verifier").as_bytes());
             url.query_pairs_mut().extend_pairs([
@@ -93,19 +88,14 @@ impl SignIn<'_> {
                 verifier: &self.derive(gateway, "verifier"),
                 redirect_uri: self.redirect_uri,
             };
-            let token = gateway
-                .openid
-                .fetcher
-                .id_token(&self.provider.config_url, &request);
+            let token = gateway.openid.fetcher.id_token(&self.provider.config_url, &request);
             let token = token.await.map_err(|error| error.to_string())?;
             if !nonce_of(&token).is_some_and(|nonce| is(&nonce, "nonce")) {
                 return Err("the provider's ID token is not for this sign-in".to_owned());
             }
             let role = role_arn(&self.provider.name);
             let identity = gateway.web_identity(&token, Some(&role), address).await;
-            identity
-                .map(Principal::WebIdentity)
-                .map_err(|error| error.to_string())
+            identity.map(Principal::WebIdentity).map_err(|error| error.to_string())
         })
     }
 }

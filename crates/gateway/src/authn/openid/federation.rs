@@ -34,8 +34,7 @@ impl Federations {
         let tokens: Arc<[Token]> = view.tokens_of_issuer(issuer)?.into();
         // Anybody can name issuers that don't exist.
         if !tokens.is_empty() {
-            self.0
-                .insert(issuer.to_owned(), (revision, Arc::clone(&tokens)));
+            self.0.insert(issuer.to_owned(), (revision, Arc::clone(&tokens)));
         }
         Ok(tokens)
     }
@@ -54,9 +53,7 @@ impl Gateway {
                 return Ok(found.issuer);
             }
             let issuer: String = found.issuer.escape_debug().take(SUBJECT_MAX).collect();
-            Err(format!(
-                "the discovery document names a different issuer, {issuer}: use that URL"
-            ))
+            Err(format!("the discovery document names a different issuer, {issuer}: use that URL"))
         })
     }
 
@@ -85,15 +82,9 @@ impl Gateway {
         let issuer = jwt.issuer().map_err(rejected)?;
         let tokens = self.federations.of(view, issuer)?;
         let config_url = config_url(issuer).ok().filter(|_| !tokens.is_empty());
-        let config_url = config_url.ok_or(AuthError::Rejected(
-            "its issuer (iss) is not configured for any recipient",
-        ))?;
-        let keys = KeySource {
-            id: Uuid::nil(),
-            config_url: &config_url,
-            issuer,
-            jwks: "",
-        };
+        let config_url = config_url
+            .ok_or(AuthError::Rejected("its issuer (iss) is not configured for any recipient"))?;
+        let keys = KeySource { id: Uuid::nil(), config_url: &config_url, issuer, jwks: "" };
         let signed = self.openid.check_signature(&jwt, keys).await;
         signed.map_err(rejected)?;
         // Only now: a forged token must not learn what is accepted.

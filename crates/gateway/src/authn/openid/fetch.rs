@@ -80,10 +80,8 @@ impl Fetcher {
         let (client, config_url, discovered) = self.discover(config_url).await?;
         let keys_url = keys_url(&config_url, &discovered.jwks_uri)?;
         let keys = get(&client, &keys_url).await?;
-        let keys = KeySet::read(&keys).ok_or(FetchError::Document {
-            url: keys_url,
-            what: "not a JSON Web Key Set",
-        })?;
+        let keys = KeySet::read(&keys)
+            .ok_or(FetchError::Document { url: keys_url, what: "not a JSON Web Key Set" })?;
         Ok((discovered.issuer, keys))
     }
 
@@ -108,10 +106,7 @@ impl Fetcher {
     pub(super) async fn sign_in_endpoints(&self, config_url: &str) -> Result<[Url; 2], FetchError> {
         let (_, config_url, discovered) = self.discover(config_url).await?;
         let authorization = sign_in_url(config_url.clone(), discovered.authorization_endpoint)?;
-        Ok([
-            authorization,
-            sign_in_url(config_url, discovered.token_endpoint)?,
-        ])
+        Ok([authorization, sign_in_url(config_url, discovered.token_endpoint)?])
     }
 
     /// The ID token for an authorization code, not verified yet.
@@ -131,9 +126,8 @@ impl Fetcher {
                 ("redirect_uri", request.redirect_uri),
             ])
             .finish();
-        let mut post = client
-            .post(url.clone())
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut post =
+            client.post(url.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(secret) = request.client_secret {
             let encode =
                 |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
@@ -141,9 +135,7 @@ impl Fetcher {
         }
         let tokens = serde_json::from_slice::<Tokens>(&send(post.body(form), &url).await?);
         let what = "not a token endpoint that returns an ID token";
-        tokens
-            .map(|tokens| tokens.id_token)
-            .map_err(|_| FetchError::Document { url, what })
+        tokens.map(|tokens| tokens.id_token).map_err(|_| FetchError::Document { url, what })
     }
 
     /// The keys of an issuer.
@@ -166,10 +158,7 @@ pub(super) fn config_url(text: &str) -> Result<String, FetchError> {
 }
 
 fn parse_url(text: &str) -> Result<Url, FetchError> {
-    let refused = |why| FetchError::Url {
-        url: rendered(text),
-        why,
-    };
+    let refused = |why| FetchError::Url { url: rendered(text), why };
     if text.len() > URL_MAX {
         return Err(refused("it is too long"));
     }
@@ -232,10 +221,8 @@ fn client(fetcher: &Fetcher) -> Result<Client, String> {
 
 async fn json<T: DeserializeOwned>(client: &Client, url: Url) -> Result<T, FetchError> {
     let document = get(client, &url).await?;
-    serde_json::from_slice(&document).map_err(|_| FetchError::Document {
-        url,
-        what: "not an OpenID Connect discovery document",
-    })
+    serde_json::from_slice(&document)
+        .map_err(|_| FetchError::Document { url, what: "not an OpenID Connect discovery document" })
 }
 
 async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, FetchError> {
@@ -243,25 +230,17 @@ async fn get(client: &Client, url: &Url) -> Result<Vec<u8>, FetchError> {
 }
 
 async fn send(request: RequestBuilder, url: &Url) -> Result<Vec<u8>, FetchError> {
-    let unanswered = |error: reqwest::Error| FetchError::Unanswered {
-        url: url.clone(),
-        why: cause(&error),
-    };
+    let unanswered =
+        |error: reqwest::Error| FetchError::Unanswered { url: url.clone(), why: cause(&error) };
     let request = request.header(ACCEPT, "application/json");
     let mut answer = request.send().await.map_err(unanswered)?;
     if answer.status() != StatusCode::OK {
-        return Err(FetchError::Status {
-            url: url.clone(),
-            status: answer.status(),
-        });
+        return Err(FetchError::Status { url: url.clone(), status: answer.status() });
     }
     let mut document = Vec::new();
     while let Some(piece) = answer.chunk().await.map_err(unanswered)? {
         if document.len() + piece.len() > DOCUMENT_MAX {
-            return Err(FetchError::Document {
-                url: url.clone(),
-                what: "too large",
-            });
+            return Err(FetchError::Document { url: url.clone(), what: "too large" });
         }
         document.extend_from_slice(&piece);
     }
@@ -292,18 +271,10 @@ mod tests {
             assert_eq!(config_url(text).unwrap(), expected);
         }
         let with_query = format!("{expected}?appid=7");
-        for text in [
-            with_query.as_str(),
-            "https://id.example.net/realms/lake?appid=7",
-        ] {
+        for text in [with_query.as_str(), "https://id.example.net/realms/lake?appid=7"] {
             assert_eq!(config_url(text).unwrap(), with_query);
         }
-        for bad in [
-            "",
-            "lake",
-            "http://id.example.net",
-            "https://169.254.169.254",
-        ] {
+        for bad in ["", "lake", "http://id.example.net", "https://169.254.169.254"] {
             assert!(config_url(bad).is_err(), "{bad}");
         }
     }
@@ -315,10 +286,7 @@ mod tests {
             let config = Url::parse(config).unwrap();
             keys_url(&config, keys).is_ok()
         };
-        assert!(check(
-            "https://id.example.net/",
-            "https://keys.example.net/"
-        ));
+        assert!(check("https://id.example.net/", "https://keys.example.net/"));
         assert!(check("http://localhost:8080/", "http://localhost:8080/k"));
         assert!(!check("https://id.example.net/", "http://localhost:9000/"));
         let long = format!("https://id.example.net/{}", "k".repeat(URL_MAX));

@@ -118,10 +118,7 @@ impl Gateway {
             ));
         }
         let claimed = ClaimedIdentity {
-            audience: jwt
-                .audience(&provider.audiences)
-                .unwrap_or_default()
-                .to_owned(),
+            audience: jwt.audience(&provider.audiences).unwrap_or_default().to_owned(),
             subject: subject.to_owned(),
             username: jwt.username().map(str::to_owned),
             policies: claimed_policies(jwt, &provider),
@@ -132,12 +129,7 @@ impl Gateway {
         if policies.len() > ATTACHED_POLICIES_MAX {
             return Err(WebIdentityError::NoRights("it names too many policies"));
         }
-        Ok(WebIdentity {
-            claimed,
-            issuer: provider.issuer,
-            policies,
-            expires,
-        })
+        Ok(WebIdentity { claimed, issuer: provider.issuer, policies, expires })
     }
 
     /// What credentials keep of an identity. A token may name every group of a company, so only the names of
@@ -264,11 +256,7 @@ fn claimed_policies(jwt: &Jwt<'_>, provider: &IdentityProvider) -> Vec<String> {
     } else if provider.group_policies.is_empty() {
         let names = jwt.names(&provider.policy_claim).into_iter();
         names
-            .map(|name| {
-                name.strip_prefix('/')
-                    .filter(|_| provider.group_paths)
-                    .unwrap_or(name)
-            })
+            .map(|name| name.strip_prefix('/').filter(|_| provider.group_paths).unwrap_or(name))
             .collect()
     } else {
         let groups = jwt.groups(&provider.policy_claim);

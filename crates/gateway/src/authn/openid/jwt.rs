@@ -51,26 +51,15 @@ impl<'a> Jwt<'a> {
         let claims = decoded(claims).ok_or_else(malformed)?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed())?;
         let algorithm = Algorithm::from_name(&header.alg);
-        let algorithm = algorithm.ok_or(WebIdentityError::Invalid(
-            "its signature algorithm (alg) is not supported",
-        ))?;
+        let algorithm = algorithm
+            .ok_or(WebIdentityError::Invalid("its signature algorithm (alg) is not supported"))?;
         if header.crit.is_some() {
-            return Err(WebIdentityError::Invalid(
-                "it requires an unsupported extension (crit)",
-            ));
+            return Err(WebIdentityError::Invalid("it requires an unsupported extension (crit)"));
         }
-        let signed = Signed {
-            algorithm,
-            key_id: header.kid,
-            message: message.as_bytes(),
-            signature,
-        };
+        let signed =
+            Signed { algorithm, key_id: header.kid, message: message.as_bytes(), signature };
         let hash = digest(&SHA256, token.as_bytes());
-        Ok(Self {
-            hash: hash.as_ref().try_into().expect("SHA-256 has 32 bytes"),
-            signed,
-            claims,
-        })
+        Ok(Self { hash: hash.as_ref().try_into().expect("SHA-256 has 32 bytes"), signed, claims })
     }
 
     /// Who says that they have signed it.
@@ -99,11 +88,7 @@ impl<'a> Jwt<'a> {
 
     /// Whom it is for. Cognito's access tokens have `client_id` in place of `aud`.
     pub(super) fn audiences(&self) -> Vec<&str> {
-        texts(
-            self.claims
-                .get("aud")
-                .or_else(|| self.claims.get("client_id")),
-        )
+        texts(self.claims.get("aud").or_else(|| self.claims.get("client_id")))
     }
 
     /// The one of these that it is for: one of its audiences, or the application that it was made for.
@@ -123,9 +108,7 @@ impl<'a> Jwt<'a> {
         for begins in ["nbf", "iat"] {
             let begins = self.time(begins)?;
             if begins.is_some_and(|begins| begins > now.plus(CLOCK_SKEW)) {
-                return Err(WebIdentityError::Invalid(
-                    "its nbf or iat time is in the future",
-                ));
+                return Err(WebIdentityError::Invalid("its nbf or iat time is in the future"));
             }
         }
         Ok(ends)
@@ -163,9 +146,8 @@ impl<'a> Jwt<'a> {
             return Ok(None);
         };
         let seconds = value.as_f64().filter(|seconds| *seconds >= 0.0);
-        let seconds = seconds.ok_or(WebIdentityError::Invalid(
-            "its exp, nbf or iat is not a valid timestamp",
-        ))?;
+        let seconds = seconds
+            .ok_or(WebIdentityError::Invalid("its exp, nbf or iat is not a valid timestamp"))?;
         // One beyond the end of time is that end.
         let since = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         Ok(Some(TimestampMs(0).plus(since)))
@@ -218,10 +200,7 @@ mod tests {
         let jwt = Jwt::read(&good).unwrap();
         assert_eq!(jwt.signed.key_id.as_deref(), Some("k"));
         assert_eq!(jwt.signed.signature, b"sig");
-        assert_eq!(
-            jwt.signed.message,
-            good.strip_suffix(".c2ln").unwrap().as_bytes()
-        );
+        assert_eq!(jwt.signed.message, good.strip_suffix(".c2ln").unwrap().as_bytes());
         for header in [
             json!({"alg": "none"}),
             json!({"alg": "HS256", "kid": "k"}),
@@ -276,10 +255,7 @@ mod tests {
             json!({"exp": now + 900, "iat": now + 61}),
         ] {
             let refused = ends(bad.clone());
-            assert!(
-                matches!(refused, Err(WebIdentityError::Invalid(_))),
-                "{bad}"
-            );
+            assert!(matches!(refused, Err(WebIdentityError::Invalid(_))), "{bad}");
         }
     }
 

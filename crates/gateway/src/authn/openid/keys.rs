@@ -158,11 +158,7 @@ impl PublicKey {
             ("OKP", Some("Ed25519")) => Material::Ed25519(x?),
             _ => return None,
         };
-        Some(Self {
-            id: written.kid,
-            algorithm,
-            material,
-        })
+        Some(Self { id: written.kid, algorithm, material })
     }
 
     fn proves(&self, signed: &Signed<'_>) -> bool {
@@ -265,8 +261,7 @@ mod tests {
         ];
         for (algorithm, encoding) in encodings {
             let mut signature = vec![0; rsa.public_modulus_len()];
-            rsa.sign(encoding, &random, MESSAGE, &mut signature)
-                .unwrap();
+            rsa.sign(encoding, &random, MESSAGE, &mut signature).unwrap();
             check_good(&keys, algorithm, &signature);
         }
         for (algorithm, curve, signing) in [

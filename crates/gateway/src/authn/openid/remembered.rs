@@ -80,11 +80,7 @@ impl Known {
     fn learn(&mut self, answer: Option<KeySet>, now: Duration) {
         match (answer, &mut self.given) {
             (Some(keys), given) => {
-                *given = Some(Given {
-                    keys: Arc::new(keys),
-                    since: now,
-                    until: now + GOOD_FOR,
-                });
+                *given = Some(Given { keys: Arc::new(keys), since: now, until: now + GOOD_FOR });
             }
             // Nobody has to wait for the next question, which may take long and fail too.
             (None, Some(given)) => given.until = (now + GOOD_FOR).min(given.since + BELIEVED_MAX),
@@ -97,13 +93,8 @@ impl Known {
         let is_wanted = self.given.as_ref().is_none_or(|given| {
             now.saturating_sub(given.since) >= ASK_AGAIN || is_same(&given.keys, useless)
         });
-        let is_asking = self
-            .question
-            .as_ref()
-            .is_some_and(|q| !q.task.is_finished());
-        let has_paused = self
-            .requested
-            .is_none_or(|at| now.saturating_sub(at) >= PAUSE);
+        let is_asking = self.question.as_ref().is_some_and(|q| !q.task.is_finished());
+        let has_paused = self.requested.is_none_or(|at| now.saturating_sub(at) >= PAUSE);
         is_wanted && !is_asking && has_paused
     }
 }
@@ -145,17 +136,12 @@ impl ProviderKeys {
         useless: Option<&Arc<KeySet>>,
     ) -> Option<Arc<KeySet>> {
         if !provider.jwks.is_empty() {
-            let read = || {
-                KeySet::read(provider.jwks.as_bytes())
-                    .map(Arc::new)
-                    .ok_or(())
-            };
+            let read = || KeySet::read(provider.jwks.as_bytes()).map(Arc::new).ok_or(());
             return self.stored.get_or_insert_with(provider.jwks, read).ok();
         }
         let place = (provider.id, provider.config_url.to_owned());
-        let known = self
-            .providers
-            .get_or_insert_with(&place, || Ok::<_, Infallible>(Arc::default()));
+        let known =
+            self.providers.get_or_insert_with(&place, || Ok::<_, Infallible>(Arc::default()));
         let Ok(known) = known;
         let question = {
             let now = self.clock.monotonic();
@@ -190,9 +176,6 @@ impl ProviderKeys {
             }
             known.lock().learn(answer.ok(), clock.monotonic());
         });
-        Question {
-            task: task.abort_handle(),
-            answered: task.map(drop).boxed().shared(),
-        }
+        Question { task: task.abort_handle(), answered: task.map(drop).boxed().shared() }
     }
 }

@@ -52,8 +52,6 @@ impl ProviderKeys {
                 Verdict::UnknownKey => keys = Some(found),
             }
         }
-        Err(WebIdentityError::Invalid(
-            "its signature does not match the issuer's keys",
-        ))
+        Err(WebIdentityError::Invalid("its signature does not match the issuer's keys"))
     }
 }

@@ -73,11 +73,7 @@ impl Gateway {
         expires: TimestampMs,
     ) -> Result<Secret<String>, AuthError> {
         let key = view.current_signing_key()?.ok_or(AuthError::UnknownKey)?;
-        let claims = Claims {
-            signing_key: key.number,
-            token,
-            expires,
-        };
+        let claims = Claims { signing_key: key.number, token, expires };
         Ok(Secret::new(claims.sign(&self.access_token_key(&key)?)))
     }
 
@@ -133,9 +129,7 @@ mod tests {
         assert_eq!(CLAIMS.sign(&key), golden);
         let verified = |text: &str| {
             let (claims, mac) = Claims::read(text)?;
-            hmac::verify(&key, &claims.bytes(), &mac)
-                .ok()
-                .map(|()| claims)
+            hmac::verify(&key, &claims.bytes(), &mac).ok().map(|()| claims)
         };
         assert_eq!(verified(golden), Some(CLAIMS));
         for at in 0..golden.len() {

@@ -80,10 +80,7 @@ impl Gateway {
         }
         let uses = due.iter().map(|(token, used)| TokenUse {
             token_id: Bytes::copy_from_slice(token.as_bytes()),
-            last_use: Some(row::LastUse {
-                at_ms: used.at.0,
-                address: used.address.to_string(),
-            }),
+            last_use: Some(row::LastUse { at_ms: used.at.0, address: used.address.to_string() }),
         });
         let uses = uses.collect();
         let command = command::Kind::RecordTokenUses(RecordTokenUses { uses });

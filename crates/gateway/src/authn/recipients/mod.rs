@@ -96,10 +96,7 @@ impl Gateway {
         }
         let (token, kind) = match text.starts_with(access_token::PREFIX) {
             true => (self.token_behind(view, text)?, TokenKind::Oauth),
-            false => (
-                token_by_hash(view, &SecretKind::Bearer.hash(text))?,
-                TokenKind::Bearer,
-            ),
+            false => (token_by_hash(view, &SecretKind::Bearer.hash(text))?, TokenKind::Bearer),
         };
         let token = token.filter(|token| token.kind == kind && token.link_expires.is_none());
         self.admit(view, &token.ok_or(AuthError::InvalidToken)?, Some(address))
@@ -152,10 +149,7 @@ impl Gateway {
         info.attributes.epoch = recipient.properties_epoch;
         match restriction {
             None => Ok(info),
-            Some(why) => Err(AuthError::Restricted {
-                recipient: Box::new(info),
-                why,
-            }),
+            Some(why) => Err(AuthError::Restricted { recipient: Box::new(info), why }),
         }
     }
 
@@ -167,12 +161,10 @@ impl Gateway {
     ) -> Result<(), Denied> {
         let client = Some(context.source_ip.unwrap_or(UNKNOWN_ADDRESS));
         let grant = Grant { client, ..*grant };
-        self.check_grant(&grant)
-            .await
-            .map_err(|error| match error.class() {
-                ErrorClass::Unavailable => Denied::unavailable(&error.to_string()),
-                _ => Denied::because(&error.to_string()),
-            })?;
+        self.check_grant(&grant).await.map_err(|error| match error.class() {
+            ErrorClass::Unavailable => Denied::unavailable(&error.to_string()),
+            _ => Denied::because(&error.to_string()),
+        })?;
         self.note_use_of(&grant);
         Ok(())
     }

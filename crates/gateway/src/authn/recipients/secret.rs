@@ -27,10 +27,7 @@ impl SecretKind {
         let mut bits = [0; 32];
         random.fill(&mut bits);
         let secret = format!("{prefix}{}", hex::encode(bits));
-        IssuedToken {
-            hash: self.hash(&secret),
-            token: Secret::new(secret),
-        }
+        IssuedToken { hash: self.hash(&secret), token: Secret::new(secret) }
     }
 
     /// What is stored of a secret.

@@ -109,8 +109,7 @@ impl Gateway {
                 return Err(SessionError::NotAllowed);
             }
             let policy = policy.unwrap_or_default();
-            self.new_session(principal, Use::Signatures, ttl, policy, None)
-                .await
+            self.new_session(principal, Use::Signatures, ttl, policy, None).await
         })
     }
 

@@ -16,19 +16,14 @@ impl Gateway {
     ) -> String {
         let now = self.clock.wall();
         let scope = scope_at(now);
-        let key = self
-            .keys
-            .get(&session.access_key, &session.secret_key, &scope);
+        let key = self.keys.get(&session.access_key, &session.secret_key, &scope);
         let expires_s = session
             .expires
             .secs()
             .saturating_sub(now.secs())
             .clamp(1, super::SESSION_TTL_MAX.as_secs());
         let extra = [
-            (
-                "X-Amz-Security-Token",
-                session.session_token.expose().clone(),
-            ),
+            ("X-Amz-Security-Token", session.session_token.expose().clone()),
             // The endpoint also serves the portal, so an uploaded page must not run there.
             ("response-content-disposition", "attachment".to_owned()),
         ];

@@ -54,10 +54,7 @@ struct Opened {
 
 impl Sessions {
     pub(crate) fn new(sealer: &Arc<Sealer>) -> Self {
-        Self {
-            sealer: Arc::clone(sealer),
-            opened: Cache::new(OPENED),
-        }
+        Self { sealer: Arc::clone(sealer), opened: Cache::new(OPENED) }
     }
 
     /// They follow the sealing key, so its rotation ends all sessions.

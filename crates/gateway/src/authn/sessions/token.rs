@@ -203,9 +203,7 @@ impl SessionKeys {
             return None;
         }
         let key = self.sealing_key(id);
-        let body = key
-            .open_in_place(no_nonce(), Aad::from(&*head), body)
-            .ok()?;
+        let body = key.open_in_place(no_nonce(), Aad::from(&*head), body).ok()?;
         let (usage, rest) = body.split_first()?;
         let (expires, rest) = rest.split_first_chunk()?;
         let (parent_check, rest) = rest.split_first_chunk()?;
@@ -340,11 +338,8 @@ mod tests {
 
     #[test]
     fn the_longest_token_fits() {
-        let named = |n: usize| StagedTable {
-            namespace: None,
-            name: Some("t".repeat(n)),
-            arn: None,
-        };
+        let named =
+            |n: usize| StagedTable { namespace: None, name: Some("t".repeat(n)), arn: None };
         let around = serde_json::to_string(&named(0)).unwrap().len();
         let longest = STAGED_MAX - around;
         let around = serde_json::to_string(&identity(String::new())).unwrap();
@@ -362,15 +357,9 @@ mod tests {
         let token = keys(1).seal(&claims).unwrap();
         assert_eq!(token.expose().len().next_multiple_of(4), TOKEN_MAX);
         assert_eq!(keys(1).open(token.expose()), Some(claims.clone()));
-        let longer = Claims {
-            staged: Some(named(longest + 1)),
-            ..claims.clone()
-        };
+        let longer = Claims { staged: Some(named(longest + 1)), ..claims.clone() };
         assert_eq!(keys(1).seal(&longer), None);
-        let longer = Claims {
-            identity: Some(known(IDENTITY_MAX + 1)),
-            ..claims
-        };
+        let longer = Claims { identity: Some(known(IDENTITY_MAX + 1)), ..claims };
         assert_eq!(keys(1).seal(&longer), None);
     }
 
@@ -406,10 +395,7 @@ mod tests {
             let parent_secret = Secret::new(parent_secret.to_owned());
             assert_eq!(claims.parent_check, keys.check_of(&parent_secret));
             assert_eq!(claims.policy, policy.trim_matches('-'));
-            let staged = claims
-                .staged
-                .as_ref()
-                .and_then(|staged| staged.name.as_deref());
+            let staged = claims.staged.as_ref().and_then(|staged| staged.name.as_deref());
             assert_eq!(staged.unwrap_or("-"), table);
             assert_eq!(claims.parent, "AKIAEXAMPLE");
             assert_eq!(claims.expires, TimestampMs(1_795_132_800_000));

@@ -7,11 +7,7 @@ use percent_encoding::{
 use std::borrow::Cow;
 
 /// Everything but the unreserved characters of RFC 3986.
-const STRICT: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
+const STRICT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The bytes that stay as they are in a path: the unreserved ones, and the separator.
 const IN_PATH: [bool; 256] = {
     let (mut table, mut byte) = ([false; 256], 0u8);
@@ -55,12 +51,7 @@ pub fn canonical_path(raw: &str) -> Option<String> {
 
 /// Pairs of a raw query, decoded. `+` stays `+`, as S3 signs it. `None` when it is not UTF-8.
 pub fn query_pairs(raw: &str) -> Option<Vec<(String, String)>> {
-    let decode = |s: &str| {
-        percent_decode_str(s)
-            .decode_utf8()
-            .ok()
-            .map(Cow::into_owned)
-    };
+    let decode = |s: &str| percent_decode_str(s).decode_utf8().ok().map(Cow::into_owned);
     raw.split('&')
         .filter(|pair| !pair.is_empty())
         .map(|pair| {
@@ -84,11 +75,7 @@ pub fn canonical_query(pairs: &[(String, String)]) -> String {
 
 /// A header value as it is signed: trimmed, inner runs of spaces as one.
 pub fn canonical_value(value: &str) -> String {
-    value
-        .split(' ')
-        .filter(|part| !part.is_empty())
-        .collect::<Vec<_>>()
-        .join(" ")
+    value.split(' ').filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// The canonical request. `headers` are the signed ones, lower-case names, sorted.

@@ -18,10 +18,7 @@ pub struct Scope {
 impl Scope {
     /// The credential scope as it is signed.
     pub fn text(&self) -> String {
-        format!(
-            "{}/{}/{}/aws4_request",
-            self.date, self.region, self.service
-        )
+        format!("{}/{}/{}/aws4_request", self.date, self.region, self.service)
     }
 }
 
@@ -46,9 +43,7 @@ impl KeyCache {
 
     /// An empty cache.
     pub fn new() -> Self {
-        Self {
-            keys: Cache::new(Self::CAPACITY),
-        }
+        Self { keys: Cache::new(Self::CAPACITY) }
     }
 
     /// The signing key, derived or remembered.

@@ -9,10 +9,7 @@ use lakeport_types::TimestampMs;
 
 /// A presigned query for `method` on the decoded `path` at `host`. `extra` parameters are signed
 /// with it. Returns the query without the leading `?`.
-#[expect(
-    clippy::too_many_arguments,
-    reason = "each is one part of what is signed"
-)]
+#[expect(clippy::too_many_arguments, reason = "each is one part of what is signed")]
 pub fn presign_query(
     key: &Key,
     access_key: &str,
@@ -27,33 +24,17 @@ pub fn presign_query(
     let date = amz_date(now);
     let mut pairs: Vec<(String, String)> = vec![
         ("X-Amz-Algorithm".into(), ALGORITHM.into()),
-        (
-            "X-Amz-Credential".into(),
-            format!("{access_key}/{}", scope.text()),
-        ),
+        ("X-Amz-Credential".into(), format!("{access_key}/{}", scope.text())),
         ("X-Amz-Date".into(), date.clone()),
         ("X-Amz-Expires".into(), expires_s.to_string()),
         ("X-Amz-SignedHeaders".into(), "host".into()),
     ];
-    pairs.extend(
-        extra
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), value.clone())),
-    );
+    pairs.extend(extra.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
     let query = canonical_query(&pairs);
     let headers = [("host".to_owned(), host.to_owned())];
-    let request = canonical_request(
-        method,
-        &encode_path(path),
-        &query,
-        &headers,
-        UNSIGNED_PAYLOAD,
-    );
+    let request = canonical_request(method, &encode_path(path), &query, &headers, UNSIGNED_PAYLOAD);
     let text = string_to_sign(&date, &scope.text(), &request);
-    format!(
-        "{query}&X-Amz-Signature={}",
-        hex::encode(sign(key, text.as_bytes()))
-    )
+    format!("{query}&X-Amz-Signature={}", hex::encode(sign(key, text.as_bytes())))
 }
 
 /// Headers to add to a request to sign it.
@@ -68,10 +49,7 @@ pub struct SignedHeaders {
 }
 
 /// Signs a request with a whole body in memory by header. `query` are decoded pairs.
-#[expect(
-    clippy::too_many_arguments,
-    reason = "each is one part of what is signed"
-)]
+#[expect(clippy::too_many_arguments, reason = "each is one part of what is signed")]
 pub fn sign_headers(
     key: &Key,
     access_key: &str,
@@ -90,13 +68,8 @@ pub fn sign_headers(
         ("x-amz-content-sha256".to_owned(), payload.clone()),
         ("x-amz-date".to_owned(), date.clone()),
     ];
-    let request = canonical_request(
-        method,
-        &encode_path(path),
-        &canonical_query(query),
-        &headers,
-        &payload,
-    );
+    let request =
+        canonical_request(method, &encode_path(path), &canonical_query(query), &headers, &payload);
     SignedHeaders {
         authorization: authorization(key, access_key, scope, &date, &headers, &request),
         amz_date: date,
@@ -125,10 +98,8 @@ pub fn authorization(
 
 /// `name=value` pairs joined and encoded, in the order given.
 pub fn encode_query(pairs: &[(String, String)]) -> String {
-    let parts: Vec<String> = pairs
-        .iter()
-        .map(|(n, v)| format!("{}={}", encode(n), encode(v)))
-        .collect();
+    let parts: Vec<String> =
+        pairs.iter().map(|(n, v)| format!("{}={}", encode(n), encode(v))).collect();
     parts.join("&")
 }
 
@@ -140,29 +111,18 @@ mod tests {
     use proptest::prelude::*;
 
     fn scope() -> Scope {
-        Scope {
-            date: "20261120".into(),
-            region: "us-east-1".into(),
-            service: "s3".into(),
-        }
+        Scope { date: "20261120".into(), region: "us-east-1".into(), service: "s3".into() }
     }
 
     const NOW: TimestampMs = TimestampMs(1_795_132_800_000);
 
     fn url(path: &str, extra: &[(&str, String)]) -> http::request::Parts {
-        let scope = Scope {
-            date: amz_date(NOW)[..8].to_owned(),
-            ..scope()
-        };
+        let scope = Scope { date: amz_date(NOW)[..8].to_owned(), ..scope() };
         let key = derive("secret", &scope);
-        let query = presign_query(
-            &key, "LPSHARE1", &scope, NOW, 3_600, "GET", "h:9000", path, extra,
-        );
+        let query =
+            presign_query(&key, "LPSHARE1", &scope, NOW, 3_600, "GET", "h:9000", path, extra);
         let uri = format!("http://h:9000{}?{query}", encode_path(path));
-        let request = http::Request::builder()
-            .uri(uri)
-            .header("host", "h:9000")
-            .body(());
+        let request = http::Request::builder().uri(uri).header("host", "h:9000").body(());
         request.unwrap().into_parts().0
     }
 
@@ -190,11 +150,8 @@ mod tests {
     fn the_published_example_of_the_algorithm() {
         // AWS documentation, "Authenticating Requests: Using Query Parameters": GET
         // /test.txt of examplebucket.s3.amazonaws.com, 24 May 2013, 86,400 s.
-        let scope = Scope {
-            date: "20130524".into(),
-            region: "us-east-1".into(),
-            service: "s3".into(),
-        };
+        let scope =
+            Scope { date: "20130524".into(), region: "us-east-1".into(), service: "s3".into() };
         let key = derive("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", &scope);
         let query = presign_query(
             &key,

@@ -61,9 +61,7 @@ pub fn parse_claim(parts: &Parts) -> Result<SignatureClaim, AuthError> {
     let is_presigned = pairs.iter().any(|(name, _)| name == "X-Amz-Signature");
     let mut claim = match (is_presigned, has_header) {
         (true, true) => {
-            return Err(AuthError::Malformed(
-                "the request has more than one set of credentials",
-            ));
+            return Err(AuthError::Malformed("the request has more than one set of credentials"));
         }
         (true, false) => parse_presigned(&pairs)?,
         (false, true) => parse_header(&parts.headers)?,
@@ -84,17 +82,13 @@ pub fn session_token(
 ) -> Result<Option<String>, AuthError> {
     let headers = headers.get_all("x-amz-security-token").iter();
     let headers = headers.map(|value| value.to_str().map_err(|_| AuthError::InvalidToken));
-    let query = query
-        .iter()
-        .filter(|(name, _)| name == "X-Amz-Security-Token");
+    let query = query.iter().filter(|(name, _)| name == "X-Amz-Security-Token");
     let query = query.map(|(_, value)| Ok(value.as_str()));
     let mut found = None;
     for token in headers.chain(query) {
         let token = token?;
         if !token.is_empty() && found.replace(token.to_owned()).is_some() {
-            return Err(AuthError::Malformed(
-                "the request has more than one session token",
-            ));
+            return Err(AuthError::Malformed("the request has more than one session token"));
         }
     }
     Ok(found)
@@ -106,15 +100,12 @@ pub fn session_token(
 /// `Malformed` when a parameter of the signature is missing, repeated or invalid.
 pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, AuthError> {
     let one = |name: &'static str| {
-        let mut values = pairs
-            .iter()
-            .filter(|(n, _)| n == name)
-            .map(|(_, v)| v.as_str());
+        let mut values = pairs.iter().filter(|(n, _)| n == name).map(|(_, v)| v.as_str());
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value),
-            _ => Err(AuthError::Malformed(
-                "a parameter of the presigned URL is missing or repeated",
-            )),
+            _ => {
+                Err(AuthError::Malformed("a parameter of the presigned URL is missing or repeated"))
+            }
         }
     };
     if one("X-Amz-Algorithm")? != ALGORITHM {
@@ -142,9 +133,8 @@ pub fn parse_presigned(pairs: &[(String, String)]) -> Result<SignatureClaim, Aut
 /// `Malformed` when a field of the signature is missing, repeated or invalid.
 pub fn parse_header(headers: &HeaderMap) -> Result<SignatureClaim, AuthError> {
     let text = single(headers, "authorization")?;
-    let fields = text
-        .strip_prefix(ALGORITHM)
-        .ok_or(AuthError::Malformed("unknown authorization scheme"))?;
+    let fields =
+        text.strip_prefix(ALGORITHM).ok_or(AuthError::Malformed("unknown authorization scheme"))?;
     let (mut credential, mut signed, mut signature) = (None, None, None);
     for field in fields.split(',') {
         match field.trim().split_once('=') {
@@ -152,34 +142,23 @@ pub fn parse_header(headers: &HeaderMap) -> Result<SignatureClaim, AuthError> {
             Some(("SignedHeaders", v)) if signed.is_none() => signed = Some(v),
             Some(("Signature", v)) if signature.is_none() => signature = Some(v),
             _ => {
-                return Err(AuthError::Malformed(
-                    "unknown field in the authorization header",
-                ));
+                return Err(AuthError::Malformed("unknown field in the authorization header"));
             }
         }
     }
     let (Some(credential), Some(signed), Some(signature)) = (credential, signed, signature) else {
-        return Err(AuthError::Malformed(
-            "a field of the authorization header is missing",
-        ));
+        return Err(AuthError::Malformed("a field of the authorization header is missing"));
     };
-    build_claim(
-        credential,
-        signed,
-        signature,
-        single(headers, "x-amz-date")?,
-    )
+    build_claim(credential, signed, signature, single(headers, "x-amz-date")?)
 }
 
 fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, AuthError> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
-        (Some(value), None) => value
-            .to_str()
-            .map_err(|_| AuthError::Malformed("a header is not ASCII")),
-        _ => Err(AuthError::Malformed(
-            "a header required for signing is missing or repeated",
-        )),
+        (Some(value), None) => {
+            value.to_str().map_err(|_| AuthError::Malformed("a header is not ASCII"))
+        }
+        _ => Err(AuthError::Malformed("a header required for signing is missing or repeated")),
     }
 }
 
@@ -217,11 +196,7 @@ fn build_claim(
     }
     Ok(SignatureClaim {
         access_key: access_key.to_owned(),
-        scope: Scope {
-            date: date.into(),
-            region: region.into(),
-            service: service.into(),
-        },
+        scope: Scope { date: date.into(), region: region.into(), service: service.into() },
         amz_date: amz_date.to_owned(),
         signed_at_s: u64::try_from(signed_at.unix_timestamp())
             .map_err(|_| AuthError::Malformed("X-Amz-Date"))?,
@@ -272,9 +247,7 @@ impl SignatureClaim {
         key: &Key,
     ) -> Result<(), AuthError> {
         if self.presigned.is_some() {
-            return Err(AuthError::Malformed(
-                "this API does not accept presigned requests",
-            ));
+            return Err(AuthError::Malformed("this API does not accept presigned requests"));
         }
         let payload = hex::encode(digest(&SHA256, body));
         let method = parts.method.as_str();
@@ -345,9 +318,7 @@ impl SignatureClaim {
                     return Ok((name.clone(), host.to_string()));
                 }
                 if values.is_empty() {
-                    return Err(AuthError::Malformed(
-                        "a signed header is not in the request",
-                    ));
+                    return Err(AuthError::Malformed("a signed header is not in the request"));
                 }
                 Ok((name.clone(), values.join(",")))
             })

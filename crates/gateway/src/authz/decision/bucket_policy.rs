@@ -48,28 +48,20 @@ impl BucketPolicies {
         if let Some((_, known)) = self.0.get(bucket).filter(|(at, _)| *at == revisions) {
             return Ok(known);
         }
-        let access = match view
-            .bucket_access(bucket)?
-            .filter(|row| !row.policy.is_empty())
-        {
+        let access = match view.bucket_access(bucket)?.filter(|row| !row.policy.is_empty()) {
             Some(row) => {
                 // A policy that can't be parsed is never skipped: it may have a Deny.
-                let corrupt = |_| ReadError::Corrupt {
-                    what: "bucket policy",
-                    key: bucket.into(),
-                };
+                let corrupt = |_| ReadError::Corrupt { what: "bucket policy", key: bucket.into() };
                 let policy = BucketPolicy::parse(&row.policy, bucket).map_err(corrupt)?;
-                let restricts = row
-                    .public_access_block
-                    .is_some_and(|block| block.restrict_public_buckets);
+                let restricts =
+                    row.public_access_block.is_some_and(|block| block.restrict_public_buckets);
                 let is_blocked =
                     policy.is_public() && (restricts || BLOCK_PUBLIC_ACCESS.try_get(view)?);
                 Some(Arc::new(BucketAccess { policy, is_blocked }))
             }
             None => None,
         };
-        self.0
-            .insert(bucket.to_owned(), (revisions, access.clone()));
+        self.0.insert(bucket.to_owned(), (revisions, access.clone()));
         Ok(access)
     }
 }
@@ -83,18 +75,10 @@ impl BucketAccess {
     /// has only these; the root has no policies.
     pub(super) fn applied_to(&self, principal: &Principal) -> Principal {
         let joined = |own: &Policies, user: Option<&str>| {
-            own.0
-                .iter()
-                .chain(self.policy.about(user))
-                .cloned()
-                .collect()
+            own.0.iter().chain(self.policy.about(user)).cloned().collect()
         };
         match principal {
-            Principal::User {
-                user,
-                access_key,
-                policies,
-            } => Principal::User {
+            Principal::User { user, access_key, policies } => Principal::User {
                 policies: joined(policies, Some(user)),
                 user: user.clone(),
                 access_key: access_key.clone(),
@@ -153,14 +137,8 @@ impl Gateway {
         bucket: &str,
         freshness: Freshness,
     ) -> Result<Option<Arc<BucketAccess>>, Denied> {
-        let view = self
-            .metadata
-            .control(freshness)
-            .await
-            .map_err(|error| unreadable(&error))?;
-        self.bucket_policies
-            .get(&view, bucket)
-            .map_err(|error| unreadable(&error))
+        let view = self.metadata.control(freshness).await.map_err(|error| unreadable(&error))?;
+        self.bucket_policies.get(&view, bucket).map_err(|error| unreadable(&error))
     }
 
     /// The context with the tags of the object, if the resource is one that exists.
@@ -186,19 +164,10 @@ impl Gateway {
             key: key.clone(),
             version_id: context.version_id.clone().unwrap_or_default(),
         });
-        let found = Box::pin(lakeport_object::query_by_key(
-            &*self.metadata,
-            &bucket,
-            key,
-            &lookup,
-        ))
-        .await;
+        let found =
+            Box::pin(lakeport_object::query_by_key(&*self.metadata, &bucket, key, &lookup)).await;
         if let answer::Kind::Object(object) = found.map_err(|error| unreadable(&error))? {
-            context.object_tags = object
-                .tags
-                .into_iter()
-                .map(|tag| (tag.key, tag.value))
-                .collect();
+            context.object_tags = object.tags.into_iter().map(|tag| (tag.key, tag.value)).collect();
         }
         Ok(context)
     }

@@ -100,14 +100,11 @@ impl Gateway {
                     .flat_map(|access| access.policy.about(user))
                     .map(|policy| (None, Arc::clone(policy))),
             );
-            let decided = self
-                .decide(Request::new(&principal, action, resource, context))
-                .await;
+            let decided = self.decide(Request::new(&principal, action, resource, context)).await;
             let tagged = self.with_object_tags(resource, context).await;
-            let (Ok(tagged), false) = (
-                tagged,
-                decided.as_ref().is_err_and(|denied| denied.is_unavailable),
-            ) else {
+            let (Ok(tagged), false) =
+                (tagged, decided.as_ref().is_err_and(|denied| denied.is_unavailable))
+            else {
                 return Err(crate::authz::watched::unconfirmed());
             };
             let eval = tagged.of(&principal);
@@ -118,11 +115,7 @@ impl Gateway {
                     Decision::ImplicitDeny => return None,
                 };
                 let statement = by.sid.unwrap_or_else(|| format!("#{}", by.statement + 1));
-                Some(MatchedStatement {
-                    policy: name,
-                    statement,
-                    effect,
-                })
+                Some(MatchedStatement { policy: name, statement, effect })
             });
             let denial = decided.err().map(|denied| match requester {
                 Requester::Anonymous if access.is_some_and(|access| access.is_blocked) => {
@@ -138,9 +131,7 @@ impl Gateway {
             };
             let is_disabled = requester.user().is_some_and(|user| !user.enabled);
             Ok(Explanation {
-                denial: is_disabled
-                    .then(|| "the user is disabled".to_owned())
-                    .or(denial),
+                denial: is_disabled.then(|| "the user is disabled".to_owned()).or(denial),
                 statements: statements.collect(),
             })
         })

@@ -72,14 +72,7 @@ impl<'a> Request<'a> {
             Principal::Session(session) => session.staged.as_ref(),
             _ => None,
         };
-        Self {
-            principal,
-            action,
-            resource,
-            context,
-            staged,
-            check: Check::Allow,
-        }
+        Self { principal, action, resource, context, staged, check: Check::Allow }
     }
 
     pub(super) fn checking(self, check: Check) -> Self {
@@ -116,13 +109,7 @@ impl Gateway {
     /// the object's tags, and permissions on tables.
     pub(super) fn decide<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<(), Denied>> {
         Box::pin(async move {
-            let Request {
-                action,
-                resource,
-                context,
-                check,
-                ..
-            } = request;
+            let Request { action, resource, context, check, .. } = request;
             match (request.principal, resource) {
                 _ if check == Check::Server => return self.decide_for_server(request).await,
                 _ if check == Check::NoDeny => {}
@@ -136,10 +123,7 @@ impl Gateway {
                 }
                 (Principal::TableReader(grant), _) => {
                     self.check_reader_address(grant, context).await?;
-                    if self
-                        .directory_allows(grant, action, resource, context)
-                        .await?
-                    {
+                    if self.directory_allows(grant, action, resource, context).await? {
                         return Ok(());
                     }
                     return self.may_read_shared(grant, action, resource).await;
@@ -163,49 +147,34 @@ impl Gateway {
             let Some(action) = action.without_version().filter(|_| is_null) else {
                 return Ok(());
             };
-            let context = Context {
-                version_id: None,
-                ..context.clone()
-            };
+            let context = Context { version_id: None, ..context.clone() };
             let plain = Request::new(request.principal, action, resource, &context);
             self.decide(plain.checking(Check::NoDeny)).await
         })
     }
 
     async fn decide_at(&self, request: Request<'_>, freshness: Freshness) -> Result<(), Denied> {
-        let Request {
-            principal,
-            action,
-            resource,
-            context,
-            ..
-        } = request;
+        let Request { principal, action, resource, context, .. } = request;
         let access = match resource.bucket() {
             Some(bucket) if !principal.acts_for_root() || binds_root(action, context) => {
                 self.bucket_access(bucket, freshness).await?
             }
             _ => None,
         };
-        let principal = access.as_ref().map_or(Cow::Borrowed(principal), |access| {
-            Cow::Owned(access.applied_to(principal))
-        });
+        let principal = access
+            .as_ref()
+            .map_or(Cow::Borrowed(principal), |access| Cow::Owned(access.applied_to(principal)));
         // The root has no policies that the bucket's statements could join.
         let of_root = access.iter().filter(|_| principal.acts_for_root());
-        let of_root: Vec<&Policy> = of_root
-            .flat_map(|access| access.policy.about(None))
-            .map(AsRef::as_ref)
-            .collect();
+        let of_root: Vec<&Policy> =
+            of_root.flat_map(|access| access.policy.about(None)).map(AsRef::as_ref).collect();
         let needs_tags =
             (principal.policies().iter().chain(&of_root)).any(|policy| policy.needs_object_tags());
         let context = match needs_tags {
             true => Cow::Owned(Box::pin(self.with_object_tags(resource, context)).await?),
             false => Cow::Borrowed(context),
         };
-        let request = Request {
-            principal: &principal,
-            context: &context,
-            ..request
-        };
+        let request = Request { principal: &principal, context: &context, ..request };
         if !of_root.is_empty() && request.is_denied_by(of_root) {
             return Err(Denied::because("the bucket's policy denies it"));
         }
@@ -225,9 +194,7 @@ impl Gateway {
         let allowed = SHARING_SELF_ROTATION
             .get(&view.map_err(|_| Denied::unavailable("settings are temporarily unavailable"))?);
         let is_allowed = |own: &String| {
-            allowed
-                .iter()
-                .any(|name| name == "*" || fold_name(name) == fold_name(own))
+            allowed.iter().any(|name| name == "*" || fold_name(name) == fold_name(own))
         };
         match recipient.kind == TokenKind::Bearer
             && recipient.recipient_name.as_ref().is_some_and(is_allowed)

@@ -53,19 +53,15 @@ impl Request<'_> {
         &self,
         view: &ControlView,
     ) -> Result<Option<HoldingTable>, ReadError> {
-        let (Some(table), Some((bucket, key))) = (
-            self.vended_for(),
-            path_in_bucket(self.resource, self.context),
-        ) else {
+        let (Some(table), Some((bucket, key))) =
+            (self.vended_for(), path_in_bucket(self.resource, self.context))
+        else {
             return Ok(None);
         };
         let Some(warehouse) = warehouse_at(view, bucket)? else {
             return Ok(None);
         };
-        let (path, now) = (
-            format!("s3://{bucket}/{key}"),
-            TimestampMs(self.context.now_ms),
-        );
+        let (path, now) = (format!("s3://{bucket}/{key}"), TimestampMs(self.context.now_ms));
         if view.table_replaced_at(warehouse, &path, now)? != Some(table) {
             return Ok(None);
         }
@@ -80,10 +76,7 @@ impl Request<'_> {
         bucket: &str,
         table: Uuid,
     ) -> Result<Option<EntryRow>, ReadError> {
-        let is_free = matches!(
-            Place::find(view, self.resource, self.context)?,
-            Place::Free { .. }
-        );
+        let is_free = matches!(Place::find(view, self.resource, self.context)?, Place::Free { .. });
         match warehouse_at(view, bucket)? {
             Some(warehouse) if is_free && self.replaced_table(view)?.is_none() => {
                 view.entry_by_uuid(warehouse, table)
@@ -114,11 +107,9 @@ impl Gateway {
             return Ok(());
         };
         let is_write = request.check == Check::Allow && request.context.over_s3;
-        let (Some(uuid), Some(folder), true) = (
-            request.vended_for(),
-            location_of(key),
-            is_write && may_write(session),
-        ) else {
+        let (Some(uuid), Some(folder), true) =
+            (request.vended_for(), location_of(key), is_write && may_write(session))
+        else {
             return Ok(());
         };
         let unavailable = || Denied::unavailable("the table's new location can't be checked now");
@@ -134,14 +125,9 @@ impl Gateway {
             table_name: Some(entry.name),
             ..request.context.clone()
         };
-        let table = Resource::Table {
-            warehouse: bucket.clone(),
-            uuid,
-        };
-        let (warehouse, files) = (
-            Resource::Warehouse(bucket.clone()),
-            Resource::folder(bucket, folder),
-        );
+        let table = Resource::Table { warehouse: bucket.clone(), uuid };
+        let (warehouse, files) =
+            (Resource::Warehouse(bucket.clone()), Resource::folder(bucket, folder));
         // What the commit will need.
         for (action, resource, check) in [
             (Action::UpdateTable, &table, Check::Allow),

@@ -74,12 +74,7 @@ impl Resource {
                 let mut context = context.clone();
                 context.set_unknown("s3tables:tableName");
                 let arn = self.arn();
-                evaluate_prefix(
-                    policies,
-                    action.as_str(),
-                    arn.trim_end_matches('*'),
-                    &context,
-                )
+                evaluate_prefix(policies, action.as_str(), arn.trim_end_matches('*'), &context)
             }
             _ => evaluate(policies, action.as_str(), &self.arn(), context),
         }

@@ -42,14 +42,8 @@ impl Gateway {
         let Some(access) = self.bucket_access(bucket, Freshness::Confirmed).await? else {
             return Ok(());
         };
-        let (action, context) = (
-            request.action.as_str(),
-            request.context.of(request.principal),
-        );
-        match access
-            .policy
-            .denies_server(action, &request.resource.arn(), &context)
-        {
+        let (action, context) = (request.action.as_str(), request.context.of(request.principal));
+        match access.policy.denies_server(action, &request.resource.arn(), &context) {
             Some(sid) => Err(Denied::because(&format!("statement {sid}"))),
             None => Ok(()),
         }
@@ -104,10 +98,7 @@ impl WritePolicy for Gateway {
         target: &'a EncryptionTarget,
     ) -> BoxFuture<'a, Result<Option<Sse>, ServerWriteError>> {
         Box::pin(async move {
-            let object = Resource::Object {
-                bucket: bucket.to_owned(),
-                key: key.to_owned(),
-            };
+            let object = Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() };
             let Some(statement) = self.denial(&object, derived.as_ref()).await? else {
                 return Ok(derived);
             };

@@ -40,14 +40,8 @@ impl Request<'_> {
     }
 
     fn decide(&self, holder: Holder<'_>) -> Result<(), Denied> {
-        decide(
-            self.principal,
-            self.action,
-            self.resource,
-            self.context,
-            holder,
-        )
-        .unwrap_or_else(|_| Err(Denied::because("no table permission allows it")))
+        decide(self.principal, self.action, self.resource, self.context, holder)
+            .unwrap_or_else(|_| Err(Denied::because("no table permission allows it")))
     }
 
     fn is_denied(&self, table: &HoldingTable) -> bool {
@@ -77,9 +71,7 @@ impl Request<'_> {
         };
         let inner = view.entries_within(warehouse, &path, INNER_TABLES_MAX + 1)?;
         let is_too_many = inner.len() > INNER_TABLES_MAX;
-        let mut tables = inner
-            .into_iter()
-            .filter_map(|table| HoldingTable::of(bucket, table));
+        let mut tables = inner.into_iter().filter_map(|table| HoldingTable::of(bucket, table));
         Ok(is_too_many || tables.any(|table| self.is_denied(&table)))
     }
 

@@ -192,10 +192,8 @@ impl Place {
         };
         let locations = TableLocations::of(&entry);
         // `t` is no file of the table at `t/`, and a listing of `t` shows its neighbour `t2` too.
-        let holds = |folder: &&str| {
-            key.strip_prefix(*folder)
-                .is_some_and(|rest| rest.starts_with('/'))
-        };
+        let holds =
+            |folder: &&str| key.strip_prefix(*folder).is_some_and(|rest| rest.starts_with('/'));
         let folder = locations.owned().into_iter().find(holds);
         let table = folder.and_then(|folder| {
             Some(HoldingTable {
@@ -225,10 +223,7 @@ impl Place {
         match (self, staged) {
             (Self::Table(table), _) => Some(table),
             (Self::Free { warehouse }, Some(staged)) => Some(HoldingTable {
-                resource: Resource::Table {
-                    warehouse,
-                    uuid: Uuid::nil(),
-                },
+                resource: Resource::Table { warehouse, uuid: Uuid::nil() },
                 called: staged.clone(),
                 files: None,
             }),
@@ -273,10 +268,7 @@ impl HoldingTable {
 
     /// Whether credentials were made for this very table.
     pub(crate) fn is(&self, vended: &StagedTable) -> bool {
-        vended
-            .arn
-            .as_ref()
-            .is_some_and(|arn| *arn == self.resource.arn())
+        vended.arn.as_ref().is_some_and(|arn| *arn == self.resource.arn())
     }
 
     /// Whether a policy of `who` explicitly denies the permission on this table that `action` on its files needs.

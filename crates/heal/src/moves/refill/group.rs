@@ -80,11 +80,7 @@ impl Refill {
             let page = engine.references(home, group, after, PAGE, false).await?;
             let missing = engine.missing_at_home(&page.writes, &self.placed, self.positions);
             let missing = missing.await?;
-            let lacking = page
-                .writes
-                .into_iter()
-                .zip(missing)
-                .filter(|(_, m)| *m != 0);
+            let lacking = page.writes.into_iter().zip(missing).filter(|(_, m)| *m != 0);
             let refilling = lacking.map(|(write, missing)| self.refill(write, missing));
             let mut refilling = futures::stream::iter(refilling).buffer_unordered(REFILLED_AT_ONCE);
             while let Some(write) = refilling.next().await {

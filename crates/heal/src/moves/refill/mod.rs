@@ -89,11 +89,7 @@ impl Shared {
                 if let Some(map) = self.map_to_refill(&refills).await? {
                     self.begin_refills(&map, &mut refills);
                 }
-                Ok(if refills.groups.is_empty() {
-                    Round::Done
-                } else {
-                    round
-                })
+                Ok(if refills.groups.is_empty() { Round::Done } else { round })
             })
             .await;
             tokio::select! {
@@ -148,9 +144,7 @@ impl Shared {
                 share: (plan.workers, plan.receivers),
                 job: Arc::clone(&job),
             };
-            refills
-                .running
-                .spawn(async move { (id, attempt(Box::pin(refill.run())).await) });
+            refills.running.spawn(async move { (id, attempt(Box::pin(refill.run())).await) });
         }
     }
 }

@@ -55,10 +55,8 @@ impl Plan {
             }
             // Who has all that its position should have.
             let sources = group.positions.iter().filter_map(|p| map.source(p));
-            let sources: Vec<DriveId> = sources
-                .map(|drive| drive.id)
-                .filter(|drive| !map.is_known_down(*drive))
-                .collect();
+            let sources: Vec<DriveId> =
+                sources.map(|drive| drive.id).filter(|drive| !map.is_known_down(*drive)).collect();
             // Who has most of what is read fetches least; of equals the one with the first position.
             let n_with = |drive: &&DriveId| {
                 let node = node_of(**drive);
@@ -78,11 +76,7 @@ impl Plan {
                 });
             }
         }
-        Self {
-            gaps,
-            workers: workers.len() as u64,
-            receivers: receivers.len() as u64,
-        }
+        Self { gaps, workers: workers.len() as u64, receivers: receivers.len() as u64 }
     }
 }
 
@@ -145,12 +139,7 @@ mod tests {
             open: true,
             geometry: Geometry::new(1, 2).unwrap(),
             most_per_node: 1,
-            positions: drives
-                .map(|n| Position {
-                    drive: drive(n),
-                    previous: None,
-                })
-                .to_vec(),
+            positions: drives.map(|n| Position { drive: drive(n), previous: None }).to_vec(),
             revision: 1,
         };
         let groups = (0u32..).zip(groups).map(group_row);
@@ -230,10 +219,7 @@ mod tests {
         let groups = &mut map.placement_groups;
         let group = groups.get_mut(&PlacementGroupId(0)).unwrap();
         group.geometry = Geometry::new(2, 2).unwrap();
-        group.positions.push(Position {
-            drive: drive(4),
-            previous: None,
-        });
+        group.positions.push(Position { drive: drive(4), previous: None });
         map.drives.get_mut(&drive(4)).unwrap().node = NodeId(3);
         replace(&mut map, 1, 11);
         // While nodes of an older version take part, by the node of the first good drive, as they do it.
@@ -253,11 +239,8 @@ mod tests {
         assert!(!replaced(&map, drive(21), drive(1)));
         assert_eq!(plan(&map, Tends(&[2])), [(0, 0b1)]);
         // A position that moves elsewhere is filled by the node that has its drive.
-        let position = &mut map
-            .placement_groups
-            .get_mut(&PlacementGroupId(0))
-            .unwrap()
-            .positions[0];
+        let position =
+            &mut map.placement_groups.get_mut(&PlacementGroupId(0)).unwrap().positions[0];
         position.drive = drive(5);
         assert_eq!(plan(&map, Tends(&[2])), []);
     }

@@ -21,32 +21,17 @@ fn members(number: u64, live: &[u8]) -> Members {
 }
 
 fn copy(n: u8, members: Members, sequence: u64) -> Seen {
-    Seen::Copy(CopyRows {
-        record: CopyRecord {
-            set: SET,
-            copy: id(n),
-        },
-        members,
-        sequence,
-    })
+    Seen::Copy(CopyRows { record: CopyRecord { set: SET, copy: id(n) }, members, sequence })
 }
 
 fn seats(seen: Vec<Seen>) -> Vec<Seat> {
     let seats = seen.into_iter().enumerate();
-    let seat = |(n, seen)| Seat {
-        name: format!("d{n}"),
-        seen,
-        witness: None,
-    };
+    let seat = |(n, seen)| Seat { name: format!("d{n}"), seen, witness: None };
     seats.map(seat).collect()
 }
 
 fn witness(number: u64, mark: u64) -> Witness {
-    Witness {
-        set: SET,
-        generation: Generation { number, mark },
-        joining: None,
-    }
+    Witness { set: SET, generation: Generation { number, mark }, joining: None }
 }
 
 fn chosen(seen: Vec<Seen>, missing: Missing) -> Result<Plan, Error> {
@@ -73,10 +58,7 @@ fn blank_places() {
     }
     let elsewhere = [("w".to_owned(), witness(3, 3))];
     let found = choose(&seats(blank()), &elsewhere, AssumeLost, true);
-    assert!(matches!(
-        found,
-        Err(Error::CurrentCopyMissing { generation: 3, .. })
-    ));
+    assert!(matches!(found, Err(Error::CurrentCopyMissing { generation: 3, .. })));
 }
 
 #[test]
@@ -94,11 +76,8 @@ fn the_highest_generation_wins_then_the_highest_sequence() {
 /// The raise reached one copy before the crash; the other is still live.
 #[test]
 fn a_live_copy_that_missed_the_raise_is_kept() {
-    let there = vec![
-        copy(1, members(2, &[1, 2, 3]), 5),
-        copy(2, members(3, &[1, 2]), 6),
-        Seen::Absent,
-    ];
+    let there =
+        vec![copy(1, members(2, &[1, 2, 3]), 5), copy(2, members(3, &[1, 2]), 6), Seen::Absent];
     assert_eq!(chosen(there, Refuse), join(1, &[0], &[]));
 }
 
@@ -107,19 +86,13 @@ fn live_copies_that_are_not_there() {
     let there = || vec![copy(1, members(2, &[1, 2]), 7), Seen::Absent];
     assert_eq!(chosen(there(), AssumeLost), join(0, &[], &[2]));
     let refused = chosen(there(), Refuse);
-    assert!(matches!(
-        refused,
-        Err(Error::CurrentCopyMissing { generation: 2, .. })
-    ));
+    assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 2, .. })));
 }
 
 #[test]
 fn a_copy_that_was_about_to_join_is_not_missed() {
     let mut there = seats(vec![copy(1, members(2, &[1, 2]), 7), Seen::Blank]);
-    there[1].witness = Some(Witness {
-        joining: Some(id(2)),
-        ..witness(1, 1)
-    });
+    there[1].witness = Some(Witness { joining: Some(id(2)), ..witness(1, 1) });
     assert_eq!(choose(&there, &[], Refuse, false), join(0, &[], &[]));
 }
 
@@ -129,24 +102,15 @@ fn only_copies_that_were_given_up() {
     there[0].witness = Some(witness(3, 3));
     for missing in [AssumeLost, Refuse] {
         let refused = choose(&there, &[], missing, true);
-        assert!(matches!(
-            refused,
-            Err(Error::CurrentCopyMissing { generation: 3, .. })
-        ));
+        assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 3, .. })));
     }
     there[0].witness = None;
     let elsewhere = [("w".to_owned(), witness(3, 3))];
     let refused = choose(&there, &elsewhere, AssumeLost, true);
-    assert!(matches!(
-        refused,
-        Err(Error::CurrentCopyMissing { generation: 3, .. })
-    ));
+    assert!(matches!(refused, Err(Error::CurrentCopyMissing { generation: 3, .. })));
     // A witness as old as the copy says nothing.
     let elsewhere = [("w".to_owned(), witness(2, 2))];
-    assert_eq!(
-        choose(&there, &elsewhere, AssumeLost, true),
-        join(0, &[], &[2])
-    );
+    assert_eq!(choose(&there, &elsewhere, AssumeLost, true), join(0, &[], &[2]));
 }
 
 #[test]
@@ -168,17 +132,12 @@ fn copies_that_parted_are_refused() {
 #[test]
 fn other_sets_and_clones_are_refused() {
     let ours = || copy(1, members(2, &[1, 2]), 7);
-    let Seen::Copy(mut foreign) = copy(2, members(2, &[1, 2]), 7) else {
-        unreachable!()
-    };
+    let Seen::Copy(mut foreign) = copy(2, members(2, &[1, 2]), 7) else { unreachable!() };
     foreign.record.set = Id([8; 16]);
     let refused = chosen(vec![ours(), Seen::Copy(foreign)], AssumeLost);
     assert!(matches!(refused, Err(Error::ForeignCopy { .. })));
     let mut there = seats(vec![ours(), Seen::Blank]);
-    there[1].witness = Some(Witness {
-        set: Id([8; 16]),
-        ..witness(1, 1)
-    });
+    there[1].witness = Some(Witness { set: Id([8; 16]), ..witness(1, 1) });
     let refused = choose(&there, &[], AssumeLost, true);
     assert!(matches!(refused, Err(Error::ForeignCopy { .. })));
     let cloned = chosen(vec![ours(), ours()], AssumeLost);

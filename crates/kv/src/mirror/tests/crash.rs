@@ -10,27 +10,8 @@ const TWO: &[&[Event]] = &[
     &[],
     &[Write, Buffer, Write, Buffer, Buffer],
     &[Buffer, Buffer, Flush, Buffer],
-    &[
-        Write,
-        Kill(0),
-        Write,
-        Buffer,
-        Replace(0),
-        Maintain,
-        Write,
-        Buffer,
-    ],
-    &[
-        Write,
-        Kill(1),
-        Write,
-        Revive(1),
-        Write,
-        Maintain,
-        Buffer,
-        Kill(0),
-        Write,
-    ],
+    &[Write, Kill(0), Write, Buffer, Replace(0), Maintain, Write, Buffer],
+    &[Write, Kill(1), Write, Revive(1), Write, Maintain, Buffer, Kill(0), Write],
     &[Write, Kill(0), Buffer, Kill(1), Write],
 ];
 
@@ -38,28 +19,8 @@ const THREE: &[&[Event]] = &[
     &[],
     &[Write, Buffer, Write, Buffer],
     &[Write, Kill(0), Write, Kill(1), Write, Write],
-    &[
-        Write,
-        Kill(2),
-        Buffer,
-        Kill(0),
-        Revive(2),
-        Write,
-        Maintain,
-        Write,
-    ],
-    &[
-        Write,
-        Kill(0),
-        Kill(1),
-        Write,
-        Revive(0),
-        Replace(1),
-        Maintain,
-        Write,
-        Kill(2),
-        Buffer,
-    ],
+    &[Write, Kill(2), Buffer, Kill(0), Revive(2), Write, Maintain, Write],
+    &[Write, Kill(0), Kill(1), Write, Revive(0), Replace(1), Maintain, Write, Kill(2), Buffer],
 ];
 
 const FAULTS: [Fault; 4] = [
@@ -129,25 +90,16 @@ impl Run {
             Err(error) => {
                 let strict = self.missing == Missing::Refuse;
                 assert!(!all_there || strict && !bootstrapped, "{what}: {error}");
-                assert!(
-                    strict || !live_is_there || told_old || !bootstrapped,
-                    "{what}: {error}"
-                );
+                assert!(strict || !live_is_there || told_old || !bootstrapped, "{what}: {error}");
                 tally.refused += 1;
             }
             Ok(()) => {
-                let right = node
-                    .state_now()
-                    .is_ok_and(|n| n.is_some_and(|n| n >= node.acked));
+                let right = node.state_now().is_ok_and(|n| n.is_some_and(|n| n >= node.acked));
                 // Unless only copies are there that others went on without, whose drives were dead
                 // when the others wanted to tell them.
                 let died = |event: &Event| matches!(event, Kill(_));
                 let death = matches!(self.fault, Some((_, Fault::Death { .. })));
-                let told = node
-                    .world
-                    .witness
-                    .as_ref()
-                    .is_some_and(|disk| disk.is_there());
+                let told = node.world.witness.as_ref().is_some_and(|disk| disk.is_there());
                 let excused = self.missing == Missing::AssumeLost
                     && !live_is_there
                     && !told_old
@@ -170,13 +122,8 @@ fn witness_tells(node: &Node) -> bool {
     let disks = node.world.disks.iter().chain(&node.world.witness);
     let there = disks.filter(|disk| disk.is_there());
     let papers: Vec<_> = there.map(|disk| disk.papers()).collect();
-    let witnessed = papers
-        .iter()
-        .filter_map(|p| Some(p.1?.generation.number))
-        .max();
-    let known = papers
-        .iter()
-        .filter_map(|p| Some(p.0.as_ref()?.members.generation().number));
+    let witnessed = papers.iter().filter_map(|p| Some(p.1?.generation.number)).max();
+    let known = papers.iter().filter_map(|p| Some(p.0.as_ref()?.members.generation().number));
     witnessed > known.max()
 }
 
@@ -198,11 +145,7 @@ fn go_on(node: &mut Node, what: &str, tally: &mut Tally) {
         tally.parted += 1;
         return;
     }
-    assert_eq!(
-        node.live.len(),
-        node.world.disks.len(),
-        "{what}: not all filled"
-    );
+    assert_eq!(node.live.len(), node.world.disks.len(), "{what}: not all filled");
     node.kv = None;
     let n_disks = node.world.disks.len();
     for alone in 0..n_disks {
@@ -230,27 +173,14 @@ fn run_all(
 ) -> Tally {
     let mut tally = Tally::default();
     for script in scripts {
-        let run = Run {
-            n_disks,
-            script,
-            fault: None,
-            missing,
-            keeps: 1,
-            there: 1,
-            witness,
-        };
+        let run = Run { n_disks, script, fault: None, missing, keeps: 1, there: 1, witness };
         let n_steps = run.lived().world.steps();
         assert!(n_steps > 0);
         let at_each = (0..n_steps).flat_map(|step| FAULTS.map(|fault| Some((step, fault))));
         for fault in at_each.chain([None]) {
             for keeps in [1, 2, usize::MAX] {
                 for there in 1..1 << n_disks {
-                    let run = Run {
-                        fault,
-                        keeps,
-                        there,
-                        ..run
-                    };
+                    let run = Run { fault, keeps, there, ..run };
                     run.run(&mut tally);
                 }
             }
@@ -287,10 +217,7 @@ fn two_copies_and_a_witness() {
     let with = run_all(2, TWO, Missing::AssumeLost, true);
     println!("{with:?}");
     assert!(with.right > 1000, "{with:?}");
-    assert!(
-        with.unknowable < without.unknowable / 4,
-        "{with:?} {without:?}"
-    );
+    assert!(with.unknowable < without.unknowable / 4, "{with:?} {without:?}");
 }
 
 /// With `Refuse` there is no unknowable case at all.

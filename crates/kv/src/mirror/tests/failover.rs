@@ -23,11 +23,8 @@ fn state(node: &Node, disk: usize) -> CopyState {
 fn passes_the_suite() {
     for (n_disks, inline) in [(1, true), (2, true), (3, false)] {
         suite::run(&|| {
-            let options = MirrorOptions {
-                initialize_if_blank: true,
-                inline,
-                ..MirrorOptions::default()
-            };
+            let options =
+                MirrorOptions { initialize_if_blank: true, inline, ..MirrorOptions::default() };
             let places = World::new(n_disks, None).places();
             let opened = MirroredKv::open_places(places, Vec::new(), &FAMILIES, options);
             Arc::new(opened.unwrap().0)
@@ -43,11 +40,8 @@ struct Cut {
 
 impl Cut {
     fn open(world: World) -> Self {
-        let options = MirrorOptions {
-            initialize_if_blank: true,
-            inline: true,
-            ..MirrorOptions::default()
-        };
+        let options =
+            MirrorOptions { initialize_if_blank: true, inline: true, ..MirrorOptions::default() };
         let opened = MirroredKv::open_places(world.places(), Vec::new(), &FAMILIES, options);
         let (kv, report) = opened.unwrap();
         assert_eq!(report.n_live(), world.disks.len(), "{report:?}");
@@ -127,10 +121,7 @@ fn damage_on_all_copies_gives_none_up() {
         disk.set_unreadable(true);
     }
     let kv = node.kv.as_ref().unwrap();
-    assert!(matches!(
-        kv.rows(G).get(b"number"),
-        Err(Error::Corrupt { .. })
-    ));
+    assert!(matches!(kv.rows(G).get(b"number"), Err(Error::Corrupt { .. })));
     node.live_through(&[Event::Write, Event::Maintain]);
     assert_eq!(node.live, [0, 1]);
     node.world.disks[1].set_unreadable(false);
@@ -182,10 +173,7 @@ fn a_foreign_copy_is_not_touched() {
     node.live_through(&[Event::Maintain]);
     assert!(matches!(state(&node, 1), CopyState::Refused { .. }));
     let (rows, _) = node.world.disks[1].papers();
-    assert_ne!(
-        rows.unwrap().record.set.to_string(),
-        node.kv.unwrap().report().set
-    );
+    assert_ne!(rows.unwrap().record.set.to_string(), node.kv.unwrap().report().set);
 }
 
 #[test]
@@ -243,10 +231,7 @@ fn a_full_copy_is_dropped_and_returns_only_with_room() {
     let kv = node.kv.as_ref().unwrap();
     let generation = kv.report().generation;
     kv.maintain().unwrap();
-    assert_eq!(
-        (kv.report().generation, kv.report().n_live()),
-        (generation, 2)
-    );
+    assert_eq!((kv.report().generation, kv.report().n_live()), (generation, 2));
     node.world.disks[0].set_full(false);
     kv.maintain().unwrap();
     node.live_through(&[Event::Write]);
@@ -260,10 +245,7 @@ fn a_full_copy_is_dropped_and_returns_only_with_room() {
 fn writers_never_notice_copies_that_come_and_go() {
     const THREADS: u8 = 4;
     let world = World::new(3, None);
-    let options = MirrorOptions {
-        initialize_if_blank: true,
-        ..MirrorOptions::default()
-    };
+    let options = MirrorOptions { initialize_if_blank: true, ..MirrorOptions::default() };
     let opened = MirroredKv::open_places(world.places(), Vec::new(), &[F, G], options);
     let kv = opened.unwrap().0;
     let stop = std::sync::atomic::AtomicBool::new(false);
@@ -320,6 +302,5 @@ fn writers_never_notice_copies_that_come_and_go() {
 }
 
 fn all(rows: &dyn Rows) -> Result<Vec<(bytes::Bytes, bytes::Bytes)>, Error> {
-    rows.scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward)
-        .collect()
+    rows.scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward).collect()
 }

@@ -6,16 +6,10 @@ use super::super::witness::Witness;
 use crate::suite::check_golden;
 use crate::{Durability, Family, Kv, MemKv, Op, WriteBatch};
 
-const COPY: CopyRecord = CopyRecord {
-    set: Id([0xa1; 16]),
-    copy: Id([0xb2; 16]),
-};
+const COPY: CopyRecord = CopyRecord { set: Id([0xa1; 16]), copy: Id([0xb2; 16]) };
 
 fn members() -> Members {
-    let first = Generation {
-        number: 1,
-        mark: 0x1111_2222_3333_4444,
-    };
+    let first = Generation { number: 1, mark: 0x1111_2222_3333_4444 };
     Members::new(first, vec![COPY.copy, Id([0xc3; 16])]).next(0x5555, vec![COPY.copy])
 }
 
@@ -56,16 +50,9 @@ fn touched_row() {
 
 #[test]
 fn witness_file() {
-    let witness = Witness {
-        set: COPY.set,
-        generation: members().generation(),
-        joining: None,
-    };
+    let witness = Witness { set: COPY.set, generation: members().generation(), joining: None };
     check_golden("witness.bin", &witness.encode());
-    let joining = Witness {
-        joining: Some(COPY.copy),
-        ..witness
-    };
+    let joining = Witness { joining: Some(COPY.copy), ..witness };
     check_golden("witness-joining.bin", &joining.encode());
     for witness in [witness, joining] {
         let bytes = witness.encode();

@@ -7,11 +7,8 @@ use crate::{Durability, Error, Kv, WriteBatch};
 
 /// Opens the store over the first `n` disks.
 fn open(world: &World, n: usize) -> Result<MirroredKv, Error> {
-    let options = MirrorOptions {
-        initialize_if_blank: true,
-        inline: true,
-        ..MirrorOptions::default()
-    };
+    let options =
+        MirrorOptions { initialize_if_blank: true, inline: true, ..MirrorOptions::default() };
     let places = world.places()[..n].to_vec();
     Ok(MirroredKv::open_places(places, world.witnesses(), &[F, G], options)?.0)
 }

@@ -51,14 +51,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(world: World, missing: Missing) -> Self {
-        Self {
-            world,
-            kv: None,
-            states: vec![State::new()],
-            acked: 0,
-            live: Vec::new(),
-            missing,
-        }
+        Self { world, kv: None, states: vec![State::new()], acked: 0, live: Vec::new(), missing }
     }
 
     pub(super) fn open(&mut self) -> Result<(), Error> {
@@ -173,11 +166,7 @@ impl Node {
         let found = self.state_now();
         let found = found.unwrap_or_else(|error| panic!("{what}: {error}"));
         let found = found.unwrap_or_else(|| panic!("{what}: a state that never was"));
-        assert!(
-            found >= self.acked,
-            "{what}: state {found}, but {} was acknowledged",
-            self.acked
-        );
+        assert!(found >= self.acked, "{what}: state {found}, but {} was acknowledged", self.acked);
         self.states.truncate(found + 1);
         self.acked = found;
     }

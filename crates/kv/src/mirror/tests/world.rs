@@ -56,18 +56,9 @@ struct DiskState {
 
 impl World {
     pub(super) fn new(n_disks: usize, fault: Option<(usize, Fault)>) -> Self {
-        let power = Arc::new(Mutex::new(Power {
-            fault,
-            ..Power::default()
-        }));
-        let mut world = Self {
-            power,
-            disks: Vec::new(),
-            witness: None,
-        };
-        world.disks = (0..n_disks)
-            .map(|n| world.disk(format!("disk{n}")))
-            .collect();
+        let power = Arc::new(Mutex::new(Power { fault, ..Power::default() }));
+        let mut world = Self { power, disks: Vec::new(), witness: None };
+        world.disks = (0..n_disks).map(|n| world.disk(format!("disk{n}"))).collect();
         world
     }
 
@@ -77,11 +68,7 @@ impl World {
     }
 
     fn disk(&self, name: String) -> Arc<Disk> {
-        Arc::new(Disk {
-            name,
-            power: self.power.clone(),
-            state: Mutex::default(),
-        })
+        Arc::new(Disk { name, power: self.power.clone(), state: Mutex::default() })
     }
 
     pub(super) fn witnesses(&self) -> Vec<Arc<dyn WitnessPlace>> {
@@ -198,17 +185,11 @@ impl Disk {
         if done {
             act(&mut state)?;
         }
-        Err(Error::WriteUnknown {
-            store: self.name.clone(),
-            reason: format!("fault at step {at}"),
-        })
+        Err(Error::WriteUnknown { store: self.name.clone(), reason: format!("fault at step {at}") })
     }
 
     fn broken(&self) -> Error {
-        Error::Failed {
-            store: self.name.clone(),
-            reason: "dead".into(),
-        }
+        Error::Failed { store: self.name.clone(), reason: "dead".into() }
     }
 }
 
@@ -252,9 +233,7 @@ impl CopyPlace for DiskPlace {
     fn look(&self) -> Look {
         let state = self.0.state.lock();
         match &state.active {
-            _ if state.dead || state.absent => Look::Absent {
-                reason: "dead or absent".into(),
-            },
+            _ if state.dead || state.absent => Look::Absent { reason: "dead or absent".into() },
             Some(kv) => Look::Store(self.store(kv.clone())),
             None => Look::Blank,
         }
@@ -319,11 +298,7 @@ impl Kv for DiskKv {
         if !self.disk.state.lock().full {
             return Ok(());
         }
-        Err(Error::OutOfSpace {
-            store: self.disk.name.clone(),
-            free_bytes: 0,
-            floor_bytes: 1,
-        })
+        Err(Error::OutOfSpace { store: self.disk.name.clone(), free_bytes: 0, floor_bytes: 1 })
     }
 }
 

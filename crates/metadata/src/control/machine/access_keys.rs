@@ -15,9 +15,7 @@ const ROOT: &str = "";
 
 /// Makes an access key of a user, or replaces it. A key never changes its user.
 pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> Applied {
-    let mut row = command
-        .key
-        .ok_or_else(|| check::invalid("the access key is missing"))?;
+    let mut row = command.key.ok_or_else(|| check::invalid("the access key is missing"))?;
     let id = row.access_key_id.clone();
     check::named("access key", &id, check_access_key_id(&id))?;
     check::description(&row.description)?;
@@ -27,10 +25,7 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
     // Below that level it was refused, and a replayed log must have the same outcome.
     let is_of_root = row.user == AccessKey::ROOT && feature_level(change)? >= REPLICATION;
     if row.user.is_empty() || !is_of_root && !change.exists(&key::name(key::USER, &row.user))? {
-        return Err(refuse(
-            Reason::NoSuchUser,
-            format!("user {} does not exist", row.user),
-        ));
+        return Err(refuse(Reason::NoSuchUser, format!("user {} does not exist", row.user)));
     }
     let there = lookup(change, &id)?;
     let current = there.as_ref().map(|r| r.revision);
@@ -53,11 +48,7 @@ pub(super) fn put_access_key(change: &mut Change<'_>, command: PutAccessKey) -> 
 /// Deletes an access key of a user.
 pub(super) fn delete_access_key(change: &mut Change<'_>, command: &DeleteAccessKey) -> Applied {
     let row = get_users_key(change, &command.access_key_id)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the access key",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the access key")?;
     let revision = delete_row(change, &row.user, &row.access_key_id);
     Ok(done(revision))
 }
@@ -65,11 +56,7 @@ pub(super) fn delete_access_key(change: &mut Change<'_>, command: &DeleteAccessK
 /// Enables or disables an access key of a user.
 pub(super) fn set_key_status(change: &mut Change<'_>, command: &SetKeyStatus) -> Applied {
     let mut row = get_users_key(change, &command.access_key_id)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the access key",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the access key")?;
     if row.enabled == command.enabled {
         return Ok(done(row.revision));
     }

@@ -107,9 +107,7 @@ pub(super) fn find(
     let Some((warehouse, uuid)) = warehouse.zip(Uuid::from_slice(&source.table_uuid).ok()) else {
         return Ok(None);
     };
-    let place = change
-        .rows()
-        .get(&key::uuid_pair(key::ENTRY_UUID, warehouse, uuid));
+    let place = change.rows().get(&key::uuid_pair(key::ENTRY_UUID, warehouse, uuid));
     let Some(place) = place.map_err(ReadError::from)? else {
         return Ok(None);
     };

@@ -27,24 +27,16 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
         return Err(super::site::read_only());
     }
     check::present("the owner", &command.owner)?;
-    check::at_most(
-        "the settings",
-        command.settings.len(),
-        BUCKET_SETTINGS_BYTES_MAX,
-    )?;
+    check::at_most("the settings", command.settings.len(), BUCKET_SETTINGS_BYTES_MAX)?;
     if let Some(there) = lookup(change, &name)? {
         return match there.state() {
             BucketState::BucketCreating if there.owner == command.owner => {
                 Ok(OutcomeKind::Bucket(there))
             }
-            BucketState::BucketDeleting => Err(refuse(
-                Reason::BucketBusy,
-                format!("bucket {name} is being deleted"),
-            )),
-            _ => Err(refuse(
-                Reason::BucketExists,
-                format!("bucket {name} already exists"),
-            )),
+            BucketState::BucketDeleting => {
+                Err(refuse(Reason::BucketBusy, format!("bucket {name} is being deleted")))
+            }
+            _ => Err(refuse(Reason::BucketExists, format!("bucket {name} already exists"))),
         };
     }
     change.grow(|c| &mut c.n_buckets, BUCKETS_MAX, "buckets")?;
@@ -70,10 +62,7 @@ pub(super) fn begin_replica(change: &mut Change<'_>, wanted: BucketRow) -> Appli
             return Ok(OutcomeKind::Bucket(there));
         }
         Some(_) => {
-            return Err(refuse(
-                Reason::BucketExists,
-                format!("bucket {name} already exists"),
-            ));
+            return Err(refuse(Reason::BucketExists, format!("bucket {name} already exists")));
         }
         None => change.grow(|c| &mut c.n_buckets, BUCKETS_MAX, "buckets")?,
     }
@@ -90,10 +79,7 @@ pub(super) fn begin_replica(change: &mut Change<'_>, wanted: BucketRow) -> Appli
 
 /// On a standby, a bucket's warehouse and policy come and go with their own lanes.
 fn is_standby(change: &Change<'_>) -> bool {
-    change
-        .counters
-        .standby
-        .is_some_and(|standby| !standby.is_draining)
+    change.counters.standby.is_some_and(|standby| !standby.is_draining)
 }
 
 /// The index group knows the bucket: clients may see it.
@@ -110,12 +96,7 @@ pub(super) fn finish_create(change: &mut Change<'_>, command: &FinishCreateBucke
 /// the attempt.
 pub(super) fn begin_delete(change: &mut Change<'_>, command: &BeginDeleteBucket) -> Applied {
     let row = get(change, &command.name, command.bucket_id)?;
-    let busy = |what| {
-        refuse(
-            Reason::BucketBusy,
-            format!("bucket {} is being {what}", row.name),
-        )
-    };
+    let busy = |what| refuse(Reason::BucketBusy, format!("bucket {} is being {what}", row.name));
     match row.state() {
         BucketState::BucketCreating => return Err(busy("created")),
         BucketState::BucketDeleting => {
@@ -145,10 +126,7 @@ pub(super) fn cancel_delete(change: &mut Change<'_>, command: &CancelDeleteBucke
             let detail = format!("the deletion of bucket {} was taken over", row.name);
             Err(refuse(Reason::StaleRevision, detail))
         }
-        _ => Err(refuse(
-            Reason::WrongState,
-            "the bucket is not being deleted",
-        )),
+        _ => Err(refuse(Reason::WrongState, "the bucket is not being deleted")),
     }
 }
 
@@ -189,18 +167,10 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
 pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> Applied {
     get(change, &command.name, command.bucket_id)?;
     let mut row = command.access.unwrap_or_default();
-    check::at_most(
-        "the policy",
-        row.policy.len(),
-        lakeport_iam::POLICY_BYTES_MAX,
-    )?;
+    check::at_most("the policy", row.policy.len(), lakeport_iam::POLICY_BYTES_MAX)?;
     let row_key = key::name(key::BUCKET_ACCESS, &command.name);
     let there: Option<BucketAccessRow> = change.lookup("bucket access", &row_key)?;
-    check_basis(
-        command.based_on.as_ref(),
-        there.map(|row| row.revision),
-        "the bucket's access",
-    )?;
+    check_basis(command.based_on.as_ref(), there.map(|row| row.revision), "the bucket's access")?;
     row.revision = change.revise(Area::Buckets);
     match row.policy.is_empty() && row.public_access_block.is_none() {
         true => change.delete(&row_key),
@@ -212,9 +182,7 @@ pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> A
 /// The open group with the fewest buckets; of those the one with the lowest id.
 fn take_index_group(change: &mut Change<'_>) -> Result<u32, Stop> {
     let groups = change.all::<IndexGroupRow>("index group", key::INDEX_GROUP)?;
-    let open = groups
-        .into_iter()
-        .filter(|g| g.state() == IndexGroupState::IndexGroupOpen);
+    let open = groups.into_iter().filter(|g| g.state() == IndexGroupState::IndexGroupOpen);
     let Some(mut group) = open.min_by_key(|g| (g.n_buckets, g.index_group)) else {
         let detail = "no index group accepts new buckets";
         return Err(refuse(Reason::NoOpenIndexGroup, detail));

@@ -27,10 +27,7 @@ impl From<ReadError> for Stop {
 pub(super) type Applied = Result<OutcomeKind, Stop>;
 
 pub(super) fn refuse(reason: Reason, detail: impl Into<String>) -> Stop {
-    Stop::Refused(Refused {
-        reason: reason.into(),
-        detail: detail.into(),
-    })
+    Stop::Refused(Refused { reason: reason.into(), detail: detail.into() })
 }
 
 /// Parts of the state whose readers keep decoded copies.
@@ -62,12 +59,7 @@ impl<'a> Change<'a> {
             Some(_) => crate::clock::next_stamp(last, stamp),
             None => stamp.max(last),
         };
-        Ok(Self {
-            rows: Overlay::new(rows),
-            stamp,
-            counters,
-            revision: None,
-        })
+        Ok(Self { rows: Overlay::new(rows), stamp, counters, revision: None })
     }
 
     /// The counters to store; `None` when no revision was made.
@@ -76,10 +68,7 @@ impl<'a> Change<'a> {
             self.revision.is_some() || self.rows.is_empty(),
             "a change of rows makes a revision"
         );
-        self.revision.map(|_| Counters {
-            last_stamp_ms: self.stamp.0,
-            ..self.counters
-        })
+        self.revision.map(|_| Counters { last_stamp_ms: self.stamp.0, ..self.counters })
     }
 
     /// The other rows that were changed.
@@ -199,9 +188,7 @@ impl<'a> Change<'a> {
     /// Counts one less of something.
     pub(super) fn shrink(&mut self, counter: impl Fn(&mut Counters) -> &mut u64) {
         let n = counter(&mut self.counters);
-        *n = n
-            .checked_sub(1)
-            .expect("what is removed was counted when it was added");
+        *n = n.checked_sub(1).expect("what is removed was counted when it was added");
     }
 }
 
@@ -218,10 +205,7 @@ pub(super) fn check_basis(
         (false, 0) => Ok(()),
         (true, 0) => match current {
             None => Ok(()),
-            Some(_) => Err(refuse(
-                Reason::AlreadyExists,
-                format!("{what} already exists"),
-            )),
+            Some(_) => Err(refuse(Reason::AlreadyExists, format!("{what} already exists"))),
         },
         (true, _) => Err(refuse(
             Reason::InvalidCommand,

@@ -25,20 +25,12 @@ pub(super) fn record(
     let Some(log) = &mut counters.log else {
         return Ok(());
     };
-    let keys = || {
-        changes
-            .iter()
-            .map(|(key, _)| key)
-            .filter(|key| lane_of(key).is_some())
-    };
+    let keys = || changes.iter().map(|(key, _)| key).filter(|key| lane_of(key).is_some());
     let is_incomplete = keys().map(Vec::len).sum::<usize>() > KEY_BYTES_MAX;
     let row = ControlChange {
         number: log.last + 1,
         stamp_ms: counters.last_stamp_ms,
-        keys: keys()
-            .filter(|_| !is_incomplete)
-            .map(|key| Bytes::copy_from_slice(key))
-            .collect(),
+        keys: keys().filter(|_| !is_incomplete).map(|key| Bytes::copy_from_slice(key)).collect(),
         is_incomplete,
         events: events::of(before, changes)?,
     };
@@ -47,30 +39,20 @@ pub(super) fn record(
     while log.bytes > LOG_BYTES_MAX && log.trimmed < log.last {
         log.trimmed += 1;
         let oldest = key::number64(key::CHANGE, log.trimmed);
-        let value = before
-            .get(&oldest)
-            .map_err(crate::control::ReadError::from)?
-            .unwrap_or_default();
+        let value =
+            before.get(&oldest).map_err(crate::control::ReadError::from)?.unwrap_or_default();
         log.bytes = log.bytes.saturating_sub(value.len() as u64);
         dropped.push(decode::<ControlChange>("change", &oldest, value)?);
         changes.push((oldest, None));
     }
     log.last = row.number;
-    changes.push((
-        key::number64(key::CHANGE, row.number),
-        Some(row.encode_to_vec().into()),
-    ));
-    for (row_key, value) in scan(
-        before,
-        &[key::CURSOR],
-        None,
-        if dropped.is_empty() { 0 } else { MAX_CURSORS },
-    )? {
+    changes.push((key::number64(key::CHANGE, row.number), Some(row.encode_to_vec().into())));
+    for (row_key, value) in
+        scan(before, &[key::CURSOR], None, if dropped.is_empty() { 0 } else { MAX_CURSORS })?
+    {
         let mut cursor: ControlCursor = decode("cursor", &row_key, value)?;
         if cursor.position < log.trimmed {
-            let missed = dropped
-                .iter()
-                .filter(|change| change.number > cursor.position);
+            let missed = dropped.iter().filter(|change| change.number > cursor.position);
             cursor.n_dropped += missed.map(|change| change.events.len() as u64).sum::<u64>();
             cursor.position = log.trimmed;
             changes.push((row_key.to_vec(), Some(cursor.encode_to_vec().into())));

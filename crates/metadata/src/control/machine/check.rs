@@ -28,10 +28,7 @@ pub(super) fn named(what: &str, name: &str, verdict: Result<(), NameProblem>) ->
     };
     // A name that is refused may be megabytes long.
     let rendered: String = name.chars().take(64).collect();
-    Err(refuse(
-        reason,
-        format!("{what} name {rendered:?} {problem}"),
-    ))
+    Err(refuse(reason, format!("{what} name {rendered:?} {problem}")))
 }
 
 pub(super) fn at_most(what: &str, len: usize, max: usize) -> Result<(), Stop> {

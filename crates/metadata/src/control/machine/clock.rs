@@ -23,8 +23,6 @@ pub(super) fn trusted_ms(change: &Change<'_>) -> u64 {
     match change.counters.clock {
         None => change.now_ms(),
         Some(row) if row.offset_ms.unsigned_abs() > STEP_MAX_MS => 0,
-        Some(row) => change
-            .now_ms()
-            .min(row.trusted_ms.saturating_add(STEP_MAX_MS)),
+        Some(row) => change.now_ms().min(row.trusted_ms.saturating_add(STEP_MAX_MS)),
     }
 }

@@ -39,9 +39,7 @@ pub(super) fn set_metadata_copies(change: &mut Change<'_>, command: SetMetadataC
 pub(super) fn rejoin_node(change: &mut Change<'_>, command: RejoinNode) -> Applied {
     let mut former = get_node(change, command.former_node_id)?;
     check_basis(command.based_on.as_ref(), Some(former.revision), "the node")?;
-    let mut new = command
-        .node
-        .ok_or_else(|| check::invalid("the node is missing"))?;
+    let mut new = command.node.ok_or_else(|| check::invalid("the node is missing"))?;
     check::present("the cluster address", &new.cluster_address)?;
     check::present("the API address", &new.api_address)?;
     check_successor(&former, &new)?;
@@ -143,10 +141,7 @@ pub(super) fn check_not_last_copy(change: &Change<'_>, drive: &DriveRow) -> Resu
 }
 
 fn is_gone(drive: &DriveRow) -> bool {
-    matches!(
-        drive.state(),
-        DriveState::DriveReplaced | DriveState::DriveRemoved
-    )
+    matches!(drive.state(), DriveState::DriveReplaced | DriveState::DriveRemoved)
 }
 
 fn hand_over(

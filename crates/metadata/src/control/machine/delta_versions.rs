@@ -43,14 +43,9 @@ pub(super) fn begin(
         return Err(refuse(Reason::LimitReached, detail));
     }
     for row in &history {
-        check_place(
-            "the location of a version's metadata",
-            &row.metadata_location,
-        )?;
+        check_place("the location of a version's metadata", &row.metadata_location)?;
         if row.timestamp_ms > DELTA_TIMESTAMP_MS_MAX {
-            return Err(check::invalid(
-                "a version's timestamp is after the year 9999",
-            ));
+            return Err(check::invalid("a version's timestamp is after the year 9999"));
         }
     }
     let mut before_ms = None;
@@ -87,10 +82,7 @@ fn resume(
     now: DeltaVersionRow,
 ) -> (u64, Option<u64>, Vec<DeltaVersionRow>) {
     let mut versions = dropped.versions;
-    let (next, last) = (
-        dropped.delta_version + 1,
-        versions.last().cloned().unwrap_or_default(),
-    );
+    let (next, last) = (dropped.delta_version + 1, versions.last().cloned().unwrap_or_default());
     let has_snapshot =
         |row: &DeltaVersionRow| last.snapshot_id.is_none() || row.snapshot_id == last.snapshot_id;
     let has_schema = |row: &DeltaVersionRow| row.schema_id >= last.schema_id;

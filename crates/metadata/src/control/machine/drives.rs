@@ -16,9 +16,7 @@ pub(super) fn get_drive(change: &Change<'_>, id: Uuid) -> Result<DriveRow, Stop>
 
 /// Adds a drive that holds nothing yet.
 pub(super) fn add_drive(change: &mut Change<'_>, command: AddDrive) -> Applied {
-    let drive = command
-        .drive
-        .ok_or_else(|| check::invalid("the drive is missing"))?;
+    let drive = command.drive.ok_or_else(|| check::invalid("the drive is missing"))?;
     let revision = put_new_drive(change, drive, DriveState::DriveOk)?;
     Ok(done(revision))
 }
@@ -63,10 +61,8 @@ fn check_empty(change: &Change<'_>, drive_id: &Bytes) -> Result<(), Stop> {
     for group in change.all::<PlacementGroupRow>("placement group", key::PLACEMENT_GROUP)? {
         let mut positions = group.positions.iter();
         if positions.any(|p| p.drive_id == *drive_id || p.previous_drive_id == *drive_id) {
-            let detail = format!(
-                "placement group {} has a position on the drive",
-                group.placement_group
-            );
+            let detail =
+                format!("placement group {} has a position on the drive", group.placement_group);
             return Err(refuse(Reason::InUse, detail));
         }
     }
@@ -80,15 +76,10 @@ pub(super) fn replace_drive(change: &mut Change<'_>, command: ReplaceDrive) -> A
     let old_id = check::id("old drive", &command.old_drive_id)?;
     let mut old = get_drive(change, old_id)?;
     check_basis(command.based_on.as_ref(), Some(old.revision), "the drive")?;
-    if matches!(
-        old.state(),
-        DriveState::DriveReplaced | DriveState::DriveRemoved
-    ) {
+    if matches!(old.state(), DriveState::DriveReplaced | DriveState::DriveRemoved) {
         return Err(refuse(Reason::WrongState, "the drive was already replaced"));
     }
-    let mut new = command
-        .new_drive
-        .ok_or_else(|| check::invalid("the new drive is missing"))?;
+    let mut new = command.new_drive.ok_or_else(|| check::invalid("the new drive is missing"))?;
     new.pool_id = old.pool_id;
     let new_id = check::id("new drive", &new.drive_id)?;
     let revision = put_new_drive(change, new, DriveState::DriveOk)?;
@@ -109,10 +100,7 @@ pub(super) fn replace_drive(change: &mut Change<'_>, command: ReplaceDrive) -> A
             group.epoch += 1;
             group.revision = revision;
             check_positions(change, &group, spread)?;
-            change.put(
-                &key::number32(key::PLACEMENT_GROUP, group.placement_group),
-                &group,
-            );
+            change.put(&key::number32(key::PLACEMENT_GROUP, group.placement_group), &group);
         }
     }
 
@@ -133,15 +121,9 @@ pub(super) fn put_new_drive(
     let id = check::id("drive", &row.drive_id)?;
     let key = key::uuid(key::DRIVE, id);
     if change.exists(&key)? {
-        return Err(refuse(
-            Reason::AlreadyExists,
-            format!("drive {id} is already registered"),
-        ));
+        return Err(refuse(Reason::AlreadyExists, format!("drive {id} is already registered")));
     }
-    for (what, text) in [
-        ("the label", &row.label),
-        ("the serial number", &row.serial),
-    ] {
+    for (what, text) in [("the label", &row.label), ("the serial number", &row.serial)] {
         check::label(what, text)?;
     }
     let node_key = key::number64(key::NODE, row.node_id);

@@ -30,10 +30,7 @@ pub(super) fn change_entries(change: &mut Change<'_>, command: ChangeEntries) ->
         }
         edit.finish();
         super::staged_tables::end(change, warehouse_id, &entries)?;
-        Ok(OutcomeKind::Entries(EntriesChanged {
-            entries,
-            repeated_request: false,
-        }))
+        Ok(OutcomeKind::Entries(EntriesChanged { entries, repeated_request: false }))
     })
 }
 
@@ -44,10 +41,9 @@ fn check_numbers(changes: &[EntryChange]) -> Result<(), Stop> {
     let is_removal =
         |requested: &&EntryChange| matches!(requested.change, Some(Requested::Remove(_)));
     let n_removals = changes.iter().filter(is_removal).count();
-    for (what, n, n_max) in [
-        ("changed", changes.len(), ENTRY_CHANGES_MAX),
-        ("removed", n_removals, ENTRY_REMOVALS_MAX),
-    ] {
+    for (what, n, n_max) in
+        [("changed", changes.len(), ENTRY_CHANGES_MAX), ("removed", n_removals, ENTRY_REMOVALS_MAX)]
+    {
         if n > n_max {
             let detail = format!("{n} tables and views to be {what} at once; the limit is {n_max}");
             return Err(refuse(Reason::LimitReached, detail));
@@ -62,10 +58,7 @@ fn check_numbers(changes: &[EntryChange]) -> Result<(), Stop> {
 fn check_names(changes: &[EntryChange]) -> Result<(), Stop> {
     let mut named: BTreeSet<(&[String], &str)> = BTreeSet::new();
     for requested in changes {
-        if matches!(
-            requested.change,
-            Some(Requested::Locations(_) | Requested::Release(_))
-        ) {
+        if matches!(requested.change, Some(Requested::Locations(_) | Requested::Release(_))) {
             continue;
         }
         let here = (requested.levels.as_slice(), requested.name.as_str());

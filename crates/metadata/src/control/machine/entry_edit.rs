@@ -36,13 +36,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         warehouse: WarehouseRow,
         revision: u64,
     ) -> Self {
-        Self {
-            change,
-            warehouse_id,
-            n_entries_before: warehouse.n_entries,
-            warehouse,
-            revision,
-        }
+        Self { change, warehouse_id, n_entries_before: warehouse.n_entries, warehouse, revision }
     }
 
     /// Makes one change and returns the row as it is then, or as it was before it was removed.
@@ -101,8 +95,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
             return Err(refuse(Reason::EntryExists, detail));
         }
         entry_locations::take(self.change, self.warehouse_id, uuid, &facts.location)?;
-        self.change
-            .grow(|c| &mut c.n_entries, ENTRIES_MAX, "tables and views")?;
+        self.change.grow(|c| &mut c.n_entries, ENTRIES_MAX, "tables and views")?;
         self.warehouse.n_entries += 1;
         let mut row = EntryRow {
             uuid: Bytes::copy_from_slice(uuid.as_bytes()),
@@ -133,11 +126,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
             remember_name(&mut was);
         }
         let created_ms = was.created_ms;
-        let named = EntryRow {
-            levels: named.levels,
-            name: named.name,
-            ..was
-        };
+        let named = EntryRow { levels: named.levels, name: named.name, ..was };
         let mut row = self.create(named, create)?;
         row.created_ms = created_ms;
         entry_locations::take_further(self.change, self.warehouse_id, uuid, &row)?;
@@ -201,13 +190,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         if row.kind() == EntryKind::EntryTable {
             let warehouse = (self.warehouse_id, self.warehouse.name.as_str());
             let purge_key = remove.undrop.as_ref().map(|terms| terms.purge_key.clone());
-            delta_versions::end(
-                self.change,
-                warehouse,
-                uuid,
-                &row,
-                purge_key.unwrap_or_default(),
-            )?;
+            delta_versions::end(self.change, warehouse, uuid, &row, purge_key.unwrap_or_default())?;
             if let Some(terms) = &remove.undrop {
                 retained_tables::retain(self.change, self.warehouse_id, &row, terms)?;
             }
@@ -226,9 +209,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         };
         let row_key = key::entry(self.warehouse_id, &named.levels, kind, &named.name);
         let name = full_name(&named.levels, &named.name);
-        let row: EntryRow = self
-            .change
-            .get(what, &row_key, Reason::NoSuchEntry, &name)?;
+        let row: EntryRow = self.change.get(what, &row_key, Reason::NoSuchEntry, &name)?;
         let current = row.facts.as_ref().map_or("", |f| &f.metadata_location);
         let is_meant = uuid.is_empty() || uuid == row.uuid;
         let is_newest = pointer.is_empty() || pointer == current || Mutant::UnjudgedPointer.is_on();
@@ -270,8 +251,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         row.updated_ms = self.change.now_ms();
         row.revision = self.revision;
         let row_key = key::entry(self.warehouse_id, &row.levels, row.kind(), &row.name);
-        self.change
-            .put_raw(&self.uuid_key(uuid), key::place_of_entry(&row_key));
+        self.change.put_raw(&self.uuid_key(uuid), key::place_of_entry(&row_key));
         self.change.put(&row_key, &row);
         Ok(row)
     }
@@ -302,9 +282,7 @@ fn checked_facts(facts: Option<EntryFacts>) -> Result<EntryFacts, Stop> {
     check_place("the location of the metadata", &facts.metadata_location)?;
     check_place("the location", &facts.location)?;
     if u64::try_from(facts.data_ms).is_ok_and(|ms| ms > DELTA_TIMESTAMP_MS_MAX) {
-        return Err(check::invalid(
-            "the timestamp of the data is after the year 9999",
-        ));
+        return Err(check::invalid("the timestamp of the data is after the year 9999"));
     }
     Ok(facts)
 }

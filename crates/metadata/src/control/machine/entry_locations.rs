@@ -96,8 +96,7 @@ pub(super) fn edit(
     }
     release(change, warehouse, uuid, row);
     let held_metadata = holds_metadata(row);
-    row.locations
-        .retain(|l| !requested.remove.contains(&l.location));
+    row.locations.retain(|l| !requested.remove.contains(&l.location));
     if held_metadata && !holds_metadata(row) {
         let detail = "the location holds the table's current metadata file: unset the table property \
                       write.metadata.path first";
@@ -106,9 +105,7 @@ pub(super) fn edit(
     for added in requested.add {
         check_place("the location", &added.location)?;
         if !matches!(added.kind(), LocationAddedFolder | LocationAddedFile) {
-            return Err(check::invalid(
-                "an added location must be a folder or a file",
-            ));
+            return Err(check::invalid("an added location must be a folder or a file"));
         }
         let is_listed = row.locations.iter().any(|l| l.location == added.location);
         if !is_listed && added.location != current(row) {
@@ -150,11 +147,7 @@ fn holds_metadata(row: &EntryRow) -> bool {
 fn owned(row: &EntryRow) -> Vec<&str> {
     let previous = row.locations.iter().filter(|l| is_previous(l));
     let previous = previous.map(|l| l.location.as_str());
-    outermost(
-        &std::iter::once(current(row))
-            .chain(previous)
-            .collect::<Vec<_>>(),
-    )
+    outermost(&std::iter::once(current(row)).chain(previous).collect::<Vec<_>>())
 }
 
 fn current(row: &EntryRow) -> &str {

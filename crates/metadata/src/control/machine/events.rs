@@ -46,10 +46,7 @@ pub(super) fn of(before: &dyn Rows, changes: &Changes) -> Result<Vec<ControlEven
         }
     }
     for ((warehouse, _), pair) in entries {
-        events.extend(entry(
-            rows.named::<WarehouseRow>(key::WAREHOUSE, warehouse)?.name,
-            pair,
-        ));
+        events.extend(entry(rows.named::<WarehouseRow>(key::WAREHOUSE, warehouse)?.name, pair));
     }
     Ok(events)
 }
@@ -58,16 +55,12 @@ fn event<const N: usize>(name: &str, fields: [(&str, String); N]) -> ControlEven
     let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
     ControlEvent {
         name: name.to_owned(),
-        fields: fields
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect(),
+        fields: fields.map(|(name, value)| (name.to_owned(), value)).collect(),
     }
 }
 
 fn uuid(bytes: &[u8]) -> String {
-    Uuid::from_slice(bytes)
-        .map(|id| id.to_string())
-        .unwrap_or_default()
+    Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
 }
 
 fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
@@ -80,11 +73,7 @@ fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
         }
         _ => return None,
     };
-    let noun = if row.kind() == EntryKind::EntryView {
-        "View"
-    } else {
-        "Table"
-    };
+    let noun = if row.kind() == EntryKind::EntryView { "View" } else { "Table" };
     let facts = row.facts.unwrap_or_default();
     Some(event(
         &format!("{noun}:{what}"),
@@ -96,13 +85,7 @@ fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
             ("uuid", uuid(&row.uuid)),
             ("location", facts.location),
             ("metadataLocation", facts.metadata_location),
-            (
-                "snapshotId",
-                facts
-                    .current_snapshot_id
-                    .map(|id| id.to_string())
-                    .unwrap_or_default(),
-            ),
+            ("snapshotId", facts.current_snapshot_id.map(|id| id.to_string()).unwrap_or_default()),
             ("version", row.delta_version.to_string()),
         ],
     ))
@@ -110,13 +93,9 @@ fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
 
 impl Difference<'_> {
     fn pair<M: Message + Default>(&self, row_key: &[u8]) -> Result<Pair<M>, ReadError> {
-        let at = self
-            .changes
-            .binary_search_by(|(key, _)| key[..].cmp(row_key));
+        let at = self.changes.binary_search_by(|(key, _)| key[..].cmp(row_key));
         let new = at.ok().and_then(|at| self.changes[at].1.clone());
-        let new = new
-            .map(|value| decode("changed row", row_key, value))
-            .transpose()?;
+        let new = new.map(|value| decode("changed row", row_key, value)).transpose()?;
         Ok((lookup(self.before, "changed row", row_key)?, new))
     }
 
@@ -164,15 +143,8 @@ impl Difference<'_> {
             name,
             [
                 ("tokenId", uuid(&row.token_id)),
-                (
-                    "share",
-                    self.named::<ShareRow>(key::SHARE, &row.share_id)?.name,
-                ),
-                (
-                    "recipient",
-                    self.named::<RecipientRow>(key::RECIPIENT, &row.recipient_id)?
-                        .name,
-                ),
+                ("share", self.named::<ShareRow>(key::SHARE, &row.share_id)?.name),
+                ("recipient", self.named::<RecipientRow>(key::RECIPIENT, &row.recipient_id)?.name),
             ],
         )))
     }

@@ -8,9 +8,7 @@ use lakeport_proto::control::{DeleteGroup, GroupRow, PutGroup, Reason};
 
 /// Makes a group, or replaces what is known of one. Its members are named by the users.
 pub(super) fn put_group(change: &mut Change<'_>, command: PutGroup) -> Applied {
-    let mut row = command
-        .group
-        .ok_or_else(|| check::invalid("the group is missing"))?;
+    let mut row = command.group.ok_or_else(|| check::invalid("the group is missing"))?;
     check::named("group", &row.name, check_identity_name(&row.name))?;
     check::description(&row.description)?;
     check_attached(change, &row.policies)?;
@@ -25,13 +23,7 @@ pub(super) fn put_group(change: &mut Change<'_>, command: PutGroup) -> Applied {
     row.updated_ms = change.now_ms();
     row.revision = change.revise(Area::Iam);
     let before = there.map(|r| r.policies).unwrap_or_default();
-    put_holdings(
-        change,
-        Holding::PolicyOfGroup,
-        &row.name,
-        &before,
-        &row.policies,
-    );
+    put_holdings(change, Holding::PolicyOfGroup, &row.name, &before, &row.policies);
     change.put(&row_key, &row);
     Ok(done(row.revision))
 }

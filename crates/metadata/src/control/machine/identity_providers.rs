@@ -16,9 +16,8 @@ const WHAT: &str = "identity provider";
 /// Makes an identity provider, or replaces what is known of one. What its URLs lead to is checked by the
 /// proposer.
 pub(super) fn put_provider(change: &mut Change<'_>, command: PutIdentityProvider) -> Applied {
-    let mut row = command
-        .provider
-        .ok_or_else(|| check::invalid("the identity provider is missing"))?;
+    let mut row =
+        command.provider.ok_or_else(|| check::invalid("the identity provider is missing"))?;
     check_row(&row)?;
     check_attached(change, &row.role_policies)?;
     let row_key = key::name(key::IDENTITY_PROVIDER, &row.name);
@@ -63,9 +62,7 @@ fn check_row(row: &IdentityProviderRow) -> Result<(), Stop> {
     check::present("the issuer", &row.issuer)?;
     check::distinct("audiences", &row.audiences, AUDIENCES_MAX)?;
     if row.audiences.is_empty() {
-        return Err(check::invalid(
-            "an identity provider needs at least one audience",
-        ));
+        return Err(check::invalid("an identity provider needs at least one audience"));
     }
     for audience in &row.audiences {
         check::present("an audience", audience)?;
@@ -116,11 +113,5 @@ fn check_guards(row: &IdentityProviderRow) -> Result<(), Stop> {
 }
 
 fn hold(change: &mut Change<'_>, name: &str, before: &[String], after: &[String]) {
-    put_holdings(
-        change,
-        Holding::PolicyOfIdentityProvider,
-        name,
-        before,
-        after,
-    );
+    put_holdings(change, Holding::PolicyOfIdentityProvider, name, before, after);
 }

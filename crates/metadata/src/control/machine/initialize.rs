@@ -12,10 +12,7 @@ use lakeport_types::Geometry;
 /// Bootstraps the cluster: the first command there is, and the only one before it is bootstrapped.
 pub(super) fn initialize(change: &mut Change<'_>, command: Initialize) -> Applied {
     if change.is_bootstrapped()? {
-        return Err(refuse(
-            Reason::AlreadyBootstrapped,
-            "the cluster is already bootstrapped",
-        ));
+        return Err(refuse(Reason::AlreadyBootstrapped, "the cluster is already bootstrapped"));
     }
     let cluster_id = check::id("cluster", &command.cluster_id)?;
     if command.feature_level == 0 {
@@ -62,9 +59,7 @@ pub(super) fn initialize(change: &mut Change<'_>, command: Initialize) -> Applie
 
 fn put_nodes(change: &mut Change<'_>, command: &Initialize, revision: u64) -> Result<(), Stop> {
     if command.nodes.is_empty() || command.nodes.len() > NODES_MAX {
-        return Err(check::invalid(format!(
-            "a cluster must have 1 to {NODES_MAX} nodes"
-        )));
+        return Err(check::invalid(format!("a cluster must have 1 to {NODES_MAX} nodes")));
     }
     for node in &command.nodes {
         let mut row = node.clone();
@@ -81,9 +76,7 @@ fn put_nodes(change: &mut Change<'_>, command: &Initialize, revision: u64) -> Re
             return Err(check::invalid("node ids must be distinct and not 0"));
         }
         if row.feature_level < command.feature_level {
-            return Err(check::invalid(
-                "a node is below the cluster's feature level",
-            ));
+            return Err(check::invalid("a node is below the cluster's feature level"));
         }
         change.put(&key, &row);
     }
@@ -106,9 +99,7 @@ fn put_pools_and_drives(
         change.put(&key, &row);
     }
     if command.drives.len() > DRIVES_MAX {
-        return Err(check::invalid(format!(
-            "a cluster is limited to {DRIVES_MAX} drives"
-        )));
+        return Err(check::invalid(format!("a cluster is limited to {DRIVES_MAX} drives")));
     }
     for drive in &command.drives {
         super::zones::ensure_pool(change, drive)?;
@@ -135,9 +126,7 @@ pub(super) fn put_placement_group(
     let geometry = geometry.and_then(|(k, m)| Geometry::new(k, m));
     let width = geometry.map_or(0, |g| usize::from(g.width()));
     if width == 0 || row.positions.len() != width {
-        return Err(check::invalid(
-            "a placement group must have k + m positions, 1 to 16",
-        ));
+        return Err(check::invalid("a placement group must have k + m positions, 1 to 16"));
     }
     row.epoch = 1;
     row.revision = revision;
@@ -167,9 +156,7 @@ pub(super) fn put_index_group(
     }
     for voter in voters {
         if !change.exists(&key::number64(key::NODE, voter))? {
-            return Err(check::invalid(
-                "a voter of an index group is not a node of the cluster",
-            ));
+            return Err(check::invalid("a voter of an index group is not a node of the cluster"));
         }
     }
     row.n_buckets = 0;

@@ -59,9 +59,8 @@ pub(super) fn open_layout(change: &mut Change<'_>, command: &OpenLayout) -> Appl
     let generation = command.layout_generation;
     let groups = change.all::<PlacementGroupRow>("placement group", key::PLACEMENT_GROUP)?;
     let opened = groups.iter().filter(|g| g.layout_generation == generation);
-    let opened: BTreeSet<(u32, String)> = opened
-        .map(|g| (g.pool_id, g.storage_class.clone()))
-        .collect();
+    let opened: BTreeSet<(u32, String)> =
+        opened.map(|g| (g.pool_id, g.storage_class.clone())).collect();
     if opened.is_empty() {
         let detail = format!("no placement group has layout {generation}");
         return Err(refuse(Reason::NoSuchPlacementGroup, detail));

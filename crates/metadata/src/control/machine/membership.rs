@@ -12,9 +12,7 @@ use lakeport_proto::control::{
 
 /// Takes a node with empty drives into the cluster. It is down until it answers.
 pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
-    let row = command
-        .node
-        .ok_or_else(|| check::invalid("the node is missing"))?;
+    let row = command.node.ok_or_else(|| check::invalid("the node is missing"))?;
     check::present("the cluster address", &row.cluster_address)?;
     check::present("the API address", &row.api_address)?;
     if command.drives.is_empty() || command.drives.len() > DRIVES_PER_NODE_MAX {
@@ -99,10 +97,8 @@ fn clear_address(change: &mut Change<'_>, nodes: &[NodeRow], new: &NodeRow) -> R
     };
     for node in nodes.iter().filter(is_there) {
         if node.incarnation != 0 {
-            let detail = format!(
-                "node {} already has the address {}",
-                node.node_id, node.cluster_address
-            );
+            let detail =
+                format!("node {} already has the address {}", node.node_id, node.cluster_address);
             return Err(refuse(Reason::AlreadyExists, detail));
         }
         check_unused(change, node.node_id)?;

@@ -72,10 +72,7 @@ pub struct ControlMachine;
 impl ControlMachine {
     /// Encodes a command in the version that every node of the cluster understands.
     pub fn encode(command: Kind) -> Vec<u8> {
-        let command = Command {
-            version: COMMAND_VERSION,
-            kind: Some(command),
-        };
+        let command = Command { version: COMMAND_VERSION, kind: Some(command) };
         command.encode_to_vec()
     }
 
@@ -100,10 +97,7 @@ impl StateMachine for ControlMachine {
         let command_bytes = command.len();
         let command = Command::read(Bytes::copy_from_slice(command))
             .map_err(|_| ApplyError::corrupt_message("control command"))?;
-        let unknown = ApplyError::UnknownCommand {
-            machine: MACHINE,
-            version: command.version,
-        };
+        let unknown = ApplyError::UnknownCommand { machine: MACHINE, version: command.version };
         let kind = match (command.version, command.kind) {
             (COMMAND_VERSION, Some(kind)) => kind,
             _ => return Err(unknown),
@@ -149,10 +143,7 @@ fn run(
     }
     let mut change = Change::begin(rows, ctx.stamp)?;
     if !matches!(kind, Kind::Initialize(_)) && !change.is_bootstrapped()? {
-        return Err(refuse(
-            Reason::NotBootstrapped,
-            "the cluster is not bootstrapped yet",
-        ));
+        return Err(refuse(Reason::NotBootstrapped, "the cluster is not bootstrapped yet"));
     }
     let level = level_of(&kind);
     if level > 1 && nodes::feature_level(&change)? < level {
@@ -164,10 +155,7 @@ fn run(
         return Ok((change::done(change.counters.revision), Changes::new()));
     }
     // These change replicated rows, but only in what is the site's own.
-    let is_local = matches!(
-        kind,
-        Kind::Site(_) | Kind::ResealSecrets(_) | Kind::SetRootKey(_)
-    );
+    let is_local = matches!(kind, Kind::Site(_) | Kind::ResealSecrets(_) | Kind::SetRootKey(_));
     let outcome = dispatch(&mut change, kind)?;
     let counters = change.finish_counters();
     let mut changes = change.into_changes();
@@ -179,13 +167,7 @@ fn run(
         if is_replicated {
             change_log::record(rows, &mut counters, &mut changes)?;
         }
-        changes.insert(
-            0,
-            (
-                key::single(key::COUNTERS),
-                Some(counters.encode_to_vec().into()),
-            ),
-        );
+        changes.insert(0, (key::single(key::COUNTERS), Some(counters.encode_to_vec().into())));
     }
     Ok((outcome, changes))
 }

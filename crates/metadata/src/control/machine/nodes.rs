@@ -68,10 +68,7 @@ pub(super) fn set_node_state(change: &mut Change<'_>, command: &SetNodeState) ->
         return Ok(done(row.revision));
     }
     if from == NodeState::NodeRemoved {
-        return Err(refuse(
-            Reason::WrongState,
-            "a removed node can't be restored",
-        ));
+        return Err(refuse(Reason::WrongState, "a removed node can't be restored"));
     }
     if to == NodeState::NodeRemoved {
         check_unused(change, row.node_id)?;
@@ -96,10 +93,8 @@ pub(super) fn check_unused(change: &Change<'_>, node_id: u64) -> Result<(), Stop
             drives.contains(&p.drive_id) || drives.contains(&p.previous_drive_id)
         };
         if group.positions.iter().any(holds) {
-            let detail = format!(
-                "placement group {} has a position on the node",
-                group.placement_group
-            );
+            let detail =
+                format!("placement group {} has a position on the node", group.placement_group);
             return Err(refuse(Reason::InUse, detail));
         }
     }
@@ -123,10 +118,8 @@ pub(super) fn raise_feature_level(change: &mut Change<'_>, command: &RaiseFeatur
     for node in change.all::<NodeRow>("node", key::NODE)? {
         let counts = node.state() != NodeState::NodeRemoved && !node.lost;
         if counts && node.feature_level < command.feature_level {
-            let detail = format!(
-                "node {} supports only feature level {}",
-                node.node_id, node.feature_level
-            );
+            let detail =
+                format!("node {} supports only feature level {}", node.node_id, node.feature_level);
             return Err(refuse(Reason::WrongState, detail));
         }
     }

@@ -74,9 +74,7 @@ fn keep(
     let row = OnceRow {
         digest: once.digest.clone(),
         done_ms: change.now_ms(),
-        answer: Some(Outcome {
-            kind: Some(answer.clone()),
-        }),
+        answer: Some(Outcome { kind: Some(answer.clone()) }),
     };
     let value = row.encode_to_vec();
     change.counters.once_bytes += bytes(row_key, &value);
@@ -110,15 +108,9 @@ fn forget_old(change: &mut Change<'_>) -> Result<(), Stop> {
 }
 
 fn forget(change: &mut Change<'_>, done_ms: u64, row_key: &[u8]) -> Result<(), Stop> {
-    let value = change
-        .rows()
-        .get(row_key)
-        .map_err(crate::control::ReadError::from)?;
+    let value = change.rows().get(row_key).map_err(crate::control::ReadError::from)?;
     let value = value.ok_or_else(|| corrupt(WHAT, row_key))?;
-    let counted = change
-        .counters
-        .once_bytes
-        .checked_sub(bytes(row_key, &value));
+    let counted = change.counters.once_bytes.checked_sub(bytes(row_key, &value));
     change.counters.once_bytes = counted.ok_or_else(|| corrupt("count of answers", row_key))?;
     change.delete(&key::once_done(done_ms, row_key));
     change.delete(row_key);

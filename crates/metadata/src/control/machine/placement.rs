@@ -29,10 +29,7 @@ fn put_moved(change: &mut Change<'_>, mut group: PlacementGroupRow, spread: Spre
     group.epoch += 1;
     group.revision = change.revise(Area::Map);
     check_positions(change, &group, spread)?;
-    change.put(
-        &key::number32(key::PLACEMENT_GROUP, group.placement_group),
-        &group,
-    );
+    change.put(&key::number32(key::PLACEMENT_GROUP, group.placement_group), &group);
     Ok(done(group.revision))
 }
 
@@ -43,10 +40,7 @@ pub(super) fn move_position(change: &mut Change<'_>, command: &MovePosition) -> 
     let to = check::id("drive", &command.to_drive_id)?;
     let drive = get_drive(change, to)?;
     if drive.state() != DriveState::DriveOk {
-        return Err(refuse(
-            Reason::WrongState,
-            "shards can only move to a drive in the state ok",
-        ));
+        return Err(refuse(Reason::WrongState, "shards can only move to a drive in the state ok"));
     }
     let at = usize::try_from(command.position).ok();
     let drive_now = at.and_then(|at| group.positions.get(at));
@@ -69,10 +63,7 @@ pub(super) fn move_position(change: &mut Change<'_>, command: &MovePosition) -> 
         return Err(refuse(Reason::WrongState, "the position is still moving"));
     }
     if position.drive_id == to {
-        return Err(refuse(
-            Reason::WrongState,
-            "the position is already on that drive",
-        ));
+        return Err(refuse(Reason::WrongState, "the position is already on that drive"));
     }
     position.previous_drive_id = std::mem::replace(&mut position.drive_id, to);
     if is_gathered {
@@ -151,21 +142,14 @@ pub(super) fn set_placement_group_state(
     command: &SetPlacementGroupState,
 ) -> Applied {
     let mut group = get_group(change, command.placement_group)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(group.revision),
-        "the placement group",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(group.revision), "the placement group")?;
     match command.state() {
         PlacementGroupState::Unspecified => Err(check::invalid("the new state is missing")),
         same if same == group.state() => Ok(done(group.revision)),
         state => {
             group.set_state(state);
             group.revision = change.revise(Area::Map);
-            change.put(
-                &key::number32(key::PLACEMENT_GROUP, group.placement_group),
-                &group,
-            );
+            change.put(&key::number32(key::PLACEMENT_GROUP, group.placement_group), &group);
             Ok(done(group.revision))
         }
     }
@@ -229,9 +213,7 @@ pub(super) fn check_positions(
         }
     }
     if group.most_per_node == 0 {
-        return Err(check::invalid(
-            "a group must allow at least one position per node",
-        ));
+        return Err(check::invalid("a group must allow at least one position per node"));
     }
     let is_free = match spread {
         Spread::OverNodes => false,

@@ -21,11 +21,7 @@ pub(super) fn put_policy(change: &mut Change<'_>, command: PutPolicy) -> Applied
     if command.document.is_empty() {
         return Err(check::invalid("the policy document is missing"));
     }
-    check::at_most(
-        "the policy document",
-        command.document.len(),
-        POLICY_BYTES_MAX,
-    )?;
+    check::at_most("the policy document", command.document.len(), POLICY_BYTES_MAX)?;
     let current = there.as_ref().map(|r| r.revision);
     check_basis(command.based_on.as_ref(), current, "the policy")?;
     if there.is_none() {
@@ -48,11 +44,9 @@ pub(super) fn delete_policy(change: &mut Change<'_>, command: &DeletePolicy) -> 
     let row_key = key::name(key::POLICY, name);
     let row: PolicyRow = change.get("policy", &row_key, Reason::NoSuchPolicy, name)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the policy")?;
-    for holding in [
-        Holding::PolicyOfUser,
-        Holding::PolicyOfGroup,
-        Holding::PolicyOfIdentityProvider,
-    ] {
+    for holding in
+        [Holding::PolicyOfUser, Holding::PolicyOfGroup, Holding::PolicyOfIdentityProvider]
+    {
         if change.count(&key::holders(holding, name), 1)? > 0 {
             let detail = format!("policy {name} is attached to a user, group or identity provider");
             return Err(refuse(Reason::InUse, detail));
@@ -78,10 +72,7 @@ pub(super) fn check_attached(change: &Change<'_>, policies: &[String]) -> Result
     check::distinct("policies", policies, ATTACHED_POLICIES_MAX)?;
     for name in policies {
         if !is_built_in(change, name)? && !change.exists(&key::name(key::POLICY, name))? {
-            return Err(refuse(
-                Reason::NoSuchPolicy,
-                format!("policy {name} does not exist"),
-            ));
+            return Err(refuse(Reason::NoSuchPolicy, format!("policy {name} does not exist")));
         }
     }
     Ok(())

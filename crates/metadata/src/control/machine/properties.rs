@@ -33,8 +33,6 @@ pub(super) fn edited(
     }
     let bytes = all.iter().map(|(name, value)| name.len() + value.len());
     check::at_most("the properties", bytes.sum(), PROPERTIES_BYTES_MAX)?;
-    let rows = all
-        .into_iter()
-        .map(|(name, value)| Property { name, value });
+    let rows = all.into_iter().map(|(name, value)| Property { name, value });
     Ok(rows.collect())
 }

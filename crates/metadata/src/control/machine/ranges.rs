@@ -34,10 +34,7 @@ pub(super) fn change(change: &mut Change<'_>, command: ChangeRanges) -> Applied 
         Some(Step::Finish(id)) => match map.moving.take() {
             Some(moving) if moving.id == id && moving.phase != MovePhase::Copying => {}
             _ => {
-                return Err(refuse(
-                    Reason::WrongState,
-                    format!("move {id} can't be finished"),
-                ));
+                return Err(refuse(Reason::WrongState, format!("move {id} can't be finished")));
             }
         },
         None => return Err(check::invalid("the change is missing")),
@@ -52,11 +49,7 @@ pub(super) fn change(change: &mut Change<'_>, command: ChangeRanges) -> Applied 
 pub(super) fn map_of(change: &Change<'_>, bucket: &BucketRow) -> Result<RangeMap, Stop> {
     if bucket.range_epoch == 0 {
         let home = IndexGroupId(bucket.index_group);
-        return Ok(RangeMap::single(
-            &bucket.name,
-            BucketId(bucket.bucket_id),
-            home,
-        ));
+        return Ok(RangeMap::single(&bucket.name, BucketId(bucket.bucket_id), home));
     }
     let row_key = key::name(key::BUCKET_RANGES, &bucket.name);
     let row: Option<BucketRangesRow> = change.lookup(WHAT, &row_key)?;
@@ -92,9 +85,7 @@ fn begin(
         }
         // A log is validated by one listing in one group.
         if log_folder(bound).is_some() {
-            return Err(check::invalid(
-                "a range can't start or end inside a _delta_log/ folder",
-            ));
+            return Err(check::invalid("a range can't start or end inside a _delta_log/ folder"));
         }
     }
     if !end.is_empty() && end <= start {
@@ -102,10 +93,8 @@ fn begin(
     }
     let range = map.range_of(&start);
     if !range.end.is_empty() && (end.is_empty() || end > range.end) {
-        let detail = format!(
-            "the keys are in several ranges; move those before '{}' first",
-            range.end
-        );
+        let detail =
+            format!("the keys are in several ranges; move those before '{}' first", range.end);
         return Err(refuse(Reason::InvalidCommand, detail));
     }
     if range.group == target {
@@ -116,10 +105,7 @@ fn begin(
     let group: IndexGroupRow =
         change.get("index group", &group_key, Reason::NoSuchIndexGroup, target)?;
     if group.state() != IndexGroupState::IndexGroupOpen {
-        return Err(refuse(
-            Reason::WrongState,
-            format!("index group {target} is not open"),
-        ));
+        return Err(refuse(Reason::WrongState, format!("index group {target} is not open")));
     }
     let mut after = map.clone();
     after.assign(&start, &end, target);
@@ -144,10 +130,7 @@ fn begin(
 
 fn decide(map: &mut RangeMap, id: u64, phase: MovePhase) -> Result<(), Stop> {
     let Some(mut moving) = map.moving.take().filter(|moving| moving.id == id) else {
-        return Err(refuse(
-            Reason::WrongState,
-            format!("move {id} is not in progress"),
-        ));
+        return Err(refuse(Reason::WrongState, format!("move {id} is not in progress")));
     };
     match (moving.phase, phase) {
         (MovePhase::Switched, MovePhase::Aborted) => {

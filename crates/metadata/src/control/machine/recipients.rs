@@ -77,23 +77,11 @@ pub(super) fn put_recipient(change: &mut Change<'_>, command: PutRecipient) -> A
     change.put(&row_key, &row);
     for share_id in command.revoke {
         let recipient_id = command.recipient_id.clone();
-        revoke_share(
-            change,
-            &RevokeShare {
-                recipient_id,
-                share_id,
-            },
-        )?;
+        revoke_share(change, &RevokeShare { recipient_id, share_id })?;
     }
     for share_id in command.grant {
         let recipient_id = command.recipient_id.clone();
-        grant_share(
-            change,
-            &GrantShare {
-                recipient_id,
-                share_id,
-            },
-        )?;
+        grant_share(change, &GrantShare { recipient_id, share_id })?;
     }
     Ok(done(row.revision))
 }
@@ -112,11 +100,7 @@ fn check_settings(settings: &RecipientSettings) -> Result<(), Stop> {
 pub(super) fn remove_recipient(change: &mut Change<'_>, command: &RemoveRecipient) -> Applied {
     let id = check::id("recipient", &command.recipient_id)?;
     let row = get_recipient(change, id)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the recipient",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the recipient")?;
     let revision = change.revise(Area::Sharing);
     delete_grants_of(change, id)?;
     delete_recipient(change, id, &row)?;
@@ -199,10 +183,7 @@ pub(super) fn put_grant(
     }
     recipient.n_grants += 1;
     share.n_grants += 1;
-    let grant = GrantRow {
-        granted_ms: change.now_ms(),
-        revision: change.revise(Area::Sharing),
-    };
+    let grant = GrantRow { granted_ms: change.now_ms(), revision: change.revise(Area::Sharing) };
     change.put(&key::uuid(key::RECIPIENT, recipient_id), recipient);
     change.put(&key::uuid(key::SHARE, share_id), share);
     change.put(&key::uuid_pair(key::GRANT, recipient_id, share_id), &grant);
@@ -230,13 +211,7 @@ pub(super) fn delete_recipient(
     row: &RecipientRow,
 ) -> Result<(), Stop> {
     let tokens = key::uuid(key::TOKEN_OF_RECIPIENT, id);
-    for token in scan_uuids(
-        change.rows(),
-        "token of a recipient",
-        &tokens,
-        None,
-        usize::MAX,
-    )? {
+    for token in scan_uuids(change.rows(), "token of a recipient", &tokens, None, usize::MAX)? {
         delete_token(change, token)?;
     }
     if !row.name.is_empty() {

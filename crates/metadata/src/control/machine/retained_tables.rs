@@ -67,10 +67,7 @@ pub(super) fn release(
         return Err(refuse(Reason::PointerMoved, detail));
     }
     take(change, warehouse, uuid)?;
-    Ok(EntryRow {
-        facts: None,
-        ..row.entry.unwrap_or_default()
-    })
+    Ok(EntryRow { facts: None, ..row.entry.unwrap_or_default() })
 }
 
 /// Removes the rows of a table, if it is retained.
@@ -94,12 +91,6 @@ fn row_key(warehouse: Uuid, uuid: Uuid) -> Vec<u8> {
 fn location_keys(warehouse: Uuid, uuid: Uuid, table: &EntryRow) -> Vec<Vec<u8>> {
     let current = table.facts.iter().map(|facts| &facts.location);
     let all = current.chain(table.locations.iter().map(|l| &l.location));
-    all.map(|location| {
-        [
-            &key::retained_at(warehouse, location)[..],
-            &uuid.as_bytes()[..],
-        ]
-        .concat()
-    })
-    .collect()
+    all.map(|location| [&key::retained_at(warehouse, location)[..], &uuid.as_bytes()[..]].concat())
+        .collect()
 }

@@ -29,10 +29,9 @@ pub(super) fn current(
 /// Refuses any sealing key but the current one.
 pub(super) fn check_key(change: &Change<'_>, key_id: &str) -> Result<(), Stop> {
     match lookup(change)? {
-        Some(row) if row.key_id != key_id => Err(refuse(
-            Reason::StaleRevision,
-            "the sealing key was just rotated: try again",
-        )),
+        Some(row) if row.key_id != key_id => {
+            Err(refuse(Reason::StaleRevision, "the sealing key was just rotated: try again"))
+        }
         _ => Ok(()),
     }
 }
@@ -81,24 +80,17 @@ fn check_start(
 }
 
 fn replace(change: &mut Change<'_>, key_id: &str, secret: ResealedSecret) -> Result<(), Stop> {
-    let sealed = Sealed {
-        key_id: key_id.to_owned(),
-        ciphertext: secret.ciphertext,
-    };
+    let sealed = Sealed { key_id: key_id.to_owned(), ciphertext: secret.ciphertext };
     let new = (secret.revision, check::sealed("secret", Some(sealed))?);
     match secret.place {
         Some(Place::AccessKeyId(id)) => {
             change.revise(Area::Iam);
             let key = key::name(key::ACCESS_KEY, &id);
-            replace_in(change, &key, new, |row: &mut AccessKeyRow| {
-                (row.revision, &mut row.secret)
-            })
+            replace_in(change, &key, new, |row: &mut AccessKeyRow| (row.revision, &mut row.secret))
         }
         Some(Place::SigningKey(number)) => {
             let key = key::number64(key::SIGNING_KEY, number);
-            replace_in(change, &key, new, |row: &mut SigningKeyRow| {
-                (row.revision, &mut row.secret)
-            })
+            replace_in(change, &key, new, |row: &mut SigningKeyRow| (row.revision, &mut row.secret))
         }
         Some(Place::Name(name)) => {
             let key = key::name(key::SEALED_SECRET, &name);

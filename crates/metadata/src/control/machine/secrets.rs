@@ -52,19 +52,10 @@ pub(super) fn set_signing_key_state(
     command: &SetSigningKeyState,
 ) -> Applied {
     let row = get_signing_key(change, command.number)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the signing key",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the signing key")?;
     let to = command.state();
-    if !matches!(
-        to,
-        SigningKeyState::SigningKeySigning | SigningKeyState::SigningKeyRetired
-    ) {
-        return Err(check::invalid(
-            "the state of a signing key must be signing or retired",
-        ));
+    if !matches!(to, SigningKeyState::SigningKeySigning | SigningKeyState::SigningKeyRetired) {
+        return Err(check::invalid("the state of a signing key must be signing or retired"));
     }
     if row.state() == to {
         return Ok(done(row.revision));
@@ -96,11 +87,7 @@ fn put_state(
 /// Removes a key that signs no more: every URL it signed is void from now on.
 pub(super) fn remove_signing_key(change: &mut Change<'_>, command: &RemoveSigningKey) -> Applied {
     let row = get_signing_key(change, command.number)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the signing key",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the signing key")?;
     if row.state() == SigningKeyState::SigningKeySigning {
         return Err(refuse(Reason::InUse, "the key is still used for signing"));
     }
@@ -113,11 +100,7 @@ pub(super) fn remove_signing_key(change: &mut Change<'_>, command: &RemoveSignin
 pub(super) fn put_sealed_secret(change: &mut Change<'_>, command: PutSealedSecret) -> Applied {
     let row_key = key::name(key::SEALED_SECRET, &command.name);
     let there: Option<SealedSecretRow> = change.lookup("sealed secret", &row_key)?;
-    check_basis(
-        command.based_on.as_ref(),
-        there.map(|r| r.revision),
-        "the sealed secret",
-    )?;
+    check_basis(command.based_on.as_ref(), there.map(|r| r.revision), "the sealed secret")?;
     if command.secret.is_none()
         && super::nodes::feature_level(change)? >= crate::control::REPLICATION
     {

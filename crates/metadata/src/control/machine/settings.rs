@@ -11,16 +11,10 @@ pub(super) fn set_setting(change: &mut Change<'_>, command: SetSetting) -> Appli
     let row: Option<SettingRow> =
         change.lookup("setting", &key::name(key::SETTING, &command.key))?;
     let current = row.and_then(|r| r.current);
-    check_basis(
-        command.based_on.as_ref(),
-        current.as_ref().map(|c| c.revision),
-        "the setting",
-    )?;
+    check_basis(command.based_on.as_ref(), current.as_ref().map(|c| c.revision), "the setting")?;
     let is_set = !command.unset;
     if !is_set && !command.value.is_empty() {
-        return Err(check::invalid(
-            "a setting can be set or reset to its default, not both",
-        ));
+        return Err(check::invalid("a setting can be set or reset to its default, not both"));
     }
     if let Some(current) = current
         && current.is_set == is_set

@@ -73,17 +73,14 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let mut row = self.schema_for(&new.name)?;
         row.kept_when_empty = true;
         row.description = new.description;
-        self.change
-            .put(&key::schema(self.share_id, &new.name), &row);
+        self.change.put(&key::schema(self.share_id, &new.name), &row);
         Ok(())
     }
 
     /// Removes a schema with its tables and volumes.
     pub(super) fn remove_schema(&mut self, name: &str) -> Result<(), Stop> {
         let schema_key = key::schema(self.share_id, name);
-        let _: SchemaRow = self
-            .change
-            .get("schema", &schema_key, Reason::NoSuchSchema, name)?;
+        let _: SchemaRow = self.change.get("schema", &schema_key, Reason::NoSuchSchema, name)?;
         let prefix = key::tables_of_schema(self.share_id, name);
         for (table_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {
             let row: TableRow = decode("shared table", &table_key, value)?;
@@ -107,8 +104,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         }
         let mut row = self.schema_for(&set.schema)?;
         row.source = set.source;
-        self.change
-            .put(&key::schema(self.share_id, &set.schema), &row);
+        self.change.put(&key::schema(self.share_id, &set.schema), &row);
         self.lost_tables.insert(fold_name(&set.schema));
         Ok(())
     }
@@ -130,15 +126,10 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
                 format!("the share has reached the limit of {VOLUMES_PER_SHARE_MAX} volumes");
             return Err(refuse(Reason::LimitReached, detail));
         }
-        self.change.grow(
-            |c| &mut c.n_shared_tables,
-            SHARED_TABLES_MAX,
-            "shared tables",
-        )?;
+        self.change.grow(|c| &mut c.n_shared_tables, SHARED_TABLES_MAX, "shared tables")?;
         self.share.n_volumes += 1;
         schema.n_volumes += 1;
-        self.change
-            .put(&key::schema(self.share_id, &row.schema), &schema);
+        self.change.put(&key::schema(self.share_id, &row.schema), &schema);
         row.schema = schema.name;
         row.generation = self.revision;
         row.added_ms = self.change.now_ms();
@@ -150,8 +141,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             generation: row.generation,
         };
         self.change.put(&id_key, &place);
-        self.change
-            .put(&key::volume(self.share_id, &row.schema, &row.name), &row);
+        self.change.put(&key::volume(self.share_id, &row.schema, &row.name), &row);
         Ok(())
     }
 
@@ -159,13 +149,11 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let volume_key = key::volume(self.share_id, &name.schema, &name.table);
         let full_name = format!("{}.{} in the share", name.schema, name.table);
         let row: VolumeRow =
-            self.change
-                .get("volume", &volume_key, Reason::NoSuchTable, full_name)?;
+            self.change.get("volume", &volume_key, Reason::NoSuchTable, full_name)?;
         self.delete_volume(&volume_key, &row);
         let mut schema = self.schema_for(&name.schema)?;
         schema.n_volumes -= 1;
-        self.change
-            .put(&key::schema(self.share_id, &name.schema), &schema);
+        self.change.put(&key::schema(self.share_id, &name.schema), &schema);
         self.lost_tables.insert(fold_name(&name.schema));
         Ok(())
     }
@@ -192,15 +180,10 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
                 format!("the share has reached the limit of {TABLES_PER_SHARE_MAX} tables");
             return Err(refuse(Reason::LimitReached, detail));
         }
-        self.change.grow(
-            |c| &mut c.n_shared_tables,
-            SHARED_TABLES_MAX,
-            "shared tables",
-        )?;
+        self.change.grow(|c| &mut c.n_shared_tables, SHARED_TABLES_MAX, "shared tables")?;
         self.share.n_tables += 1;
         schema.n_tables += 1;
-        self.change
-            .put(&key::schema(self.share_id, &new.schema), &schema);
+        self.change.put(&key::schema(self.share_id, &new.schema), &schema);
         let mut buckets = Vec::new();
         for name in bucket_names(Some(&source), new.options.as_ref()) {
             buckets.extend(self.bind(name)?);
@@ -237,8 +220,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let schema_key = key::schema(self.share_id, &name.schema);
         let missing = Reason::NoSuchSchema;
         let mut schema: SchemaRow =
-            self.change
-                .get("schema", &schema_key, missing, &name.schema)?;
+            self.change.get("schema", &schema_key, missing, &name.schema)?;
         schema.n_tables -= 1;
         self.change.put(&schema_key, &schema);
         self.lost_tables.insert(fold_name(&name.schema));
@@ -263,8 +245,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             // Only a bucket that the table did not have yet is bound: no other change may make it follow a later one.
             let old = bucket_names(row.source.as_ref(), row.options.as_ref());
             let new = bucket_names(row.source.as_ref(), Some(options));
-            row.buckets
-                .retain(|bound| new.contains(bound.name.as_str()));
+            row.buckets.retain(|bound| new.contains(bound.name.as_str()));
             for name in new.difference(&old) {
                 row.buckets.extend(self.bind(name)?);
             }
@@ -281,10 +262,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         }
         let bucket_key = key::name(key::BUCKET, name);
         let bucket: Option<BucketRow> = self.change.lookup("bucket", &bucket_key)?;
-        Ok(bucket.map(|bucket| BoundBucket {
-            name: bucket.name,
-            bucket_id: bucket.bucket_id,
-        }))
+        Ok(bucket.map(|bucket| BoundBucket { name: bucket.name, bucket_id: bucket.bucket_id }))
     }
 
     fn check_name_is_free(&self, schema: &str, name: &str) -> Result<(), Stop> {
@@ -300,9 +278,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
 
     /// The schema with this name, made when it is not there.
     fn schema_for(&mut self, name: &str) -> Result<SchemaRow, Stop> {
-        let there = self
-            .change
-            .lookup("schema", &key::schema(self.share_id, name))?;
+        let there = self.change.lookup("schema", &key::schema(self.share_id, name))?;
         if let Some(there) = there {
             return Ok(there);
         }
@@ -313,18 +289,13 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             return Err(refuse(Reason::LimitReached, detail));
         }
         self.share.n_schemas += 1;
-        Ok(SchemaRow {
-            name: name.to_owned(),
-            ..SchemaRow::default()
-        })
+        Ok(SchemaRow { name: name.to_owned(), ..SchemaRow::default() })
     }
 
     fn get_table(&self, schema: &str, table: &str) -> Result<(Vec<u8>, TableRow), Stop> {
         let table_key = key::table(self.share_id, schema, table);
         let name = format!("{schema}.{table} in the share");
-        let row = self
-            .change
-            .get("table", &table_key, Reason::NoSuchTable, name)?;
+        let row = self.change.get("table", &table_key, Reason::NoSuchTable, name)?;
         Ok((table_key, row))
     }
 
@@ -335,15 +306,13 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             name: row.name.clone(),
             generation: row.generation,
         };
-        self.change
-            .put(&key::hash(key::TABLE_ID, &row.table_id), &place);
+        self.change.put(&key::hash(key::TABLE_ID, &row.table_id), &place);
         self.change.put(table_key, row);
     }
 
     fn delete_table(&mut self, table_key: &[u8], row: &TableRow) {
         if let Some(published) = &row.published {
-            self.published
-                .insert(row.table_id.clone(), published.clone());
+            self.published.insert(row.table_id.clone(), published.clone());
         }
         self.change.shrink(|c| &mut c.n_shared_tables);
         self.share.n_tables -= 1;
@@ -354,8 +323,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
     fn delete_volume(&mut self, volume_key: &[u8], row: &VolumeRow) {
         self.change.shrink(|c| &mut c.n_shared_tables);
         self.share.n_volumes -= 1;
-        self.change
-            .delete(&key::hash(key::VOLUME_ID, &row.volume_id));
+        self.change.delete(&key::hash(key::VOLUME_ID, &row.volume_id));
         self.change.delete(volume_key);
     }
 }

@@ -32,10 +32,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
     }
     let name_key = key::folded(key::SHARE_NAME, &name);
     if change.exists(&name_key)? {
-        return Err(refuse(
-            Reason::AlreadyExists,
-            format!("share {name} already exists"),
-        ));
+        return Err(refuse(Reason::AlreadyExists, format!("share {name} already exists")));
     }
     change.grow(|c| &mut c.n_shares, SHARES_MAX, "shares")?;
     let revision = change.revise(Area::Sharing);

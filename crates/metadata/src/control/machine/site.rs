@@ -20,13 +20,8 @@ pub(super) fn read_only() -> Stop {
 }
 
 pub(super) fn apply(change: &mut Change<'_>, command: SiteCommand) -> Applied {
-    let mut site: SiteRow = change
-        .lookup("site", &key::single(key::SITE))?
-        .unwrap_or_default();
-    let revision = match command
-        .kind
-        .ok_or_else(|| check::invalid("an empty site command"))?
-    {
+    let mut site: SiteRow = change.lookup("site", &key::single(key::SITE))?.unwrap_or_default();
+    let revision = match command.kind.ok_or_else(|| check::invalid("an empty site command"))? {
         Kind::Set(c) => set(change, &mut site, c)?,
         Kind::Open(c) => open(change, &mut site, c)?,
         Kind::Rows(c) => replicate(change, &mut site, c)?,
@@ -60,10 +55,7 @@ fn in_session(site: &mut SiteRow, lane: Lane, session: u64) -> Result<&mut LaneS
 fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, Stop> {
     let mut wanted = c.row.unwrap_or_default();
     if wanted.revision != site.revision {
-        return Err(refuse(
-            Reason::StaleRevision,
-            "the store's role has just changed",
-        ));
+        return Err(refuse(Reason::StaleRevision, "the store's role has just changed"));
     }
     if wanted.role() == SiteRole::Standby && wanted.family != site.family {
         check_empty(change)?;
@@ -75,10 +67,8 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
         let gap = (site.epoch + 1) * PROMOTION_GAP;
         let counters = &mut change.counters;
         let floor = counters.last_bucket_id.max(site.bucket_offset);
-        counters.last_bucket_id = buckets
-            .iter()
-            .fold(floor, |id, bucket| id.max(bucket.bucket_id))
-            + gap;
+        counters.last_bucket_id =
+            buckets.iter().fold(floor, |id, bucket| id.max(bucket.bucket_id)) + gap;
         counters.revision += gap;
     }
     wanted.revision = change.revise(Area::Sharing);
@@ -119,16 +109,10 @@ fn check_empty(change: &Change<'_>) -> Result<(), Stop> {
         ("policies", counters.n_policies),
         ("shares", counters.n_shares),
         ("recipients", counters.n_recipients),
-        (
-            "identity providers",
-            change.count(&[key::IDENTITY_PROVIDER], usize::MAX)? as u64,
-        ),
+        ("identity providers", change.count(&[key::IDENTITY_PROVIDER], usize::MAX)? as u64),
     ];
-    let found: Vec<_> = found
-        .iter()
-        .filter(|(_, n)| *n > 0)
-        .map(|(what, n)| format!("{what}: {n}"))
-        .collect();
+    let found: Vec<_> =
+        found.iter().filter(|(_, n)| *n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
     match found.is_empty() {
         true => Ok(()),
         false => Err(refuse(Reason::NotEmpty, found.join(", "))),
@@ -138,10 +122,7 @@ fn check_empty(change: &Change<'_>) -> Result<(), Stop> {
 /// Returns 0 while rows that an earlier session staged are left to discard.
 fn open(change: &mut Change<'_>, site: &mut SiteRow, c: OpenSession) -> Result<u64, Stop> {
     if site.role() != SiteRole::Standby || site.revision != c.site_revision {
-        return Err(refuse(
-            Reason::StaleRevision,
-            "the store's role has just changed",
-        ));
+        return Err(refuse(Reason::StaleRevision, "the store's role has just changed"));
     }
     let session = change.revise_no_area();
     state_of(site, c.lane()).session = session;

@@ -40,10 +40,7 @@ pub(super) fn stage(change: &mut Change<'_>, command: &StageTable) -> Applied {
     {
         change.delete(oldest);
     }
-    let row = StagedTableRow {
-        staged_ms,
-        replaced_table: command.replaced_table.clone(),
-    };
+    let row = StagedTableRow { staged_ms, replaced_table: command.replaced_table.clone() };
     change.put(&own_key, &row);
     Ok(done(revision))
 }

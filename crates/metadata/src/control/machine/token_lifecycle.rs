@@ -130,10 +130,7 @@ fn replace(
 ) -> Result<(), Stop> {
     let mut row = get_token(change, id)?;
     if row.recipient_id != by.recipient_id {
-        return Err(refuse(
-            Reason::NoSuchToken,
-            "the token is of another recipient",
-        ));
+        return Err(refuse(Reason::NoSuchToken, "the token is of another recipient"));
     }
     let end = change.now_ms().saturating_add(overlap_ms);
     if row.expires_ms == 0 || row.expires_ms > end {
@@ -179,10 +176,7 @@ pub(super) fn activate_token(change: &mut Change<'_>, command: ActivateToken) ->
     let id = check::id("token", &command.token_id)?;
     check_hash(&command.secret_hash)?;
     let mut row = get_token(change, id)?;
-    let is_pending = row
-        .settings
-        .as_ref()
-        .is_some_and(|s| s.link_expires_ms != 0);
+    let is_pending = row.settings.as_ref().is_some_and(|s| s.link_expires_ms != 0);
     if !is_pending && row.secret_hash == command.secret_hash {
         return Ok(OutcomeKind::Token(row));
     }

@@ -71,10 +71,7 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
     change.put(&key::uuid(key::RECIPIENT, recipient_id), &recipient);
     change.put(&key::uuid(key::TOKEN, id), &row);
     change.put_raw(&hash_key, id.as_bytes());
-    change.put_raw(
-        &key::uuid_pair(key::TOKEN_OF_RECIPIENT, recipient_id, id),
-        &[],
-    );
+    change.put_raw(&key::uuid_pair(key::TOKEN_OF_RECIPIENT, recipient_id, id), &[]);
     Ok(OutcomeKind::Token(row))
 }
 

@@ -13,9 +13,7 @@ const RESERVED: [&str; 2] = ["root", "anonymous"];
 
 /// Makes a user, or replaces what is known of one.
 pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
-    let mut row = command
-        .user
-        .ok_or_else(|| check::invalid("the user is missing"))?;
+    let mut row = command.user.ok_or_else(|| check::invalid("the user is missing"))?;
     check_name(&row.name)?;
     check::description(&row.description)?;
     check_attached(change, &row.policies)?;
@@ -69,10 +67,7 @@ fn check_groups(change: &Change<'_>, groups: &[String]) -> Result<(), Stop> {
     check::distinct("groups", groups, GROUPS_PER_USER_MAX)?;
     for name in groups {
         if !change.exists(&key::name(key::GROUP, name))? {
-            return Err(refuse(
-                Reason::NoSuchGroup,
-                format!("group {name} does not exist"),
-            ));
+            return Err(refuse(Reason::NoSuchGroup, format!("group {name} does not exist")));
         }
     }
     Ok(())

@@ -28,9 +28,7 @@ pub(super) fn get_warehouse(change: &Change<'_>, id: &[u8]) -> Result<(Uuid, War
 /// Makes a bucket a warehouse. A retry, known by the id, gets the warehouse as it is.
 pub(super) fn create_warehouse(change: &mut Change<'_>, mut command: CreateWarehouse) -> Applied {
     let request = command.once.take();
-    once(change, NO_WAREHOUSE, request.as_ref(), |change| {
-        create(change, command)
-    })
+    once(change, NO_WAREHOUSE, request.as_ref(), |change| create(change, command))
 }
 
 fn create(change: &mut Change<'_>, command: CreateWarehouse) -> Applied {
@@ -68,11 +66,7 @@ fn create(change: &mut Change<'_>, command: CreateWarehouse) -> Applied {
 /// Sets and unsets properties of a warehouse, and its KMS key.
 pub(super) fn update_warehouse(change: &mut Change<'_>, command: UpdateWarehouse) -> Applied {
     let (id, mut row) = get_warehouse(change, &command.warehouse_id)?;
-    check_basis(
-        command.based_on.as_ref(),
-        Some(row.revision),
-        "the warehouse",
-    )?;
+    check_basis(command.based_on.as_ref(), Some(row.revision), "the warehouse")?;
     let properties = properties::edited(&row.properties, command.set, &command.unset)?;
     let kms_key = command.kms_key.unwrap_or_else(|| row.kms_key.clone());
     if properties == row.properties && kms_key == row.kms_key {
@@ -94,10 +88,7 @@ pub(super) fn remove_warehouse(change: &mut Change<'_>, command: &RemoveWarehous
             return Err(refuse(Reason::NotEmpty, detail));
         }
         if retained_tables::any(change, id)? {
-            let detail = format!(
-                "warehouse {} has dropped tables that can be undropped",
-                row.name
-            );
+            let detail = format!("warehouse {} has dropped tables that can be undropped", row.name);
             return Err(refuse(Reason::NotEmpty, detail));
         }
         let revision = change.revise(Area::Catalog);

@@ -33,10 +33,7 @@ impl Bucket {
     /// Whether clients see it. One that is being deleted is seen until it is gone, since it may
     /// turn out not to be empty.
     pub fn is_visible(&self) -> bool {
-        matches!(
-            self.state,
-            BucketState::BucketReady | BucketState::BucketDeleting
-        )
+        matches!(self.state, BucketState::BucketReady | BucketState::BucketDeleting)
     }
 }
 

@@ -152,10 +152,7 @@ impl From<AccessKey> for AccessKeyRow {
             access_key_id: key.id,
             user: key.user.unwrap_or_default(),
             policy: key.policy.unwrap_or_default(),
-            secret: Some(Sealed {
-                key_id: key.sealed_by,
-                ciphertext: key.sealed_secret,
-            }),
+            secret: Some(Sealed { key_id: key.sealed_by, ciphertext: key.sealed_secret }),
             enabled: key.enabled,
             description: key.description,
             created_ms: key.created.0,

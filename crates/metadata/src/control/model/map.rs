@@ -99,10 +99,7 @@ pub struct Drive {
 impl Drive {
     /// Whether it is off the map for good: another one took its place, or it was emptied and removed.
     pub fn is_gone(&self) -> bool {
-        matches!(
-            self.state,
-            DriveState::DriveReplaced | DriveState::DriveRemoved
-        )
+        matches!(self.state, DriveState::DriveReplaced | DriveState::DriveRemoved)
     }
 
     /// Whether an operator has given up what is on it. What it holds, should it come back, counts for
@@ -208,10 +205,7 @@ impl ClusterMap {
         let Some(drive) = self.drives.get(&drive) else {
             return true;
         };
-        let node_up = self
-            .nodes
-            .get(&drive.node)
-            .is_some_and(|n| n.state == NodeState::NodeUp);
+        let node_up = self.nodes.get(&drive.node).is_some_and(|n| n.state == NodeState::NodeUp);
         !node_up || !matches!(drive.state, DriveState::DriveOk | DriveState::DriveDraining)
     }
 
@@ -224,10 +218,7 @@ impl ClusterMap {
         }
         let is_here = |drive| self.drives.get(&drive).is_some_and(|d| d.node == id);
         let mut positions = self.placement_groups.values().flat_map(|g| &g.positions);
-        let mut index_groups = self
-            .index_groups
-            .values()
-            .chain(self.unbegun_groups.values());
+        let mut index_groups = self.index_groups.values().chain(self.unbegun_groups.values());
         !positions.any(|p| is_here(p.drive) || p.previous.is_some_and(is_here))
             && !index_groups.any(|g| g.voters.contains(&id) || g.former_voters.contains(&id))
     }
@@ -258,8 +249,7 @@ impl ClusterMap {
             !group.open && newest.is_some_and(|newest| group.layout_generation < *newest)
         };
         let over = self.placement_groups.values().filter(is_over);
-        over.map(|group| (group.id, group.geometry.parity))
-            .collect()
+        over.map(|group| (group.id, group.geometry.parity)).collect()
     }
 
     /// d: positions of a group known down in committed state.
@@ -313,10 +303,7 @@ impl TryFrom<NodeRow> for Node {
             leaving_since: (row.leaving_since_ms != 0).then_some(TimestampMs(row.leaving_since_ms)),
             lost: row.lost,
             metadata_copies: copies.transpose()?,
-            zone: row
-                .zone
-                .parse()
-                .map_err(|_| RowShapeError { what: "node" })?,
+            zone: row.zone.parse().map_err(|_| RowShapeError { what: "node" })?,
             revision: row.revision,
         })
     }
@@ -344,10 +331,7 @@ impl TryFrom<DriveRow> for Drive {
 
 impl From<PoolRow> for Pool {
     fn from(row: PoolRow) -> Self {
-        Self {
-            id: PoolId(row.pool_id),
-            name: row.name,
-        }
+        Self { id: PoolId(row.pool_id), name: row.name }
     }
 }
 

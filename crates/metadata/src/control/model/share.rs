@@ -215,9 +215,7 @@ pub struct TablePlace {
 
 impl From<IcebergSource> for UniformSource {
     fn from(source: IcebergSource) -> Self {
-        let uuid = source
-            .uuid
-            .map(|uuid| Bytes::copy_from_slice(uuid.as_bytes()));
+        let uuid = source.uuid.map(|uuid| Bytes::copy_from_slice(uuid.as_bytes()));
         Self {
             warehouse: source.warehouse,
             namespace: source.namespace,
@@ -267,10 +265,9 @@ impl TryFrom<TableRow> for SharedTable {
     fn try_from(row: TableRow) -> Result<Self, RowShapeError> {
         let what = "shared table";
         let source = match row.source {
-            Some(table_row::Source::Delta(d)) => TableSource::Delta {
-                bucket: d.bucket,
-                location: d.location,
-            },
+            Some(table_row::Source::Delta(d)) => {
+                TableSource::Delta { bucket: d.bucket, location: d.location }
+            }
             Some(table_row::Source::Uniform(u)) => TableSource::Uniform(IcebergSource {
                 uuid: uuid_or_none(what, &u.table_uuid)?,
                 warehouse: u.warehouse,

@@ -216,10 +216,7 @@ fn limits(row: Option<row::RateLimits>) -> RateLimits {
 
 fn last_use(row: Option<row::LastUse>) -> Option<LastUse> {
     let row = row?;
-    Some(LastUse {
-        at: TimestampMs(row.at_ms),
-        address: row.address.parse().ok()?,
-    })
+    Some(LastUse { at: TimestampMs(row.at_ms), address: row.address.parse().ok()? })
 }
 
 impl TryFrom<RecipientRow> for Recipient {

@@ -21,11 +21,7 @@ impl ControlView {
     /// The rows can't be read.
     pub fn range_map(&self, bucket: &Bucket) -> Result<RangeMap, ReadError> {
         if bucket.range_epoch == 0 {
-            return Ok(RangeMap::single(
-                &bucket.name,
-                bucket.id,
-                bucket.index_group,
-            ));
+            return Ok(RangeMap::single(&bucket.name, bucket.id, bucket.index_group));
         }
         let row_key = key::name(key::BUCKET_RANGES, &bucket.name);
         let map = self.get::<BucketRangesRow, RangeMap>("bucket ranges", &row_key)?;

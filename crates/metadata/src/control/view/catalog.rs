@@ -24,8 +24,7 @@ impl ControlView {
         match lookup_uuid(self.rows(), "warehouse name", &name_key)? {
             Some(id) => {
                 let row = self.warehouse_by_id(id)?;
-                row.map(Some)
-                    .ok_or_else(|| corrupt("warehouse name", &name_key))
+                row.map(Some).ok_or_else(|| corrupt("warehouse name", &name_key))
             }
             None => Ok(None),
         }
@@ -119,8 +118,7 @@ impl ControlView {
             return Ok(None);
         };
         let row = self.get::<EntryRow, _>("entry", &key::entry_at_place(warehouse, &place))?;
-        row.map(Some)
-            .ok_or_else(|| corrupt("uuid of an entry", &uuid_key))
+        row.map(Some).ok_or_else(|| corrupt("uuid of an entry", &uuid_key))
     }
 
     /// The table behind a shared one, with its warehouse. `None` when it was removed, be there another one of its
@@ -180,8 +178,7 @@ impl ControlView {
         match locations::around(self.rows(), warehouse, path)? {
             Some(uuid) => {
                 let row = self.entry_by_uuid(warehouse, uuid)?;
-                row.map(Some)
-                    .ok_or_else(|| corrupt("location", &key::location(warehouse, path)))
+                row.map(Some).ok_or_else(|| corrupt("location", &key::location(warehouse, path)))
             }
             None => Ok(None),
         }
@@ -236,16 +233,9 @@ impl ControlView {
     /// The rows can't be read.
     pub fn tables_reading(&self, warehouse: Uuid, path: &str) -> Result<Vec<EntryRow>, ReadError> {
         let mut added = locations::added_around(self.rows(), warehouse, path)?;
-        added.extend(locations::added(
-            self.rows(),
-            &key::added_at(warehouse, path),
-        )?);
+        added.extend(locations::added(self.rows(), &key::added_at(warehouse, path))?);
         let mut tables = Vec::new();
-        for uuid in added
-            .iter()
-            .map(|added| added.table)
-            .collect::<BTreeSet<_>>()
-        {
+        for uuid in added.iter().map(|added| added.table).collect::<BTreeSet<_>>() {
             let row = self.entry_by_uuid(warehouse, uuid)?;
             let row = row.ok_or_else(|| corrupt("added location", uuid.as_bytes()))?;
             if self.may_read(warehouse, &row, path)? {

@@ -55,9 +55,7 @@ impl ControlView {
     ) -> Result<Vec<String>, ReadError> {
         let prefix = key::holders(Holding::GroupOfUser, group);
         let found = scan(self.rows(), &prefix, after.map(str::as_bytes), max)?;
-        let names = found
-            .iter()
-            .map(|(k, _)| rest_as_text("member", &prefix, k));
+        let names = found.iter().map(|(k, _)| rest_as_text("member", &prefix, k));
         names.collect()
     }
 

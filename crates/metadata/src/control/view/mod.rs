@@ -71,16 +71,9 @@ impl ControlView {
         cache: &ControlCache,
     ) -> Result<Self, ReadError> {
         let counters = lookup(&*rows, "counters", &key::single(key::COUNTERS))?;
-        let inner = Inner {
-            index,
-            counters: counters.unwrap_or_default(),
-            cache: cache.clone(),
-            rows,
-        };
-        Ok(Self {
-            inner: Arc::new(inner),
-            clock: None,
-        })
+        let inner =
+            Inner { index, counters: counters.unwrap_or_default(), cache: cache.clone(), rows };
+        Ok(Self { inner: Arc::new(inner), clock: None })
     }
 
     /// Makes this a running node's confirmed view: the guard learns the recorded time from it.
@@ -96,9 +89,7 @@ impl ControlView {
     /// # Errors
     /// The rows can't be read.
     pub fn has_level(&self, level: u32) -> Result<bool, ReadError> {
-        Ok(self
-            .cluster()?
-            .is_some_and(|cluster| cluster.feature_level >= level))
+        Ok(self.cluster()?.is_some_and(|cluster| cluster.feature_level >= level))
     }
 
     /// The guard of the cluster time.

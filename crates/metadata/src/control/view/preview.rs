@@ -53,11 +53,7 @@ impl ControlView {
         command: &command::Kind,
         now: TimestampMs,
     ) -> Result<Result<Self, Refused>, ApplyError> {
-        let context = ApplyContext {
-            index: self.index() + 1,
-            term: 0,
-            stamp: now,
-        };
+        let context = ApplyContext { index: self.index() + 1, term: 0, stamp: now };
         let (mut rows, command) = (Overlay::new(self.rows()), command.clone());
         let outcome = ControlMachine.apply(&mut rows, context, &ControlMachine::encode(command))?;
         if let outcome::Kind::Refused(why) = ControlMachine::decode_outcome(&outcome)? {

@@ -69,10 +69,6 @@ impl ControlView {
         warehouse: &str,
         table: Uuid,
     ) -> Result<Option<DroppedTableRow>, ReadError> {
-        lookup(
-            self.rows(),
-            "dropped table",
-            &key::dropped_table(warehouse, table),
-        )
+        lookup(self.rows(), "dropped table", &key::dropped_table(warehouse, table))
     }
 }

@@ -86,10 +86,7 @@ impl ControlView {
     /// # Errors
     /// The rows can't be read.
     pub fn successor(&self, shared: &IcebergSource) -> Result<Option<EntryRow>, ReadError> {
-        let by_name = IcebergSource {
-            uuid: None,
-            ..shared.clone()
-        };
+        let by_name = IcebergSource { uuid: None, ..shared.clone() };
         let Some((_, named)) = self.shared_entry(&by_name)? else {
             return Ok(None);
         };
@@ -130,10 +127,7 @@ impl ControlView {
         opened: &[String],
     ) -> Result<Option<SharedTable>, ReadError> {
         let tables = self.tables(share, None, usize::MAX)?;
-        for table in tables
-            .into_iter()
-            .filter(|t| t.is_filtered() || t.is_held_back())
-        {
+        for table in tables.into_iter().filter(|t| t.is_filtered() || t.is_held_back()) {
             let is_opened = |own: &String| opened.iter().any(|one| folders_overlap(one, own));
             if self.folders_of(&table)?.iter().any(is_opened) && self.lost_bucket(&table)?.is_none()
             {

@@ -17,9 +17,7 @@ impl ControlView {
         match lookup_uuid(self.rows(), "share name", &name_key)? {
             Some(id) => {
                 let share = self.share_by_id(id)?;
-                share
-                    .map(Some)
-                    .ok_or_else(|| corrupt("share name", &name_key))
+                share.map(Some).ok_or_else(|| corrupt("share name", &name_key))
             }
             None => Ok(None),
         }
@@ -152,9 +150,7 @@ impl ControlView {
         match lookup_uuid(self.rows(), "recipient name", &name_key)? {
             Some(id) => {
                 let found = self.recipient(id)?;
-                found
-                    .map(Some)
-                    .ok_or_else(|| corrupt("recipient name", &name_key))
+                found.map(Some).ok_or_else(|| corrupt("recipient name", &name_key))
             }
             None => Ok(None),
         }
@@ -230,9 +226,7 @@ impl ControlView {
         match lookup_uuid(self.rows(), "token hash", &hash_key)? {
             Some(id) => {
                 let token = self.token(id)?;
-                token
-                    .map(Some)
-                    .ok_or_else(|| corrupt("token hash", &key::uuid(key::TOKEN, id)))
+                token.map(Some).ok_or_else(|| corrupt("token hash", &key::uuid(key::TOKEN, id)))
             }
             None => Ok(None),
         }
@@ -244,13 +238,7 @@ impl ControlView {
     /// The rows can't be read.
     pub fn tokens_of_recipient(&self, recipient: Uuid) -> Result<Vec<Token>, ReadError> {
         let prefix = key::uuid(key::TOKEN_OF_RECIPIENT, recipient);
-        let ids = scan_uuids(
-            self.rows(),
-            "token of a recipient",
-            &prefix,
-            None,
-            usize::MAX,
-        )?;
+        let ids = scan_uuids(self.rows(), "token of a recipient", &prefix, None, usize::MAX)?;
         let tokens = ids.into_iter().map(|id| {
             self.token(id)?
                 .ok_or_else(|| corrupt("token of a recipient", &key::uuid(key::TOKEN, id)))

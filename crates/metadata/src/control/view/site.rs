@@ -44,9 +44,7 @@ impl ControlView {
     /// Whether a table or volume was shared, or its rules changed, after the data that this standby has. Its owner may
     /// have deleted rows first.
     pub fn is_ahead_of_data(&self, generation: u64) -> bool {
-        self.counters()
-            .standby
-            .is_some_and(|standby| generation > standby.data_revision)
+        self.counters().standby.is_some_and(|standby| generation > standby.data_revision)
     }
 
     /// Rows of the change log after this number.

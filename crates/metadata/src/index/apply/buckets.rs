@@ -148,21 +148,13 @@ pub(super) fn check_details(settings: &BucketSettings) -> Step<()> {
         return Err(Stop::refused(Reason::LockNeedsVersioning, ""));
     }
     if settings.documents.len() > MAX_DOCUMENTS {
-        return Err(Stop::invalid(format!(
-            "a bucket has at most {MAX_DOCUMENTS} documents"
-        )));
+        return Err(Stop::invalid(format!("a bucket has at most {MAX_DOCUMENTS} documents")));
     }
     let too_large = |body: &bytes::Bytes| body.len() > MAX_DOCUMENT_BYTES;
     if settings.documents.values().any(too_large) {
-        return Err(Stop::invalid(format!(
-            "a document has at most {MAX_DOCUMENT_BYTES} bytes"
-        )));
+        return Err(Stop::invalid(format!("a document has at most {MAX_DOCUMENT_BYTES} bytes")));
     }
-    let tag_bytes: usize = settings
-        .tags
-        .iter()
-        .map(|tag| tag.key.len() + tag.value.len())
-        .sum();
+    let tag_bytes: usize = settings.tags.iter().map(|tag| tag.key.len() + tag.value.len()).sum();
     if tag_bytes > MAX_DOCUMENT_BYTES {
         return Err(Stop::invalid("the tags of a bucket are too large"));
     }
@@ -206,17 +198,11 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
     }
     let head = existing(tx, c.bucket_id)?;
     if !head.sealed {
-        return Err(Stop::refused(
-            Reason::BucketNotEmpty,
-            "seal the bucket first",
-        ));
+        return Err(Stop::refused(Reason::BucketNotEmpty, "seal the bucket first"));
     }
     // Only a closed bucket can have any. Without their rows nobody would ever let go of the parts.
     if any_with_prefix(tx.rows(), &keys::of_bucket(table::UPLOAD, c.bucket_id))? {
-        return Err(Stop::refused(
-            Reason::BucketNotEmpty,
-            "abort its uploads first",
-        ));
+        return Err(Stop::refused(Reason::BucketNotEmpty, "abort its uploads first"));
     }
     forget_usage(tx, c.bucket_id)?;
     tx.delete(keys::of_bucket(table::BUCKET, c.bucket_id));
@@ -235,10 +221,7 @@ pub(super) fn set_settings(tx: &mut Tx<'_, '_>, c: SetBucketSettings) -> Step<Ou
         return Err(no_such_bucket(c.bucket_id));
     }
     if c.based_on_revision != 0 && c.based_on_revision != head.revision {
-        return Err(Stop::refused(
-            Reason::StaleRevision,
-            format!("revision is {}", head.revision),
-        ));
+        return Err(Stop::refused(Reason::StaleRevision, format!("revision is {}", head.revision)));
     }
     // Each site wraps the keys with its own master keys, and counts for itself.
     if !matches!(c.change, Some(Change::Key(_) | Change::StartCounting(_))) {
@@ -300,13 +283,8 @@ fn put_key(keys: &mut Vec<BucketKey>, key: BucketKey) -> Step<()> {
     }
     let is_full = keys.len() >= MAX_BUCKET_KEYS;
     let is_alike = |known: &BucketKey| known.master_key == key.master_key;
-    let is_taken = keys
-        .iter()
-        .any(|known| is_alike(known) && !known.is_forgotten);
-    match keys
-        .iter_mut()
-        .find(|known| is_alike(known) && known.id == key.id)
-    {
+    let is_taken = keys.iter().any(|known| is_alike(known) && !known.is_forgotten);
+    match keys.iter_mut().find(|known| is_alike(known) && known.id == key.id) {
         // A rewrap that began earlier must not bring it back beside its successor.
         Some(known) => {
             known.is_forgotten |= key.is_forgotten;
@@ -325,9 +303,7 @@ fn set_versioning(settings: &mut BucketSettings, wanted: i32) -> Step<()> {
         return Err(Stop::invalid("unknown versioning state"));
     }
     if wanted == unversioned && settings.versioning != unversioned {
-        return Err(Stop::invalid(
-            "a bucket that was versioned can only be suspended",
-        ));
+        return Err(Stop::invalid("a bucket that was versioned can only be suspended"));
     }
     settings.versioning = wanted;
     Ok(())

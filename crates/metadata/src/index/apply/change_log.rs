@@ -57,11 +57,7 @@ impl Cause {
                 None => ChangeKind::Unspecified,
             },
         };
-        Self {
-            kind,
-            principal,
-            is_undelete: false,
-        }
+        Self { kind, principal, is_undelete: false }
     }
 
     /// Whether readers see the command's effect, which they don't for an upload in progress or a rewritten body.
@@ -122,21 +118,11 @@ pub(super) fn record_removal(
         return Removal::Final;
     };
     let (order, is_retained) = (tx.next_order(), log(tx).scope() == LogScope::All);
-    append(
-        tx,
-        order,
-        Change {
-            is_retained,
-            ..change
-        },
-    );
+    append(tx, order, Change { is_retained, ..change });
     if !is_retained {
         return Removal::Final;
     }
-    let removal = ObjectVersion {
-        removed_order: order,
-        ..ObjectVersion::default()
-    };
+    let removal = ObjectVersion { removed_order: order, ..ObjectVersion::default() };
     let value = [&row.raw()[..], &prost::Message::encode_to_vec(&removal)].concat();
     tx.put_raw(keys::retained(bucket.id, key, version.commit_order), value);
     let log = log_mut(tx);
@@ -166,15 +152,9 @@ fn describe(
     version: &ObjectVersion,
 ) -> Option<Change> {
     let (kind, log) = (tx.cause.kind, log(tx));
-    let rules = bucket
-        .notifications
-        .iter()
-        .filter(|rule| rule.matches(kind, key));
+    let rules = bucket.notifications.iter().filter(|rule| rule.matches(kind, key));
     let rules: Vec<_> = rules
-        .map(|rule| MatchedRule {
-            id: rule.id.clone(),
-            target: rule.target.clone(),
-        })
+        .map(|rule| MatchedRule { id: rule.id.clone(), target: rule.target.clone() })
         .collect();
     let is_needed = !rules.is_empty()
         || tx.stamp_ms < log.watched_until_ms
@@ -206,23 +186,12 @@ fn is_in_scope(scope: LogScope, kind: ChangeKind, key: &str) -> bool {
 fn append(tx: &mut Tx<'_, '_>, order: u64, change: Change) {
     log_mut(tx).last += 1;
     let (number, stamp_ms) = (log(tx).last, tx.stamp_ms);
-    tx.put(
-        keys::change(number),
-        &Change {
-            number,
-            order,
-            stamp_ms,
-            ..change
-        },
-    );
+    tx.put(keys::change(number), &Change { number, order, stamp_ms, ..change });
 }
 
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: ChangeLogCommand) -> Step<Outcome> {
     let (mut cursors, now) = (rows::cursors(tx.rows())?, log(tx));
-    match c
-        .kind
-        .ok_or_else(|| Stop::invalid("an empty change log command"))?
-    {
+    match c.kind.ok_or_else(|| Stop::invalid("an empty change log command"))? {
         Kind::Put(mut cursor) => {
             cursors.retain(|known| known.name != cursor.name);
             if cursors.len() >= MAX_CURSORS {
@@ -247,11 +216,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: ChangeLogCommand) -> Step<Outcome> {
 }
 
 fn store(tx: &mut Tx<'_, '_>, cursors: Vec<LogCursor>) {
-    log_mut(tx).scope = cursors
-        .iter()
-        .map(|cursor| cursor.scope)
-        .max()
-        .unwrap_or_default();
+    log_mut(tx).scope = cursors.iter().map(|cursor| cursor.scope).max().unwrap_or_default();
     tx.put([table::CURSORS], &LogCursors { cursors });
 }
 
@@ -268,17 +233,11 @@ pub(super) fn invalidate(tx: &mut Tx<'_, '_>) -> Step<()> {
 /// A dead event target keeps rows, but no versions.
 fn trim(tx: &mut Tx<'_, '_>, cursors: &[LogCursor], through: u64) -> Step<()> {
     let before = log(tx);
-    let replicas = cursors
-        .iter()
-        .filter(|cursor| cursor.scope() == LogScope::All);
+    let replicas = cursors.iter().filter(|cursor| cursor.scope() == LogScope::All);
     let replicated = replicas.fold(before.last, |at, cursor| at.min(cursor.position));
     release_through(tx, replicated)?;
-    let end = through
-        .min(log(tx).released)
-        .min(before.trimmed + TRIM_ROWS);
-    let end = cursors
-        .iter()
-        .fold(end, |at, cursor| at.min(cursor.position));
+    let end = through.min(log(tx).released).min(before.trimmed + TRIM_ROWS);
+    let end = cursors.iter().fold(end, |at, cursor| at.min(cursor.position));
     for number in before.trimmed + 1..=end {
         tx.delete(keys::change(number));
         log_mut(tx).trimmed = number;
@@ -299,17 +258,10 @@ fn release_through(tx: &mut Tx<'_, '_>, through: u64) -> Step<()> {
         if !change.is_retained {
             continue;
         }
-        if let Some(row) = rows::retained(
-            tx.rows(),
-            change.bucket_id,
-            &change.key,
-            change.commit_order,
-        )? {
-            tx.delete(keys::retained(
-                change.bucket_id,
-                &change.key,
-                change.commit_order,
-            ));
+        if let Some(row) =
+            rows::retained(tx.rows(), change.bucket_id, &change.key, change.commit_order)?
+        {
+            tx.delete(keys::retained(change.bucket_id, &change.key, change.commit_order));
             versions::release_body(tx, row.body()?)?;
         }
         let log = log_mut(tx);
@@ -327,13 +279,8 @@ fn read(tx: &Tx<'_, '_>, number: u64) -> Step<Change> {
 /// Keeps the log within its limit. A replica that needed a dropped row loses its cursor, and an event target counts it.
 pub(super) fn drop_overflow(tx: &mut Tx<'_, '_>) -> Step<()> {
     let before = log(tx);
-    let limit = Some(before.limit)
-        .filter(|limit| *limit > 0)
-        .unwrap_or(CHANGE_LOG_ROWS);
-    let end = before
-        .last
-        .saturating_sub(limit)
-        .min(before.trimmed + OVERFLOW_PER_COMMAND);
+    let limit = Some(before.limit).filter(|limit| *limit > 0).unwrap_or(CHANGE_LOG_ROWS);
+    let end = before.last.saturating_sub(limit).min(before.trimmed + OVERFLOW_PER_COMMAND);
     if end <= before.trimmed {
         return Ok(());
     }
@@ -343,11 +290,7 @@ pub(super) fn drop_overflow(tx: &mut Tx<'_, '_>) -> Step<()> {
     for number in before.trimmed + 1..=end {
         let change = read(tx, number)?;
         for cursor in cursors.iter_mut().filter(|cursor| cursor.position < number) {
-            let n_rules = change
-                .rules
-                .iter()
-                .filter(|rule| rule.target == cursor.name)
-                .count();
+            let n_rules = change.rules.iter().filter(|rule| rule.target == cursor.name).count();
             let is_commit = is_in_scope(cursor.scope(), change.kind(), &change.key);
             cursor.n_dropped += n_rules as u64 + u64::from(is_commit);
             cursor.position = number;

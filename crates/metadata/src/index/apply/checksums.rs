@@ -19,10 +19,8 @@ pub(super) fn etag(parts: &[Part]) -> String {
 
 /// CRC64NVME over all bytes, when every part has one.
 pub(super) fn crc64nvme(parts: &[Part]) -> Option<u64> {
-    let digests: Option<Vec<([u8; 8], u64)>> = parts
-        .iter()
-        .map(|part| Some((part_crc64nvme(part)?, part.size)))
-        .collect();
+    let digests: Option<Vec<([u8; 8], u64)>> =
+        parts.iter().map(|part| Some((part_crc64nvme(part)?, part.size))).collect();
     let digests = digests?;
     let whole = combine_parts(
         Algorithm::Crc64Nvme,
@@ -58,11 +56,7 @@ pub(super) fn of_object(upload: &Upload, parts: &[Part]) -> Step<Vec<Checksum>> 
         let owned: Vec<Vec<u8>> = digests.iter().map(|d| d.to_vec()).collect();
         (composite(s3, &owned), n_parts(parts))
     };
-    Ok(vec![Checksum {
-        algorithm: algorithm.into(),
-        value: value.into(),
-        composite_parts,
-    }])
+    Ok(vec![Checksum { algorithm: algorithm.into(), value: value.into(), composite_parts }])
 }
 
 fn whole_crc64nvme(crc: u64) -> Checksum {
@@ -78,10 +72,7 @@ fn n_parts(parts: &[Part]) -> u32 {
 }
 
 fn lacks(algorithm: Algorithm) -> Stop {
-    Stop::refused(
-        Reason::InvalidPart,
-        format!("a part has no {} checksum", algorithm.name()),
-    )
+    Stop::refused(Reason::InvalidPart, format!("a part has no {} checksum", algorithm.name()))
 }
 
 fn digest(part: &Part, algorithm: ChecksumAlgorithm) -> Option<&[u8]> {
@@ -132,13 +123,9 @@ pub(super) fn check_expected(
     let known = computed.iter().chain(crc64nvme.iter()).find(same_kind);
     match known {
         Some(known) if known.value == expected.value => Ok(()),
-        Some(_) => Err(Stop::refused(
-            Reason::ChecksumMismatch,
-            "the object's checksum is another",
-        )),
-        None => Err(Stop::refused(
-            Reason::ChecksumMismatch,
-            "the object has no checksum of this kind",
-        )),
+        Some(_) => Err(Stop::refused(Reason::ChecksumMismatch, "the object's checksum is another")),
+        None => {
+            Err(Stop::refused(Reason::ChecksumMismatch, "the object has no checksum of this kind"))
+        }
     }
 }

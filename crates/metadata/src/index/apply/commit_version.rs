@@ -91,10 +91,7 @@ fn committed_before(
     {
         let object = row.full()?;
         if self::striped(&object).is_some_and(|s| s.write_id == write.write_id) {
-            return Ok(Some(Committed {
-                replayed: true,
-                ..versions::committed(bucket, &object)
-            }));
+            return Ok(Some(Committed { replayed: true, ..versions::committed(bucket, &object) }));
         }
     }
     Err(Stop::invalid(format!("write {id} was committed before")))

@@ -37,10 +37,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CompleteUpload) -> Step<Outcome> {
     let original = upload.object.as_ref().filter(|_| tx.is_replica()).cloned();
     let mut object = assemble(&c, upload, &parts)?;
     if let Some(original) = original {
-        object = ObjectVersion {
-            body: object.body,
-            ..original
-        };
+        object = ObjectVersion { body: object.body, ..original };
     }
     let current = rows::current(tx.rows(), bucket.id, &c.key)?;
     let live = versions::live(current.as_ref())?;
@@ -69,10 +66,7 @@ fn check_named(named: &[NamedPart]) -> Step<()> {
         return Err(Stop::refused(Reason::InvalidPart, "no part is named"));
     }
     if !named.is_sorted_by(|a, b| a.number < b.number) {
-        return Err(Stop::refused(
-            Reason::InvalidPartOrder,
-            "part numbers must rise",
-        ));
+        return Err(Stop::refused(Reason::InvalidPartOrder, "part numbers must rise"));
     }
     Ok(())
 }
@@ -119,25 +113,17 @@ fn assemble(c: &CompleteUpload, upload: Upload, parts: &[Part]) -> Step<ObjectVe
     if but_last.iter().any(|part| part.size < c.min_part_bytes) {
         return Err(Stop::refused(
             Reason::EntityTooSmall,
-            format!(
-                "a part other than the last has less than {} bytes",
-                c.min_part_bytes
-            ),
+            format!("a part other than the last has less than {} bytes", c.min_part_bytes),
         ));
     }
     let inline_bytes: usize = parts.iter().map(inline_len).sum();
     if inline_bytes > MAX_ADOPTED_INLINE_BYTES {
         return Err(Stop::refused(Reason::EntityTooSmall, "too many tiny parts"));
     }
-    let size = parts
-        .iter()
-        .try_fold(0u64, |sum, part| sum.checked_add(part.size));
+    let size = parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part.size));
     let size = size.ok_or_else(|| Stop::invalid("the parts are larger than any object"))?;
     if c.has_expected_size && c.expected_size != size {
-        return Err(Stop::refused(
-            Reason::SizeMismatch,
-            format!("the parts have {size} bytes"),
-        ));
+        return Err(Stop::refused(Reason::SizeMismatch, format!("the parts have {size} bytes")));
     }
     let computed = checksums::of_object(&upload, parts)?;
     if let Some(expected) = &c.expected_checksum {
@@ -175,10 +161,7 @@ fn adopt(tx: &mut Tx<'_, '_>, id: &UploadId, parts: &[Part]) -> Step<()> {
     for part in parts {
         let number = validate::part_number(part.number)?;
         let end = start.saturating_add(part.size);
-        let adopted = Part {
-            start,
-            ..part.clone()
-        };
+        let adopted = Part { start, ..part.clone() };
         tx.delete(keys::part(id, number));
         tx.put(keys::adopted(id, end, number), &adopted);
         start = end;

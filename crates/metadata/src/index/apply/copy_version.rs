@@ -30,9 +30,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: CopyVersion) -> Step<Outcome> {
     object_lock::check_enabled(&bucket, object.lock.as_ref())?;
     quota::check(tx, &bucket, source.size, live.as_ref())?;
     if source.encryption.is_some() && c.source_bucket_id != bucket.id {
-        return Err(Stop::invalid(
-            "encrypted bytes are shared only within their bucket",
-        ));
+        return Err(Stop::invalid("encrypted bytes are shared only within their bucket"));
     }
 
     let kind = versions::kind(source.body)?;
@@ -65,16 +63,10 @@ pub(super) fn source(
 ) -> Step<ObjectVersion> {
     validate::key(key)?;
     if !hosted::owns(tx.rows(), bucket_id, key)? {
-        return Err(Stop::refused(
-            Reason::StaleRange,
-            "the source is in another group",
-        ));
+        return Err(Stop::refused(Reason::StaleRange, "the source is in another group"));
     }
     match rows::version_of_order(tx.rows(), bucket_id, key, commit_order)? {
         Some((_, row)) if !row.is_delete_marker() => Ok(row.full()?),
-        _ => Err(Stop::refused(
-            Reason::SourceGone,
-            "the source of the copy is gone",
-        )),
+        _ => Err(Stop::refused(Reason::SourceGone, "the source of the copy is gone")),
     }
 }

@@ -10,9 +10,8 @@ use lakeport_proto::index::{Done, MarkDamaged, Striped};
 /// Puts shards into the heal backlog. Writes that nothing refers to are skipped.
 pub(super) fn mark(tx: &mut Tx<'_, '_>, c: &MarkDamaged) -> Step<Outcome> {
     let writes = c.writes.iter();
-    let writes: Step<Vec<_>> = writes
-        .map(|write| Ok((validate::write_id(&write.write_id)?, write.shards)))
-        .collect();
+    let writes: Step<Vec<_>> =
+        writes.map(|write| Ok((validate::write_id(&write.write_id)?, write.shards))).collect();
     for (id, shards) in writes? {
         let Some(mut row) = references::find(tx, &id)?.filter(|row| row.n_holders > 0) else {
             continue;

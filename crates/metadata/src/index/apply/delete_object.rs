@@ -56,21 +56,11 @@ fn delete_current(
         if let Some(row) = &current {
             versions::remove_only(tx, bucket, &c.key, row)?;
         }
-        return Ok(Deleted {
-            existed,
-            ..Deleted::default()
-        });
+        return Ok(Deleted { existed, ..Deleted::default() });
     }
-    let marker = ObjectVersion {
-        delete_marker: true,
-        ..marker
-    };
+    let marker = ObjectVersion { delete_marker: true, ..marker };
     let committed = versions::put(tx, bucket, &c.key, marker, current)?;
-    Ok(Deleted {
-        version_id: committed.version_id,
-        delete_marker: true,
-        existed,
-    })
+    Ok(Deleted { version_id: committed.version_id, delete_marker: true, existed })
 }
 
 fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Step<Deleted> {
@@ -87,10 +77,7 @@ fn delete_version(tx: &mut Tx<'_, '_>, bucket: &Bucket, c: &DeleteObject) -> Ste
     if let Some(version) = &live {
         object_lock::check_delete(tx, version, c.bypass_governance)?;
     }
-    let mut deleted = Deleted {
-        version_id: c.version_id.clone(),
-        ..Deleted::default()
-    };
+    let mut deleted = Deleted { version_id: c.version_id.clone(), ..Deleted::default() };
     if let Some((place, row)) = found {
         deleted.delete_marker = row.is_delete_marker();
         deleted.existed = true;
@@ -116,9 +103,6 @@ fn check_identity(
             let facts = wanted.if_expired.as_ref();
             facts.map_or(Ok(()), |facts| expiration::check(tx, c, facts, place, row))
         }
-        _ => Err(Stop::refused(
-            Reason::PreconditionFailed,
-            "the version has changed",
-        )),
+        _ => Err(Stop::refused(Reason::PreconditionFailed, "the version has changed")),
     }
 }

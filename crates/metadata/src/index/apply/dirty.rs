@@ -37,10 +37,7 @@ pub(super) fn update(tx: &mut Tx<'_, '_>, c: &MarkRows) -> Step<()> {
     let through = c.through.to_be_bytes();
     for row in &c.clean {
         let key = keys::dirty(c.bucket_id, row);
-        if tx
-            .value(&key)?
-            .is_some_and(|number| number[..] <= through[..])
-        {
+        if tx.value(&key)?.is_some_and(|number| number[..] <= through[..]) {
             tx.delete(key);
         }
     }

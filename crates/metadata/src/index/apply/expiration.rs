@@ -20,14 +20,8 @@ pub(super) fn check(
         false => Err(Stop::refused(Reason::PreconditionFailed, detail)),
     };
     let revision = buckets::existing(tx, c.bucket_id)?.revision;
-    require(
-        revision == facts.bucket_revision,
-        "the bucket's settings have changed",
-    )?;
-    require(
-        facts.due_ms <= tx.due_until_ms(),
-        "the version is not due yet",
-    )?;
+    require(revision == facts.bucket_revision, "the bucket's settings have changed")?;
+    require(facts.due_ms <= tx.due_until_ms(), "the version is not due yet")?;
     if !facts.tags.is_empty() {
         let tags = row.full()?.tags;
         let has_all = facts.tags.iter().all(|tag| tags.contains(tag));

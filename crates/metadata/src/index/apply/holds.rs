@@ -35,10 +35,7 @@ pub(super) fn reserve(tx: &mut Tx<'_, '_>, c: ReserveHolds) -> Holds {
         reserved_until_ms: tx.stamp_ms.saturating_add(RESERVATION_TTL_MS),
     };
     tx.put(keys::outbox(hold_id), &row);
-    Holds {
-        hold_id,
-        gone: Vec::new(),
-    }
+    Holds { hold_id, gone: Vec::new() }
 }
 
 /// Lets this command hold all of `needed`, or refuses it. Changes no row; [`end_reservation`] does.
@@ -53,11 +50,8 @@ pub(super) fn use_reservation(tx: &mut Tx<'_, '_>, hold_id: u64, needed: &[Held]
             "the hold on the bytes was used or has expired",
         ));
     };
-    let homes: BTreeMap<Bytes, u32> = row
-        .held
-        .into_iter()
-        .map(|held| (held.id, held.home))
-        .collect();
+    let homes: BTreeMap<Bytes, u32> =
+        row.held.into_iter().map(|held| (held.id, held.home)).collect();
     for held in needed {
         if homes.get(&held.id) != Some(&held.home)
             || (held.home == tx.home.0 && !is_held(tx, &held.id)?)
@@ -83,12 +77,7 @@ pub(super) fn end_reservation(tx: &mut Tx<'_, '_>) {
 
 fn queue_release(tx: &mut Tx<'_, '_>, hold_id: u64, held: Vec<Held>) {
     tx.group.last_hold += 1;
-    let row = HoldRelease {
-        id: tx.group.last_hold,
-        hold_id,
-        held,
-        reserved_until_ms: 0,
-    };
+    let row = HoldRelease { id: tx.group.last_hold, hold_id, held, reserved_until_ms: 0 };
     tx.put(keys::outbox(row.id), &row);
 }
 
@@ -115,10 +104,7 @@ pub(super) fn release(tx: &mut Tx<'_, '_>, held: &Held) -> Step<()> {
 }
 
 fn write_named(id: &Bytes) -> Striped {
-    Striped {
-        write_id: id.clone(),
-        ..Striped::default()
-    }
+    Striped { write_id: id.clone(), ..Striped::default() }
 }
 
 /// Whether a write or part set of this group has a holder.
@@ -141,10 +127,7 @@ pub(super) fn hold_foreign(tx: &mut Tx<'_, '_>, id: &Bytes) -> Step<()> {
             });
             let hold_id =
                 taken.ok_or_else(|| contradiction("foreign body without a hold", &key))?;
-            ForeignHold {
-                hold_id,
-                n_holders: 0,
-            }
+            ForeignHold { hold_id, n_holders: 0 }
         }
     };
     row.n_holders += 1;
@@ -162,14 +145,7 @@ pub(super) fn release_foreign(tx: &mut Tx<'_, '_>, id: &Bytes, home: u32) -> Ste
         tx.put(key, &row);
     } else {
         tx.delete(key);
-        queue_release(
-            tx,
-            row.hold_id,
-            vec![Held {
-                id: id.clone(),
-                home,
-            }],
-        );
+        queue_release(tx, row.hold_id, vec![Held { id: id.clone(), home }]);
     }
     Ok(())
 }
@@ -181,10 +157,7 @@ pub(super) fn acquire(tx: &mut Tx<'_, '_>, c: AcquireHolds) -> Step<Holds> {
         if !references::is_known(tx, &id)? {
             tx.check_fence(&id, write)?;
             references::create(tx, write)?;
-            tx.put_raw(
-                keys::hold(c.holder, c.hold_id, &write.write_id),
-                Bytes::new(),
-            );
+            tx.put_raw(keys::hold(c.holder, c.hold_id, &write.write_id), Bytes::new());
         }
     }
     let (home, mut gone) = (tx.home.0, Vec::new());
@@ -197,10 +170,7 @@ pub(super) fn acquire(tx: &mut Tx<'_, '_>, c: AcquireHolds) -> Step<Holds> {
             tx.put_raw(key, Bytes::new());
         }
     }
-    Ok(Holds {
-        hold_id: c.hold_id,
-        gone,
-    })
+    Ok(Holds { hold_id: c.hold_id, gone })
 }
 
 /// At the home: removes the named holders that are there.

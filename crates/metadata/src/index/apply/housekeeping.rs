@@ -36,9 +36,8 @@ fn drop_released_set(tx: &mut Tx<'_, '_>) -> Step<()> {
         tx.group.next_set_ms = expires_ms;
         return Ok(());
     }
-    let parts: Result<Vec<_>, _> = scan_prefix(tx.rows(), &keys::adopted_of(&id))
-        .take(PART_ROWS_PER_COMMAND)
-        .collect();
+    let parts: Result<Vec<_>, _> =
+        scan_prefix(tx.rows(), &keys::adopted_of(&id)).take(PART_ROWS_PER_COMMAND).collect();
     let parts = parts?;
     if parts.is_empty() {
         tx.delete(keys::part_set(&id));

@@ -39,16 +39,12 @@ pub(super) fn renew(tx: &mut Tx<'_, '_>, c: &RenewEpoch) -> Step<Outcome> {
     let Some(mut registered) = tx.get::<Incarnation>(&key, INCARNATION)? else {
         return Err(Stop::refused(
             Reason::UnknownIncarnation,
-            format!(
-                "incarnation {} was never opened, or has ended",
-                c.incarnation
-            ),
+            format!("incarnation {} was never opened, or has ended", c.incarnation),
         ));
     };
     registered.epoch = take_epoch(tx);
-    registered.lowest_in_flight = c
-        .lowest_in_flight
-        .clamp(registered.lowest_in_flight, registered.epoch);
+    registered.lowest_in_flight =
+        c.lowest_in_flight.clamp(registered.lowest_in_flight, registered.epoch);
     tx.put(key, &registered);
     raise_fence(tx)?;
     Ok(epoch(tx, registered.epoch))
@@ -70,17 +66,12 @@ fn take_epoch(tx: &mut Tx<'_, '_>) -> u64 {
 }
 
 fn epoch(tx: &Tx<'_, '_>, epoch: u64) -> Outcome {
-    Outcome::Epoch(Epoch {
-        epoch,
-        fence: tx.group.fence,
-    })
+    Outcome::Epoch(Epoch { epoch, fence: tx.group.fence })
 }
 
 fn raise_fence(tx: &mut Tx<'_, '_>) -> Result<(), ApplyError> {
-    let lowest = incarnation_rows(tx.rows())?
-        .iter()
-        .map(|registered| registered.lowest_in_flight)
-        .min();
+    let lowest =
+        incarnation_rows(tx.rows())?.iter().map(|registered| registered.lowest_in_flight).min();
     let fence = lowest.unwrap_or(tx.group.next_epoch);
     tx.group.fence = tx.group.fence.max(fence);
     Ok(())

@@ -21,11 +21,7 @@ pub(super) fn mark_healed(tx: &mut Tx<'_, '_>, c: &MarkHealed) -> Step<Outcome> 
 /// The shards of these writes are gone. A write at or above the fence stays queued: its id must not
 /// become unknown while it could still be committed.
 pub(super) fn drop_garbage(tx: &mut Tx<'_, '_>, c: &DropGarbage) -> Step<Outcome> {
-    let ids: Step<Vec<_>> = c
-        .write_ids
-        .iter()
-        .map(|id| validate::write_id(id))
-        .collect();
+    let ids: Step<Vec<_>> = c.write_ids.iter().map(|id| validate::write_id(id)).collect();
     for id in ids? {
         if id.epoch < tx.group.fence {
             references::forget_garbage(tx, &id)?;

@@ -39,13 +39,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
                 return Err(gone());
             }
             let set = versions::set_of(&parts)?;
-            move_part(
-                tx,
-                &set,
-                (c.part_end, c.part_number),
-                &c.former_write_id,
-                write,
-            )?;
+            move_part(tx, &set, (c.part_end, c.part_number), &c.former_write_id, write)?;
         }
         _ => return Err(gone()),
     }
@@ -60,13 +54,7 @@ pub(super) fn apply_shared(tx: &mut Tx<'_, '_>, c: MoveSharedPart) -> Step<Outco
         return Err(gone());
     }
     let write = c.write.unwrap_or_default();
-    move_part(
-        tx,
-        &set,
-        (c.part_end, c.part_number),
-        &c.former_write_id,
-        write,
-    )?;
+    move_part(tx, &set, (c.part_end, c.part_number), &c.former_write_id, write)?;
     Ok(Outcome::Done(Done {}))
 }
 
@@ -112,11 +100,7 @@ fn exchange(
             write
         }
         // Another copy of the same bytes was here before.
-        Some(Reference {
-            write: Some(today),
-            n_holders: 1..,
-            ..
-        }) if today.size == write.size => {
+        Some(Reference { write: Some(today), n_holders: 1.., .. }) if today.size == write.size => {
             references::hold(tx, &today)?;
             today
         }
@@ -130,8 +114,5 @@ fn exchange(
 }
 
 fn gone() -> Stop {
-    Stop::refused(
-        Reason::SourceGone,
-        "these bytes are not what the version has now",
-    )
+    Stop::refused(Reason::SourceGone, "these bytes are not what the version has now")
 }

@@ -68,12 +68,7 @@ pub(super) fn check_delete(
 
 /// Refuses to delete a version under compliance retention, which no permission overrides.
 pub(super) fn check_compliance(tx: &Tx<'_, '_>, version: &ObjectVersion) -> Step<()> {
-    check_retention(
-        tx,
-        &version.lock.unwrap_or_default(),
-        version.modified_ms,
-        true,
-    )
+    check_retention(tx, &version.lock.unwrap_or_default(), version.modified_ms, true)
 }
 
 /// Refuses to end or weaken a retention that is in force.

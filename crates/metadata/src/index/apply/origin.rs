@@ -38,9 +38,7 @@ pub(super) fn of(tx: &mut Tx<'_, '_>, command: &Command) -> Step<Option<Origin>>
         return Ok(None);
     };
     if !matches!(origin.version_id.len(), 0 | 16) || origin.etag.len() > ETAG_BYTES_MAX {
-        return Err(Stop::invalid(
-            "the origin has a malformed version id or ETag",
-        ));
+        return Err(Stop::invalid("the origin has a malformed version id or ETag"));
     }
     if origin.session != 0 {
         replica::enter_session(tx, origin.session)?;

@@ -10,10 +10,7 @@ use lakeport_proto::index::PartSet;
 const WHAT: &str = "part set row";
 
 pub(super) fn create(tx: &mut Tx<'_, '_>, id: &UploadId, n_parts: u32) {
-    let set = PartSet {
-        n_holders: 1,
-        n_parts,
-    };
+    let set = PartSet { n_holders: 1, n_parts };
     tx.put(keys::part_set(id), &set);
 }
 

@@ -17,9 +17,7 @@ pub(super) fn commit(tx: &mut Tx<'_, '_>, c: CommitPart) -> Step<Outcome> {
     let number = validate::part_number(part.number)?;
     let write = validate::new_part(tx, &part)?;
     if is_encrypted(&uploads::find(tx, bucket.id, &c.key, &id)?) == part.salt.is_empty() {
-        return Err(Stop::invalid(
-            "a part is encrypted exactly if its upload is",
-        ));
+        return Err(Stop::invalid("a part is encrypted exactly if its upload is"));
     }
     let before: Option<Part> = tx.get(&keys::part(&id, number), WHAT)?;
     if let (Some(write), Some(part::Body::Striped(striped))) = (write, &part.body) {
@@ -75,10 +73,7 @@ pub(super) fn copy(tx: &mut Tx<'_, '_>, c: CopyPart) -> Step<Outcome> {
 }
 
 pub(super) fn is_encrypted(upload: &Upload) -> bool {
-    upload
-        .object
-        .as_ref()
-        .is_some_and(|object| object.encryption.is_some())
+    upload.object.as_ref().is_some_and(|object| object.encryption.is_some())
 }
 
 /// Writes a part whose bytes are held already, and lets go of the one it replaces.

@@ -15,10 +15,7 @@ pub(super) fn check(precondition: Option<&Precondition>, live: Option<&ObjectVer
         p.if_match_any || !p.if_match.is_empty() || p.has_if_match_size || p.has_if_match_modified;
     let Some(live) = live else {
         if needs_object {
-            return Err(Stop::refused(
-                Reason::NoSuchKey,
-                "there is no object to match",
-            ));
+            return Err(Stop::refused(Reason::NoSuchKey, "there is no object to match"));
         }
         return Ok(());
     };
@@ -61,45 +58,25 @@ mod tests {
         let none = Precondition::default;
         let failed = Some(Reason::PreconditionFailed);
         let absent = Some(Reason::NoSuchKey);
-        let create = || Precondition {
-            if_none_match_any: true,
-            ..none()
-        };
+        let create = || Precondition { if_none_match_any: true, ..none() };
         check_case(create(), None, None);
         check_case(create(), Some("a"), failed);
-        let other = || Precondition {
-            if_none_match: vec!["a".into()],
-            ..none()
-        };
+        let other = || Precondition { if_none_match: vec!["a".into()], ..none() };
         check_case(other(), None, None);
         check_case(other(), Some("a"), failed);
         check_case(other(), Some("b"), None);
-        let replace = || Precondition {
-            if_match: vec!["a".into(), "b".into()],
-            ..none()
-        };
+        let replace = || Precondition { if_match: vec!["a".into(), "b".into()], ..none() };
         check_case(replace(), None, absent);
         check_case(replace(), Some("b"), None);
         check_case(replace(), Some("c"), failed);
-        let any = || Precondition {
-            if_match_any: true,
-            ..none()
-        };
+        let any = || Precondition { if_match_any: true, ..none() };
         check_case(any(), None, absent);
         check_case(any(), Some("c"), None);
-        let size = |n| Precondition {
-            if_match_size: n,
-            has_if_match_size: true,
-            ..none()
-        };
+        let size = |n| Precondition { if_match_size: n, has_if_match_size: true, ..none() };
         check_case(size(3), Some("a"), None);
         check_case(size(4), Some("a"), failed);
         check_case(size(3), None, absent);
-        let at = |s| Precondition {
-            if_match_modified_s: s,
-            has_if_match_modified: true,
-            ..none()
-        };
+        let at = |s| Precondition { if_match_modified_s: s, has_if_match_modified: true, ..none() };
         check_case(at(5), Some("a"), None);
         check_case(at(6), Some("a"), failed);
         check_case(none(), None, None);

@@ -51,12 +51,7 @@ pub(super) fn count_version(
     version: &ObjectVersion,
 ) -> Step<()> {
     adjust(tx, bucket, key, |usage| {
-        add(
-            usage,
-            sign,
-            version.size,
-            Counts::of_version(version.delete_marker, false),
-        )
+        add(usage, sign, version.size, Counts::of_version(version.delete_marker, false))
     })
 }
 
@@ -176,26 +171,15 @@ pub(super) fn count(tx: &mut Tx<'_, '_>, c: &CountUsage) -> Step<Outcome> {
     let hosted = hosted::read(tx.rows(), c.bucket_id)?;
     let mut n_rows = 0;
     usage.is_complete = true;
-    for row in scan_from(
-        tx.rows(),
-        &from,
-        &keys::of_bucket(table::CURRENT, c.bucket_id),
-    ) {
+    for row in scan_from(tx.rows(), &from, &keys::of_bucket(table::CURRENT, c.bucket_id)) {
         if n_rows >= ROWS_PER_COUNT {
             usage.is_complete = false;
             break;
         }
         let (row_key, value) = row?;
-        let key = row_key
-            .get(BUCKET_HEAD_LEN..)
-            .and_then(|key| std::str::from_utf8(key).ok());
-        let key = key
-            .ok_or_else(|| ApplyError::corrupt_row("version row", &row_key))?
-            .to_owned();
-        if hosted
-            .as_ref()
-            .is_some_and(|hosted| hosted::span_of(hosted, key.as_bytes()).is_none())
-        {
+        let key = row_key.get(BUCKET_HEAD_LEN..).and_then(|key| std::str::from_utf8(key).ok());
+        let key = key.ok_or_else(|| ApplyError::corrupt_row("version row", &row_key))?.to_owned();
+        if hosted.as_ref().is_some_and(|hosted| hosted::span_of(hosted, key.as_bytes()).is_none()) {
             n_rows += 1;
             usage.counted_through = key;
             continue;
@@ -205,12 +189,7 @@ pub(super) fn count(tx: &mut Tx<'_, '_>, c: &CountUsage) -> Step<Outcome> {
             let (row_key, value) = version?;
             let version = VersionRow::parse(value, &row_key)?.summary()?;
             let is_current = row_key.first() == Some(&table::CURRENT);
-            add(
-                usage,
-                1,
-                version.size,
-                Counts::of_version(version.delete_marker, is_current),
-            );
+            add(usage, 1, version.size, Counts::of_version(version.delete_marker, is_current));
             n_rows += 1;
         }
         usage.counted_through = key;

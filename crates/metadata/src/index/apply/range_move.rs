@@ -65,11 +65,8 @@ pub(super) fn overtaken() -> Stop {
 }
 
 fn enter(mut hosted: HostedRanges, transfer: Transfer, phase: TransferPhase) -> HostedRanges {
-    hosted.transfer = Some(Transfer {
-        span: transfer.span,
-        phase: phase.into(),
-        ..Transfer::default()
-    });
+    hosted.transfer =
+        Some(Transfer { span: transfer.span, phase: phase.into(), ..Transfer::default() });
     hosted
 }
 
@@ -91,19 +88,14 @@ fn begin(tx: &mut Tx<'_, '_>, c: MoveStep, phase: TransferPhase) -> Step<HostedR
         }),
     };
     if !fits || hosted.transfer.is_some() {
-        return Err(Stop::invalid(
-            "the range map does not match what this group owns",
-        ));
+        return Err(Stop::invalid("the range map does not match what this group owns"));
     }
     tx.group.n_exports += u64::from(phase == Exporting);
     hosted.last_move_id = c.move_id;
     let transfer = Transfer {
         span: Some(span),
         phase: phase.into(),
-        counts: head
-            .settings
-            .filter(|settings| settings.is_counted)
-            .map(|_| Counts::default()),
+        counts: head.settings.filter(|settings| settings.is_counted).map(|_| Counts::default()),
         ..Transfer::default()
     };
     hosted.transfer = Some(transfer);

@@ -79,19 +79,13 @@ fn counts_of(row: &MovedRow) -> Result<Counts, ApplyError> {
         return Ok(Counts::default());
     };
     let is_marker = VersionRow::parse(value.clone(), &row.key)?.is_delete_marker();
-    Ok(Counts::of_version(
-        is_marker,
-        row.key.first() == Some(&table::CURRENT),
-    ))
+    Ok(Counts::of_version(is_marker, row.key.first() == Some(&table::CURRENT)))
 }
 
 /// Writes or removes a row, with what it holds and what it counts for.
 fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, transfer: &mut Transfer) -> Step<()> {
     let stored_key = RowKind::of(&row.key)?.stored_key(&row.key);
-    let before = MovedRow {
-        key: row.key.clone(),
-        value: tx.value(&stored_key)?,
-    };
+    let before = MovedRow { key: row.key.clone(), value: tx.value(&stored_key)? };
     if let Some(held) = held_by_row(row, tx.home)? {
         holds::hold(tx, &held)?;
     }
@@ -153,10 +147,7 @@ pub(super) fn drop_page(
         None => None,
     };
     for key in page.into_iter().filter(|key| Some(key) != next.as_ref()) {
-        let row = MovedRow {
-            key: key.into(),
-            value: None,
-        };
+        let row = MovedRow { key: key.into(), value: None };
         replace(tx, &row, &mut Transfer::default())?;
     }
     Ok(next.map(|next| {

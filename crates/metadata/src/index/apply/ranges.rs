@@ -17,10 +17,7 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: RangeCommand) -> Step<Outcome> {
         return Err(Stop::invalid("an empty range command"));
     };
     // What depends on the state of another group must not fall between the snapshots of a backup.
-    let is_local = matches!(
-        kind,
-        Kind::MovePart(_) | Kind::Usage(_) | Kind::RaiseOrder(_)
-    );
+    let is_local = matches!(kind, Kind::MovePart(_) | Kind::Usage(_) | Kind::RaiseOrder(_));
     let done = |()| Outcome::Done(Done {});
     let outcome = match kind {
         Kind::SyncBucket(row) => sync_bucket(tx, row).map(done),
@@ -63,12 +60,10 @@ pub(super) fn check_writable(hosted: &HostedRanges, key: &str) -> Step<()> {
 /// What the group has of a bucket. Before its first move, the home has all of it.
 pub(super) fn load(tx: &Tx<'_, '_>, bucket_id: u64) -> Step<HostedRanges> {
     buckets::existing(tx, bucket_id)?;
-    Ok(
-        hosted::read(tx.rows(), bucket_id)?.unwrap_or_else(|| HostedRanges {
-            owned: vec![KeySpan::default()],
-            ..HostedRanges::default()
-        }),
-    )
+    Ok(hosted::read(tx.rows(), bucket_id)?.unwrap_or_else(|| HostedRanges {
+        owned: vec![KeySpan::default()],
+        ..HostedRanges::default()
+    }))
 }
 
 pub(super) fn store(tx: &mut Tx<'_, '_>, bucket_id: u64, hosted: &HostedRanges) {
@@ -88,10 +83,7 @@ fn sync_bucket(tx: &mut Tx<'_, '_>, mut row: BucketRow) -> Step<()> {
         Some(head) if head.sealed || head.revision >= row.revision => return Ok(()),
         Some(_) => {}
         None => {
-            let hosted = HostedRanges {
-                is_copy: true,
-                ..HostedRanges::default()
-            };
+            let hosted = HostedRanges { is_copy: true, ..HostedRanges::default() };
             store(tx, bucket_id, &hosted);
         }
     }

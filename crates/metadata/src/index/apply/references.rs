@@ -29,11 +29,7 @@ pub(super) fn find(tx: &Tx<'_, '_>, id: &WriteId) -> Step<Option<Reference>> {
 /// Gives an unknown write its first holder.
 pub(super) fn create(tx: &mut Tx<'_, '_>, write: &Striped) -> Step<()> {
     let id = id_of(write)?;
-    let row = Reference {
-        write: Some(write.clone()),
-        n_holders: 1,
-        queued_ms: 0,
-    };
+    let row = Reference { write: Some(write.clone()), n_holders: 1, queued_ms: 0 };
     tx.put(keys::write(&id), &row);
     let at = |table| keys::in_placement_group(table, write.placement_group, &id);
     tx.put_raw(at(table::REFERENCED), Bytes::new());
@@ -93,11 +89,7 @@ fn referenced(tx: &Tx<'_, '_>, write: &Striped) -> Step<(Vec<u8>, WriteId, Refer
 /// Queues a write that nobody holds.
 pub(super) fn queue_garbage(tx: &mut Tx<'_, '_>, id: &WriteId, write: Striped) {
     let queued_ms = tx.stamp_ms;
-    let row = Reference {
-        write: Some(write),
-        n_holders: 0,
-        queued_ms,
-    };
+    let row = Reference { write: Some(write), n_holders: 0, queued_ms };
     tx.put(keys::write(id), &row);
     tx.put_raw(keys::garbage(queued_ms, id), Bytes::new());
     tx.group.n_garbage += 1;
@@ -120,10 +112,7 @@ pub(super) fn forget_garbage(tx: &mut Tx<'_, '_>, id: &WriteId) -> Step<()> {
 /// Marks shards as flushed that were missing; a write that is gone or garbage needs none.
 pub(super) fn pay(tx: &mut Tx<'_, '_>, id: &WriteId, flushed: u32) -> Step<()> {
     let key = keys::write(id);
-    let Some(mut row) = tx
-        .get::<Reference>(&key, WHAT)?
-        .filter(|row| row.n_holders > 0)
-    else {
+    let Some(mut row) = tx.get::<Reference>(&key, WHAT)?.filter(|row| row.n_holders > 0) else {
         return Ok(());
     };
     let Some(write) = row.write.as_mut() else {
@@ -140,11 +129,7 @@ pub(super) fn pay(tx: &mut Tx<'_, '_>, id: &WriteId, flushed: u32) -> Step<()> {
     let placement_group = write.placement_group;
     tx.put(key, &row);
     if paid == mask {
-        tx.delete(keys::in_placement_group(
-            table::DEGRADED,
-            placement_group,
-            id,
-        ));
+        tx.delete(keys::in_placement_group(table::DEGRADED, placement_group, id));
     }
     Ok(())
 }

@@ -54,11 +54,7 @@ pub(super) fn go_on(tx: &mut Tx<'_, '_>, mut budget: usize) -> Step<()> {
             let expires_ms = tx.stamp_ms.saturating_add(RELEASED_SET_TTL_MS);
             tx.put_raw(keys::released_set(expires_ms, &id), Bytes::new());
             let next = &mut tx.group.next_set_ms;
-            *next = if *next == 0 {
-                expires_ms
-            } else {
-                expires_ms.min(*next)
-            };
+            *next = if *next == 0 { expires_ms } else { expires_ms.min(*next) };
         }
         tx.delete(key.to_vec());
         tx.group.n_releasing -= 1;
@@ -68,9 +64,7 @@ pub(super) fn go_on(tx: &mut Tx<'_, '_>, mut budget: usize) -> Step<()> {
 
 /// Removes parts that no object took over; returns how many. Fewer than `max`: all.
 fn drop_parts(tx: &mut Tx<'_, '_>, id: &UploadId, max: usize) -> Step<usize> {
-    let rows: Result<Vec<_>, _> = scan_prefix(tx.rows(), &keys::parts_of(id))
-        .take(max)
-        .collect();
+    let rows: Result<Vec<_>, _> = scan_prefix(tx.rows(), &keys::parts_of(id)).take(max).collect();
     let rows = rows?;
     for (key, value) in &rows {
         release_part(tx, key, value)?;

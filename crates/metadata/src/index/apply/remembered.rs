@@ -37,12 +37,7 @@ pub(super) fn token(retry: Option<RetryToken>, bucket_id: u64, key: &str) -> Opt
             key.as_bytes(),
         ],
     );
-    Some(Token {
-        id,
-        digest: retry.digest,
-        bucket_id,
-        key: key.to_owned(),
-    })
+    Some(Token { id, digest: retry.digest, bucket_id, key: key.to_owned() })
 }
 
 /// The token of a Complete: the upload, and exactly these parts of this key.
@@ -108,9 +103,7 @@ pub(super) fn remember(
 ) -> Step<()> {
     let mut row = Remembered {
         digest: token.digest.clone(),
-        outcome: Some(index::Outcome {
-            kind: Some(outcome.clone()),
-        }),
+        outcome: Some(index::Outcome { kind: Some(outcome.clone()) }),
         expires_ms: tx.stamp_ms.saturating_add(ttl_ms),
         ..Remembered::default()
     };
@@ -140,11 +133,7 @@ fn store(tx: &mut Tx<'_, '_>, id: &[u8; 32], row: &Remembered) -> Step<()> {
     tx.put(key, row);
     tx.put_raw(keys::forget(expires_ms, id), Bytes::new());
     let next = &mut tx.group.next_forget_ms;
-    *next = if *next == 0 {
-        expires_ms
-    } else {
-        expires_ms.min(*next)
-    };
+    *next = if *next == 0 { expires_ms } else { expires_ms.min(*next) };
     Ok(())
 }
 
@@ -158,16 +147,12 @@ pub(super) fn forget_expired(tx: &mut Tx<'_, '_>) -> Step<()> {
     // Rows before `next_forget_ms` are gone, so the scan does not step over what it deleted.
     let head = [table::FORGET];
     let from = [&head[..], &group.next_forget_ms.to_be_bytes()].concat();
-    let rows: Result<Vec<_>, _> = scan_from(tx.rows(), &from, &head)
-        .take(FORGET_PER_COMMAND + 1)
-        .collect();
+    let rows: Result<Vec<_>, _> =
+        scan_from(tx.rows(), &from, &head).take(FORGET_PER_COMMAND + 1).collect();
     let mut next_forget_ms = 0;
     for (n, (row_key, _)) in rows?.into_iter().enumerate() {
         let Some((expires_ms, id)) = keys::parse_forget(&row_key) else {
-            return Err(Stop::Failed(ApplyError::corrupt_row(
-                "forget row",
-                &row_key,
-            )));
+            return Err(Stop::Failed(ApplyError::corrupt_row("forget row", &row_key)));
         };
         let too_many = tx.group.n_remembered > MAX_REMEMBERED;
         if n == FORGET_PER_COMMAND || (expires_ms > tx.stamp_ms && !too_many) {

@@ -44,11 +44,8 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
     let Some(time) = tx.time.as_ref().filter(|time| !time.paused) else {
         return Err(Stop::invalid("the cluster time is not confirmed"));
     };
-    let mut repair = Repair {
-        now: TimestampMs(time.now_ms),
-        found: Repaired::default(),
-        changes: Vec::new(),
-    };
+    let mut repair =
+        Repair { now: TimestampMs(time.now_ms), found: Repaired::default(), changes: Vec::new() };
     let (mut n_rows, mut bytes) = (0, 0);
     'tables: for table in TABLES {
         let head = [table];

@@ -18,10 +18,7 @@ use lakeport_types::BucketName;
 pub(super) fn set_role(tx: &mut Tx<'_, '_>, wanted: GroupRole) -> Outcome {
     let role = tx.group.role.get_or_insert_default();
     if wanted.revision > role.revision {
-        *role = GroupRole {
-            session: wanted.session.max(role.session),
-            ..wanted
-        };
+        *role = GroupRole { session: wanted.session.max(role.session), ..wanted };
         tx.group.last_order = tx.group.last_order.max(wanted.last_order);
     }
     Outcome::Done(Done {})
@@ -70,11 +67,7 @@ pub(super) fn bucket(tx: &mut Tx<'_, '_>, c: ReplicateBucket) -> Step<Outcome> {
         None => {
             // A former primary may have deleted a bucket that its successor still has.
             tx.delete(keys::of_bucket(table::DROPPED_BUCKET, bucket_id));
-            BucketRow {
-                range_epoch: INITIAL_RANGE_EPOCH,
-                revision: 1,
-                ..wanted
-            }
+            BucketRow { range_epoch: INITIAL_RANGE_EPOCH, revision: 1, ..wanted }
         }
     };
     quota::follow(tx, bucket_id, &settings)?;
@@ -129,10 +122,7 @@ pub(super) fn put(
         && let Some((place, row)) = rows::version(tx.rows(), bucket.id, key, VersionId::Null)?
     {
         let there = row.summary()?;
-        let is_forced = tx
-            .origin
-            .as_ref()
-            .is_some_and(|origin| origin.replaces_null);
+        let is_forced = tx.origin.as_ref().is_some_and(|origin| origin.replaces_null);
         if there.commit_order > order && !is_forced
             || object_lock::check_compliance(tx, &there).is_err()
         {
@@ -165,20 +155,13 @@ fn update(
     wanted: ObjectVersion,
 ) {
     let mut lock = wanted.lock;
-    if let Some(kept) = there
-        .lock
-        .filter(|_| object_lock::check_compliance(tx, &there).is_err())
-    {
+    if let Some(kept) = there.lock.filter(|_| object_lock::check_compliance(tx, &there).is_err()) {
         let lock = lock.get_or_insert_default();
         if lock.mode != kept.mode || lock.retain_until_ms < kept.retain_until_ms {
             (lock.mode, lock.retain_until_ms) = (kept.mode, kept.retain_until_ms);
         }
     }
-    let object = ObjectVersion {
-        tags: wanted.tags,
-        modified_ms: wanted.modified_ms,
-        lock,
-        ..there
-    };
+    let object =
+        ObjectVersion { tags: wanted.tags, modified_ms: wanted.modified_ms, lock, ..there };
     versions::rewrite(tx, bucket.id, key, place, object);
 }

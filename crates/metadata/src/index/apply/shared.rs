@@ -69,9 +69,7 @@ fn commit_part(tx: &mut Tx<'_, '_>, hold_id: u64, c: CommitPart) -> Step<Outcome
     let number = validate::part_number(part.number)?;
     validate::part_record(&part)?;
     if parts::is_encrypted(&uploads::find(tx, bucket.id, &c.key, &id)?) == part.salt.is_empty() {
-        return Err(Stop::invalid(
-            "a part is encrypted exactly if its upload is",
-        ));
+        return Err(Stop::invalid("a part is encrypted exactly if its upload is"));
     }
     let held = reserved(tx, hold_id, held_by_part(&part))?;
     let before: Option<Part> = tx.get(&keys::part(&id, number), parts::WHAT)?;

@@ -23,10 +23,7 @@ pub(crate) type Step<T> = Result<T, Stop>;
 impl Stop {
     /// A refusal, with a detail for logs and error texts.
     pub(super) fn refused(reason: Reason, detail: impl Into<String>) -> Self {
-        Self::Refused(Refused {
-            reason: reason.into(),
-            detail: detail.into(),
-        })
+        Self::Refused(Refused { reason: reason.into(), detail: detail.into() })
     }
 
     /// A command that no correct proposer sends.
@@ -109,9 +106,7 @@ impl<'t, 'o> Tx<'t, 'o> {
 
     /// Whether the command repeats a change of the primary store.
     pub(super) fn is_replica(&self) -> bool {
-        self.origin
-            .as_ref()
-            .is_some_and(|origin| origin.session != 0)
+        self.origin.as_ref().is_some_and(|origin| origin.session != 0)
     }
 
     /// Writes the group's row.
@@ -159,10 +154,7 @@ impl<'t, 'o> Tx<'t, 'o> {
     }
 
     fn changed(&mut self, key: Vec<u8>) -> Vec<u8> {
-        if key
-            .first()
-            .is_some_and(|table| moved_rows::TABLES.contains(table))
-        {
+        if key.first().is_some_and(|table| moved_rows::TABLES.contains(table)) {
             self.touch(|| key.clone());
         }
         key
@@ -207,11 +199,8 @@ pub(crate) fn load_group(rows: &dyn Rows) -> Result<GroupRow, ApplyError> {
     match read_message::<GroupRow>(rows, &key, "group row")? {
         Some(group) if group.format == GROUP_FORMAT => Ok(group),
         Some(_) => Err(ApplyError::corrupt_row("group row format", &key)),
-        None => Ok(GroupRow {
-            format: GROUP_FORMAT,
-            next_epoch: 1,
-            fence: 1,
-            ..GroupRow::default()
-        }),
+        None => {
+            Ok(GroupRow { format: GROUP_FORMAT, next_epoch: 1, fence: 1, ..GroupRow::default() })
+        }
     }
 }

@@ -49,12 +49,7 @@ pub(super) fn create(tx: &mut Tx<'_, '_>, c: CreateUpload) -> Step<Outcome> {
 fn check_algorithm(algorithm: i32, full_object: bool) -> Step<()> {
     let algorithm = ChecksumAlgorithm::try_from(algorithm)
         .map_err(|_| Stop::invalid("unknown checksum algorithm"))?;
-    if full_object
-        && matches!(
-            algorithm,
-            ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256
-        )
-    {
+    if full_object && matches!(algorithm, ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256) {
         return Err(Stop::invalid("this algorithm has no full-object form"));
     }
     Ok(())

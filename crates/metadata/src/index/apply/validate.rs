@@ -20,8 +20,7 @@ pub(super) fn key(key: &str) -> Step<()> {
 }
 
 pub(super) fn upload_id(id: &[u8]) -> Step<UploadId> {
-    id.try_into()
-        .map_err(|_| Stop::invalid(format!("an upload id has {UPLOAD_ID_LEN} bytes")))
+    id.try_into().map_err(|_| Stop::invalid(format!("an upload id has {UPLOAD_ID_LEN} bytes")))
 }
 
 pub(super) fn write_id(bytes: &[u8]) -> Step<WriteId> {
@@ -102,9 +101,7 @@ pub(super) fn record(object: &ObjectVersion) -> Step<()> {
         _ => 0,
     };
     if object.encoded_len().saturating_sub(inline_bytes) > MAX_RECORD_BYTES {
-        return Err(Stop::invalid(format!(
-            "a record has at most {MAX_RECORD_BYTES} bytes"
-        )));
+        return Err(Stop::invalid(format!("a record has at most {MAX_RECORD_BYTES} bytes")));
     }
     if !object.nonce.is_empty() && object.nonce.len() != 8 {
         return Err(Stop::invalid("a version nonce has 8 bytes"));

@@ -45,10 +45,9 @@ pub(super) fn find_object(
     };
     match found {
         None => Err(Stop::refused(missing, version_id)),
-        Some((_, row)) if row.is_delete_marker() => Err(Stop::refused(
-            Reason::MethodNotAllowed,
-            "it is a delete marker",
-        )),
+        Some((_, row)) if row.is_delete_marker() => {
+            Err(Stop::refused(Reason::MethodNotAllowed, "it is a delete marker"))
+        }
         Some((place, row)) => Ok((place, row.full()?)),
     }
 }
@@ -82,10 +81,7 @@ pub(super) fn put(
         Some(origin) => {
             if let Some(there) = origin::import(tx, bucket, key, origin, &mut object)? {
                 release_body(tx, object.body)?;
-                return Ok(Committed {
-                    replayed: true,
-                    ..committed(bucket, &there)
-                });
+                return Ok(Committed { replayed: true, ..committed(bucket, &there) });
             }
         }
     }
@@ -262,9 +258,7 @@ fn remove_older(
 
 /// Replaces the current row by the newest of the older ones. Returns whether that is an object.
 fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<bool> {
-    let next = scan_prefix(tx.rows(), &keys::older_of(bucket_id, key))
-        .next()
-        .transpose()?;
+    let next = scan_prefix(tx.rows(), &keys::older_of(bucket_id, key)).next().transpose()?;
     count_log_change(tx, bucket_id, key, next.is_none())?;
     let Some((row_key, raw)) = next else {
         tx.delete(keys::current(bucket_id, key));
@@ -297,10 +291,7 @@ pub(super) fn rewrite(
 /// Lets go of what a removed version held.
 fn release(tx: &mut Tx<'_, '_>, bucket: &Bucket, key: &str, row: &VersionRow) -> Step<()> {
     let version = row.summary()?;
-    tx.group.n_objects = tx
-        .group
-        .n_objects
-        .saturating_sub((!version.delete_marker).into());
+    tx.group.n_objects = tx.group.n_objects.saturating_sub((!version.delete_marker).into());
     quota::count_version(tx, bucket, key, -1, &version)?;
     match change_log::record_removal(tx, bucket, key, &version, row) {
         Removal::Retained => Ok(()),
@@ -337,10 +328,7 @@ pub(super) fn hold(tx: &mut Tx<'_, '_>, body: &body::Kind) -> Step<()> {
 
 /// The body of a stored object: it has one.
 pub(super) fn kind(body: Option<Body>) -> Step<body::Kind> {
-    body.and_then(|b| b.kind)
-        .ok_or(Stop::Failed(ApplyError::corrupt_message(
-            "body of an object",
-        )))
+    body.and_then(|b| b.kind).ok_or(Stop::Failed(ApplyError::corrupt_message("body of an object")))
 }
 
 /// The set of adopted parts that a multipart object points to.

@@ -30,10 +30,7 @@ pub(super) fn run(
         hosted: hosted::read(rows, q.bucket_id)?,
         groups: q.placement_groups.iter().copied().collect(),
         keys: &q.bucket_key_ids,
-        page: BodyPage {
-            has_searched_keys: !q.bucket_key_ids.is_empty(),
-            ..BodyPage::default()
-        },
+        page: BodyPage { has_searched_keys: !q.bucket_key_ids.is_empty(), ..BodyPage::default() },
         n_rows: 0,
         n_bytes: 0,
     };
@@ -104,9 +101,7 @@ impl Search<'_> {
                 }
                 if !self.groups.is_empty() {
                     let part_set = Some(set);
-                    self.page
-                        .foreign_sets
-                        .push(StoredBody { part_set, ..found });
+                    self.page.foreign_sets.push(StoredBody { part_set, ..found });
                 }
                 Ok(())
             }
@@ -151,11 +146,7 @@ impl Search<'_> {
             let row: Option<ForeignHold> = read_message(self.rows, &key, "foreign hold")?;
             row.map_or(0, |row| row.n_holders)
         };
-        self.page.bodies.push(StoredBody {
-            write: Some(write),
-            n_holders,
-            ..found
-        });
+        self.page.bodies.push(StoredBody { write: Some(write), n_holders, ..found });
         Ok(())
     }
 }

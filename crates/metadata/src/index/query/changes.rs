@@ -53,19 +53,15 @@ pub(super) fn get(
     let hosted = hosted::read(rows, q.bucket_id)?;
     let mut versions = Vec::with_capacity(q.versions.len());
     for VersionName { key, commit_order } in &q.versions {
-        let is_owned = hosted
-            .as_ref()
-            .is_none_or(|hosted| hosted::span_of(hosted, key.as_bytes()).is_some());
+        let is_owned =
+            hosted.as_ref().is_none_or(|hosted| hosted::span_of(hosted, key.as_bytes()).is_some());
         let live = rows::version_of_order(rows, q.bucket_id, key, *commit_order)?;
         let row = match live.filter(|_| is_owned) {
             Some((_, row)) => Some(row),
             None => rows::retained(rows, q.bucket_id, key, *commit_order)?,
         };
         let mut object = row.map(|row| row.full()).transpose()?;
-        match object
-            .as_mut()
-            .and_then(|object| object.body.as_mut()?.kind.as_mut())
-        {
+        match object.as_mut().and_then(|object| object.body.as_mut()?.kind.as_mut()) {
             Some(body::Kind::Multipart(set)) => set.home = set.home.or(Some(home.0)),
             Some(body::Kind::Striped(write)) => super::lookup::refresh_striped(rows, write)?,
             _ => {}
@@ -88,10 +84,7 @@ pub(super) fn adopted_parts(rows: &dyn Rows, upload_id: &[u8]) -> Result<AnswerK
             super::lookup::refresh_striped(rows, write)?;
         }
     }
-    Ok(AnswerKind::Parts(PartPage {
-        parts,
-        ..PartPage::default()
-    }))
+    Ok(AnswerKind::Parts(PartPage { parts, ..PartPage::default() }))
 }
 
 /// One page, within the owned span that contains its first key.
@@ -104,14 +97,9 @@ pub(super) fn scan(rows: &dyn Rows, q: &ScanVersions) -> Result<AnswerKind, Appl
             None => return Ok(missing(Reason::StaleRange)),
         },
     };
-    let name = |key: &str, commit_order| VersionName {
-        key: key.to_owned(),
-        commit_order,
-    };
-    let mut page = ScannedVersions {
-        versions: Vec::new(),
-        next: (!end.is_empty()).then(|| name(&end, 0)),
-    };
+    let name = |key: &str, commit_order| VersionName { key: key.to_owned(), commit_order };
+    let mut page =
+        ScannedVersions { versions: Vec::new(), next: (!end.is_empty()).then(|| name(&end, 0)) };
     let has_older = rows::any_with_prefix(rows, &keys::of_bucket(table::OLDER, q.bucket_id))?;
     let (mut n_rows, mut bytes) = (0, 0);
     'keys: for row in scan_from(

@@ -27,13 +27,8 @@ impl<'r> Cursor<'r> {
     ) -> Result<Self, ApplyError> {
         let head = keys::of_bucket(table, bucket_id);
         let within = [&head, prefix].concat();
-        let mut cursor = Self {
-            rows,
-            head,
-            within,
-            iter: Box::new(std::iter::empty()),
-            ahead: None,
-        };
+        let mut cursor =
+            Self { rows, head, within, iter: Box::new(std::iter::empty()), ahead: None };
         cursor.seek(from)?;
         Ok(cursor)
     }

@@ -98,12 +98,7 @@ impl Export<'_> {
                 RowKind::Part(upload, ..) => {
                     let row = rows.get(upload)?;
                     let is_live = row.is_some();
-                    if !self
-                        .page
-                        .marks
-                        .last()
-                        .is_some_and(|last| last.starts_with(upload))
-                    {
+                    if !self.page.marks.last().is_some_and(|last| last.starts_with(upload)) {
                         self.push(upload, row)?;
                     }
                     if is_live {

@@ -57,16 +57,9 @@ mod tests {
     use super::*;
 
     fn check(prefix: &str, delimiter: &str, key: &str, common: Option<&str>) {
-        let grouping = Grouping {
-            prefix: prefix.as_bytes(),
-            delimiter: delimiter.as_bytes(),
-        };
+        let grouping = Grouping { prefix: prefix.as_bytes(), delimiter: delimiter.as_bytes() };
         let found = grouping.common_prefix_len(key.as_bytes());
-        assert_eq!(
-            found.map(|n| &key[..n]),
-            common,
-            "{prefix:?} {delimiter:?} {key:?}"
-        );
+        assert_eq!(found.map(|n| &key[..n]), common, "{prefix:?} {delimiter:?} {key:?}");
     }
 
     #[test]
@@ -85,10 +78,7 @@ mod tests {
     #[test]
     fn where_a_page_goes_on() {
         let check = |after: &str, first: &[u8]| {
-            let grouping = Grouping {
-                prefix: b"p/",
-                delimiter: b"/",
-            };
+            let grouping = Grouping { prefix: b"p/", delimiter: b"/" };
             assert_eq!(grouping.first_after(after.as_bytes()), first, "{after:?}");
         };
         check("", b"p/");

@@ -35,10 +35,7 @@ pub(super) fn run(rows: &dyn Rows, q: &ListObjects) -> Result<Vec<u8>, ApplyErro
         revision.overwrites = revision.overwrites.wrapping_add(moved << 32);
         page.log_revision = Some(revision);
     }
-    let answer = RawAnswer {
-        objects: Some(page),
-        versions: None,
-    };
+    let answer = RawAnswer { objects: Some(page), versions: None };
     Ok(answer.encode_to_vec())
 }
 

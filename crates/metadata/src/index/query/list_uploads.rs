@@ -21,10 +21,7 @@ pub(super) fn run(rows: &dyn Rows, q: &ListUploads) -> Result<AnswerKind, ApplyE
 }
 
 fn page(rows: &dyn Rows, q: &ListUploads, max_items: usize) -> Result<UploadPage, ApplyError> {
-    let grouping = Grouping {
-        prefix: q.prefix.as_bytes(),
-        delimiter: q.delimiter.as_bytes(),
-    };
+    let grouping = Grouping { prefix: q.prefix.as_bytes(), delimiter: q.delimiter.as_bytes() };
     let mut page = UploadPage::default();
     if max_items == 0 || grouping.is_hopeless() {
         return Ok(page);

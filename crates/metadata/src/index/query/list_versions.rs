@@ -19,27 +19,19 @@ pub(super) fn run(rows: &dyn Rows, q: &ListVersions) -> Result<Vec<u8>, ApplyErr
     if rows::bucket_head(rows, q.bucket_id)?.is_none() {
         return Ok(encode(missing(Reason::NoSuchBucket)));
     }
-    let max_items = usize::try_from(q.max_keys)
-        .unwrap_or(usize::MAX)
-        .min(MAX_PAGE);
+    let max_items = usize::try_from(q.max_keys).unwrap_or(usize::MAX).min(MAX_PAGE);
     let page = if max_items == 0 {
         RawVersionPage::default()
     } else {
         Page {
-            grouping: Grouping {
-                prefix: q.prefix.as_bytes(),
-                delimiter: q.delimiter.as_bytes(),
-            },
+            grouping: Grouping { prefix: q.prefix.as_bytes(), delimiter: q.delimiter.as_bytes() },
             max_items,
             page: RawVersionPage::default(),
             last: (Bytes::new(), String::new()),
         }
         .fill(rows, q)?
     };
-    let answer = RawAnswer {
-        objects: None,
-        versions: Some(page),
-    };
+    let answer = RawAnswer { objects: None, versions: Some(page) };
     Ok(answer.encode_to_vec())
 }
 
@@ -99,11 +91,7 @@ impl Page<'_> {
         };
         let open =
             |table, from: &[u8]| Cursor::open(rows, table, q.bucket_id, self.grouping.prefix, from);
-        Ok((
-            open(table::CURRENT, &from)?,
-            open(table::OLDER, &from_older)?,
-            below,
-        ))
+        Ok((open(table::CURRENT, &from)?, open(table::OLDER, &from_older)?, below))
     }
 
     /// Lists the versions of one key; `false` when the page is full before their end.

@@ -34,11 +34,7 @@ pub(super) fn run(rows: &dyn Rows, q: &Lookup) -> Result<AnswerKind, ApplyError>
 /// A delete marker is absent as a key, and is no object when it is named.
 fn delete_marker(row: &VersionRow, q: &Lookup) -> Result<AnswerKind, ApplyError> {
     let marker = row.summary()?;
-    let reason = if q.version_id.is_empty() {
-        Reason::NoSuchKey
-    } else {
-        Reason::MethodNotAllowed
-    };
+    let reason = if q.version_id.is_empty() { Reason::NoSuchKey } else { Reason::MethodNotAllowed };
     let mut answer = missing(reason);
     if let AnswerKind::Missing(missing) = &mut answer {
         *missing = Missing {

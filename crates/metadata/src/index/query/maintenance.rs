@@ -21,9 +21,7 @@ fn write_row(rows: &dyn Rows, id: &WriteId) -> Result<Option<Reference>, ApplyEr
 }
 
 fn clamp(requested: u32) -> usize {
-    usize::try_from(requested)
-        .unwrap_or(usize::MAX)
-        .clamp(1, MAX_INTERNAL_PAGE)
+    usize::try_from(requested).unwrap_or(usize::MAX).clamp(1, MAX_INTERNAL_PAGE)
 }
 
 /// Writes whose shards may go: without a holder (read again here), below the fence, and queued
@@ -32,10 +30,7 @@ fn clamp(requested: u32) -> usize {
 pub(super) fn list_garbage(rows: &dyn Rows, q: &ListGarbage) -> Result<AnswerKind, ApplyError> {
     let group = load_group(rows)?;
     let max = clamp(q.max);
-    let mut page = GarbagePage {
-        releasing: group.n_releasing > 0,
-        ..GarbagePage::default()
-    };
+    let mut page = GarbagePage { releasing: group.n_releasing > 0, ..GarbagePage::default() };
     let from = match WriteId::from_bytes(&q.after_write_id) {
         Some(write) => [keys::garbage(q.after_queued_ms, &write), vec![0]].concat(),
         None => vec![table::GARBAGE],
@@ -58,10 +53,7 @@ pub(super) fn list_garbage(rows: &dyn Rows, q: &ListGarbage) -> Result<AnswerKin
         }
         match write_row(rows, &id)? {
             Some(row) if row.n_holders == 0 && row.queued_ms == queued_ms => {
-                page.items.push(Garbage {
-                    write: row.write,
-                    queued_ms,
-                });
+                page.items.push(Garbage { write: row.write, queued_ms });
             }
             _ => return Err(corrupt()),
         }
@@ -78,11 +70,7 @@ pub(super) fn scan_references(
     rows: &dyn Rows,
     q: &ScanReferences,
 ) -> Result<AnswerKind, ApplyError> {
-    let table = if q.only_degraded {
-        table::DEGRADED
-    } else {
-        table::REFERENCED
-    };
+    let table = if q.only_degraded { table::DEGRADED } else { table::REFERENCED };
     let head = keys::of_placement_group(table, q.placement_group);
     let from = if q.after_write_id.is_empty() {
         head.clone()
@@ -168,10 +156,7 @@ pub(super) fn status(rows: &dyn Rows) -> Result<AnswerKind, ApplyError> {
         n_releasing: group.n_releasing,
         last_stamp_ms: group.last_stamp_ms,
         last_order: group.last_order,
-        incarnations: incarnation_rows
-            .iter()
-            .map(|incarnation| incarnation.incarnation)
-            .collect(),
+        incarnations: incarnation_rows.iter().map(|incarnation| incarnation.incarnation).collect(),
         incarnation_rows,
     }))
 }

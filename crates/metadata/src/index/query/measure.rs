@@ -42,9 +42,7 @@ pub(super) fn run(rows: &dyn Rows, q: MeasureRange) -> Result<AnswerKind, ApplyE
         }
         n_bytes += value.len();
         size.n_keys += 1;
-        size.bytes = size
-            .bytes
-            .saturating_add(VersionRow::parse(value, &row_key)?.summary()?.size);
+        size.bytes = size.bytes.saturating_add(VersionRow::parse(value, &row_key)?.summary()?.size);
         key.clone_into(&mut before);
     }
     Ok(AnswerKind::RangeSize(size))
@@ -53,11 +51,7 @@ pub(super) fn run(rows: &dyn Rows, q: MeasureRange) -> Result<AnswerKind, ApplyE
 /// The boundary between two neighbouring keys: the outermost folder that only the second is in, or else that key.
 fn split_point(before: &str, key: &str, n_before: u64) -> Option<SplitPoint> {
     let bytes = key.as_bytes();
-    let common = before
-        .bytes()
-        .zip(key.bytes())
-        .take_while(|(a, b)| a == b)
-        .count();
+    let common = before.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
     let folder = bytes[common..].iter().position(|byte| *byte == b'/');
     let boundary = folder.map_or(key, |at| &key[..=common + at]);
     let depth = bytes[..common].iter().filter(|byte| **byte == b'/').count();

@@ -73,10 +73,7 @@ fn get_bucket(rows: &dyn Rows, q: &GetBucket) -> Result<AnswerKind, ApplyError> 
 }
 
 fn missing(reason: Reason) -> AnswerKind {
-    AnswerKind::Missing(Missing {
-        reason: reason.into(),
-        ..Missing::default()
-    })
+    AnswerKind::Missing(Missing { reason: reason.into(), ..Missing::default() })
 }
 
 /// Why something in a bucket is not found: `reason`, unless there is no bucket at all.

@@ -43,9 +43,7 @@ pub(super) fn list(rows: &dyn Rows, q: &ListParts) -> Result<AnswerKind, ApplyEr
     let Some((id, _)) = find_upload(rows, q.bucket_id, &q.key, &q.upload_id)? else {
         return missing_in(rows, q.bucket_id, Reason::NoSuchUpload);
     };
-    let max = usize::try_from(q.max_parts)
-        .unwrap_or(usize::MAX)
-        .min(MAX_PAGE);
+    let max = usize::try_from(q.max_parts).unwrap_or(usize::MAX).min(MAX_PAGE);
     let mut page = PartPage::default();
     let next = u16::try_from(q.after).ok().and_then(|n| n.checked_add(1));
     let (Some(next), true) = (next, max > 0) else {

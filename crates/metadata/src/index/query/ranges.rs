@@ -29,9 +29,7 @@ pub(super) fn is_owned(rows: &dyn Rows, query: &QueryKind) -> Result<bool, Apply
         QueryKind::ListParts(q) => return hosted::owns(rows, q.bucket_id, &q.key),
         QueryKind::LocateObjects(q) => {
             return Ok(hosted::read(rows, q.bucket_id)?.is_none_or(|hosted| {
-                q.keys
-                    .iter()
-                    .all(|key| hosted::span_of(&hosted, key.as_bytes()).is_some())
+                q.keys.iter().all(|key| hosted::span_of(&hosted, key.as_bytes()).is_some())
             }));
         }
         QueryKind::ListObjects(q) => (q.bucket_id, q.prefix.as_bytes()),
@@ -40,11 +38,7 @@ pub(super) fn is_owned(rows: &dyn Rows, query: &QueryKind) -> Result<bool, Apply
         _ => return Ok(true),
     };
     Ok(hosted::read(rows, bucket_id)?.is_none_or(|hosted| {
-        hosted::covers(
-            &hosted,
-            prefix,
-            &keys::prefix_end(prefix).unwrap_or_default(),
-        )
+        hosted::covers(&hosted, prefix, &keys::prefix_end(prefix).unwrap_or_default())
     }))
 }
 
@@ -98,20 +92,13 @@ fn list(rows: &dyn Rows, q: ListRange) -> Result<AnswerKind, ApplyError> {
             None => return Ok(missing(Reason::StaleRange)),
         },
     };
-    let clipped = Clipped {
-        rows,
-        start: &q.from,
-        end: end.as_bytes(),
-    };
+    let clipped = Clipped { rows, start: &q.from, end: end.as_bytes() };
     let answer = match &listing {
         Listing::Objects(q) => list_objects::run(&clipped, q)?,
         Listing::Versions(q) => list_versions::run(&clipped, q)?,
         Listing::Uploads(q) => encode(list_uploads::run(&clipped, q)?),
     };
-    Ok(AnswerKind::RangePage(RangePage {
-        answer: answer.into(),
-        end,
-    }))
+    Ok(AnswerKind::RangePage(RangePage { answer: answer.into(), end }))
 }
 
 /// Rows whose scans see only the object keys of one span. Every scan of a listing starts with a table and a bucket.
@@ -138,8 +125,7 @@ impl Rows for Clipped<'_> {
             Bound::Included(last) | Bound::Excluded(last) if last < &end[..] => to,
             _ => Bound::Excluded(&end[..]),
         };
-        self.rows
-            .scan(Bound::Included(first.max(&start[..])), to, dir)
+        self.rows.scan(Bound::Included(first.max(&start[..])), to, dir)
     }
 }
 

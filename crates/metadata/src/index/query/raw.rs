@@ -78,18 +78,11 @@ mod tests {
     fn raw_pages_encode_like_the_messages() {
         let listed = ListedObject {
             key: "a/é".into(),
-            object: Some(ObjectVersion {
-                size: 3,
-                etag: "e".into(),
-                ..ObjectVersion::default()
-            }),
+            object: Some(ObjectVersion { size: 3, etag: "e".into(), ..ObjectVersion::default() }),
             is_latest: true,
             version_id: "null".into(),
         };
-        let log_revision = Some(LogRevision {
-            overwrites: 1,
-            deletes: 2,
-        });
+        let log_revision = Some(LogRevision { overwrites: 1, deletes: 2 });
         let objects = ObjectPage {
             log_revision,
             objects: vec![listed.clone()],

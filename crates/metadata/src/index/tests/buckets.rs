@@ -99,16 +99,10 @@ fn a_closed_bucket_lets_go_of_its_uploads() {
     g.ok(close());
     g.ok(close());
 
-    g.refused(
-        Command::CreateUpload(create_upload(2)),
-        Reason::NoSuchBucket,
-    );
+    g.refused(Command::CreateUpload(create_upload(2)), Reason::NoSuchBucket);
     let late = g.write();
     g.refused(commit(1, striped_part(2, "f", &late)), Reason::NoSuchBucket);
-    g.refused(
-        Command::CompleteUpload(complete(1, &[(1, "e")])),
-        Reason::NoSuchBucket,
-    );
+    g.refused(Command::CompleteUpload(complete(1, &[(1, "e")])), Reason::NoSuchBucket);
     g.refused(drop_bucket(), Reason::BucketNotEmpty);
     g.ok(Command::AbortUpload(AbortUpload {
         bucket_id: BUCKET,
@@ -131,26 +125,13 @@ fn settings_name_what_they_are_based_on() {
         })
     };
     let document = |name: &str, body: &'static [u8], remove| {
-        Change::Document(Document {
-            name: name.into(),
-            body: body.into(),
-            remove,
-        })
+        Change::Document(Document { name: name.into(), body: body.into(), remove })
     };
-    let tagged = row(g.ok(set(
-        1,
-        Change::Tags(Tags {
-            tags: vec![Tag {
-                key: "a".into(),
-                value: "b".into(),
-            }],
-        }),
-    )));
-    assert_eq!(tagged.revision, 2);
-    g.refused(
-        set(1, document("policy", b"{}", false)),
-        Reason::StaleRevision,
+    let tagged = row(
+        g.ok(set(1, Change::Tags(Tags { tags: vec![Tag { key: "a".into(), value: "b".into() }] })))
     );
+    assert_eq!(tagged.revision, 2);
+    g.refused(set(1, document("policy", b"{}", false)), Reason::StaleRevision);
     g.ok(set(2, document("policy", b"{}", false)));
     let enabled = row(g.ok(set(0, Change::Versioning(Versioning::Enabled.into()))));
     let settings = enabled.settings.clone().unwrap();
@@ -190,23 +171,13 @@ fn range_epoch_and_key_are_checked() {
     check(&|c| c.key = "a\0b".into(), Reason::InvalidCommand);
     check(&|c| c.key = "k".repeat(1025), Reason::InvalidCommand);
     check(&|c| c.object = None, Reason::InvalidCommand);
-    check(
-        &|c| c.object.as_mut().unwrap().delete_marker = true,
-        Reason::InvalidCommand,
-    );
-    check(
-        &|c| c.object.as_mut().unwrap().nonce = vec![1; 7].into(),
-        Reason::InvalidCommand,
-    );
-    check(
-        &|c| c.object.as_mut().unwrap().owner = "x".repeat(40_000),
-        Reason::InvalidCommand,
-    );
+    check(&|c| c.object.as_mut().unwrap().delete_marker = true, Reason::InvalidCommand);
+    check(&|c| c.object.as_mut().unwrap().nonce = vec![1; 7].into(), Reason::InvalidCommand);
+    check(&|c| c.object.as_mut().unwrap().owner = "x".repeat(40_000), Reason::InvalidCommand);
     check(
         &|c| {
-            c.object.as_mut().unwrap().body = Some(Body {
-                kind: Some(body::Kind::Inline(vec![0; 16_385].into())),
-            });
+            c.object.as_mut().unwrap().body =
+                Some(Body { kind: Some(body::Kind::Inline(vec![0; 16_385].into())) });
             c.object.as_mut().unwrap().size = 16_385;
         },
         Reason::InvalidCommand,
@@ -223,17 +194,9 @@ fn unknown_commands_stop_the_node() {
     let machine = IndexMachine::new(HOME);
     let kv = MemKv::new();
     let rows = kv.rows(Family("rows"));
-    let ctx = ApplyContext {
-        index: 1,
-        term: 1,
-        stamp: TimestampMs(1),
-    };
+    let ctx = ApplyContext { index: 1, term: 1, stamp: TimestampMs(1) };
     let apply = |command: &[u8]| machine.apply(&mut Overlay::new(&*rows), ctx, command);
-    let newer = lakeport_proto::index::Command {
-        version: 2,
-        kind: Some(seal()),
-        time: None,
-    };
+    let newer = lakeport_proto::index::Command { version: 2, kind: Some(seal()), time: None };
     assert!(matches!(
         apply(&newer.encode_to_vec()),
         Err(ApplyError::UnknownCommand { version: 2, .. })
@@ -244,8 +207,5 @@ fn unknown_commands_stop_the_node() {
         Err(ApplyError::UnknownCommand { version: 1, .. })
     ));
     assert!(matches!(apply(&[0xff]), Err(ApplyError::Corrupt { .. })));
-    assert!(matches!(
-        machine.query(&*rows, &[]),
-        Err(ApplyError::UnknownQuery { .. })
-    ));
+    assert!(matches!(machine.query(&*rows, &[]), Err(ApplyError::UnknownQuery { .. })));
 }

@@ -13,11 +13,7 @@ const DAY_MS: u64 = 86_400_000;
 fn locked_for_a_day() -> Group {
     let mut group = Group::new();
     group.set_versioning(BUCKET, Versioning::Enabled);
-    let default = LockConfiguration {
-        mode: RetentionMode::Compliance.into(),
-        days: 1,
-        years: 0,
-    };
+    let default = LockConfiguration { mode: RetentionMode::Compliance.into(), days: 1, years: 0 };
     group.ok(Command::SetBucketSettings(SetBucketSettings {
         bucket_id: BUCKET,
         based_on_revision: 0,
@@ -28,11 +24,7 @@ fn locked_for_a_day() -> Group {
 
 fn set_time(group: &mut Group, stamp_ms: u64, now_ms: u64) {
     group.now_ms = stamp_ms;
-    group.time = Some(ClusterTime {
-        now_ms,
-        paused: stamp_ms != now_ms,
-        delays: Vec::new(),
-    });
+    group.time = Some(ClusterTime { now_ms, paused: stamp_ms != now_ms, delays: Vec::new() });
 }
 
 fn expect_locked(group: &mut Group, key: &str, version: &str) {
@@ -43,10 +35,9 @@ fn expect_locked(group: &mut Group, key: &str, version: &str) {
 /// The date of a version, and the end of its retention.
 fn dates(group: &Group, key: &str, version: &str) -> (u64, u64) {
     match group.lookup(BUCKET, key, version) {
-        Answer::Object(found) => (
-            found.modified_ms,
-            found.lock.unwrap_or_default().retain_until_ms,
-        ),
+        Answer::Object(found) => {
+            (found.modified_ms, found.lock.unwrap_or_default().retain_until_ms)
+        }
         answer => panic!("{answer:?}"),
     }
 }
@@ -73,10 +64,7 @@ fn retention_ends_by_the_cluster_time() {
     set_time(&mut group, start + 400 * DAY_MS, start);
     expect_locked(&mut group, "k", &version);
     set_time(&mut group, start + 2 * DAY_MS, start + 2 * DAY_MS);
-    let delay = RetentionDelay {
-        before_ms: start + 1,
-        delay_ms: DAY_MS + 1,
-    };
+    let delay = RetentionDelay { before_ms: start + 1, delay_ms: DAY_MS + 1 };
     group.time.as_mut().unwrap().delays.push(delay);
     expect_locked(&mut group, "k", &version);
     group.time.as_mut().unwrap().delays[0].delay_ms -= 1;
@@ -115,10 +103,7 @@ fn a_repair_restarts_a_default_retention_and_shortens_no_other() {
     let own = group.committed(Command::CommitVersion(own)).version_id;
 
     set_time(&mut group, future, start);
-    group.refused(
-        Command::RepairTimes(RepairTimes::default()),
-        Reason::InvalidCommand,
-    );
+    group.refused(Command::RepairTimes(RepairTimes::default()), Reason::InvalidCommand);
     let now = start + 1_000;
     set_time(&mut group, now, now);
     let planned = repair(&mut group, true);
@@ -148,19 +133,9 @@ fn a_repair_reaches_uploads_garbage_and_every_page() {
     let pages = repair(&mut group, false);
     let sum = |count: fn(&Repaired) -> u64| pages.iter().map(count).sum::<u64>();
     assert_eq!(pages.len(), 2);
-    assert_eq!(
-        (
-            sum(|p| p.n_versions),
-            sum(|p| p.n_uploads),
-            sum(|p| p.n_others)
-        ),
-        (2_100, 1, 1)
-    );
+    assert_eq!((sum(|p| p.n_versions), sum(|p| p.n_uploads), sum(|p| p.n_others)), (2_100, 1, 1));
     group.now_ms += 1;
-    let write_ids = group
-        .garbage(0)
-        .into_iter()
-        .map(|item| item.write.unwrap().write_id);
+    let write_ids = group.garbage(0).into_iter().map(|item| item.write.unwrap().write_id);
     let write_ids = write_ids.collect();
     group.ok(Command::DropGarbage(DropGarbage { write_ids }));
     assert_eq!(group.status().n_garbage, 0);

@@ -9,10 +9,7 @@ const COMMIT: &str = "t/_delta_log/00000000000000000001.json";
 
 fn at_level_11() -> Group {
     let mut group = Group::new();
-    group.time = Some(ClusterTime {
-        now_ms: group.now_ms,
-        ..ClusterTime::default()
-    });
+    group.time = Some(ClusterTime { now_ms: group.now_ms, ..ClusterTime::default() });
     group
 }
 

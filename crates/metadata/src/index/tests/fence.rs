@@ -6,17 +6,11 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::*;
 
 fn open(g: &mut Group, node: u64, incarnation: u64) -> (u64, u64) {
-    epoch(g.ok(Command::OpenIncarnation(OpenIncarnation {
-        node,
-        incarnation,
-    })))
+    epoch(g.ok(Command::OpenIncarnation(OpenIncarnation { node, incarnation })))
 }
 
 fn renew(g: &mut Group, incarnation: u64, lowest_in_flight: u64) -> (u64, u64) {
-    epoch(g.ok(Command::RenewEpoch(RenewEpoch {
-        incarnation,
-        lowest_in_flight,
-    })))
+    epoch(g.ok(Command::RenewEpoch(RenewEpoch { incarnation, lowest_in_flight })))
 }
 
 fn end(g: &mut Group, incarnation: u64) -> u64 {
@@ -47,15 +41,9 @@ fn the_fence_is_the_lowest_epoch_in_flight() {
     assert_eq!(open(&mut g, 3, 3), (7, 7));
     assert_eq!(g.status().incarnations, [3]);
     assert_eq!(g.status().incarnation_rows[0].node, 3);
-    let unknown = RenewEpoch {
-        incarnation: 1,
-        lowest_in_flight: 1,
-    };
+    let unknown = RenewEpoch { incarnation: 1, lowest_in_flight: 1 };
     g.refused(Command::RenewEpoch(unknown), Reason::UnknownIncarnation);
-    let foreign = OpenIncarnation {
-        node: 4,
-        incarnation: 3,
-    };
+    let foreign = OpenIncarnation { node: 4, incarnation: 3 };
     g.refused(Command::OpenIncarnation(foreign), Reason::InvalidCommand);
 }
 
@@ -107,9 +95,7 @@ fn garbage_waits_for_grace_and_fence() {
     g.put("k", "b");
     assert!(g.garbage(0).is_empty(), "not below the fence yet");
     let drop = |write: &Striped| {
-        Command::DropGarbage(DropGarbage {
-            write_ids: vec![write.write_id.clone()],
-        })
+        Command::DropGarbage(DropGarbage { write_ids: vec![write.write_id.clone()] })
     };
     g.ok(drop(&old));
     assert_eq!(
@@ -138,13 +124,9 @@ fn held_writes_are_never_dropped() {
     let mut g = Group::new();
     let (_, held) = g.put("k", "a");
     renew(&mut g, 1, u64::MAX);
-    g.ok(Command::DropGarbage(DropGarbage {
-        write_ids: vec![held.write_id.clone()],
-    }));
+    g.ok(Command::DropGarbage(DropGarbage { write_ids: vec![held.write_id.clone()] }));
     assert_eq!(g.state(&held), WriteState::Referenced);
-    let malformed = DropGarbage {
-        write_ids: vec![held.write_id.slice(..7)],
-    };
+    let malformed = DropGarbage { write_ids: vec![held.write_id.slice(..7)] };
     g.refused(Command::DropGarbage(malformed), Reason::InvalidCommand);
 }
 

@@ -31,11 +31,8 @@ fn count(group: &mut Group) -> BucketUsage {
 
 fn locked_for_a_day(mode: RetentionMode) -> (Group, String) {
     let mut group = Group::new();
-    let lock = change(Change::ObjectLock(LockConfiguration {
-        mode: mode.into(),
-        days: 1,
-        years: 0,
-    }));
+    let lock =
+        change(Change::ObjectLock(LockConfiguration { mode: mode.into(), days: 1, years: 0 }));
     group.refused(lock.clone(), Reason::LockNeedsVersioning);
     group.set_versioning(BUCKET, Versioning::Enabled);
     group.ok(lock);
@@ -44,10 +41,7 @@ fn locked_for_a_day(mode: RetentionMode) -> (Group, String) {
 }
 
 fn delete(group: &mut Group, version: &str, bypass_governance: bool) -> Command {
-    Command::DeleteObject(DeleteObject {
-        bypass_governance,
-        ..group.delete_command("k", version)
-    })
+    Command::DeleteObject(DeleteObject { bypass_governance, ..group.delete_command("k", version) })
 }
 
 fn set_lock(version: &str, lock: ObjectLock) -> Command {
@@ -68,21 +62,11 @@ fn compliance_retention_can_only_be_extended() {
     let retain = |mode: RetentionMode, ms| {
         set_lock(
             &version,
-            ObjectLock {
-                mode: mode.into(),
-                retain_until_ms: start + ms,
-                legal_hold: 0,
-            },
+            ObjectLock { mode: mode.into(), retain_until_ms: start + ms, legal_hold: 0 },
         )
     };
-    group.refused(
-        retain(RetentionMode::Compliance, DAY_MS - 1),
-        Reason::ObjectLocked,
-    );
-    group.refused(
-        retain(RetentionMode::Governance, 2 * DAY_MS),
-        Reason::ObjectLocked,
-    );
+    group.refused(retain(RetentionMode::Compliance, DAY_MS - 1), Reason::ObjectLocked);
+    group.refused(retain(RetentionMode::Governance, 2 * DAY_MS), Reason::ObjectLocked);
     group.refused(
         change(Change::Versioning(Versioning::Suspended.into())),
         Reason::LockNeedsVersioning,
@@ -103,18 +87,9 @@ fn compliance_retention_can_only_be_extended() {
 fn a_bypass_lifts_governance_retention_but_no_legal_hold() {
     let (mut group, version) = locked_for_a_day(RetentionMode::Governance);
     let hold = |hold: LegalHold| {
-        set_lock(
-            &version,
-            ObjectLock {
-                legal_hold: hold.into(),
-                ..ObjectLock::default()
-            },
-        )
+        set_lock(&version, ObjectLock { legal_hold: hold.into(), ..ObjectLock::default() })
     };
-    let (plain, bypass) = (
-        delete(&mut group, &version, false),
-        delete(&mut group, &version, true),
-    );
+    let (plain, bypass) = (delete(&mut group, &version, false), delete(&mut group, &version, true));
     group.ok(hold(LegalHold::On));
     group.refused(bypass.clone(), Reason::ObjectLocked);
     group.ok(hold(LegalHold::Off));
@@ -158,20 +133,12 @@ fn the_first_key_for_a_master_key_stays_and_can_be_rewrapped() {
         wrapped: wrapped.into(),
         is_forgotten: false,
     };
-    let mut put = |key| {
-        bucket(&mut group, change(Change::Key(key)))
-            .settings
-            .unwrap()
-            .keys
-    };
+    let mut put = |key| bucket(&mut group, change(Change::Key(key))).settings.unwrap().keys;
     assert_eq!(put(key("first", "v1")), [key("first", "v1")]);
     assert_eq!(put(key("second", "other")), [key("first", "v1")]);
     assert_eq!(put(key("first", "v2")), [key("first", "v2")]);
 
-    let forgotten = |wrapped| BucketKey {
-        is_forgotten: true,
-        ..key("first", wrapped)
-    };
+    let forgotten = |wrapped| BucketKey { is_forgotten: true, ..key("first", wrapped) };
     assert_eq!(put(forgotten("v2")), [forgotten("v2")]);
     let both = [forgotten("v2"), key("second", "v3")];
     assert_eq!(put(key("second", "v3")), both);
@@ -184,14 +151,9 @@ fn an_expiry_misses_an_object_that_was_replaced_by_the_same_bytes() {
     let mut group = Group::new();
     let (seen, newer) = (group.put("k", "1").0, group.put("k", "1").0);
     let mut expire = |commit_order| {
-        let precondition = Some(Precondition {
-            if_commit_order: commit_order,
-            ..Precondition::default()
-        });
-        Command::DeleteObject(DeleteObject {
-            precondition,
-            ..group.delete_command("k", "")
-        })
+        let precondition =
+            Some(Precondition { if_commit_order: commit_order, ..Precondition::default() });
+        Command::DeleteObject(DeleteObject { precondition, ..group.delete_command("k", "") })
     };
     let (stale, fresh) = (expire(seen.commit_order), expire(newer.commit_order));
     group.refused(stale, Reason::PreconditionFailed);
@@ -216,10 +178,7 @@ fn exempt_writes_pass_the_quota_and_count_as_usage() {
         let command = put(&mut group, exemption);
         group.committed(command)
     });
-    assert_eq!(
-        count(&mut group).bytes,
-        before + retained.size + record.size
-    );
+    assert_eq!(count(&mut group).bytes, before + retained.size + record.size);
     let locked = delete(&mut group, &retained.version_id, true);
     group.refused(locked, Reason::ObjectLocked);
     assert!(group.delete("k", &record.version_id).existed);
@@ -248,10 +207,7 @@ fn expire(group: &mut Group, version: &Committed, edit: impl Fn(&mut Expiration)
 fn an_expiry_needs_its_rules_its_tags_and_its_time() {
     let mut group = Group::new();
     let version = group.put("k", "1").0;
-    let tags = vec![Tag {
-        key: "expire".into(),
-        value: "yes".into(),
-    }];
+    let tags = vec![Tag { key: "expire".into(), value: "yes".into() }];
     let due_ms = group.now_ms + DAY_MS;
     let early = expire(&mut group, &version, |facts| facts.due_ms = due_ms);
     group.refused(early.clone(), Reason::PreconditionFailed);

@@ -43,10 +43,7 @@ impl Group {
             next_counter: 0,
             next_nonce: 0,
         };
-        group.ok(Command::OpenIncarnation(OpenIncarnation {
-            node: 1,
-            incarnation: 1,
-        }));
+        group.ok(Command::OpenIncarnation(OpenIncarnation { node: 1, incarnation: 1 }));
         group.create_bucket(BUCKET);
         group
     }
@@ -73,21 +70,13 @@ impl Group {
         self.raft_index += 1;
         let timed: Vec<(u64, Vec<u8>)> = commands
             .into_iter()
-            .map(|command| {
-                (
-                    self.now_ms,
-                    IndexMachine::encode_timed(command, self.time.clone()),
-                )
-            })
+            .map(|command| (self.now_ms, IndexMachine::encode_timed(command, self.time.clone())))
             .collect();
         let outcomes = apply_batch(&self.machine, &self.kv, self.raft_index, &timed);
         for ((now_ms, command), outcome) in timed.into_iter().zip(&outcomes) {
             self.log.push((now_ms, command, outcome.clone()));
         }
-        outcomes
-            .iter()
-            .map(|outcome| IndexMachine::decode_outcome(outcome).unwrap())
-            .collect()
+        outcomes.iter().map(|outcome| IndexMachine::decode_outcome(outcome).unwrap()).collect()
     }
 
     /// Applies the whole log to an empty group in batches of another size: outcomes and rows must
@@ -138,9 +127,7 @@ impl Group {
 
     pub(super) fn query(&self, query: Query) -> Answer {
         let rows = self.kv.snapshot(ROWS).unwrap();
-        let answer = self
-            .machine
-            .query(&*rows, &IndexMachine::encode_query(query));
+        let answer = self.machine.query(&*rows, &IndexMachine::encode_query(query));
         IndexMachine::decode_answer(answer.unwrap()).unwrap()
     }
 
@@ -174,11 +161,9 @@ impl Group {
 
     pub(super) fn states(&self, write_ids: Vec<Bytes>) -> Vec<WriteState> {
         match self.query(Query::CheckWrites(CheckWrites { write_ids })) {
-            Answer::WriteStates(states) => states
-                .states
-                .into_iter()
-                .map(|s| WriteState::try_from(s).unwrap())
-                .collect(),
+            Answer::WriteStates(states) => {
+                states.states.into_iter().map(|s| WriteState::try_from(s).unwrap()).collect()
+            }
             answer => panic!("not states: {answer:?}"),
         }
     }
@@ -304,12 +289,7 @@ impl Group {
 
     pub(super) fn write_of_epoch(&mut self, epoch: u64) -> Striped {
         self.next_counter += 1;
-        striped(WriteId {
-            group: HOME,
-            epoch,
-            incarnation: 1,
-            counter: self.next_counter,
-        })
+        striped(WriteId { group: HOME, epoch, incarnation: 1, counter: self.next_counter })
     }
 
     pub(super) fn nonce(&mut self) -> Bytes {
@@ -367,9 +347,8 @@ impl Group {
 fn all_rows(kv: &MemKv) -> Vec<(Bytes, Bytes)> {
     use std::ops::Bound::Unbounded;
     let rows = kv.snapshot(ROWS).unwrap();
-    let all: Result<Vec<_>, _> = rows
-        .scan(Unbounded, Unbounded, lakeport_kv::Direction::Forward)
-        .collect();
+    let all: Result<Vec<_>, _> =
+        rows.scan(Unbounded, Unbounded, lakeport_kv::Direction::Forward).collect();
     all.unwrap()
 }
 
@@ -384,11 +363,7 @@ fn apply_batch(
     let outcomes = commands
         .iter()
         .map(|(now_ms, command)| {
-            let ctx = ApplyContext {
-                index: raft_index,
-                term: 1,
-                stamp: TimestampMs(*now_ms),
-            };
+            let ctx = ApplyContext { index: raft_index, term: 1, stamp: TimestampMs(*now_ms) };
             machine.apply(&mut overlay, ctx, command).unwrap()
         })
         .collect();
@@ -435,10 +410,7 @@ pub(super) fn object(etag: &str, body: body::Kind) -> ObjectVersion {
         size,
         etag: etag.into(),
         owner: "alice".into(),
-        headers: vec![Header {
-            name: "content-type".into(),
-            value: "text/plain".into(),
-        }],
+        headers: vec![Header { name: "content-type".into(), value: "text/plain".into() }],
         body: Some(Body { kind: Some(body) }),
         ..ObjectVersion::default()
     }
@@ -460,15 +432,9 @@ pub(super) fn move_command(bucket_id: u64, body: &StoredBody, write: Striped) ->
 }
 
 pub(super) fn create_only() -> Option<Precondition> {
-    Some(Precondition {
-        if_none_match_any: true,
-        ..Precondition::default()
-    })
+    Some(Precondition { if_none_match_any: true, ..Precondition::default() })
 }
 
 pub(super) fn if_match(etag: &str) -> Option<Precondition> {
-    Some(Precondition {
-        if_match: vec![etag.into()],
-        ..Precondition::default()
-    })
+    Some(Precondition { if_match: vec![etag.into()], ..Precondition::default() })
 }

@@ -46,10 +46,7 @@ fn n_parts(g: &Group) -> usize {
 }
 
 fn n_garbage(g: &Group, writes: &[Striped]) -> usize {
-    let n = writes
-        .iter()
-        .filter(|write| g.state(write) == WriteState::Garbage)
-        .count();
+    let n = writes.iter().filter(|write| g.state(write) == WriteState::Garbage).count();
     assert_eq!(g.status().n_garbage, n as u64);
     n
 }
@@ -104,16 +101,12 @@ fn unnamed_parts_and_the_set_go_one_after_the_other() {
     let mut g = Group::new();
     let writes = multipart(&mut g, 1, false);
     let etags: Vec<String> = (1..=MANY / 2).map(|n| format!("e{}", 2 * n)).collect();
-    let named: Vec<(u32, &str)> = (1..=MANY / 2)
-        .map(|n| 2 * n)
-        .zip(etags.iter().map(String::as_str))
-        .collect();
+    let named: Vec<(u32, &str)> =
+        (1..=MANY / 2).map(|n| 2 * n).zip(etags.iter().map(String::as_str)).collect();
     g.ok(Command::CompleteUpload(complete(1, &named)));
     assert_eq!(n_garbage(&g, &writes), PART_ROWS_PER_COMMAND);
-    assert!(
-        matches!(g.query(Query::ListGarbage(ListGarbage::default())),
-        Answer::Garbage(page) if page.releasing)
-    );
+    assert!(matches!(g.query(Query::ListGarbage(ListGarbage::default())),
+        Answer::Garbage(page) if page.releasing));
     // This one releases the last 4 unnamed and the first 12 named parts.
     g.delete("k", "");
     assert_eq!(n_garbage(&g, &writes), 2 * PART_ROWS_PER_COMMAND);
@@ -153,10 +146,7 @@ fn garbage_is_listed_from_a_place_on() {
         g.put("k", "e");
         g.now_ms += 1;
     }
-    g.ok(Command::RenewEpoch(RenewEpoch {
-        incarnation: 1,
-        lowest_in_flight: u64::MAX,
-    }));
+    g.ok(Command::RenewEpoch(RenewEpoch { incarnation: 1, lowest_in_flight: u64::MAX }));
     let all = g.garbage(0);
     assert_eq!(all.len(), 4);
     for (n, item) in all.iter().enumerate() {
@@ -180,10 +170,7 @@ fn pages_of_garbage_follow_one_another() {
         g.put("k", "e");
         g.now_ms += 1;
     }
-    g.ok(Command::RenewEpoch(RenewEpoch {
-        incarnation: 1,
-        lowest_in_flight: u64::MAX,
-    }));
+    g.ok(Command::RenewEpoch(RenewEpoch { incarnation: 1, lowest_in_flight: u64::MAX }));
     let all = g.garbage(0);
     for max in 1..=all.len() + 1 {
         let mut ask = ListGarbage {

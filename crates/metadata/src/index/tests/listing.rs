@@ -193,11 +193,7 @@ fn live(keys: &[&str]) -> BTreeMap<String, bool> {
 }
 
 fn query(max_keys: u32) -> ListObjects {
-    ListObjects {
-        bucket_id: BUCKET,
-        max_keys,
-        ..ListObjects::default()
-    }
+    ListObjects { bucket_id: BUCKET, max_keys, ..ListObjects::default() }
 }
 
 /// rustfs#2905: max-keys over 1,000 gave 1,001 keys and IsTruncated=false.
@@ -208,20 +204,11 @@ fn pages_are_clamped_and_exact() {
     let first = page(&g, &query(5_000));
     assert_eq!((first.objects.len(), first.truncated), (1_000, true));
     assert_eq!(first.next_after, keys[999]);
-    let exact = page(
-        &g,
-        &ListObjects {
-            after: keys[0].clone(),
-            ..query(1_000)
-        },
-    );
+    let exact = page(&g, &ListObjects { after: keys[0].clone(), ..query(1_000) });
     assert_eq!((exact.objects.len(), exact.truncated), (1_000, false));
     let none = page(&g, &query(0));
     assert_eq!((none.objects.len(), none.truncated), (0, false));
-    let all = ListObjects {
-        internal: true,
-        ..query(0)
-    };
+    let all = ListObjects { internal: true, ..query(0) };
     assert_eq!(page(&g, &all).objects.len(), 1_001);
 }
 
@@ -282,10 +269,7 @@ fn odd_markers_and_prefixes() {
                 max_keys: 10,
                 ..ListVersions::default()
             };
-            assert!(matches!(
-                g.query(Query::ListVersions(q)),
-                Answer::Versions(_)
-            ));
+            assert!(matches!(g.query(Query::ListVersions(q)), Answer::Versions(_)));
         }
     }
 }
@@ -301,16 +285,10 @@ fn delete_markers_do_not_make_a_page_endless() {
     keys.insert("live".into(), true);
     let g = fill(&keys);
     for delimiter in ["", "/"] {
-        let q = ListObjects {
-            delimiter: delimiter.into(),
-            ..query(10)
-        };
+        let q = ListObjects { delimiter: delimiter.into(), ..query(10) };
         let first = page(&g, &q);
         assert!(first.truncated && items(&first).is_empty(), "{delimiter:?}");
-        let rest = ListObjects {
-            after: first.next_after,
-            ..q
-        };
+        let rest = ListObjects { after: first.next_after, ..q };
         let expected = match delimiter {
             "" => vec![Item::Key("dead/9999999".into()), Item::Key("live".into())],
             _ => vec![Item::Prefix("dead/".into()), Item::Key("live".into())],
@@ -323,15 +301,11 @@ fn delete_markers_do_not_make_a_page_endless() {
 /// lies below it.
 #[test]
 fn the_budget_may_end_at_a_deleted_folder_marker() {
-    let mut keys: BTreeMap<String, bool> = (0..SCAN_BUDGET_ROWS - 1)
-        .map(|n| (format!("dead{n:07}"), false))
-        .collect();
+    let mut keys: BTreeMap<String, bool> =
+        (0..SCAN_BUDGET_ROWS - 1).map(|n| (format!("dead{n:07}"), false)).collect();
     keys.insert("dir/".into(), false);
     keys.insert("dir/file".into(), true);
     let g = fill(&keys);
-    let q = ListObjects {
-        delimiter: "/".into(),
-        ..query(10)
-    };
+    let q = ListObjects { delimiter: "/".into(), ..query(10) };
     assert_eq!(all_pages(&g, &q), [Item::Prefix("dir/".into())]);
 }

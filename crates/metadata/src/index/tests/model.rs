@@ -75,15 +75,10 @@ impl Model {
     pub(super) fn holders(&self) -> BTreeMap<Write, u64> {
         let mut holders = BTreeMap::new();
         let mut held_sets = BTreeSet::new();
-        let versions = self
-            .buckets
-            .values()
-            .flat_map(|b| b.keys.values().flatten());
-        let bodies = versions.filter_map(|v| Some(&v.object.as_ref()?.1)).chain(
-            self.uploads
-                .values()
-                .flat_map(|u| u.parts.values().map(|p| &p.1)),
-        );
+        let versions = self.buckets.values().flat_map(|b| b.keys.values().flatten());
+        let bodies = versions
+            .filter_map(|v| Some(&v.object.as_ref()?.1))
+            .chain(self.uploads.values().flat_map(|u| u.parts.values().map(|p| &p.1)));
         for body in bodies {
             match body {
                 Bytes::Inline => {}
@@ -118,10 +113,7 @@ impl Model {
 
     pub(super) fn state(&self, write: &Write, holders: &BTreeMap<Write, u64>) -> WriteState {
         if holders.contains_key(write) {
-            assert!(
-                !self.garbage.contains(write),
-                "{write:?} is held and garbage"
-            );
+            assert!(!self.garbage.contains(write), "{write:?} is held and garbage");
             WriteState::Referenced
         } else if self.garbage.contains(write) {
             WriteState::Garbage

@@ -15,11 +15,7 @@ impl Both {
             self.compare_bucket(*bucket_id, bucket);
         }
         self.compare_writes();
-        let n_objects = self
-            .m
-            .buckets
-            .values()
-            .flat_map(|b| b.keys.values().flatten());
+        let n_objects = self.m.buckets.values().flat_map(|b| b.keys.values().flatten());
         let n_objects = n_objects.filter(|v| v.object.is_some()).count();
         let status = self.g.status();
         assert_eq!(status.n_objects, n_objects as u64);
@@ -36,13 +32,7 @@ impl Both {
                 if nth == 0 && etag.is_some() {
                     live.push(key.clone());
                 }
-                expected.push((
-                    key.clone(),
-                    version.id.clone(),
-                    version.order,
-                    etag,
-                    nth == 0,
-                ));
+                expected.push((key.clone(), version.id.clone(), version.order, etag, nth == 0));
             }
         }
         for page in [1, 1_000] {
@@ -55,10 +45,7 @@ impl Both {
                     (v.key, v.version_id, object.commit_order, etag, v.is_latest)
                 })
                 .collect();
-            assert_eq!(
-                found, expected,
-                "versions of {bucket_id} in pages of {page}"
-            );
+            assert_eq!(found, expected, "versions of {bucket_id} in pages of {page}");
         }
         assert_eq!(self.g.keys(bucket_id), live);
         for (key, id, order, etag, is_latest) in expected {
@@ -81,11 +68,8 @@ impl Both {
             }
             (Answer::Missing(missing), None) => {
                 assert!(missing.delete_marker);
-                let reason = if id.is_empty() {
-                    Reason::NoSuchKey
-                } else {
-                    Reason::MethodNotAllowed
-                };
+                let reason =
+                    if id.is_empty() { Reason::NoSuchKey } else { Reason::MethodNotAllowed };
                 assert_eq!(missing.reason(), reason);
             }
             (answer, etag) => panic!("{key} {id}: {etag:?}, not {answer:?}"),
@@ -108,20 +92,12 @@ impl Both {
         let degraded: Vec<Reference> = degraded.collect();
         assert_eq!(self.g.backlog(), degraded);
         let degraded = degraded.into_iter();
-        let mut degraded: Vec<model::Write> = degraded
-            .map(|reference| name(&reference.write.unwrap()))
-            .collect();
+        let mut degraded: Vec<model::Write> =
+            degraded.map(|reference| name(&reference.write.unwrap())).collect();
         degraded.sort_unstable();
-        assert!(
-            degraded
-                .iter()
-                .eq(holders.keys().filter(|write| is_degraded(write)))
-        );
+        assert!(degraded.iter().eq(holders.keys().filter(|write| is_degraded(write))));
         for chunk in self.writes.iter().collect::<Vec<_>>().chunks(1_000) {
-            let ids = chunk
-                .iter()
-                .map(|(_, striped)| striped.write_id.clone())
-                .collect();
+            let ids = chunk.iter().map(|(_, striped)| striped.write_id.clone()).collect();
             for ((write, _), state) in chunk.iter().zip(self.g.states(ids)) {
                 assert_eq!(state, self.m.state(write, &holders), "write {write:?}");
             }

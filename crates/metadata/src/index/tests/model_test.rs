@@ -29,55 +29,17 @@ enum If {
 #[derive(Clone, Debug)]
 enum Op {
     Versioning(usize, bool),
-    Put {
-        at: (usize, usize),
-        inline: bool,
-        condition: If,
-        retry: Option<u8>,
-    },
-    Delete {
-        at: (usize, usize),
-        condition: If,
-    },
-    DeleteVersion {
-        at: (usize, usize),
-        nth: usize,
-    },
+    Put { at: (usize, usize), inline: bool, condition: If, retry: Option<u8> },
+    Delete { at: (usize, usize), condition: If },
+    DeleteVersion { at: (usize, usize), nth: usize },
     DeleteNull((usize, usize)),
-    Copy {
-        from: (usize, usize),
-        nth: usize,
-        to: (usize, usize),
-        condition: If,
-    },
-    Tags {
-        at: (usize, usize),
-        nth: usize,
-    },
-    Move {
-        at: (usize, usize),
-        nth: usize,
-    },
-    Begin {
-        upload: u8,
-        at: (usize, usize),
-    },
-    Part {
-        upload: u8,
-        number: u32,
-        inline: bool,
-    },
-    CopyPart {
-        upload: u8,
-        number: u32,
-        from: (usize, usize),
-    },
-    Complete {
-        upload: u8,
-        skip: Option<u32>,
-        wrong: bool,
-        condition: If,
-    },
+    Copy { from: (usize, usize), nth: usize, to: (usize, usize), condition: If },
+    Tags { at: (usize, usize), nth: usize },
+    Move { at: (usize, usize), nth: usize },
+    Begin { upload: u8, at: (usize, usize) },
+    Part { upload: u8, number: u32, inline: bool },
+    CopyPart { upload: u8, number: u32, from: (usize, usize) },
+    Complete { upload: u8, skip: Option<u32>, wrong: bool, condition: If },
     Abort(u8),
     Fence,
     Collect,
@@ -143,10 +105,7 @@ impl Both {
     fn new() -> Self {
         let mut g = Group::new();
         g.create_bucket(BUCKETS[1]);
-        let mut m = Model {
-            fence: 1,
-            ..Model::default()
-        };
+        let mut m = Model { fence: 1, ..Model::default() };
         for bucket in BUCKETS {
             m.buckets.insert(bucket, model::Bucket::default());
         }
@@ -201,13 +160,7 @@ impl Both {
 
     /// The `nth` version of a key, newest first.
     fn nth(&self, bucket: u64, key: &str, nth: usize) -> Option<model::Version> {
-        self.m.buckets[&bucket]
-            .keys
-            .get(key)?
-            .iter()
-            .rev()
-            .nth(nth)
-            .cloned()
+        self.m.buckets[&bucket].keys.get(key)?.iter().rev().nth(nth).cloned()
     }
 
     fn display_id(&self, bucket: u64, committed_id: &str) {
@@ -222,51 +175,28 @@ impl Both {
     fn run(&mut self, op: Op) {
         match op {
             Op::Versioning(bucket, enable) => {
-                let versioning = if enable {
-                    Versioning::Enabled
-                } else {
-                    Versioning::Suspended
-                };
+                let versioning = if enable { Versioning::Enabled } else { Versioning::Suspended };
                 self.g.set_versioning(BUCKETS[bucket], versioning);
                 self.m.buckets.get_mut(&BUCKETS[bucket]).unwrap().versioning = versioning;
             }
-            Op::Put {
-                at,
-                inline,
-                condition,
-                retry,
-            } => self.put(place(at), inline, condition, retry),
+            Op::Put { at, inline, condition, retry } => {
+                self.put(place(at), inline, condition, retry)
+            }
             Op::Delete { at, condition } => self.delete(place(at), condition),
             Op::DeleteVersion { at, nth } => self.delete_version(place(at), nth),
             Op::DeleteNull(at) => {
                 let (bucket, key) = place(at);
                 self.remove(bucket, key, "null");
             }
-            Op::Copy {
-                from,
-                nth,
-                to,
-                condition,
-            } => self.copy(place(from), nth, place(to), condition),
+            Op::Copy { from, nth, to, condition } => {
+                self.copy(place(from), nth, place(to), condition)
+            }
             Op::Tags { at, nth } => self.tags(place(at), nth),
             Op::Move { at, nth } => self.move_body(place(at), nth),
             Op::Begin { upload, at } => self.begin(upload, place(at)),
-            Op::Part {
-                upload,
-                number,
-                inline,
-            } => self.part(upload, number, inline),
-            Op::CopyPart {
-                upload,
-                number,
-                from,
-            } => self.copy_part(upload, number, place(from)),
-            Op::Complete {
-                upload,
-                skip,
-                wrong,
-                condition,
-            } => {
+            Op::Part { upload, number, inline } => self.part(upload, number, inline),
+            Op::CopyPart { upload, number, from } => self.copy_part(upload, number, place(from)),
+            Op::Complete { upload, skip, wrong, condition } => {
                 self.complete(upload, skip, wrong, condition);
             }
             Op::Abort(upload) => self.abort(upload),
@@ -288,10 +218,7 @@ impl Both {
             bucket_id: bucket,
             range_epoch: INITIAL_RANGE_EPOCH,
             key: key.into(),
-            object: Some(ObjectVersion {
-                nonce: self.g.nonce(),
-                ..object(etag, body)
-            }),
+            object: Some(ObjectVersion { nonce: self.g.nonce(), ..object(etag, body) }),
             ..CommitVersion::default()
         }
     }
@@ -306,18 +233,12 @@ impl Both {
             invocation_id: format!("i{n}"),
             digest: Bytes::from_static(b"d"),
         });
-        let command = CommitVersion {
-            precondition,
-            retry: token,
-            ..self.put_command(at, &etag, kind)
-        };
+        let command =
+            CommitVersion { precondition, retry: token, ..self.put_command(at, &etag, kind) };
         let outcome = self.g.apply(Command::CommitVersion(command));
         let known = retry.map(|n| (at.0, at.1.to_owned(), n));
         if let Some(first) = known.as_ref().and_then(|k| self.remembered.get(k)) {
-            let replayed = Committed {
-                replayed: true,
-                ..first.clone()
-            };
+            let replayed = Committed { replayed: true, ..first.clone() };
             assert_eq!(outcome, Outcome::Committed(replayed));
             if let model::Bytes::Striped(write) = bytes {
                 self.m.garbage.insert(write);
@@ -327,33 +248,25 @@ impl Both {
         if let Some(reason) = self.m.judge(at.0, at.1, &wanted) {
             return expect_refused(&outcome, reason);
         }
-        let Outcome::Committed(committed) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
         self.display_id(at.0, &committed.version_id);
         assert!(!committed.replayed && committed.etag == etag);
         if let Some(known) = known {
             self.remembered.insert(known, committed.clone());
         }
         let named = (committed.version_id, committed.commit_order);
-        self.m
-            .change(|m| m.put(at.0, at.1, Some((etag, bytes)), named));
+        self.m.change(|m| m.put(at.0, at.1, Some((etag, bytes)), named));
     }
 
     fn delete(&mut self, (bucket, key): (u64, &str), condition: If) {
         let (precondition, wanted) = self.condition((bucket, key), condition);
-        let command = DeleteObject {
-            bucket_id: bucket,
-            precondition,
-            ..self.g.delete_command(key, "")
-        };
+        let command =
+            DeleteObject { bucket_id: bucket, precondition, ..self.g.delete_command(key, "") };
         let outcome = self.g.apply(Command::DeleteObject(command));
         if let Some(reason) = self.m.judge(bucket, key, &wanted) {
             return expect_refused(&outcome, reason);
         }
-        let Outcome::Deleted(deleted) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let Outcome::Deleted(deleted) = outcome else { panic!("{outcome:?}") };
         assert_eq!(deleted.existed, self.m.live_etag(bucket, key).is_some());
         self.display_id(bucket, &deleted.version_id);
         if self.m.buckets[&bucket].versioning == Versioning::Unversioned {
@@ -362,8 +275,7 @@ impl Both {
         } else {
             assert!(deleted.delete_marker);
             let order = self.newest_order(bucket, key);
-            self.m
-                .change(|m| m.put(bucket, key, None, (deleted.version_id, order)));
+            self.m.change(|m| m.put(bucket, key, None, (deleted.version_id, order)));
         }
     }
 
@@ -381,18 +293,12 @@ impl Both {
     }
 
     fn remove(&mut self, bucket: u64, key: &str, id: &str) {
-        let command = DeleteObject {
-            bucket_id: bucket,
-            ..self.g.delete_command(key, id)
-        };
+        let command = DeleteObject { bucket_id: bucket, ..self.g.delete_command(key, id) };
         let deleted = self.g.deleted(Command::DeleteObject(command));
         let removed = self.m.change(|m| m.remove(bucket, key, |v| v.id == id));
         assert_eq!(deleted.version_id, id);
         assert_eq!(deleted.existed, removed.is_some());
-        assert_eq!(
-            deleted.delete_marker,
-            removed.is_some_and(|v| v.object.is_none())
-        );
+        assert_eq!(deleted.delete_marker, removed.is_some_and(|v| v.object.is_none()));
     }
 
     fn copy(&mut self, from: (u64, &str), nth: usize, to: (u64, &str), condition: If) {
@@ -406,10 +312,7 @@ impl Both {
             range_epoch: INITIAL_RANGE_EPOCH,
             key: to.1.into(),
             precondition,
-            object: Some(ObjectVersion {
-                nonce: self.g.nonce(),
-                ..ObjectVersion::default()
-            }),
+            object: Some(ObjectVersion { nonce: self.g.nonce(), ..ObjectVersion::default() }),
             retry: None,
         };
         let outcome = self.g.apply(Command::CopyVersion(command));
@@ -419,13 +322,10 @@ impl Both {
         if let Some(reason) = self.m.judge(to.0, to.1, &wanted) {
             return expect_refused(&outcome, reason);
         }
-        let Outcome::Committed(committed) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
         assert_eq!(committed.etag, etag);
         let named = (committed.version_id, committed.commit_order);
-        self.m
-            .change(|m| m.put(to.0, to.1, Some((etag, bytes)), named));
+        self.m.change(|m| m.put(to.0, to.1, Some((etag, bytes)), named));
     }
 
     fn tags(&mut self, (bucket, key): (u64, &str), nth: usize) {
@@ -437,10 +337,7 @@ impl Both {
             range_epoch: INITIAL_RANGE_EPOCH,
             key: key.into(),
             version_id: version.id.clone(),
-            tags: vec![Tag {
-                key: "order".into(),
-                value: version.order.to_string(),
-            }],
+            tags: vec![Tag { key: "order".into(), value: version.order.to_string() }],
         });
         if version.object.is_none() {
             return self.g.refused(command, Reason::MethodNotAllowed);
@@ -469,14 +366,7 @@ impl Both {
         self.g.ok(command);
         self.begun.insert(upload);
         let parts = BTreeMap::new();
-        self.m.uploads.insert(
-            upload,
-            model::Upload {
-                bucket,
-                key: key.into(),
-                parts,
-            },
-        );
+        self.m.uploads.insert(upload, model::Upload { bucket, key: key.into(), parts });
     }
 
     /// The first striped bytes of a version are written again.
@@ -499,9 +389,7 @@ impl Both {
             let bytes = match &mut version.object.as_mut().unwrap().1 {
                 model::Bytes::Parts(set) => {
                     let mut parts = m.sets.get_mut(set).unwrap().iter_mut();
-                    parts
-                        .find(|part| !matches!(part, model::Bytes::Inline))
-                        .unwrap()
+                    parts.find(|part| !matches!(part, model::Bytes::Inline)).unwrap()
                 }
                 whole => whole,
             };
@@ -536,13 +424,7 @@ impl Both {
             return self.g.refused(command, Reason::NoSuchUpload);
         }
         self.g.committed(command);
-        self.m.change(|m| {
-            m.uploads
-                .get_mut(&upload)
-                .unwrap()
-                .parts
-                .insert(number, (etag, bytes))
-        });
+        self.m.change(|m| m.uploads.get_mut(&upload).unwrap().parts.insert(number, (etag, bytes)));
     }
 
     fn upload_place(&self, upload: u8) -> (u64, String) {
@@ -562,10 +444,7 @@ impl Both {
             range_epoch: INITIAL_RANGE_EPOCH,
             key,
             upload_id: vec![upload; 16].into(),
-            part: Some(Part {
-                number,
-                ..Part::default()
-            }),
+            part: Some(Part { number, ..Part::default() }),
             source_bucket_id: from.0,
             source_key: from.1.into(),
             source_commit_order: source.order,
@@ -578,23 +457,14 @@ impl Both {
             Some((_, model::Bytes::Parts(_))) => self.g.refused(command, Reason::InvalidCommand),
             Some(object) => {
                 assert_eq!(self.g.committed(command).etag, object.0);
-                self.m.change(|m| {
-                    m.uploads
-                        .get_mut(&upload)
-                        .unwrap()
-                        .parts
-                        .insert(number, object)
-                });
+                self.m.change(|m| m.uploads.get_mut(&upload).unwrap().parts.insert(number, object));
             }
         }
     }
 
     fn complete(&mut self, upload: u8, skip: Option<u32>, wrong: bool, condition: If) {
         if let Some((command, first)) = self.completed.get(&upload).cloned() {
-            let replayed = Committed {
-                replayed: true,
-                ..first
-            };
+            let replayed = Committed { replayed: true, ..first };
             let outcome = self.g.apply(Command::CompleteUpload(command));
             return assert_eq!(outcome, Outcome::Committed(replayed));
         }
@@ -605,11 +475,7 @@ impl Both {
         for (number, (etag, _)) in found.iter().flat_map(|u| &u.parts) {
             if Some(*number) != skip {
                 let etag = etag.clone();
-                named.push(NamedPart {
-                    number: *number,
-                    etag,
-                    checksums: Vec::new(),
-                });
+                named.push(NamedPart { number: *number, etag, checksums: Vec::new() });
             }
         }
         if wrong && let Some(last) = named.last_mut() {
@@ -635,14 +501,10 @@ impl Both {
         if let Some(reason) = judge(self.m.live_etag(bucket, &key), &wanted) {
             return expect_refused(&outcome, reason);
         }
-        let Outcome::Committed(committed) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
         assert!(committed.etag.ends_with(&format!("-{}", named.len())));
-        let bytes: Vec<model::Bytes> = named
-            .iter()
-            .map(|part| found.parts[&part.number].1.clone())
-            .collect();
+        let bytes: Vec<model::Bytes> =
+            named.iter().map(|part| found.parts[&part.number].1.clone()).collect();
         let named = (committed.version_id.clone(), committed.commit_order);
         let object = Some((committed.etag.clone(), model::Bytes::Parts(upload)));
         self.m.change(|m| {
@@ -669,13 +531,8 @@ impl Both {
 
     /// Everything in flight is over; from here on there is a new epoch.
     fn fence(&mut self) {
-        let renew = RenewEpoch {
-            incarnation: 1,
-            lowest_in_flight: u64::MAX,
-        };
-        let Outcome::Epoch(told) = self.g.ok(Command::RenewEpoch(renew)) else {
-            panic!()
-        };
+        let renew = RenewEpoch { incarnation: 1, lowest_in_flight: u64::MAX };
+        let Outcome::Epoch(told) = self.g.ok(Command::RenewEpoch(renew)) else { panic!() };
         self.epoch = told.epoch;
         self.m.fence = told.fence;
         assert_eq!(told.fence, told.epoch);
@@ -685,18 +542,12 @@ impl Both {
         let found = self.g.garbage(0);
         let mut expected: Vec<Write> = self.m.garbage.iter().copied().collect();
         expected.retain(|write| write.0 < self.m.fence);
-        let mut names: Vec<Write> = found
-            .iter()
-            .map(|item| name(item.write.as_ref().unwrap()))
-            .collect();
+        let mut names: Vec<Write> =
+            found.iter().map(|item| name(item.write.as_ref().unwrap())).collect();
         names.sort_unstable();
         assert_eq!(names, expected);
         // Whoever asks drops a little more than it was told: what is held must stay.
-        let write_ids = self
-            .writes
-            .values()
-            .map(|write| write.write_id.clone())
-            .collect();
+        let write_ids = self.writes.values().map(|write| write.write_id.clone()).collect();
         self.g.ok(Command::DropGarbage(DropGarbage { write_ids }));
         self.m.garbage.retain(|write| write.0 >= self.m.fence);
     }
@@ -720,8 +571,7 @@ impl Both {
         }
         self.writes.insert(name(&striped), striped.clone());
         let command = self.put_command(at, "late", body::Kind::Striped(striped));
-        self.g
-            .refused(Command::CommitVersion(command), Reason::BelowFence);
+        self.g.refused(Command::CommitVersion(command), Reason::BelowFence);
     }
 }
 

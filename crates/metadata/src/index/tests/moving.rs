@@ -15,10 +15,7 @@ fn copy(g: &mut Group, from: &Committed, to: &str) {
         bucket_id: BUCKET,
         range_epoch: 1,
         key: to.into(),
-        object: Some(ObjectVersion {
-            nonce,
-            ..ObjectVersion::default()
-        }),
+        object: Some(ObjectVersion { nonce, ..ObjectVersion::default() }),
         ..CopyVersion::default()
     }));
 }
@@ -42,10 +39,7 @@ fn a_version_keeps_all_but_its_bytes() {
     let command = move_command(BUCKET, body, write.clone());
     g.ok(command.clone());
     let striped = Some(body::Kind::Striped(write.clone()));
-    let expected = ObjectVersion {
-        body: Some(Body { kind: striped }),
-        ..before
-    };
+    let expected = ObjectVersion { body: Some(Body { kind: striped }), ..before };
     assert_eq!(lookup(&g, &first.version_id), expected);
     assert_eq!(g.state(&former), WriteState::Garbage);
     let rows = g.snapshot_rows();
@@ -57,10 +51,7 @@ fn a_version_keeps_all_but_its_bytes() {
     let of_former = move_command(BUCKET, body, late.clone());
     g.refused(of_former, Reason::SourceGone);
     assert_eq!(g.state(&late), WriteState::InFlight);
-    g.ok(Command::RenewEpoch(RenewEpoch {
-        incarnation: 1,
-        lowest_in_flight: u64::MAX,
-    }));
+    g.ok(Command::RenewEpoch(RenewEpoch { incarnation: 1, lowest_in_flight: u64::MAX }));
     let body = &g.bodies(BUCKET, 9)[1];
     let old = move_command(BUCKET, body, late);
     g.refused(old, Reason::BelowFence);
@@ -117,14 +108,8 @@ fn parts_move_one_by_one() {
     assert_eq!(held.collect::<Vec<_>>(), expected);
     // Not as a whole, and no part that is not there.
     for wrong in [
-        StoredBody {
-            part_number: 0,
-            ..found[0].clone()
-        },
-        StoredBody {
-            start: 5,
-            ..found[0].clone()
-        },
+        StoredBody { part_number: 0, ..found[0].clone() },
+        StoredBody { start: 5, ..found[0].clone() },
     ] {
         let command = move_command(BUCKET, &wrong, g.write());
         g.refused(command, Reason::SourceGone);

@@ -21,10 +21,7 @@ pub(super) fn create(n: u8) -> CreateUpload {
         upload_id: id(n),
         object: Some(ObjectVersion {
             owner: "alice".into(),
-            headers: vec![Header {
-                name: "content-type".into(),
-                value: "text/plain".into(),
-            }],
+            headers: vec![Header { name: "content-type".into(), value: "text/plain".into() }],
             ..ObjectVersion::default()
         }),
         ..CreateUpload::default()
@@ -94,11 +91,7 @@ pub(super) fn complete(n: u8, parts: &[(u32, &str)]) -> CompleteUpload {
 }
 
 fn abort(n: u8) -> Command {
-    Command::AbortUpload(AbortUpload {
-        bucket_id: BUCKET,
-        key: "k".into(),
-        upload_id: id(n),
-    })
+    Command::AbortUpload(AbortUpload { bucket_id: BUCKET, key: "k".into(), upload_id: id(n) })
 }
 
 fn parts_of_range(g: &Group, n: u8, start: u64, end: u64, max_parts: u32) -> PartPage {
@@ -147,10 +140,7 @@ fn begin(g: &mut Group, n: u8, numbers: &[u32]) -> Vec<Striped> {
         .iter()
         .map(|number| {
             let write = g.write();
-            g.ok(commit(
-                n,
-                striped_part(*number, &format!("e{number}"), &write),
-            ));
+            g.ok(commit(n, striped_part(*number, &format!("e{number}"), &write)));
             write
         })
         .collect()
@@ -172,10 +162,8 @@ fn complete_adopts_the_named_parts_and_queues_the_others() {
     expect_states(&g, &writes, &[Held, Held, Dead, Held]);
     assert_eq!(g.keys(BUCKET), Vec::<String>::new());
 
-    let told = g.committed(Command::CompleteUpload(complete(
-        1,
-        &[(1, "e1"), (5, "e5b"), (9, "e9")],
-    )));
+    let told =
+        g.committed(Command::CompleteUpload(complete(1, &[(1, "e1"), (5, "e5b"), (9, "e9")])));
     assert!(told.etag.ends_with("-3"));
     assert_eq!(told.size, 30);
     expect_states(&g, &writes, &[Held, Dead, Dead, Held]);
@@ -184,11 +172,7 @@ fn complete_adopts_the_named_parts_and_queues_the_others() {
         Answer::Object(object) => {
             assert_eq!(object.headers.len(), 1);
             let kind = object.body.unwrap().kind.unwrap();
-            let multipart = Multipart {
-                home: None,
-                upload_id: id(1),
-                n_parts: 3,
-            };
+            let multipart = Multipart { home: None, upload_id: id(1), n_parts: 3 };
             assert_eq!(kind, body::Kind::Multipart(multipart));
         }
         answer => panic!("{answer:?}"),
@@ -206,33 +190,19 @@ fn complete_adopts_the_named_parts_and_queues_the_others() {
 fn complete_is_idempotent_by_upload_id() {
     let mut g = Group::new();
     begin(&mut g, 1, &[1, 2]);
-    let command = CompleteUpload {
-        precondition: create_only(),
-        ..complete(1, &[(1, "e1"), (2, "e2")])
-    };
+    let command =
+        CompleteUpload { precondition: create_only(), ..complete(1, &[(1, "e1"), (2, "e2")]) };
     let told = g.committed(Command::CompleteUpload(command.clone()));
     let retold = g.committed(Command::CompleteUpload(command.clone()));
-    assert_eq!(
-        retold,
-        Committed {
-            replayed: true,
-            ..told
-        }
-    );
+    assert_eq!(retold, Committed { replayed: true, ..told });
     let other = complete(1, &[(1, "e1")]);
     g.refused(Command::CompleteUpload(other), Reason::NoSuchUpload);
-    let elsewhere = CompleteUpload {
-        key: "other".into(),
-        ..command.clone()
-    };
+    let elsewhere = CompleteUpload { key: "other".into(), ..command.clone() };
     g.refused(Command::CompleteUpload(elsewhere), Reason::NoSuchUpload);
     g.refused(Command::CreateUpload(create(1)), Reason::InvalidCommand);
     // Even after the object is gone the answer stays what it was, for a while.
     g.delete("k", "");
-    assert!(
-        g.committed(Command::CompleteUpload(command.clone()))
-            .replayed
-    );
+    assert!(g.committed(Command::CompleteUpload(command.clone())).replayed);
     g.now_ms += COMPLETED_TTL_MS;
     g.refused(Command::CompleteUpload(command), Reason::NoSuchUpload);
 }
@@ -255,28 +225,12 @@ fn complete_refuses_and_leaves_the_upload() {
     check(&[(2, "e2"), (1, "e1")], &|_| {}, Reason::InvalidPartOrder);
     check(&[(1, "e1"), (1, "e1")], &|_| {}, Reason::InvalidPartOrder);
     check(&all, &|c| c.min_part_bytes = 11, Reason::EntityTooSmall);
-    check(
-        &all,
-        &|c| (c.expected_size, c.has_expected_size) = (31, true),
-        Reason::SizeMismatch,
-    );
-    check(
-        &all,
-        &|c| c.precondition = create_only(),
-        Reason::PreconditionFailed,
-    );
-    check(
-        &all,
-        &|c| c.precondition = if_match("x"),
-        Reason::PreconditionFailed,
-    );
+    check(&all, &|c| (c.expected_size, c.has_expected_size) = (31, true), Reason::SizeMismatch);
+    check(&all, &|c| c.precondition = create_only(), Reason::PreconditionFailed);
+    check(&all, &|c| c.precondition = if_match("x"), Reason::PreconditionFailed);
     check(&all, &|c| c.upload_id = id(2), Reason::NoSuchUpload);
     check(&all, &|c| c.key = "other".into(), Reason::NoSuchUpload);
-    check(
-        &all,
-        &|c| c.upload_id = id(1).slice(1..),
-        Reason::InvalidCommand,
-    );
+    check(&all, &|c| c.upload_id = id(1).slice(1..), Reason::InvalidCommand);
     check(&all, &|c| c.range_epoch = 0, Reason::StaleRange);
     check(
         &all,
@@ -285,20 +239,10 @@ fn complete_refuses_and_leaves_the_upload() {
         },
         Reason::InvalidPart,
     );
-    let too_many = NamedPart {
-        number: 1,
-        ..NamedPart::default()
-    };
-    check(
-        &[],
-        &|c| c.parts = vec![too_many.clone(); MAX_PARTS + 1],
-        Reason::TooManyParts,
-    );
+    let too_many = NamedPart { number: 1, ..NamedPart::default() };
+    check(&[], &|c| c.parts = vec![too_many.clone(); MAX_PARTS + 1], Reason::TooManyParts);
     // The last part may be small.
-    let last = CompleteUpload {
-        min_part_bytes: 11,
-        ..complete(1, &[(2, "e2")])
-    };
+    let last = CompleteUpload { min_part_bytes: 11, ..complete(1, &[(2, "e2")]) };
     assert_eq!(g.committed(Command::CompleteUpload(last)).size, 10);
 }
 
@@ -364,10 +308,7 @@ fn etags_and_checksums_of_the_whole() {
     };
     let full = |algorithm| Hasher::digest(algorithm, &whole);
     let of_parts = |algorithm: Algorithm| {
-        composite(
-            algorithm,
-            &BODIES.map(|body| Hasher::digest(algorithm, body)),
-        )
+        composite(algorithm, &BODIES.map(|body| Hasher::digest(algorithm, body)))
     };
     use ChecksumAlgorithm::{Crc32, Crc64nvme, Sha256, Unspecified};
     check(Unspecified, false, full(Algorithm::Crc64Nvme), 0);
@@ -432,11 +373,7 @@ fn parts_are_found_by_range_and_by_number() {
     for number in 1..=8 {
         let found = part_of_number(&g, 1, number);
         let numbers: Vec<u32> = found.iter().map(|p| p.number).collect();
-        let expected = if [1, 2, 3, 7].contains(&number) {
-            vec![number]
-        } else {
-            vec![]
-        };
+        let expected = if [1, 2, 3, 7].contains(&number) { vec![number] } else { vec![] };
         assert_eq!(numbers, expected);
     }
     assert!(part_of_number(&g, 1, 70_000).is_empty());
@@ -448,11 +385,8 @@ fn many_parts_are_found_by_number() {
     let numbers: Vec<u32> = (0..40).map(|n| n * n + 1).collect();
     begin(&mut g, 1, &numbers);
     let etags: Vec<String> = numbers.iter().map(|n| format!("e{n}")).collect();
-    let named: Vec<(u32, &str)> = numbers
-        .iter()
-        .copied()
-        .zip(etags.iter().map(String::as_str))
-        .collect();
+    let named: Vec<(u32, &str)> =
+        numbers.iter().copied().zip(etags.iter().map(String::as_str)).collect();
     g.ok(Command::CompleteUpload(complete(1, &named)));
     for number in 1..1_600 {
         let found = part_of_number(&g, 1, number);
@@ -497,16 +431,10 @@ fn parts_are_listed_in_pages() {
     begin(&mut g, 1, &[1, 3, 4, 10_000]);
     let numbers = |page: &PartPage| page.parts.iter().map(|p| p.number).collect::<Vec<_>>();
     let page = list_parts(&g, 1, 0, 2);
-    assert_eq!(
-        (numbers(&page), page.truncated, page.next_after),
-        (vec![1, 3], true, 3)
-    );
+    assert_eq!((numbers(&page), page.truncated, page.next_after), (vec![1, 3], true, 3));
     assert!(page.parts.iter().all(|p| p.body.is_none()));
     let page = list_parts(&g, 1, 3, 2);
-    assert_eq!(
-        (numbers(&page), page.truncated, page.next_after),
-        (vec![4, 10_000], false, 0)
-    );
+    assert_eq!((numbers(&page), page.truncated, page.next_after), (vec![4, 10_000], false, 0));
     assert!(list_parts(&g, 1, 10_000, 2).parts.is_empty());
     assert!(list_parts(&g, 1, u32::MAX, 2).parts.is_empty());
     assert!(list_parts(&g, 1, 0, 0).parts.is_empty());
@@ -523,10 +451,7 @@ fn parts_are_listed_in_pages() {
 fn copies_of_multipart_objects_share_their_parts() {
     let mut g = Group::new();
     let writes = begin(&mut g, 1, &[1, 2]);
-    let source = g.committed(Command::CompleteUpload(complete(
-        1,
-        &[(1, "e1"), (2, "e2")],
-    )));
+    let source = g.committed(Command::CompleteUpload(complete(1, &[(1, "e1"), (2, "e2")])));
     let copy = CopyVersion {
         source_bucket_id: BUCKET,
         source_key: "k".into(),
@@ -556,21 +481,14 @@ fn a_part_may_be_a_copy() {
             range_epoch: 1,
             key: "k".into(),
             upload_id: id(1),
-            part: Some(Part {
-                number: 1,
-                body,
-                ..Part::default()
-            }),
+            part: Some(Part { number: 1, body, ..Part::default() }),
             source_bucket_id: BUCKET,
             source_key: key.into(),
             source_commit_order: commit_order,
         })
     };
     g.refused(copy(77, "source", None), Reason::SourceGone);
-    g.refused(
-        copy(1, "source", Some(part::Body::Inline(Bytes::new()))),
-        Reason::InvalidCommand,
-    );
+    g.refused(copy(1, "source", Some(part::Body::Inline(Bytes::new()))), Reason::InvalidCommand);
     let told = g.committed(copy(source.commit_order, "source", None));
     assert_eq!((told.etag.as_str(), told.size), ("e", 10));
     // Again, onto the same part: one holder comes, one goes.
@@ -579,10 +497,7 @@ fn a_part_may_be_a_copy() {
     assert_eq!(g.state(&write), Held);
     let whole = g.committed(Command::CompleteUpload(complete(1, &[(1, "e")])));
     assert_eq!(g.state(&write), Held);
-    g.ok(Command::CreateUpload(CreateUpload {
-        upload_id: id(2),
-        ..create(2)
-    }));
+    g.ok(Command::CreateUpload(CreateUpload { upload_id: id(2), ..create(2) }));
     let mut of_multipart = copy(whole.commit_order, "k", None);
     if let Command::CopyPart(c) = &mut of_multipart {
         c.upload_id = id(2);

@@ -20,9 +20,9 @@ impl Item {
 pub(super) fn item_of(key: &str, prefix: &str, delimiter: &str) -> Option<Item> {
     let rest = key.strip_prefix(prefix)?;
     match rest.find(delimiter) {
-        Some(at) if !delimiter.is_empty() => Some(Item::Prefix(
-            key[..prefix.len() + at + delimiter.len()].to_owned(),
-        )),
+        Some(at) if !delimiter.is_empty() => {
+            Some(Item::Prefix(key[..prefix.len() + at + delimiter.len()].to_owned()))
+        }
         _ => Some(Item::Key(key.to_owned())),
     }
 }

@@ -12,19 +12,11 @@ use lakeport_proto::index::*;
 const SESSION: u64 = 5;
 
 fn cursor(name: &str, scope: LogScope, position: u64) -> LogCursor {
-    LogCursor {
-        name: name.to_owned(),
-        position,
-        scope: scope.into(),
-        n_dropped: 0,
-    }
+    LogCursor { name: name.to_owned(), position, scope: scope.into(), n_dropped: 0 }
 }
 
 fn origin(session: u64) -> Origin {
-    Origin {
-        session,
-        ..Origin::default()
-    }
+    Origin { session, ..Origin::default() }
 }
 
 fn change_of(key: &str, session: u64, kind: replicate_change::Kind) -> Command {
@@ -66,24 +58,19 @@ impl Group {
     }
 
     fn changes(&self) -> ChangePage {
-        let Answer::Changes(page) = self.query(Query::ReadChanges(ReadChanges {
-            after: 0,
-            max: 1_000,
-        })) else {
+        let Answer::Changes(page) =
+            self.query(Query::ReadChanges(ReadChanges { after: 0, max: 1_000 }))
+        else {
             panic!()
         };
         page
     }
 
     fn record(&self, key: &str, commit_order: u64) -> Option<ObjectVersion> {
-        let versions = vec![VersionName {
-            key: key.to_owned(),
-            commit_order,
-        }];
-        let Answer::FoundVersions(mut found) = self.query(Query::GetVersions(GetVersions {
-            bucket_id: BUCKET,
-            versions,
-        })) else {
+        let versions = vec![VersionName { key: key.to_owned(), commit_order }];
+        let Answer::FoundVersions(mut found) =
+            self.query(Query::GetVersions(GetVersions { bucket_id: BUCKET, versions }))
+        else {
             panic!()
         };
         found.versions.remove(0).object
@@ -96,15 +83,8 @@ impl Group {
         }
         let write = self.write();
         let own = self.put_command(key, "", &write);
-        let object = Some(ObjectVersion {
-            body: own.object.clone().unwrap().body,
-            ..object
-        });
-        Command::CommitVersion(CommitVersion {
-            object,
-            origin: Some(origin(session)),
-            ..own
-        })
+        let object = Some(ObjectVersion { body: own.object.clone().unwrap().body, ..object });
+        Command::CommitVersion(CommitVersion { object, origin: Some(origin(session)), ..own })
     }
 
     /// The counts equal those of a listing, and every write that is held belongs to a listed version.
@@ -123,18 +103,8 @@ impl Group {
         let counts = usage.counts.unwrap();
         let counts = [counts.n_objects, counts.n_versions, counts.n_delete_markers]
             .map(|n| usize::try_from(n).unwrap());
-        assert_eq!(
-            counts,
-            [
-                self.keys(BUCKET).len(),
-                objects.len(),
-                all.len() - objects.len()
-            ]
-        );
-        assert_eq!(
-            usage.bytes,
-            objects.iter().map(|object| object.size).sum::<u64>()
-        );
+        assert_eq!(counts, [self.keys(BUCKET).len(), objects.len(), all.len() - objects.len()]);
+        assert_eq!(usage.bytes, objects.iter().map(|object| object.size).sum::<u64>());
         assert_eq!(
             self.references(0, false).len() + self.references(1, false).len(),
             objects.len()
@@ -159,10 +129,8 @@ fn a_replica_ends_up_equal_in_any_order_and_with_repeats() {
                     primary.configure(counting());
                     primary.ok(Command::CountUsage(CountUsage { bucket_id: BUCKET }));
                 }
-                0 => primary.set_versioning(
-                    BUCKET,
-                    [Versioning::Enabled, Versioning::Suspended][below(2)],
-                ),
+                0 => primary
+                    .set_versioning(BUCKET, [Versioning::Enabled, Versioning::Suspended][below(2)]),
                 1 | 2 => drop(primary.delete(key, "")),
                 3..6 if !all.is_empty() => {
                     let chosen = &all[below(all.len())];
@@ -176,9 +144,7 @@ fn a_replica_ends_up_equal_in_any_order_and_with_repeats() {
             changes.retain(|change| change.kind() == phase);
             changes.extend_from_within(..changes.len() / 2);
             while !changes.is_empty() {
-                let Change {
-                    key, commit_order, ..
-                } = changes.swap_remove(below(changes.len()));
+                let Change { key, commit_order, .. } = changes.swap_remove(below(changes.len()));
                 let command = match phase {
                     ChangeKind::Delete => {
                         change_of(&key, SESSION, replicate_change::Kind::Remove(commit_order))
@@ -192,11 +158,7 @@ fn a_replica_ends_up_equal_in_any_order_and_with_repeats() {
                 replica.ok(command);
             }
         }
-        assert_eq!(
-            replica.versions(BUCKET, 7),
-            primary.versions(BUCKET, 7),
-            "seed {seed}"
-        );
+        assert_eq!(replica.versions(BUCKET, 7), primary.versions(BUCKET, 7), "seed {seed}");
         primary.change_log(Log::Advance(cursor("replica", LogScope::All, u64::MAX)));
         primary.change_log(Log::Trim(u64::MAX));
         for group in [&mut primary, &mut replica] {
@@ -217,10 +179,7 @@ fn only_a_replica_that_is_behind_keeps_deleted_bytes() {
         group.change_log(Log::Advance(cursor("replica", LogScope::All, position)));
         group.change_log(Log::Trim(u64::MAX));
         assert_eq!(group.state(&write), state);
-        assert_eq!(
-            group.record("k", committed.commit_order).is_some(),
-            position == 1
-        );
+        assert_eq!(group.record("k", committed.commit_order).is_some(), position == 1);
         assert_eq!(group.etag("k", ""), Err(Reason::NoSuchKey));
     }
     assert_eq!(group.changes().changes.len(), 2);
@@ -234,23 +193,18 @@ fn an_overflow_drops_the_replica_and_counts_events() {
         kinds: ChangeKind::Put.bit(),
         ..NotificationRule::default()
     };
-    group.configure(set_bucket_settings::Change::Notifications(
-        NotificationRules {
-            rules: vec![rule],
-            document: "x".into(),
-        },
-    ));
+    group.configure(set_bucket_settings::Change::Notifications(NotificationRules {
+        rules: vec![rule],
+        document: "x".into(),
+    }));
     group.change_log(Log::Put(cursor("hook", LogScope::Rules, 0)));
     group.change_log(Log::Limit(10));
     for _ in 0..30 {
         group.put("k", "1");
     }
     let page = group.changes();
-    let cursors: Vec<_> = page
-        .cursors
-        .iter()
-        .map(|cursor| (&cursor.name[..], cursor.n_dropped))
-        .collect();
+    let cursors: Vec<_> =
+        page.cursors.iter().map(|cursor| (&cursor.name[..], cursor.n_dropped)).collect();
     assert_eq!((page.changes.len(), cursors), (10, vec![("hook", 20)]));
     assert_eq!(group.status().n_garbage, 29);
 }
@@ -275,10 +229,7 @@ fn a_standby_obeys_only_its_latest_session_and_keeps_compliance_locks() {
     group.ok(change_of(
         "k",
         SESSION,
-        replicate_change::Kind::Update(ObjectVersion {
-            lock: None,
-            ..locked.clone()
-        }),
+        replicate_change::Kind::Update(ObjectVersion { lock: None, ..locked.clone() }),
     ));
     group.refused(remove(SESSION), Reason::ObjectLocked);
     group.now_ms += 86_400_000;

@@ -22,11 +22,7 @@ fn put(
     retry: Option<RetryToken>,
 ) -> (Command, Striped) {
     let write = g.write();
-    let command = CommitVersion {
-        precondition,
-        retry,
-        ..g.put_command("k", etag, &write)
-    };
+    let command = CommitVersion { precondition, retry, ..g.put_command("k", etag, &write) };
     (Command::CommitVersion(command), write)
 }
 
@@ -40,13 +36,7 @@ fn a_retry_of_a_create_gets_the_first_outcome() {
     let told = g.committed(first);
     assert!(!told.replayed);
     let retold = g.committed(again);
-    assert_eq!(
-        retold,
-        Committed {
-            replayed: true,
-            ..told
-        }
-    );
+    assert_eq!(retold, Committed { replayed: true, ..told });
     assert_eq!(g.state(&kept), WriteState::Referenced);
     assert_eq!(g.state(&spare), WriteState::Garbage);
     assert_eq!((g.status().n_garbage, g.status().n_objects), (1, 1));
@@ -152,10 +142,7 @@ fn deletes_and_copies_are_recognised_too() {
             range_epoch: 1,
             key: "copy".into(),
             precondition: create_only(),
-            object: Some(ObjectVersion {
-                nonce,
-                ..ObjectVersion::default()
-            }),
+            object: Some(ObjectVersion { nonce, ..ObjectVersion::default() }),
             retry: token("i2", b""),
         })
     };
@@ -172,29 +159,14 @@ fn deletes_and_copies_are_recognised_too() {
 fn the_same_write_twice_is_one_version() {
     let mut g = Group::new();
     let write = g.write();
-    let command = CommitVersion {
-        precondition: create_only(),
-        ..g.put_command("k", "a", &write)
-    };
+    let command = CommitVersion { precondition: create_only(), ..g.put_command("k", "a", &write) };
     let told = g.committed(Command::CommitVersion(command.clone()));
     let retold = g.committed(Command::CommitVersion(command.clone()));
-    assert_eq!(
-        retold,
-        Committed {
-            replayed: true,
-            ..told
-        }
-    );
+    assert_eq!(retold, Committed { replayed: true, ..told });
     // Once it was overwritten there is nothing to tell any more, and nothing may be changed.
     g.put("k", "b");
-    g.refused(
-        Command::CommitVersion(command.clone()),
-        Reason::InvalidCommand,
-    );
-    let elsewhere = CommitVersion {
-        key: "other".into(),
-        ..command
-    };
+    g.refused(Command::CommitVersion(command.clone()), Reason::InvalidCommand);
+    let elsewhere = CommitVersion { key: "other".into(), ..command };
     g.refused(Command::CommitVersion(elsewhere), Reason::InvalidCommand);
     assert_eq!(g.state(&write), WriteState::Garbage);
 }

@@ -58,10 +58,7 @@ fn check(steps: &[Step], versions: &str, garbage: &str) {
     }
     let listed = g.versions(BUCKET, 1000);
     let latest: Vec<bool> = listed.iter().map(|v| v.is_latest).collect();
-    assert_eq!(
-        latest.iter().filter(|l| **l).count(),
-        usize::from(!listed.is_empty())
-    );
+    assert_eq!(latest.iter().filter(|l| **l).count(), usize::from(!listed.is_empty()));
     assert!(latest.first().copied().unwrap_or(true));
     for version in &listed {
         let object = version.object.as_ref().unwrap();
@@ -80,10 +77,7 @@ fn check(steps: &[Step], versions: &str, garbage: &str) {
         .map(|(etag, _)| etag.as_str())
         .collect();
     assert_eq!(dead.join(" "), garbage);
-    let n_objects = listed
-        .iter()
-        .filter(|v| !v.object.as_ref().unwrap().delete_marker)
-        .count();
+    let n_objects = listed.iter().filter(|v| !v.object.as_ref().unwrap().delete_marker).count();
     assert_eq!(g.status().n_objects, n_objects as u64);
     assert_eq!(g.status().n_garbage, dead.len() as u64);
 }
@@ -93,11 +87,7 @@ fn rendered(version: &ListedObject) -> String {
     let null = if object.is_null_version { "0" } else { "" };
     assert_eq!(object.is_null_version, version.version_id == "null");
     assert!(object.body.is_none() && object.headers.is_empty());
-    if object.delete_marker {
-        format!("!{null}")
-    } else {
-        format!("{}{null}", object.etag)
-    }
+    if object.delete_marker { format!("!{null}") } else { format!("{}{null}", object.etag) }
 }
 
 #[test]
@@ -119,11 +109,7 @@ fn enabled() {
     check(&[Enable, Put("a"), Delete, DeleteVersion("!1")], "a", "");
     check(&[Enable, Put("a"), Put("b"), DeleteVersion("b")], "a", "b");
     check(&[Enable, Put("a"), Put("b"), DeleteVersion("a")], "b", "a");
-    check(
-        &[Enable, Put("a"), Put("b"), Put("c"), DeleteVersion("b")],
-        "c a",
-        "b",
-    );
+    check(&[Enable, Put("a"), Put("b"), Put("c"), DeleteVersion("b")], "c a", "b");
     check(&[Enable, Put("a"), DeleteVersion("a"), Put("b")], "b", "a");
     check(&[Enable, Put("a"), DeleteNull], "a", "");
 }
@@ -134,11 +120,7 @@ fn enabled_on_objects_that_were_there() {
     check(&[Put("a"), Enable, Put("b"), DeleteNull], "b", "a");
     check(&[Put("a"), Enable, Delete], "! a0", "");
     check(&[Put("a"), Enable, Put("b"), DeleteVersion("b")], "a0", "b");
-    check(
-        &[Put("a"), Enable, Put("b"), DeleteVersion("b"), DeleteNull],
-        "",
-        "a b",
-    );
+    check(&[Put("a"), Enable, Put("b"), DeleteVersion("b"), DeleteNull], "", "a b");
 }
 
 #[test]
@@ -147,11 +129,7 @@ fn suspended() {
     check(&[Suspend, Put("a"), Delete], "!0", "a");
     check(&[Suspend, Delete, Delete], "!0", "");
     check(&[Enable, Put("a"), Suspend, Put("b")], "b0 a", "");
-    check(
-        &[Enable, Put("a"), Suspend, Put("b"), Put("c")],
-        "c0 a",
-        "b",
-    );
+    check(&[Enable, Put("a"), Suspend, Put("b"), Put("c")], "c0 a", "b");
     check(&[Enable, Put("a"), Suspend, Delete], "!0 a", "");
     check(&[Enable, Put("a"), Suspend, Delete, DeleteNull], "a", "");
 }
@@ -165,45 +143,20 @@ fn null_version_below_others() {
     check(&then(vec![Put("d")]), "d0 c b", "a");
     check(&then(vec![Delete]), "!0 c b", "a");
     check(&then(vec![Put("d"), Put("e")]), "e0 c b", "a d");
-    check(
-        &then(vec![Put("d"), Enable, Put("e"), Suspend, Put("f")]),
-        "f0 e c b",
-        "a d",
-    );
-    check(
-        &then(vec![DeleteVersion("c"), DeleteVersion("b"), Put("d")]),
-        "d0",
-        "a b c",
-    );
-    check(
-        &then(vec![DeleteVersion("c"), Enable, Put("d"), DeleteNull]),
-        "d b",
-        "a c",
-    );
+    check(&then(vec![Put("d"), Enable, Put("e"), Suspend, Put("f")]), "f0 e c b", "a d");
+    check(&then(vec![DeleteVersion("c"), DeleteVersion("b"), Put("d")]), "d0", "a b c");
+    check(&then(vec![DeleteVersion("c"), Enable, Put("d"), DeleteNull]), "d b", "a c");
 }
 
 /// The null version comes to the top again and goes: nothing may still point to where it lay.
 #[test]
 fn null_version_comes_to_the_top_and_goes() {
     check(
-        &[
-            Put("a"),
-            Enable,
-            Put("b"),
-            DeleteVersion("b"),
-            DeleteNull,
-            Put("c"),
-            Suspend,
-            Put("d"),
-        ],
+        &[Put("a"), Enable, Put("b"), DeleteVersion("b"), DeleteNull, Put("c"), Suspend, Put("d")],
         "d0 c",
         "a b",
     );
-    check(
-        &[Put("a"), Enable, Put("b"), DeleteNull, Suspend, Put("c")],
-        "c0 b",
-        "a",
-    );
+    check(&[Put("a"), Enable, Put("b"), DeleteNull, Suspend, Put("c")], "c0 b", "a");
 }
 
 #[test]
@@ -318,31 +271,18 @@ fn tags_change_in_place() {
             range_epoch: 1,
             key: "k".into(),
             version_id: version_id.into(),
-            tags: vec![Tag {
-                key: "t".into(),
-                value: value.into(),
-            }],
+            tags: vec![Tag { key: "t".into(), value: value.into() }],
         })
     };
     let tag = |g: &Group, version_id: &str| match g.lookup(BUCKET, "k", version_id) {
-        Answer::Object(object) => (
-            object.etag,
-            object.tags[0].value.clone(),
-            object.modified_ms,
-        ),
+        Answer::Object(object) => (object.etag, object.tags[0].value.clone(), object.modified_ms),
         answer => panic!("{answer:?}"),
     };
     g.now_ms += 5_000;
     let told = g.committed(set(&first.version_id, "old"));
-    assert_eq!(
-        (told.version_id, told.etag),
-        (first.version_id.clone(), "a".into())
-    );
+    assert_eq!((told.version_id, told.etag), (first.version_id.clone(), "a".into()));
     g.ok(set("", "new"));
-    assert_eq!(
-        tag(&g, &first.version_id),
-        ("a".into(), "old".into(), first.modified_ms)
-    );
+    assert_eq!(tag(&g, &first.version_id), ("a".into(), "old".into(), first.modified_ms));
     assert_eq!(tag(&g, "").1, "new");
     let marker = g.delete("k", "").version_id;
     g.refused(set("", "x"), Reason::NoSuchKey);
@@ -365,19 +305,12 @@ fn copies_hold_the_same_bytes() {
             bucket_id: BUCKET,
             range_epoch: 1,
             key: to.into(),
-            object: Some(ObjectVersion {
-                nonce,
-                owner: "bob".into(),
-                ..ObjectVersion::default()
-            }),
+            object: Some(ObjectVersion { nonce, owner: "bob".into(), ..ObjectVersion::default() }),
             ..CopyVersion::default()
         })
     };
     let holders = |g: &Group| -> u64 {
-        (0..N_PLACEMENT_GROUPS)
-            .flat_map(|pg| g.references(pg, false))
-            .map(|r| r.n_holders)
-            .sum()
+        (0..N_PLACEMENT_GROUPS).flat_map(|pg| g.references(pg, false)).map(|r| r.n_holders).sum()
     };
     let to_b = copy(&mut g, &source, "b");
     let told = g.committed(to_b);

@@ -18,14 +18,9 @@ fn split() -> World {
 fn a_copy_that_missed_a_setting_refuses_those_who_know_of_it() {
     let world = split();
     let range_epoch = world.set(Change::Versioning(Versioning::Enabled.into()));
-    let commit = command::Kind::CommitVersion(CommitVersion {
-        range_epoch,
-        ..world.commit(OTHER, "x")
-    });
-    assert_eq!(
-        world.propose(OTHER, commit.clone()),
-        Err(Reason::StaleRevision)
-    );
+    let commit =
+        command::Kind::CommitVersion(CommitVersion { range_epoch, ..world.commit(OTHER, "x") });
+    assert_eq!(world.propose(OTHER, commit.clone()), Err(Reason::StaleRevision));
     now(ranges::sync_settings(&*world.metadata, &world.map())).unwrap();
     world.ok(OTHER, commit);
     assert!(!world.lookup(OTHER, "x").unwrap().is_null_version);
@@ -36,12 +31,7 @@ fn a_quota_counts_all_ranges() {
     let world = split();
     let (client, map) = (&*world.metadata, world.map());
     world.set(Change::QuotaBytes(2 * SIZE));
-    assert!(
-        now(ranges::usage(client, &map))
-            .unwrap()
-            .unwrap()
-            .is_complete
-    );
+    assert!(now(ranges::usage(client, &map)).unwrap().unwrap().is_complete);
     let put = |key: &str| {
         now(ranges::prepare_quota(client, &map, map.group_of(key), SIZE)).unwrap();
         world.put(map.group_of(key), key).map(drop)
@@ -55,14 +45,8 @@ fn a_quota_counts_all_ranges() {
 #[test]
 fn a_bucket_is_sealed_in_all_groups_or_in_none() {
     let world = split();
-    let close = |attempt| {
-        now(ranges::close_bucket(
-            &*world.metadata,
-            &world.map(),
-            attempt,
-        ))
-        .unwrap()
-    };
+    let close =
+        |attempt| now(ranges::close_bucket(&*world.metadata, &world.map(), attempt)).unwrap();
     for (attempt, group, key) in [(1, HOME, "a"), (2, OTHER, "x")] {
         world.put(group, key).unwrap();
         assert!(!close(attempt));
@@ -72,10 +56,7 @@ fn a_bucket_is_sealed_in_all_groups_or_in_none() {
     }
     assert!(!close(2), "an attempt that was called off stays so");
     assert!(close(3) && close(3));
-    assert_eq!(
-        now(ranges::reopen_bucket(&*world.metadata, &world.map(), 3)),
-        Ok(false)
-    );
+    assert_eq!(now(ranges::reopen_bucket(&*world.metadata, &world.map(), 3)), Ok(false));
     assert_eq!(world.put(HOME, "a"), Err(Reason::NoSuchBucket));
     assert_eq!(world.put(OTHER, "x"), Err(Reason::NoSuchBucket));
 }
@@ -94,9 +75,6 @@ fn only_steps_between_groups_change_the_backup_stamp() {
     let before = stamp();
     world.put(OTHER, "x").unwrap();
     assert_eq!(stamp(), before);
-    assert_eq!(
-        now(ranges::deliver_releases(&*world.metadata, OTHER)),
-        Ok(1)
-    );
+    assert_eq!(now(ranges::deliver_releases(&*world.metadata, OTHER)), Ok(1));
     assert_ne!(stamp(), before);
 }

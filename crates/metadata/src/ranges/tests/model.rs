@@ -100,9 +100,7 @@ impl Run {
         let world = World::new();
         let is_versioned = seed.is_multiple_of(2);
         if is_versioned {
-            world.set(set_bucket_settings::Change::Versioning(
-                Versioning::Enabled.into(),
-            ));
+            world.set(set_bucket_settings::Change::Versioning(Versioning::Enabled.into()));
         }
         world.set(set_bucket_settings::Change::QuotaBytes(u64::MAX));
         Self {
@@ -129,26 +127,17 @@ impl Run {
     }
 
     fn live(&self, key: &str) -> Option<&Version> {
-        self.objects
-            .get(key)?
-            .last()
-            .filter(|version| !version.etag.is_empty())
+        self.objects.get(key)?.last().filter(|version| !version.etag.is_empty())
     }
 
     fn add(&mut self, key: &'static str, outcome: outcome::Kind, writes: Vec<Bytes>) {
-        let outcome::Kind::Committed(committed) = outcome else {
-            panic!("{outcome:?}")
-        };
+        let outcome::Kind::Committed(committed) = outcome else { panic!("{outcome:?}") };
         assert!(!committed.replayed);
         let versions = self.objects.entry(key).or_default();
         if !self.is_versioned {
             versions.clear();
         }
-        versions.push(Version {
-            id: committed.version_id,
-            etag: committed.etag,
-            writes,
-        });
+        versions.push(Version { id: committed.version_id, etag: committed.etag, writes });
     }
 
     /// One operation of a client. It is done, or refused because of the map.
@@ -175,21 +164,14 @@ impl Run {
             Err(Reason::NoSuchKey) => None,
             found => Some(found?),
         };
-        assert_eq!(
-            found.as_ref().map(|o| &o.etag),
-            self.live(key).map(|v| &v.etag),
-            "{key}"
-        );
+        assert_eq!(found.as_ref().map(|o| &o.etag), self.live(key).map(|v| &v.etag), "{key}");
         Ok(found)
     }
 
     fn put(&mut self, group: IndexGroupId, key: &'static str) -> Result<(), Reason> {
         let mut commit = self.world.commit(group, key);
         let if_none_match_any = self.below(3) == 0;
-        commit.precondition = Some(Precondition {
-            if_none_match_any,
-            ..Precondition::default()
-        });
+        commit.precondition = Some(Precondition { if_none_match_any, ..Precondition::default() });
         let Some(body::Kind::Striped(write)) = commit.object.clone().unwrap().body.unwrap().kind
         else {
             unreachable!()
@@ -199,13 +181,8 @@ impl Run {
         if result == Err(Reason::StaleRange) {
             let group = self.world.map().group_of(key);
             result = accepted(
-                now(ranges::commit_shared(
-                    &*self.world.metadata,
-                    group,
-                    command,
-                    Origin::NewWrite,
-                ))
-                .unwrap(),
+                now(ranges::commit_shared(&*self.world.metadata, group, command, Origin::NewWrite))
+                    .unwrap(),
             );
         }
         let must_lose = if_none_match_any && self.live(key).is_some();
@@ -226,17 +203,9 @@ impl Run {
         let at = self.below(self.done.len());
         let first = self.done[at].clone();
         let group = self.map.group_of(&first.key);
-        let again = CommitVersion {
-            retry: first.retry,
-            ..self.world.commit(group, &first.key)
-        };
-        let outcome = self
-            .world
-            .propose(group, command::Kind::CommitVersion(again))?;
-        assert!(matches!(
-            outcome,
-            outcome::Kind::Committed(Committed { replayed: true, .. })
-        ));
+        let again = CommitVersion { retry: first.retry, ..self.world.commit(group, &first.key) };
+        let outcome = self.world.propose(group, command::Kind::CommitVersion(again))?;
+        assert!(matches!(outcome, outcome::Kind::Committed(Committed { replayed: true, .. })));
         Ok(())
     }
 
@@ -283,22 +252,13 @@ impl Run {
                 object: commit.object,
                 ..CopyVersion::default()
             };
-            self.world
-                .propose(group, command::Kind::CopyVersion(copy))?
+            self.world.propose(group, command::Kind::CopyVersion(copy))?
         } else {
             (object.body, object.size) = (source.body, source.size);
-            let (command, origin) = (
-                command::Kind::CommitVersion(commit),
-                Origin::Copy(source_group),
-            );
+            let (command, origin) =
+                (command::Kind::CommitVersion(commit), Origin::Copy(source_group));
             accepted(
-                now(ranges::commit_shared(
-                    &*self.world.metadata,
-                    group,
-                    command,
-                    origin,
-                ))
-                .unwrap(),
+                now(ranges::commit_shared(&*self.world.metadata, group, command, origin)).unwrap(),
             )?
         };
         let writes = self.live(source_key).unwrap().writes.clone();
@@ -319,13 +279,8 @@ impl Run {
         let parts = self.uploads[&upload].clone();
         match self.below(8) {
             0 => {
-                let abort = AbortUpload {
-                    bucket_id: BUCKET,
-                    key: key.into(),
-                    upload_id: id,
-                };
-                self.world
-                    .propose(group, command::Kind::AbortUpload(abort))?;
+                let abort = AbortUpload { bucket_id: BUCKET, key: key.into(), upload_id: id };
+                self.world.propose(group, command::Kind::AbortUpload(abort))?;
             }
             1 | 2 if !parts.is_empty() => {
                 let (numbers, writes): (Vec<u32>, Vec<Bytes>) = parts.into_iter().take(2).unzip();
@@ -334,12 +289,8 @@ impl Run {
             }
             _ => {
                 let (number, write) = (self.pick(&[1, 2, 3]), self.world.write(group));
-                self.world
-                    .propose(group, commit_part(key, &id, number, write.clone()))?;
-                self.uploads
-                    .entry(upload)
-                    .or_default()
-                    .insert(number, write.write_id);
+                self.world.propose(group, commit_part(key, &id, number, write.clone()))?;
+                self.uploads.entry(upload).or_default().insert(number, write.write_id);
                 return Ok(());
             }
         }
@@ -352,15 +303,10 @@ impl Run {
         let kind = self.below(3);
         let (prefix, delimiter) = (self.pick(&["", "", "b", "b/"]), self.pick(&["", "/"]));
         let max = self.pick(&[1, 2, 3, 1_000]);
-        let versions = self
-            .objects
-            .iter()
-            .flat_map(|(key, versions)| versions.iter().map(move |_| *key));
+        let versions =
+            self.objects.iter().flat_map(|(key, versions)| versions.iter().map(move |_| *key));
         let keys: Vec<&str> = match kind {
-            0 => KEYS
-                .into_iter()
-                .filter(|key| self.live(key).is_some())
-                .collect(),
+            0 => KEYS.into_iter().filter(|key| self.live(key).is_some()).collect(),
             1 => versions.collect(),
             _ => self.uploads.keys().map(|(key, _)| *key).collect(),
         };
@@ -375,41 +321,24 @@ impl Run {
         let mut query = Some(first_page(kind, prefix, delimiter, max));
         let mut pages = Vec::new();
         while let Some(asked) = query {
-            let answer = now(ranges::list(
-                &*self.world.metadata,
-                &self.map,
-                asked.clone(),
-            ))
-            .unwrap();
+            let answer =
+                now(ranges::list(&*self.world.metadata, &self.map, asked.clone())).unwrap();
             let (mut items, next) = next_page(asked, answer)?;
             items.sort();
             pages.push(items);
             query = next;
         }
-        let mut full: Vec<_> = expected
-            .chunks(usize::try_from(max).unwrap())
-            .map(<[_]>::to_vec)
-            .collect();
+        let mut full: Vec<_> =
+            expected.chunks(usize::try_from(max).unwrap()).map(<[_]>::to_vec).collect();
         full.resize(full.len().max(1), Vec::new());
-        assert_eq!(
-            pages, full,
-            "{kind} {prefix:?} {delimiter:?} {:?}",
-            self.map
-        );
+        assert_eq!(pages, full, "{kind} {prefix:?} {delimiter:?} {:?}", self.map);
         Ok(())
     }
 
     /// The writes that objects and uploads need.
     fn needed(&self) -> BTreeSet<Bytes> {
-        let of_objects = self
-            .objects
-            .values()
-            .flatten()
-            .flat_map(|version| &version.writes);
-        of_objects
-            .chain(self.uploads.values().flat_map(BTreeMap::values))
-            .cloned()
-            .collect()
+        let of_objects = self.objects.values().flatten().flat_map(|version| &version.writes);
+        of_objects.chain(self.uploads.values().flat_map(BTreeMap::values)).cloned().collect()
     }
 
     /// Begins a move, or now and then aborts one.
@@ -431,8 +360,7 @@ impl Run {
         let end = self.pick(&BOUNDS);
         let is_inside = end > start && (range.end.is_empty() || end < range.end.as_str());
         if range.group != target {
-            self.world
-                .begin(start, if is_inside { end } else { &range.end }, target);
+            self.world.begin(start, if is_inside { end } else { &range.end }, target);
         }
     }
 
@@ -440,30 +368,17 @@ impl Run {
         self.world.finish();
         self.world.settle();
         self.map = self.world.map();
-        assert_eq!(
-            self.world.referenced().into_keys().collect::<BTreeSet<_>>(),
-            self.needed()
-        );
-        let versions = || {
-            self.objects
-                .values()
-                .flatten()
-                .filter(|version| !version.etag.is_empty())
-        };
+        assert_eq!(self.world.referenced().into_keys().collect::<BTreeSet<_>>(), self.needed());
+        let versions =
+            || self.objects.values().flatten().filter(|version| !version.etag.is_empty());
         assert_eq!(self.world.n_objects(), versions().count() as u64);
-        let usage = now(ranges::usage(&*self.world.metadata, &self.map))
-            .unwrap()
-            .unwrap();
+        let usage = now(ranges::usage(&*self.world.metadata, &self.map)).unwrap().unwrap();
         assert_eq!(
             usage.bytes,
-            versions()
-                .map(|version| version.writes.len() as u64 * SIZE)
-                .sum::<u64>()
+            versions().map(|version| version.writes.len() as u64 * SIZE).sum::<u64>()
         );
         for key in KEYS {
-            let answering = GROUPS
-                .into_iter()
-                .filter(|group| self.map.hosts().contains(group));
+            let answering = GROUPS.into_iter().filter(|group| self.map.hosts().contains(group));
             let answering: Vec<_> = answering
                 .filter(|group| self.world.lookup(*group, key) != Err(Reason::StaleRange))
                 .collect();
@@ -476,18 +391,11 @@ impl Run {
     fn check_counts(&mut self) {
         for (key, versions) in std::mem::take(&mut self.objects) {
             for version in versions {
-                self.world
-                    .delete(self.map.group_of(key), key, &version.id)
-                    .unwrap();
+                self.world.delete(self.map.group_of(key), key, &version.id).unwrap();
             }
         }
         self.check_at_rest();
-        assert!(
-            self.world
-                .referenced()
-                .values()
-                .all(|n_holders| *n_holders == 1)
-        );
+        assert!(self.world.referenced().values().all(|n_holders| *n_holders == 1));
     }
 }
 
@@ -562,12 +470,8 @@ type Driver<'a> = LocalBoxFuture<'a, Result<(), RangeError>>;
 /// The first three drive the move, and the last delivers releases.
 fn driver(client: &Stepping, slot: usize, group: IndexGroupId) -> Driver<'_> {
     match slot {
-        3 => ranges::deliver_releases(client, group)
-            .map(|result| result.map(drop))
-            .boxed_local(),
-        _ => ranges::advance(client, NAME)
-            .map(|result| result.map(drop))
-            .boxed_local(),
+        3 => ranges::deliver_releases(client, group).map(|result| result.map(drop)).boxed_local(),
+        _ => ranges::advance(client, NAME).map(|result| result.map(drop)).boxed_local(),
     }
 }
 
@@ -576,9 +480,7 @@ fn run(seed: u64) -> usize {
     println!("seed {seed}");
     let mut run = Run::new(seed);
     let client = Stepping(Arc::clone(&run.world.metadata));
-    let mut drivers: Vec<_> = (0..4)
-        .map(|slot| driver(&client, slot, GROUPS[0]))
-        .collect();
+    let mut drivers: Vec<_> = (0..4).map(|slot| driver(&client, slot, GROUPS[0])).collect();
     let mut layouts = Vec::new();
     for step in 0..STEPS {
         run.operate();
@@ -594,9 +496,7 @@ fn run(seed: u64) -> usize {
             run.decide();
             let referenced = run.world.referenced();
             assert!(
-                run.needed()
-                    .iter()
-                    .all(|write| referenced.contains_key(write)),
+                run.needed().iter().all(|write| referenced.contains_key(write)),
                 "bytes were lost"
             );
             layouts.push(run.world.map().ranges().collect::<Vec<_>>());

@@ -9,13 +9,7 @@ use lakeport_types::IndexGroupId;
 const OTHER: IndexGroupId = GROUPS[1];
 
 fn refusal(world: &World, start: &str, end: &str, target: IndexGroupId) -> control::Reason {
-    match now(ranges::begin_move(
-        &*world.metadata,
-        NAME,
-        start,
-        end,
-        target,
-    )) {
+    match now(ranges::begin_move(&*world.metadata, NAME, start, end, target)) {
         Err(RangeError::Refused { reason, .. }) => reason,
         other => panic!("{other:?}"),
     }
@@ -136,10 +130,7 @@ fn parts_in_another_group_are_listed_and_restriped() {
     };
     world.ok(HOME, ranges::move_part(&set, change));
     assert_eq!(bodies(OTHER)[0].write.as_ref(), Some(&write));
-    assert_eq!(
-        world.referenced().into_keys().collect::<Vec<_>>(),
-        [write.write_id]
-    );
+    assert_eq!(world.referenced().into_keys().collect::<Vec<_>>(), [write.write_id]);
 }
 
 #[test]
@@ -151,16 +142,7 @@ fn a_range_is_split_between_tables() {
         }
     }
     let map = world.map();
-    let measured = now(ranges::measure(
-        &*world.metadata,
-        &map,
-        &map.range_of(""),
-        1,
-    ))
-    .unwrap();
-    assert_eq!(
-        (measured.n_keys, measured.bytes, measured.is_complete),
-        (300, 300 * SIZE, true)
-    );
+    let measured = now(ranges::measure(&*world.metadata, &map, &map.range_of(""), 1)).unwrap();
+    assert_eq!((measured.n_keys, measured.bytes, measured.is_complete), (300, 300 * SIZE, true));
     assert_eq!(measured.split_key.as_deref(), Some("db/c/"));
 }

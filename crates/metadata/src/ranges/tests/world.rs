@@ -51,21 +51,15 @@ impl World {
             owner: "alice".into(),
             settings: Bytes::new(),
         }));
-        let create = CreateBucket {
-            bucket_id: BUCKET,
-            name: NAME.into(),
-            ..CreateBucket::default()
-        };
+        let create =
+            CreateBucket { bucket_id: BUCKET, name: NAME.into(), ..CreateBucket::default() };
         world.ok(HOME, command::Kind::CreateBucket(create));
         world.control(Control::FinishCreateBucket(control::FinishCreateBucket {
             name: NAME.into(),
             bucket_id: BUCKET,
         }));
         for group in GROUPS {
-            let open = OpenIncarnation {
-                node: 1,
-                incarnation: 1,
-            };
+            let open = OpenIncarnation { node: 1, incarnation: 1 };
             world.ok(group, command::Kind::OpenIncarnation(open));
         }
         world
@@ -73,16 +67,12 @@ impl World {
 
     fn control(&self, command: Control) {
         let outcome = now(self.metadata.propose_control(command)).unwrap();
-        assert!(
-            !matches!(outcome, control::outcome::Kind::Refused(_)),
-            "{outcome:?}"
-        );
+        assert!(!matches!(outcome, control::outcome::Kind::Refused(_)), "{outcome:?}");
     }
 
     pub(super) fn map(&self) -> RangeMap {
         let view = now(self.metadata.control(Freshness::Linearizable)).unwrap();
-        view.range_map(&view.bucket(NAME).unwrap().unwrap())
-            .unwrap()
+        view.range_map(&view.bucket(NAME).unwrap().unwrap()).unwrap()
     }
 
     pub(super) fn propose(
@@ -103,11 +93,7 @@ impl World {
     }
 
     pub(super) fn lookup(&self, group: IndexGroupId, key: &str) -> Result<ObjectVersion, Reason> {
-        let lookup = Lookup {
-            bucket_id: BUCKET,
-            key: key.into(),
-            ..Lookup::default()
-        };
+        let lookup = Lookup { bucket_id: BUCKET, key: key.into(), ..Lookup::default() };
         match self.ask(group, query::Kind::Lookup(lookup)) {
             answer::Kind::Object(object) => Ok(object),
             answer::Kind::Missing(missing) => Err(missing.reason()),
@@ -134,12 +120,7 @@ impl World {
     }
 
     pub(super) fn write(&self, group: IndexGroupId) -> Striped {
-        let id = WriteId {
-            group,
-            epoch: 1,
-            incarnation: 1,
-            counter: self.number(),
-        };
+        let id = WriteId { group, epoch: 1, incarnation: 1, counter: self.number() };
         Striped {
             write_id: Bytes::copy_from_slice(&id.to_bytes()),
             placement_group: 1,
@@ -164,15 +145,10 @@ impl World {
                 nonce: Bytes::copy_from_slice(&number.to_be_bytes()),
                 size: SIZE,
                 etag: format!("v{number}"),
-                body: Some(Body {
-                    kind: Some(body::Kind::Striped(self.write(group))),
-                }),
+                body: Some(Body { kind: Some(body::Kind::Striped(self.write(group))) }),
                 ..ObjectVersion::default()
             }),
-            retry: Some(RetryToken {
-                invocation_id: number.to_string(),
-                ..RetryToken::default()
-            }),
+            retry: Some(RetryToken { invocation_id: number.to_string(), ..RetryToken::default() }),
             ..CommitVersion::default()
         }
     }
@@ -207,8 +183,7 @@ impl World {
             upload_id: upload_id.clone(),
             ..CreateUpload::default()
         };
-        self.propose(group, command::Kind::CreateUpload(create))
-            .map(|_| upload_id)
+        self.propose(group, command::Kind::CreateUpload(create)).map(|_| upload_id)
     }
 
     pub(super) fn complete(
@@ -236,15 +211,7 @@ impl World {
     }
 
     pub(super) fn begin(&self, start: &str, end: &str, target: IndexGroupId) -> u64 {
-        now(ranges::begin_move(
-            &*self.metadata,
-            NAME,
-            start,
-            end,
-            target,
-        ))
-        .unwrap()
-        .id
+        now(ranges::begin_move(&*self.metadata, NAME, start, end, target)).unwrap().id
     }
 
     pub(super) fn advance(&self) -> Progress {
@@ -252,10 +219,7 @@ impl World {
     }
 
     pub(super) fn finish(&self) {
-        assert!(
-            (0..100).any(|_| self.advance() == Progress::Idle),
-            "the move does not end"
-        );
+        assert!((0..100).any(|_| self.advance() == Progress::Idle), "the move does not end");
     }
 
     pub(super) fn move_range(&self, start: &str, end: &str, target: IndexGroupId) {
@@ -266,8 +230,7 @@ impl World {
 
     /// Lets reservations expire and delivers all releases, also those that releases lead to.
     pub(super) fn settle(&self) {
-        self.clock
-            .advance(Duration::from_millis(RESERVATION_TTL_MS * 3 / 2));
+        self.clock.advance(Duration::from_millis(RESERVATION_TTL_MS * 3 / 2));
         for _ in 0..8 {
             for group in GROUPS {
                 self.ok(group, raise_order(0));
@@ -279,19 +242,15 @@ impl World {
 
     /// The referenced writes of all groups, and their numbers of holders.
     pub(super) fn referenced(&self) -> BTreeMap<Bytes, u64> {
-        let scan = ScanReferences {
-            placement_group: 1,
-            max: u32::MAX,
-            ..ScanReferences::default()
-        };
+        let scan =
+            ScanReferences { placement_group: 1, max: u32::MAX, ..ScanReferences::default() };
         let rows = GROUPS.into_iter().flat_map(|group| {
             match self.ask(group, query::Kind::ScanReferences(scan.clone())) {
                 answer::Kind::References(page) => page.items,
                 other => panic!("{other:?}"),
             }
         });
-        rows.map(|row| (row.write.unwrap().write_id, row.n_holders))
-            .collect()
+        rows.map(|row| (row.write.unwrap().write_id, row.n_holders)).collect()
     }
 
     /// The versions that all groups count.

@@ -23,9 +23,7 @@ fn world_of(nodes: &str, most_per_node: u8, on_one_node: bool, groups: &[&[i32]]
         }
     }
     for members in groups {
-        let ids = members
-            .iter()
-            .map(|drive| id(drive.unsigned_abs() as usize));
+        let ids = members.iter().map(|drive| id(drive.unsigned_abs() as usize));
         world.add_group(&ids.collect::<Vec<_>>(), most_per_node, on_one_node);
         let positions = &mut world.groups.last_mut().unwrap().positions;
         for (position, drive) in positions.iter_mut().zip(*members) {
@@ -41,26 +39,16 @@ fn where_positions_go() {
     type Stucks<'a> = &'a [(usize, WhyStuck)];
     let check =
         |nodes, s, one_node, group: &[i32], moves: &[(u8, usize)], waiting, stuck: Stucks<'_>| {
-            let stuck = stuck.iter().map(|(positions, why)| Stuck {
-                positions: *positions,
-                why: *why,
-            });
+            let stuck =
+                stuck.iter().map(|(positions, why)| Stuck { positions: *positions, why: *why });
             let moves = moves.iter().map(|(position, to)| Move {
                 group: PlacementGroupId(0),
                 position: *position,
                 from: id(group[usize::from(*position)].unsigned_abs() as usize),
                 to: id(*to),
             });
-            let expected = MovePlan {
-                moves: moves.collect(),
-                waiting,
-                stuck: stuck.collect(),
-            };
-            assert_eq!(
-                plan(nodes, s, one_node, &[group]),
-                expected,
-                "{nodes} {group:?}"
-            );
+            let expected = MovePlan { moves: moves.collect(), waiting, stuck: stuck.collect() };
+            assert_eq!(plan(nodes, s, one_node, &[group]), expected, "{nodes} {group:?}");
         };
     use WhyStuck::*;
     check("ooo ooo", 2, false, &[0, 1, 3], &[], 0, &[]);
@@ -80,46 +68,14 @@ fn where_positions_go() {
     check("x o", 1, false, &[0, 1], &[], 0, &[(1, NoFreeDrive)]);
     check("x- o", 1, false, &[0, 2], &[], 0, &[(1, NoFreeDrive)]);
     check("x oo", 1, false, &[0, 1], &[], 0, &[(1, NodesAreFull)]);
-    check(
-        "xx oo",
-        2,
-        false,
-        &[0, 1, 2],
-        &[(0, 3)],
-        0,
-        &[(1, NoFreeDrive)],
-    );
+    check("xx oo", 2, false, &[0, 1, 2], &[(0, 3)], 0, &[(1, NoFreeDrive)]);
     // The second position is the one that can go, and it takes the only place.
     check("x xo", 1, false, &[0, 1], &[(1, 2)], 0, &[(1, NoFreeDrive)]);
     // What was laid out on one node stays there.
     check("xooo oo", 1, true, &[0, 1, 2], &[(0, 3)], 0, &[]);
-    check(
-        "xoo oo",
-        1,
-        true,
-        &[0, 1, 2],
-        &[],
-        0,
-        &[(1, NoFreeDriveOnItsNode)],
-    );
-    check(
-        "xx- oo",
-        1,
-        true,
-        &[0, 1],
-        &[],
-        0,
-        &[(2, NoFreeDriveOnItsNode)],
-    );
-    check(
-        "xxx oooo",
-        1,
-        true,
-        &[0, 1, 2],
-        &[],
-        0,
-        &[(3, ItsNodeLeaves)],
-    );
+    check("xoo oo", 1, true, &[0, 1, 2], &[], 0, &[(1, NoFreeDriveOnItsNode)]);
+    check("xx- oo", 1, true, &[0, 1], &[], 0, &[(2, NoFreeDriveOnItsNode)]);
+    check("xxx oooo", 1, true, &[0, 1, 2], &[], 0, &[(3, ItsNodeLeaves)]);
     // A drive that nobody listed.
     check("xo o", 1, false, &[0, 9], &[(0, 1)], 0, &[]);
 }
@@ -175,10 +131,7 @@ fn a_neighbour_is_not_overfilled() {
         world.start(begun);
     }
     let loads = world.loads();
-    assert!(
-        loads[5..].iter().all(|load| (31..=36).contains(load)),
-        "{loads:?}"
-    );
+    assert!(loads[5..].iter().all(|load| (31..=36).contains(load)), "{loads:?}");
 }
 
 /// Where drives are dead, the groups that lost most are nearest to losing data.

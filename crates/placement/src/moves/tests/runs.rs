@@ -29,10 +29,7 @@ impl World {
                 if rng.random_bool(0.8) {
                     self.start(begun);
                     let (group, position) = (begun.group, begun.position);
-                    assert!(
-                        !left.contains(&(group, position, begun.to)),
-                        "{begun:?} goes back"
-                    );
+                    assert!(!left.contains(&(group, position, begun.to)), "{begun:?} goes back");
                     assert!(left.insert((group, position, begun.from)));
                 }
             }
@@ -49,9 +46,7 @@ impl World {
         let total: f64 = self.drives.iter().map(capacity).sum();
         let positions: usize = self.loads().iter().sum();
         let drives = self.drives.iter();
-        drives
-            .map(|drive| positions as f64 * capacity(drive) / total)
-            .collect()
+        drives.map(|drive| positions as f64 * capacity(drive) / total).collect()
     }
 }
 
@@ -172,10 +167,7 @@ fn a_pool_that_grew_is_well_mixed() {
             numbers.iter().map(spread).max().unwrap(),
         );
         assert!(pairs.iter().all(|n| *n > 0), "{shape}");
-        assert!(
-            numbers.iter().map(spread).all(|spread| spread <= 4),
-            "{shape}"
-        );
+        assert!(numbers.iter().map(spread).all(|spread| spread <= 4), "{shape}");
     };
     check(4, 4, 1);
     check(8, 4, 1);

@@ -116,21 +116,11 @@ fn check_column_names(head: &TableSnapshot) -> Result<(), Error> {
     let schema: serde_json::Value =
         serde_json::from_str(&head.metadata.schema_string).unwrap_or_default();
     let fields = schema["fields"].as_array().into_iter().flatten();
-    let names = fields.flat_map(|field| {
-        [
-            &field["name"],
-            &field["metadata"]["delta.columnMapping.physicalName"],
-        ]
-    });
-    let is_reserved = |name: &&str| {
-        RESERVED
-            .iter()
-            .any(|reserved| reserved.eq_ignore_ascii_case(name))
-    };
-    match names
-        .filter_map(serde_json::Value::as_str)
-        .find(is_reserved)
-    {
+    let names = fields
+        .flat_map(|field| [&field["name"], &field["metadata"]["delta.columnMapping.physicalName"]]);
+    let is_reserved =
+        |name: &&str| RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
+    match names.filter_map(serde_json::Value::as_str).find(is_reserved) {
         Some(name) => Err(Error::unsupported(format!(
             "the table has no change data feed, because the feed reserves the name of its column '{name}'; ask its \
              provider to leave that column out with --columns, or to rename it and share the table with --rewrite on"

@@ -82,9 +82,9 @@ pub(crate) fn bound(
 ) -> Result<Option<At>, Error> {
     let time = parameter(query, timestamp).map(|text| parse_timestamp(&text));
     match (number(query, version)?, time.transpose()?) {
-        (Some(_), Some(_)) => Err(Error::parameter(format!(
-            "only one of '{version}' and '{timestamp}' can be given"
-        ))),
+        (Some(_), Some(_)) => {
+            Err(Error::parameter(format!("only one of '{version}' and '{timestamp}' can be given")))
+        }
         (Some(version), None) => Ok(Some(At::Version(version))),
         (None, time) => Ok(time.map(At::Timestamp)),
     }

@@ -61,10 +61,7 @@ fn texts(texts: &[&str]) -> ArrayRef {
 /// What the table knows, with the region of all rows where a file lacks it.
 fn told<'a>(mapping: Option<&'a NameMapping>, region: Option<&str>) -> Told<'a> {
     let region = region.map(|region| (REGION, texts(&[region])));
-    Told {
-        mapping,
-        values: region.into_iter().collect(),
-    }
+    Told { mapping, values: region.into_iter().collect() }
 }
 
 #[test]

@@ -24,11 +24,7 @@ pub(super) fn failures(
     files: &[Resolved<'_>],
     partitions: &PartitionColumns,
 ) -> Failures {
-    let readers = files.iter().map(|file| Reader {
-        columns,
-        file,
-        partitions,
-    });
+    let readers = files.iter().map(|file| Reader { columns, file, partitions });
     let python = readers.clone().find_map(|reader| reader.python());
     let spark = readers.clone().find_map(|reader| reader.spark());
     let int96 = readers.clone().find_map(|reader| reader.int96());
@@ -51,20 +47,13 @@ impl Reader<'_> {
         let unconverted = leaves.find(|(_, fit, _)| *fit == Fit::ParquetFormatOnly);
         let (at, why) = match unconverted {
             Some((at, _, stored)) => (at, format!("is stored as {stored}")),
-            None => self
-                .kernel_failure(None)
-                .map(|(at, why)| (at, why.into()))?,
+            None => self.kernel_failure(None).map(|(at, why)| (at, why.into()))?,
         };
-        Some(format!(
-            "the Python client can fail in the delta format: {} {why}",
-            self.place(at)
-        ))
+        Some(format!("the Python client can fail in the delta format: {} {why}", self.place(at)))
     }
 
     fn spark(&self) -> Option<String> {
-        let fails = Fit::Cast {
-            fails_in_spark_3: true,
-        };
+        let fails = Fit::Cast { fails_in_spark_3: true };
         let mut leaves = self.leaves();
         let (at, _, stored) = leaves.find(|(at, fit, stored)| {
             let has_zone = self.simple_type(*at) == Some(SimpleType::TimestampTz);
@@ -107,8 +96,7 @@ impl Reader<'_> {
     /// The primitive columns that are read from the file.
     fn leaves(&self) -> impl Iterator<Item = (usize, Fit, &DataType)> {
         let all = 0..self.columns.all.len();
-        all.filter(|at| self.is_read(*at))
-            .filter_map(|at| self.leaf(at))
+        all.filter(|at| self.is_read(*at)).filter_map(|at| self.leaf(at))
     }
 
     fn is_read(&self, at: usize) -> bool {
@@ -144,10 +132,9 @@ impl Reader<'_> {
             let is_nullable = self.file.found[at]?.field.is_nullable();
             match self.columns.all[at].kind {
                 ColumnType::List => self.list_failure(at, is_nullable),
-                ColumnType::Map if is_nullable && self.is_rebuilt(Some(at)) => Some((
-                    at,
-                    "is a map of an earlier type, which fails if it is null in any row",
-                )),
+                ColumnType::Map if is_nullable && self.is_rebuilt(Some(at)) => {
+                    Some((at, "is a map of an earlier type, which fails if it is null in any row"))
+                }
                 ColumnType::Struct | ColumnType::Map => self.kernel_failure(Some(at)),
                 ColumnType::Simple(_) | ColumnType::Unknown => None,
             }

@@ -108,9 +108,7 @@ fn why_not_plain(
             let index = &file.group.schema.pandas_index;
             if column.parent.is_none() && index.iter().any(|name| name == column.name) {
                 let (name, uri) = (column.name, &file.group.example);
-                return Some(format!(
-                    "column '{name}' is a pandas index in data file '{uri}'"
-                ));
+                return Some(format!("column '{name}' is a pandas index in data file '{uri}'"));
             }
             if let Some(parent) = column.parent.filter(|_| file.lacks(columns, at)) {
                 return Some(other_fields(file, parent));

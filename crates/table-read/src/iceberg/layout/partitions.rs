@@ -129,7 +129,7 @@ impl PartitionColumn {
         let column = &columns.all[at];
         let (ColumnType::Simple(type_name), None) = (column.kind, column.parent) else {
             return Err(
-                "Delta has partition values only for primitive top-level columns".to_owned(),
+                "Delta has partition values only for primitive top-level columns".to_owned()
             );
         };
         let kind = SimpleType::parse(type_name);
@@ -150,9 +150,7 @@ impl PartitionColumn {
                 }
             } else if file.found[at].is_some() {
                 let uri = &group.example;
-                return Err(format!(
-                    "'{uri}' stores the column and is not partitioned by it"
-                ));
+                return Err(format!("'{uri}' stores the column and is not partitioned by it"));
             } else if let Some(json) = fallbacks.default(column.id) {
                 let text = Constant::of_json(kind, json).and_then(Constant::partition_value);
                 default = Some(text.ok_or_else(|| unrepresentable(&group.example))?);
@@ -192,16 +190,10 @@ fn missing_value(
         format!("data file '{uri}' lacks column '{path}'")
     };
     let unknown_partition = || {
-        Error::invalid_metadata(format!(
-            "{}, and its partition fits no partition spec",
-            lacks()
-        ))
+        Error::invalid_metadata(format!("{}, and its partition fits no partition spec", lacks()))
     };
     if let Some(position) = fallbacks.identity(group.spec_id, column.id) {
-        let values = group
-            .partition
-            .get(position)
-            .ok_or_else(unknown_partition)?;
+        let values = group.partition.get(position).ok_or_else(unknown_partition)?;
         let need = || format!("{}, whose value is in its partition", lacks());
         return Ok(values.as_ref().map(|_| need()));
     }

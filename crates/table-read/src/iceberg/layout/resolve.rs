@@ -98,11 +98,7 @@ impl<'a> Resolved<'a> {
         let mut resolver = Resolver {
             context,
             columns,
-            file: Self {
-                group,
-                found: vec![None; columns.all.len()],
-                extras: Vec::new(),
-            },
+            file: Self { group, found: vec![None; columns.all.len()], extras: Vec::new() },
         };
         let mapping = context.fallbacks.mapping.as_ref();
         resolver.fields(None, &group.schema.fields, mapping)?;
@@ -149,11 +145,7 @@ impl<'a> Resolver<'a, '_> {
         for (position, (field, matched)) in fields.iter().zip(matches.fields).enumerate() {
             let name = field.name().as_str();
             if let Some(column) = matched.column {
-                let found = Found {
-                    field,
-                    position,
-                    by_id: matched.basis == Basis::FieldId,
-                };
+                let found = Found { field, position, by_id: matched.basis == Basis::FieldId };
                 self.column(shared[column], found, nested_mapping(mapping, name))?;
             } else if is_unmapped && matched.id.is_none() {
                 return Err(self.unmapped(name));
@@ -161,11 +153,7 @@ impl<'a> Resolver<'a, '_> {
                 let at = matched.id.and_then(|id| columns.by_id.get(&id).copied());
                 let is_left_out =
                     at.is_some_and(|at| columns.all[at].parent == parent && !columns.is_shared[at]);
-                self.file.extras.push(Extra {
-                    parent,
-                    name,
-                    is_left_out,
-                });
+                self.file.extras.push(Extra { parent, name, is_left_out });
             }
         }
         Ok(())
@@ -199,11 +187,7 @@ impl<'a> Resolver<'a, '_> {
                     if let Some(id) = element.foreign_id(columns.all[*at].id) {
                         return Err(self.foreign_id(*at, id));
                     }
-                    let found = Found {
-                        field: element.field,
-                        position,
-                        by_id: found.by_id,
-                    };
+                    let found = Found { field: element.field, position, by_id: found.by_id };
                     self.column(*at, found, element.mapping)?;
                 }
             }

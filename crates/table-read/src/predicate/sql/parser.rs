@@ -44,11 +44,7 @@ struct Parser<'a> {
 
 pub(super) fn parse(text: &str, dialect: Dialect) -> Parsed {
     let tokens = tokens(text, dialect).map_err(|problem| format!("{problem}; {GRAMMAR}"))?;
-    let mut parser = Parser {
-        rest: &tokens,
-        dialect,
-        n_conditions: 0,
-    };
+    let mut parser = Parser { rest: &tokens, dialect, n_conditions: 0 };
     let predicate = parser.or(0)?;
     match parser.rest {
         [] => Ok(predicate),
@@ -79,11 +75,9 @@ fn operand_len(tokens: &[Token<'_>]) -> Option<usize> {
 
 fn compare(left: Operand, comparison: Comparison, right: Operand) -> Parsed {
     match (left, right) {
-        (Operand::Column(column), Operand::Literal(literal)) => Ok(Predicate::Compare {
-            column,
-            comparison,
-            literal,
-        }),
+        (Operand::Column(column), Operand::Literal(literal)) => {
+            Ok(Predicate::Compare { column, comparison, literal })
+        }
         (Operand::Column(left), Operand::Column(right)) => {
             Ok(Predicate::CompareColumns(left, comparison, right))
         }
@@ -271,9 +265,7 @@ impl Parser<'_> {
             (TokenKind::Name(parts), _) if !self.is_reserved(token) => {
                 if rest.first().is_some_and(|next| next.is("(")) {
                     let name = token.text;
-                    return Err(format!(
-                        "functions such as {name}() are not supported; {GRAMMAR}"
-                    ));
+                    return Err(format!("functions such as {name}() are not supported; {GRAMMAR}"));
                 }
                 (Operand::Column(ColumnRef::Sql(parts.clone())), rest)
             }
@@ -289,14 +281,9 @@ impl Parser<'_> {
             if self.take("(") {
                 self.expect(")")?;
             }
-            let days = self
-                .added_days()
-                .filter(|days| days.abs() <= ADDED_DAYS_MAX);
+            let days = self.added_days().filter(|days| days.abs() <= ADDED_DAYS_MAX);
             let days = days.ok_or("current_date takes whole days, as in current_date - 90")?;
-            return Ok(Some(Literal::new(
-                days.to_string(),
-                LiteralType::CurrentDate,
-            )));
+            return Ok(Some(Literal::new(days.to_string(), LiteralType::CurrentDate)));
         }
         let (function, kind) = match self.rest {
             [name, open, ..] if open.is("(") && name.is("current_recipient") => {

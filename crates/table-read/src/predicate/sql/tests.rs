@@ -12,11 +12,7 @@ fn named(column: &str) -> ColumnRef {
 }
 
 fn compare(column: &str, comparison: Comparison, text: &str, kind: LiteralType) -> Predicate {
-    Predicate::Compare {
-        column: named(column),
-        comparison,
-        literal: Literal::new(text, kind),
-    }
+    Predicate::Compare { column: named(column), comparison, literal: Literal::new(text, kind) }
 }
 
 #[test]
@@ -37,16 +33,9 @@ fn conditions() {
         ("a is not null", Predicate::IsNull(named("a")).negated()),
         (
             "a NOT IN (1, 2)",
-            Predicate::In(
-                named("a"),
-                ["1", "2"].map(|n| Literal::new(n, Number)).into(),
-            )
-            .negated(),
+            Predicate::In(named("a"), ["1", "2"].map(|n| Literal::new(n, Number)).into()).negated(),
         ),
-        (
-            "a BETWEEN 1 AND 2",
-            And(vec![a(GreaterOrEqual, "1"), a(LessOrEqual, "2")]),
-        ),
+        ("a BETWEEN 1 AND 2", And(vec![a(GreaterOrEqual, "1"), a(LessOrEqual, "2")])),
     ] {
         assert_eq!(parse(text), expected, "{text}");
     }
@@ -60,10 +49,7 @@ fn unknown_operands_keep_their_place_and_precedence() {
         ("(b RLIKE 'x AND y') AND (a = 1)", And(vec![Unknown, one()])),
         ("b BETWEEN c AND a = 1", Unknown),
         ("b BETWEEN f(c) AND d AND a = 1", And(vec![Unknown, one()])),
-        (
-            "a = 1 AND b <=> 2 OR b = \"x\"",
-            Or(vec![And(vec![one(), Unknown]), Unknown]),
-        ),
+        ("a = 1 AND b <=> 2 OR b = \"x\"", Or(vec![And(vec![one(), Unknown]), Unknown])),
         ("NOT a = 1 AND b = -c", And(vec![one().negated(), Unknown])),
         ("CASE WHEN b AND a = 1 AND c THEN d ELSE e END", Unknown),
         ("(b XOR c AND d) AND a = 1", And(vec![Unknown, one()])),
@@ -101,10 +87,7 @@ fn everything_else_is_unknown() {
         &"(".repeat(100_000),
     ] {
         assert_eq!(parse(text), Unknown, "{text:.40}");
-        assert!(
-            text.contains('`') || parse_filter(text).is_err(),
-            "{text:.40}"
-        );
+        assert!(text.contains('`') || parse_filter(text).is_err(), "{text:.40}");
     }
 }
 

@@ -38,10 +38,8 @@ async fn changes(
     let commits =
         reader.iceberg_commits_for(story.last(), before, states, ChangesOf::Rows, Uuid::nil());
     let commits = commits.await?;
-    let (mut stream, mut found) = (
-        reader.changes_for(&commits, Uuid::nil()).await?,
-        BTreeSet::new(),
-    );
+    let (mut stream, mut found) =
+        (reader.changes_for(&commits, Uuid::nil()).await?, BTreeSet::new());
     while let Some(change) = stream.next().await.transpose()? {
         if let Changed::Files(action, batch) = change.what {
             for row in batch.rows() {
@@ -61,23 +59,16 @@ async fn changes_are_the_differences_between_snapshots() {
         for version in 1..=last {
             let before = files(&lake, &story, version - 1).await;
             let after = files(&lake, &story, version).await;
-            let added = after
-                .difference(&before)
-                .map(|file| (version as u64, true, file.clone()));
-            let removed = before
-                .difference(&after)
-                .map(|file| (version as u64, false, file.clone()));
+            let added = after.difference(&before).map(|file| (version as u64, true, file.clone()));
+            let removed =
+                before.difference(&after).map(|file| (version as u64, false, file.clone()));
             let expected: BTreeSet<_> = added.chain(removed).collect();
             let found = changes(&lake.reopened(), &story, version..=version).await;
             assert_eq!(found.unwrap(), expected, "{name}, version {version}");
             all.extend(expected);
         }
         assert!(all.len() > 2, "{name}");
-        assert_eq!(
-            changes(&lake, &story, 1..=last).await.unwrap(),
-            all,
-            "{name}"
-        );
+        assert_eq!(changes(&lake, &story, 1..=last).await.unwrap(), all, "{name}");
     }
 }
 
@@ -90,8 +81,5 @@ async fn changes_of_overwritten_files_are_refused() {
         lake.store.put("lake", &key, same_size, TimestampMs(EPOCH));
     }
     let refused = changes(&lake, &story, 0..=story.versions.len() - 1).await;
-    assert!(
-        matches!(refused, Err(Error::ChangesUnavailable { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(Error::ChangesUnavailable { .. })), "{refused:?}");
 }

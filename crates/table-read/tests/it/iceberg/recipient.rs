@@ -47,11 +47,7 @@ pub(crate) async fn read(
     let handle = tokio::runtime::Handle::current();
     let read = tokio::task::spawn_blocking(move || with_kernel(client, handle));
     let rows = read.await.unwrap();
-    assert_eq!(
-        rows.len() as u64,
-        n_rows + 1,
-        "statistics count the rows that are left"
-    );
+    assert_eq!(rows.len() as u64, n_rows + 1, "statistics count the rows that are left");
     Ok(rows)
 }
 
@@ -73,10 +69,7 @@ fn head(snapshot: &TableSnapshot) -> Vec<Value> {
         "partitionColumns": metadata.partition_columns,
         "configuration": metadata.configuration,
     });
-    vec![
-        json!({ "protocol": versions }),
-        json!({ "metaData": metadata }),
-    ]
+    vec![json!({ "protocol": versions }), json!({ "metaData": metadata })]
 }
 
 /// Gets a file and its deletion vector, and says how a log names them.
@@ -108,10 +101,7 @@ async fn fetch(
                 let vector = VirtualVector::parse(&path).unwrap();
                 let vector = lake.reader.open_vector(state, &vector).await.unwrap();
                 let place = Path::from(format!("vectors/{}", path.replace('/', "-")));
-                client
-                    .put(&place, whole(lake, &vector).await.into())
-                    .await
-                    .unwrap();
+                client.put(&place, whole(lake, &vector).await.into()).await.unwrap();
                 ("p", format!("memory:///{place}"))
             }
             VectorPlace::Object(_) => panic!("Iceberg has no files of Delta's"),
@@ -139,13 +129,7 @@ async fn whole(lake: &Lake, vector: &VectorObject) -> Bytes {
     let all = read(0..vector.size).await;
     assert_eq!(all.len() as u64, vector.size);
     let middle = vector.size / 2;
-    for (start, end) in [
-        (0, 1),
-        (0, middle),
-        (1, 2),
-        (1, vector.size),
-        (middle, vector.size),
-    ] {
+    for (start, end) in [(0, 1), (0, middle), (1, 2), (1, vector.size), (middle, vector.size)] {
         let expected = &all[usize::try_from(start).unwrap()..usize::try_from(end).unwrap()];
         assert_eq!(read(start..end).await, expected, "{start}..{end}");
     }
@@ -156,9 +140,7 @@ fn with_kernel(client: Arc<InMemory>, handle: tokio::runtime::Handle) -> Rows {
     let executor = Arc::new(executor::Executor::new(handle));
     let engine = DefaultEngineBuilder::new(client as Arc<dyn ObjectStore>);
     let engine = Arc::new(engine.with_task_executor(executor).build());
-    let snapshot = Snapshot::builder_for("memory:///t/")
-        .build(&*engine)
-        .unwrap();
+    let snapshot = Snapshot::builder_for("memory:///t/").build(&*engine).unwrap();
     let schema = snapshot.schema();
     let names: Vec<&str> = schema.fields().map(|field| field.name().as_str()).collect();
     let scan = snapshot.scan_builder().build().unwrap();
@@ -205,9 +187,8 @@ fn behind(names: &[&str], mut rows: Vec<String>) -> Rows {
 fn texts(batch: &RecordBatch) -> Vec<String> {
     let options = FormatOptions::new().with_null("null");
     let columns = batch.columns().iter();
-    let columns: Vec<_> = columns
-        .map(|column| ArrayFormatter::try_new(column, &options).unwrap())
-        .collect();
+    let columns: Vec<_> =
+        columns.map(|column| ArrayFormatter::try_new(column, &options).unwrap()).collect();
     let row = |at| {
         let values: Vec<String> = columns.iter().map(|c| c.value(at).to_string()).collect();
         values.join(" | ")

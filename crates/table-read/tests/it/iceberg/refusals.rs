@@ -17,13 +17,8 @@ async fn columns_that_nobody_reads_are_named() {
         ..lake.story("unreadable").last()
     };
     let message = refusal(&lake, &state).await.to_string();
-    for name in [
-        "'u' (uuid)",
-        "'f' (fixed[3])",
-        "'t' (time)",
-        "'l.element' (time)",
-        "--rewrite on",
-    ] {
+    for name in ["'u' (uuid)", "'f' (fixed[3])", "'t' (time)", "'l.element' (time)", "--rewrite on"]
+    {
         assert!(message.contains(name), "{message}");
     }
 }
@@ -31,17 +26,9 @@ async fn columns_that_nobody_reads_are_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_gone_is_gone() {
     let lake = Lake::new();
-    let state = IcebergState {
-        snapshot_id: Some(1),
-        ..lake.story("plain").last()
-    };
+    let state = IcebergState { snapshot_id: Some(1), ..lake.story("plain").last() };
     let error = refusal(&lake, &state).await;
-    assert_eq!(
-        error,
-        Error::Expired {
-            version: state.version
-        }
-    );
+    assert_eq!(error, Error::Expired { version: state.version });
 }
 
 /// Whoever may write into a table could write another's files into its manifests.
@@ -49,17 +36,12 @@ async fn what_is_gone_is_gone() {
 async fn nothing_outside_of_the_table_is_shared() {
     let lake = Lake::new();
     let story = lake.story("plain");
-    let elsewhere = IcebergState {
-        location: "s3://lake/ns/renamed".to_owned(),
-        ..story.last()
-    };
+    let elsewhere = IcebergState { location: "s3://lake/ns/renamed".to_owned(), ..story.last() };
     let message = refusal(&lake, &elsewhere).await.to_string();
     let command = "lakeport table location add ALIAS/lake/ns/plain s3://lake/ns/plain";
     assert!(message.contains(command), "{message}");
-    let with_location = IcebergState {
-        further_locations: vec!["ns/plain".to_owned()],
-        ..elsewhere
-    };
+    let with_location =
+        IcebergState { further_locations: vec!["ns/plain".to_owned()], ..elsewhere };
     let snapshot = lake.reader.open_iceberg(&with_location).await.unwrap();
     let mut files = lake.reader.files(&snapshot).await.unwrap();
     let batch = files.next().await.unwrap().unwrap();
@@ -69,10 +51,7 @@ async fn nothing_outside_of_the_table_is_shared() {
         metadata_location: lake.story("renamed").last().metadata_location,
         ..story.last()
     };
-    assert!(matches!(
-        refusal(&lake, &other).await,
-        Error::InvalidMetadata { .. }
-    ));
+    assert!(matches!(refusal(&lake, &other).await, Error::InvalidMetadata { .. }));
 }
 
 /// Each file of a table in turn is missing, cut off or garbage: there is an error, never other rows.
@@ -90,11 +69,7 @@ async fn broken_files_are_noticed() {
         for key in keys.iter().filter(is_metadata) {
             let lake = Lake::new();
             let bytes = lake.store.get("lake", key).unwrap();
-            for broken in [
-                None,
-                Some(bytes.slice(..bytes.len() / 2)),
-                Some(bytes.slice(1..)),
-            ] {
+            for broken in [None, Some(bytes.slice(..bytes.len() / 2)), Some(bytes.slice(1..))] {
                 match broken {
                     None => lake.store.delete("lake", key),
                     Some(bytes) => lake.store.put("lake", key, bytes, TimestampMs(1)),
@@ -128,14 +103,10 @@ async fn a_vector_that_is_gone_is_not_sent() {
         panic!("{vector:?}");
     };
     let whole = lake.store.get("lake", key).unwrap();
-    lake.store
-        .put("lake", key, whole.slice(..9), TimestampMs(1));
+    lake.store.put("lake", key, whole.slice(..9), TimestampMs(1));
     let cut_off = lake.reader.open_vector(&state, &vector).await.unwrap_err();
     assert_eq!(cut_off, Error::Store(StoreError::Range { size: 9 }));
     lake.store.delete("lake", key);
     let gone = lake.reader.open_vector(&state, &vector).await.unwrap_err();
-    assert!(
-        matches!(gone, Error::Store(StoreError::NotFound { .. })),
-        "{gone:?}"
-    );
+    assert!(matches!(gone, Error::Store(StoreError::NotFound { .. })), "{gone:?}");
 }

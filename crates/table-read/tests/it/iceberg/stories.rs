@@ -23,19 +23,10 @@ async fn appends_and_rewrites() {
     check("plain").await;
     // Nothing special is needed: every client can read it.
     let lake = Lake::new();
-    let snapshot = lake
-        .reader
-        .open_iceberg(&lake.story("plain").last())
-        .await
-        .unwrap();
+    let snapshot = lake.reader.open_iceberg(&lake.story("plain").last()).await.unwrap();
     assert_eq!(snapshot.schema_features(), []);
     assert_eq!(snapshot.protocol.min_reader_version, 1);
-    assert!(
-        snapshot
-            .metadata
-            .schema_string
-            .contains(r#""comment":"what it is called""#)
-    );
+    assert!(snapshot.metadata.schema_string.contains(r#""comment":"what it is called""#));
 }
 
 /// A reader that has indexed the manifests of earlier versions lists what a new reader lists.

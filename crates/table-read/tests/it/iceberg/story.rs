@@ -51,21 +51,13 @@ impl Lake {
         let data: Data = serde_json::from_str(&text).unwrap();
         let store = Arc::new(MemoryTableStore::new());
         for (key, bytes) in data.files {
-            store.put(
-                "lake",
-                &key,
-                hex::decode(bytes).unwrap(),
-                TimestampMs(EPOCH),
-            );
+            store.put("lake", &key, hex::decode(bytes).unwrap(), TimestampMs(EPOCH));
         }
         Self::of(store, data.tables)
     }
 
     fn of(store: Arc<MemoryTableStore>, stories: Vec<Story>) -> Self {
-        let settings = Settings {
-            threads: 2,
-            ..Settings::default()
-        };
+        let settings = Settings { threads: 2, ..Settings::default() };
         let handle = tokio::runtime::Handle::current();
         Self {
             reader: TableReader::new(Arc::clone(&store) as _, settings, handle).unwrap(),
@@ -111,10 +103,7 @@ impl Story {
 
     /// The same version as the catalog knows it now.
     pub(crate) fn state_from_now(&self, version: usize) -> IcebergState {
-        IcebergState {
-            metadata_location: self.last().metadata_location,
-            ..self.state(version)
-        }
+        IcebergState { metadata_location: self.last().metadata_location, ..self.state(version) }
     }
 }
 

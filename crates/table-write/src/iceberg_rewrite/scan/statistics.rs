@@ -29,25 +29,15 @@ impl Scan {
         batches: &mut Batches,
     ) {
         let groups = self.metadata.metadata().row_groups();
-        let converters: Vec<_> = roots
-            .iter()
-            .filter_map(|root| Some((*root, self.converter(*root)?)))
-            .collect();
+        let converters: Vec<_> =
+            roots.iter().filter_map(|root| Some((*root, self.converter(*root)?))).collect();
         let of_groups = |root| {
             let (_, (_, converter)) = converters.iter().find(|(own, _)| *own == root)?;
-            Some([
-                converter.row_group_mins(groups).ok()?,
-                converter.row_group_maxes(groups).ok()?,
-            ])
+            Some([converter.row_group_mins(groups).ok()?, converter.row_group_maxes(groups).ok()?])
         };
-        let may_pass = self
-            .test(roots, filter, groups.len(), &of_groups)
-            .unwrap_or_default();
-        for (at, rows) in batches
-            .groups
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| may_pass.get(*at) != Some(&false))
+        let may_pass = self.test(roots, filter, groups.len(), &of_groups).unwrap_or_default();
+        for (at, rows) in
+            batches.groups.iter().enumerate().filter(|(at, _)| may_pass.get(*at) != Some(&false))
         {
             let covering = batches.covering(rows);
             let mut wanted = vec![true; covering.len()];
@@ -57,14 +47,10 @@ impl Scan {
                     continue;
                 };
                 let of_pages = |other| (other == *root).then(|| bounds.clone());
-                let may_pass = self
-                    .test(roots, filter, pages.len(), &of_pages)
-                    .unwrap_or_default();
+                let may_pass = self.test(roots, filter, pages.len(), &of_pages).unwrap_or_default();
                 let before = std::mem::replace(&mut wanted, vec![false; covering.len()]);
-                for (_, page) in pages
-                    .iter()
-                    .enumerate()
-                    .filter(|(at, _)| may_pass.get(*at) != Some(&false))
+                for (_, page) in
+                    pages.iter().enumerate().filter(|(at, _)| may_pass.get(*at) != Some(&false))
                 {
                     for batch in batches.covering(page) {
                         wanted[batch - covering.start] = before[batch - covering.start];
@@ -86,19 +72,11 @@ impl Scan {
         bounds_of: &dyn Fn(usize) -> Option<Bounds>,
     ) -> Option<Vec<bool>> {
         let (mut fields, mut columns) = (Vec::new(), [Vec::new(), Vec::new()]);
-        for (root, field) in self
-            .metadata
-            .schema()
-            .fields()
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| roots.contains(at))
+        for (root, field) in
+            self.metadata.schema().fields().iter().enumerate().filter(|(at, _)| roots.contains(at))
         {
             let unknown = || [(); 2].map(|()| new_null_array(field.data_type(), len));
-            for (all, bounds) in columns
-                .iter_mut()
-                .zip(bounds_of(root).unwrap_or_else(unknown))
-            {
+            for (all, bounds) in columns.iter_mut().zip(bounds_of(root).unwrap_or_else(unknown)) {
                 all.push(bounds);
             }
             fields.push(field.as_ref().clone().with_nullable(true));
@@ -149,10 +127,8 @@ impl Scan {
             converter.data_page_mins(&index, &[0]).ok()?,
             converter.data_page_maxes(&index, &[0]).ok()?,
         ];
-        let of_group = [
-            converter.row_group_mins([group]).ok()?,
-            converter.row_group_maxes([group]).ok()?,
-        ];
+        let of_group =
+            [converter.row_group_mins([group]).ok()?, converter.row_group_maxes([group]).ok()?];
         let agree = bounds.iter().zip(of_group).all(|(of_pages, of_group)| {
             of_pages.len() == pages.len()
                 && cmp::eq(of_pages, &Scalar::new(of_group))
@@ -175,9 +151,8 @@ impl Scan {
             DataType::Timestamp(..) => schema.column(leaf).physical_type() == Type::INT64,
             // Older writers compared the bytes as signed.
             DataType::Utf8 => {
-                let mut statistics = groups
-                    .iter()
-                    .filter_map(|group| group.column(leaf).statistics());
+                let mut statistics =
+                    groups.iter().filter_map(|group| group.column(leaf).statistics());
                 matches!(
                     footer.file_metadata().column_order(leaf),
                     ColumnOrder::TYPE_DEFINED_ORDER(_)

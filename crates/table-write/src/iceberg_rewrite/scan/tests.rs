@@ -23,18 +23,12 @@ impl RowFilter for Ids {
             .iter()
             .zip(ids(&upper))
             .map(|(lower, upper)| lower.unwrap_or(0)..=upper.unwrap_or(N_ROWS));
-        Ok(bounds
-            .map(|range| self.0.iter().any(|id| range.contains(id)))
-            .collect())
+        Ok(bounds.map(|range| self.0.iter().any(|id| range.contains(id))).collect())
     }
 
     fn count(&self, rows: RecordBatch) -> Result<usize, Error> {
         self.1.set(self.1.get() + 1);
-        Ok(self
-            .0
-            .iter()
-            .filter(|id| ids(&rows).values().contains(id))
-            .count())
+        Ok(self.0.iter().filter(|id| ids(&rows).values().contains(id)).count())
     }
 }
 
@@ -52,9 +46,7 @@ fn parquet(group_rows: usize, statistics: EnabledStatistics) -> Vec<u8> {
     let mut writer =
         ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties.build())).unwrap();
     for start in (0..rows.num_rows()).step_by(group_rows) {
-        writer
-            .write(&rows.slice(start, group_rows.min(rows.num_rows() - start)))
-            .unwrap();
+        writer.write(&rows.slice(start, group_rows.min(rows.num_rows() - start))).unwrap();
         writer.flush().unwrap();
     }
     writer.into_inner().unwrap()
@@ -62,20 +54,16 @@ fn parquet(group_rows: usize, statistics: EnabledStatistics) -> Vec<u8> {
 
 #[test]
 fn the_batches_that_are_left_are_those_of_a_full_read() {
-    let (runtime, store) = (
-        tokio::runtime::Runtime::new().unwrap(),
-        Arc::new(MemoryTableStore::new()),
-    );
+    let (runtime, store) =
+        (tokio::runtime::Runtime::new().unwrap(), Arc::new(MemoryTableStore::new()));
     let reader =
         TableReader::new(store.clone(), Default::default(), runtime.handle().clone()).unwrap();
     let files = reader.files_in(TableRef::new("lake", ""));
     for group_rows in [1_000, 8_192, 20_001, 50_000] {
         for statistics in [EnabledStatistics::Page, EnabledStatistics::None] {
             let bytes = parquet(group_rows, statistics);
-            let file = StoredFile {
-                key: format!("{group_rows}{statistics:?}"),
-                size: bytes.len() as u64,
-            };
+            let file =
+                StoredFile { key: format!("{group_rows}{statistics:?}"), size: bytes.len() as u64 };
             store.put("lake", &file.key, bytes, TimestampMs(1));
             let read = |filter: Option<&dyn RowFilter>| {
                 let mut batches = Vec::new();
@@ -102,17 +90,10 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
                     );
                 }
                 if (group_rows, statistics) == (8_192, EnabledStatistics::Page) {
-                    assert_eq!(
-                        filter.1.get(),
-                        expected.len(),
-                        "statistics rule out the others"
-                    );
+                    assert_eq!(filter.1.get(), expected.len(), "statistics rule out the others");
                 }
             }
-            let scattered = Ids(
-                &[0, 9_000, 17_000, 25_000, 33_000, 42_000, 49_999],
-                Cell::new(0),
-            );
+            let scattered = Ids(&[0, 9_000, 17_000, 25_000, 33_000, 42_000, 49_999], Cell::new(0));
             assert_eq!(
                 (read(Some(&scattered)), scattered.1.get()),
                 (all, super::MIXED_BATCHES_MAX)

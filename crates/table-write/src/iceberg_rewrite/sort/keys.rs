@@ -45,18 +45,12 @@ impl SortKeys {
                     field.transform, field.source_ids
                 ),
             })?;
-            let options = SortOptions {
-                descending: field.is_descending,
-                nulls_first: field.has_nulls_first,
-            };
+            let options =
+                SortOptions { descending: field.is_descending, nulls_first: field.has_nulls_first };
             keys.push((positions, transform));
             fields.push(SortField::new_with_options(kind, options));
         }
-        Ok(Self {
-            id: order.id(),
-            keys,
-            converter: RowConverter::new(fields).map_err(unsortable)?,
-        })
+        Ok(Self { id: order.id(), keys, converter: RowConverter::new(fields).map_err(unsortable)? })
     }
 
     /// The key of each row, as bytes that sort as the rows should.

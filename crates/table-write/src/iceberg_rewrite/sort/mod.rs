@@ -106,7 +106,5 @@ fn sort(buffer: &[(RecordBatch, Rows)], batch_rows: usize, sink: Sink<'_>) -> Re
 }
 
 fn unsortable(error: ArrowError) -> Error {
-    Error::Internal {
-        what: format!("rows can't be sorted: {error}"),
-    }
+    Error::Internal { what: format!("rows can't be sorted: {error}") }
 }

@@ -57,14 +57,7 @@ impl<'a> Runs<'a> {
         options: &'a RewriteOptions,
         store: &'a Arc<FileIo>,
     ) -> Self {
-        Self {
-            keys,
-            inputs,
-            options,
-            store,
-            waiting: VecDeque::new(),
-            n_written: 0,
-        }
+        Self { keys, inputs, options, store, waiting: VecDeque::new(), n_written: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -135,10 +128,7 @@ impl<'a> Runs<'a> {
 
     fn open(&self, run: &Run, batch_rows: usize) -> Result<Option<Cursor>, Error> {
         let target = &self.inputs.target;
-        let windows = Windows {
-            bytes: WINDOW_BYTES,
-            number: 2 * target.descriptor.num_columns(),
-        };
+        let windows = Windows { bytes: WINDOW_BYTES, number: 2 * target.descriptor.num_columns() };
         let file = self.inputs.files.parquet_in(&run.uri, run.size, windows)?;
         let options = ArrowReaderOptions::new().with_schema(Arc::clone(&target.schema));
         let batches = ParquetRecordBatchReaderBuilder::try_new_with_options(file.clone(), options)
@@ -157,13 +147,7 @@ impl<'a> Runs<'a> {
             return Ok(None);
         };
         let batch = batch.map_err(|error| file.explain(&error))?;
-        Ok(Some(Cursor {
-            keys: self.keys.of_rows(&batch)?,
-            file,
-            batches,
-            batch,
-            row: 0,
-        }))
+        Ok(Some(Cursor { keys: self.keys.of_rows(&batch)?, file, batches, batch, row: 0 }))
     }
 }
 

@@ -22,9 +22,7 @@ const SPECIAL_IN_NAMES: [char; 9] = [' ', ',', ';', '{', '}', '(', ')', '\t', '=
 /// As [`schema`].
 pub(crate) fn check_columns(columns: &[Column], notes: &Notes) -> Result<(), ImportError> {
     let names = columns.iter().map(|column| column.name.as_str());
-    let mut special = names
-        .filter(|name| name.contains(SPECIAL_IN_NAMES))
-        .peekable();
+    let mut special = names.filter(|name| name.contains(SPECIAL_IN_NAMES)).peekable();
     if special.peek().is_some() {
         notes.info(format!(
             "Column names with spaces or punctuation are kept: {}. Spark needs column mapping to alter such a Delta table",
@@ -74,10 +72,7 @@ pub(super) fn new_metadata(
         let column = term.source(columns)?;
         if column.kind == Kind::Binary || column.kind.data_type().is_nested() {
             let cause = format!("column '{}' has the type {}", column.name, column.kind);
-            return Err(invalid(
-                cause,
-                "choose a column of text, numbers, dates or times",
-            ));
+            return Err(invalid(cause, "choose a column of text, numbers, dates or times"));
         }
         partition_columns.push(column.name.clone());
     }
@@ -96,12 +91,7 @@ pub(super) fn new_metadata(
 pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec, ImportError> {
     let spec = WriteSpec::delta(&new_metadata(columns, by)?);
     let spec = spec.and_then(|spec| spec.is_partitioned().map(|_| spec));
-    spec.map_err(|why| {
-        invalid(
-            format!("cannot create the table: {why}"),
-            "choose other columns",
-        )
-    })
+    spec.map_err(|why| invalid(format!("cannot create the table: {why}"), "choose other columns"))
 }
 
 /// The operation that creates a table with these columns.
@@ -180,13 +170,7 @@ fn extend(
             ),
         ));
     }
-    fields.extend(
-        schema(new)?["fields"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .cloned(),
-    );
+    fields.extend(schema(new)?["fields"].as_array().into_iter().flatten().cloned());
     Ok(())
 }
 
@@ -263,18 +247,9 @@ mod tests {
     use super::*;
 
     fn columns() -> Vec<Column> {
-        let price = Kind::Decimal {
-            precision: 20,
-            scale: 2,
-        };
-        let column = |name: &str, kind: &Kind| Column {
-            name: name.to_owned(),
-            kind: kind.clone(),
-        };
-        vec![
-            column("price", &price),
-            column("at", &Kind::Struct(vec![column("x", &Kind::Double)])),
-        ]
+        let price = Kind::Decimal { precision: 20, scale: 2 };
+        let column = |name: &str, kind: &Kind| Column { name: name.to_owned(), kind: kind.clone() };
+        vec![column("price", &price), column("at", &Kind::Struct(vec![column("x", &Kind::Double)]))]
     }
 
     #[test]
@@ -283,10 +258,7 @@ mod tests {
         let Operation::Create { protocol, metadata } = create(&table, &columns()) else {
             panic!("no table");
         };
-        assert_eq!(
-            protocol,
-            json!({ "minReaderVersion": 1, "minWriterVersion": 2 })
-        );
+        assert_eq!(protocol, json!({ "minReaderVersion": 1, "minWriterVersion": 2 }));
         let schema = metadata["schemaString"].as_str().unwrap();
         let schema: Value = serde_json::from_str(schema).unwrap();
         assert_eq!(schema["fields"][0]["type"], "decimal(20,2)");
@@ -296,27 +268,16 @@ mod tests {
     #[test]
     fn local_times_need_a_feature() {
         let list = Kind::List(Box::new(Kind::LocalTimestamp));
-        let columns = [Column {
-            name: "t".to_owned(),
-            kind: list,
-        }];
-        assert_eq!(
-            protocol(&columns)["readerFeatures"],
-            json!(["timestampNtz"])
-        );
+        let columns = [Column { name: "t".to_owned(), kind: list }];
+        assert_eq!(protocol(&columns)["readerFeatures"], json!(["timestampNtz"]));
     }
 
     #[test]
     fn what_such_tables_cannot_have() {
-        let column = |name: &str, kind: Kind| Column {
-            name: name.to_owned(),
-            kind,
-        };
+        let column = |name: &str, kind: Kind| Column { name: name.to_owned(), kind };
         let check = |column: Column, is_good: bool| {
             let made = schema(std::slice::from_ref(&column));
-            let is_usage = made
-                .err()
-                .map(|error| matches!(error, ImportError::Usage { .. }));
+            let is_usage = made.err().map(|error| matches!(error, ImportError::Usage { .. }));
             assert_eq!(is_usage, (!is_good).then_some(true), "{column:?}");
         };
         check(column("größe", Kind::Int), true);

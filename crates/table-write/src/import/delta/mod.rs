@@ -40,10 +40,7 @@ fn log_reader(store: Arc<dyn TableStore>) -> io::Result<Arc<TableReader>> {
         builder.worker_threads(LOG_THREADS).enable_all().build()
     });
     let runtime = runtime.as_ref().map_err(io::Error::other)?;
-    let settings = Settings {
-        threads: LOG_THREADS,
-        ..Settings::default()
-    };
+    let settings = Settings { threads: LOG_THREADS, ..Settings::default() };
     TableReader::new(store, settings, runtime.handle().clone())
 }
 
@@ -90,9 +87,7 @@ impl Table<'_> {
         };
         let (spec, source) = (spec_of(self.name, &metadata)?, &prepared.encryption);
         let progress = reporter.start(Phase::Uploading, size_of(&prepared.files));
-        let added = self
-            .upload_files(&spec, &prepared.files, source, &*progress)
-            .await?;
+        let added = self.upload_files(&spec, &prepared.files, source, &*progress).await?;
         let imported = self.imported(&added, false);
         let operation = log::create(&metadata, &prepared.columns);
         let changes = [Change::adding(added)];
@@ -134,9 +129,7 @@ impl Table<'_> {
         metadata.configuration.extend(prepared.properties.clone());
         let spec = spec_of(self.name, &metadata)?;
         let progress = reporter.start(Phase::Uploading, size_of(&prepared.files));
-        let added = self
-            .upload_files(&spec, &prepared.files, &source, &*progress)
-            .await?;
+        let added = self.upload_files(&spec, &prepared.files, &source, &*progress).await?;
         let imported = self.imported(&added, is_overwrite);
         let operation = Operation::Write {
             is_overwrite,
@@ -161,17 +154,14 @@ impl Table<'_> {
         }
         let target = table::target(base).map_err(|why| ImportError::unsupported(&name, &why))?;
         spec_of(&name, &base.metadata)?;
-        let terms = base.metadata.partition_columns.iter().map(|column| Term {
-            column: column.clone(),
-            transform: Transform::Identity,
-        });
-        preparation
-            .partition_by
-            .check_same(&PartitionBy(terms.collect()))?;
+        let terms = base
+            .metadata
+            .partition_columns
+            .iter()
+            .map(|column| Term { column: column.clone(), transform: Transform::Identity });
+        preparation.partition_by.check_same(&PartitionBy(terms.collect()))?;
         preparation.table = Some(target);
-        preparation
-            .properties
-            .clone_from(&base.metadata.configuration);
+        preparation.properties.clone_from(&base.metadata.configuration);
         let (metadata, protocol) = (base.metadata.clone(), base.protocol.clone());
         preparation.spec_for = Some(Box::new(move |columns| {
             spec_of(&name, &log::extended(&metadata, &protocol, columns)?)
@@ -231,9 +221,7 @@ impl Table<'_> {
                 contents.push((content, key));
             }
             let progress = |bytes| progress.add(bytes);
-            self.store
-                .upload(&self.folder.bucket, &contents, source, &progress)
-                .await?;
+            self.store.upload(&self.folder.bucket, &contents, source, &progress).await?;
         }
         Ok(added)
     }

@@ -42,10 +42,7 @@ pub(super) fn target(table: &TableSnapshot) -> Result<Target, String> {
             ),
             "it uses column mapping",
         ),
-        (
-            keys.any(|key| key.starts_with("delta.constraints.")),
-            "it has check constraints",
-        ),
+        (keys.any(|key| key.starts_with("delta.constraints.")), "it has check constraints"),
     ];
     if let Some((_, why)) = obstacles.iter().find(|(applies, _)| *applies) {
         return Err((*why).to_owned());
@@ -88,10 +85,9 @@ fn kind(
     Ok(match (&field.kind, field.type_name()) {
         (DeltaKind::Array(element), _) => Kind::List(inner(element, element.is_nullable)?),
         // No file has null keys, so they are no rule of this table.
-        (DeltaKind::Map(entry), _) => Kind::Map(
-            inner(&entry[0], true)?,
-            inner(&entry[1], entry[1].is_nullable)?,
-        ),
+        (DeltaKind::Map(entry), _) => {
+            Kind::Map(inner(&entry[0], true)?, inner(&entry[1], entry[1].is_nullable)?)
+        }
         (DeltaKind::Struct(fields), _) => Kind::Struct(columns(fields, &path, target)?),
         (_, "byte") => Kind::Byte,
         (_, "short") => Kind::Short,

@@ -65,8 +65,7 @@ fn evolved(
     table: &TableMetadata,
     by: &Evolution,
 ) -> Result<TableMetadata, ImportError> {
-    by.apply(table)
-        .map_err(|why| ImportError::unsupported(name, &why))
+    by.apply(table).map_err(|why| ImportError::unsupported(name, &why))
 }
 
 /// The URI of the first live file of a manifest.
@@ -106,10 +105,7 @@ impl<'a> Append<'a> {
     }
 
     pub(super) fn for_new_table(self) -> Self {
-        Self {
-            created_at: Some(Instant::now()),
-            ..self
-        }
+        Self { created_at: Some(Instant::now()), ..self }
     }
 
     /// Tells the preparation how the table's files are written.
@@ -156,12 +152,7 @@ impl<'a> Append<'a> {
         prepared: &Prepared,
         reporter: &dyn Reporter,
     ) -> Result<Imported, ImportError> {
-        let Prepared {
-            files,
-            columns,
-            properties,
-            ..
-        } = prepared;
+        let Prepared { files, columns, properties, .. } = prepared;
         let evolution = Evolution::new(&self.table, self.base.schema(), columns, properties);
         let spec = spec_of(self.name, &evolved(self.name, &self.table, &evolution)?)?;
         self.io.add_source(prepared.encryption.clone());
@@ -182,9 +173,7 @@ impl<'a> Append<'a> {
             }
             let progress = |bytes| progress.add(bytes);
             let source = self.io.source();
-            self.store
-                .upload(bucket, &contents, &source, &progress)
-                .await?;
+            self.store.upload(bucket, &contents, &source, &progress).await?;
         }
         self.commit(&new, &evolution).await?;
         let (_, location) = self.table.location().split_once("://").unwrap_or_default();

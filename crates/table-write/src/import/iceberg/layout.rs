@@ -45,18 +45,12 @@ pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec
     let refused = |cause: String| {
         let remedy =
             "choose another column or transform, or give the column another type with --type";
-        invalid(
-            format!("cannot partition the table by '{by}': {cause}"),
-            remedy,
-        )
+        invalid(format!("cannot partition the table by '{by}': {cause}"), remedy)
     };
     let mut request = create_request(columns, by)?;
     request["name"] = "table".into();
-    let new = NewTable {
-        uuid: Uuid::nil(),
-        location: "s3://bucket/table",
-        now: TimestampMs(now_ms()),
-    };
+    let new =
+        NewTable { uuid: Uuid::nil(), location: "s3://bucket/table", now: TimestampMs(now_ms()) };
     let table = CreateTable::parse(request.to_string().as_bytes()).and_then(|r| r.metadata(&new));
     let table = table.map_err(|error| refused(error.to_string()))?;
     let spec = WriteSpec::iceberg(&table).and_then(|spec| spec.is_partitioned().map(|_| spec));

@@ -27,10 +27,7 @@ fn columns(schema: &Value, outer: &[String], target: &mut Target) -> Result<Vec<
             target.defaults.insert(name.to_owned());
         }
         let kind = kind(&field["type"], &field["required"], (outer, name), target)?;
-        Ok(Column {
-            name: name.to_owned(),
-            kind,
-        })
+        Ok(Column { name: name.to_owned(), kind })
     });
     columns.collect()
 }
@@ -46,31 +43,19 @@ fn kind(
         target.required.insert(path.clone());
     }
     let mut inner = |name: &str| {
-        kind(
-            &json[name],
-            &json[format!("{name}-required")],
-            (&path, name),
-            target,
-        )
-        .map(Box::new)
+        kind(&json[name], &json[format!("{name}-required")], (&path, name), target).map(Box::new)
     };
-    Ok(
-        match json.as_str().or(json["type"].as_str()).unwrap_or_default() {
-            "list" => Kind::List(inner("element")?),
-            "map" => Kind::Map(inner("key")?, inner("value")?),
-            "struct" => Kind::Struct(columns(json, &path, target)?),
-            other => {
-                let length = other
-                    .strip_prefix("fixed[")
-                    .and_then(|rest| rest.strip_suffix(']'));
-                let fixed = length
-                    .and_then(|length| length.trim().parse().ok())
-                    .map(Kind::Fixed);
-                let kind = fixed.or_else(|| parse_kind(other));
-                kind.ok_or_else(|| format!("column '{}' has the type {other}", path.join(".")))?
-            }
-        },
-    )
+    Ok(match json.as_str().or(json["type"].as_str()).unwrap_or_default() {
+        "list" => Kind::List(inner("element")?),
+        "map" => Kind::Map(inner("key")?, inner("value")?),
+        "struct" => Kind::Struct(columns(json, &path, target)?),
+        other => {
+            let length = other.strip_prefix("fixed[").and_then(|rest| rest.strip_suffix(']'));
+            let fixed = length.and_then(|length| length.trim().parse().ok()).map(Kind::Fixed);
+            let kind = fixed.or_else(|| parse_kind(other));
+            kind.ok_or_else(|| format!("column '{}' has the type {other}", path.join(".")))?
+        }
+    })
 }
 
 /// Columns as the fields of a schema. The catalog assigns the final ids.
@@ -154,15 +139,10 @@ mod tests {
 
     #[test]
     fn columns_and_their_ids() {
-        let column = |name: &str, kind: Kind| Column {
-            name: name.to_owned(),
-            kind,
-        };
+        let column = |name: &str, kind: Kind| Column { name: name.to_owned(), kind };
         let inner = vec![column("x", Kind::Double), column("y", Kind::Short)];
-        let columns = [
-            column("tags", Kind::List(Box::new(Kind::Text))),
-            column("at", Kind::Struct(inner)),
-        ];
+        let columns =
+            [column("tags", Kind::List(Box::new(Kind::Text))), column("at", Kind::Struct(inner))];
         let fields = Value::from(fields(&columns, &mut 0));
         assert_eq!(fields[0]["type"]["element-id"], 2);
         assert_eq!(fields[1]["type"]["fields"][1]["type"], "int");

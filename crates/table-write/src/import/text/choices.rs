@@ -130,8 +130,7 @@ impl LayoutOptions {
                 Escape::Double => option("escape", "double"),
                 Escape::Backslash => option("escape", "backslash"),
             }),
-            self.header
-                .map(|has| if has { "--header" } else { "--no-header" }.to_owned()),
+            self.header.map(|has| if has { "--header" } else { "--no-header" }.to_owned()),
             (!self.columns.is_empty()).then(|| option("columns", &self.columns.join(","))),
             self.skip_rows.map(|n| format!("--skip-rows {n}")),
             self.skip_footer.map(|n| format!("--skip-footer {n}")),
@@ -222,17 +221,14 @@ impl Choices {
         found: &BTreeMap<String, String>,
         added: &[String],
     ) -> BTreeMap<String, String> {
-        let found = found
-            .get(PROPERTY)
-            .and_then(|json| serde_json::from_str::<Self>(json).ok());
+        let found = found.get(PROPERTY).and_then(|json| serde_json::from_str::<Self>(json).ok());
         let (found, mut all) = (found.unwrap_or_default(), self.clone());
         for added in added.iter().map(|path| fold_case(path) + ".") {
             let is_inside = |path: &String| format!("{path}.").starts_with(&added);
             // A dropped column of the same name may have left its choices.
             all.columns.retain(|path, _| !is_inside(path));
             let new = found.columns.iter().filter(|(path, _)| is_inside(path));
-            all.columns
-                .extend(new.map(|(path, choice)| (path.clone(), choice.clone())));
+            all.columns.extend(new.map(|(path, choice)| (path.clone(), choice.clone())));
         }
         match all == *self {
             true => BTreeMap::new(),

@@ -89,13 +89,8 @@ impl CsvFile {
         let file = sheet.as_ref().unwrap_or(&input.file);
         let scan = with_charset(file, &input.name, options, notes, |charset| {
             let sample = Sample::read(Decoded::open(file, charset, None)?, is_sheet)?;
-            let pass = Pass {
-                input,
-                file,
-                options,
-                charset,
-                progress: (!is_sheet).then_some(progress),
-            };
+            let pass =
+                Pass { input, file, options, charset, progress: (!is_sheet).then_some(progress) };
             pass.scan(&layout::detect(&sample, usual, options)?, fields)
         })?;
         for warning in &scan.layout.warnings {
@@ -105,13 +100,7 @@ impl CsvFile {
         let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
         *fields = scan.fields;
         let (charset, layout, n_rows) = (scan.pass.charset, scan.layout, scan.n_rows);
-        Ok(Self {
-            sheet,
-            charset,
-            layout,
-            columns,
-            n_rows,
-        })
+        Ok(Self { sheet, charset, layout, columns, n_rows })
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -128,11 +117,7 @@ impl CsvFile {
             (_, Escape::Backslash) => ", backslash escapes",
             (_, Escape::Double) => "",
         };
-        let padding = if dialect.trims {
-            ", spaces trimmed"
-        } else {
-            ""
-        };
+        let padding = if dialect.trims { ", spaces trimmed" } else { "" };
         let delimiter = rendered(dialect.delimiter);
         format!("Converting CSV (delimiter {delimiter}{quoting}{padding}) to Parquet")
     }
@@ -157,11 +142,7 @@ impl CsvFile {
         let mut columns = Vec::with_capacity(self.columns.len());
         for (_, name) in &self.columns {
             let (field, readings) = to.column(name).map_err(in_file)?;
-            columns.push(Values::new(
-                field.data_type(),
-                readings.scalar(),
-                to.options,
-            ));
+            columns.push(Values::new(field.data_type(), readings.scalar(), to.options));
         }
         let (mut record, mut n_rows, mut n_bytes) = (Record::default(), 0, 0);
         for n_left in (0..self.n_rows).rev() {
@@ -200,10 +181,7 @@ impl<'a> Pass<'a> {
         let attempt = |dialect: Dialect| {
             let mut scan = Scan {
                 pass: self,
-                layout: Layout {
-                    dialect,
-                    ..layout.clone()
-                },
+                layout: Layout { dialect, ..layout.clone() },
                 fields: fields.clone(),
                 names: Vec::new(),
                 slots: Vec::new(),
@@ -220,10 +198,7 @@ impl<'a> Pass<'a> {
         let may_be_literal = layout.dialect.delimiter == b'\t'
             && self.options.quote.is_none()
             && !first.header_has_quotes;
-        let literal = Dialect {
-            quote,
-            ..layout.dialect
-        };
+        let literal = Dialect { quote, ..layout.dialect };
         let bad_quote = match done {
             Err(Fault::Quote(bad_quote)) => bad_quote,
             Ok(()) if may_be_literal && first.swallowed == Some(Swallowed::Surely) => {
@@ -234,10 +209,7 @@ impl<'a> Pass<'a> {
         };
         let may_escape = self.options.escape.is_none() && !bad_quote.follows_escapes;
         let others = [
-            may_escape.then_some(Dialect {
-                escape,
-                ..layout.dialect
-            }),
+            may_escape.then_some(Dialect { escape, ..layout.dialect }),
             (may_be_literal && !bad_quote.follows_escapes).then_some(literal),
         ];
         for dialect in others.into_iter().flatten() {
@@ -278,9 +250,7 @@ impl Scan<'_> {
             self.add_last(held.make_contiguous(), &mut rows)?;
         }
         if !options.keeps_all_rows {
-            self.layout
-                .warnings
-                .extend(self.odd_rows.warnings(self.n_rows));
+            self.layout.warnings.extend(self.odd_rows.warnings(self.n_rows));
         }
         self.layout.warnings.extend(rows.warnings());
         Ok(())
@@ -338,10 +308,7 @@ impl Scan<'_> {
                 && n_delimiters.sum::<usize>() == (lines.len() - 1) * (width - 1)
                 && lines[1..].iter().all(starts_alike)
         };
-        if let Some(name) = (0..width)
-            .find(holds_rows)
-            .and_then(|at| self.names.get(at))
-        {
+        if let Some(name) = (0..width).find(holds_rows).and_then(|at| self.names.get(at)) {
             self.swallowed = Some(match is_typed(record.cell(0).text) {
                 true => Swallowed::Surely,
                 false => Swallowed::Perhaps,

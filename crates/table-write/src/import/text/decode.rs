@@ -174,8 +174,7 @@ impl<'a> Decoded<'a> {
         }
         let is_last = bytes.is_empty();
         let (result, n_read, n_written) =
-            self.decoder
-                .decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
+            self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
         self.input.consume(n_read);
         (self.start, self.end) = (0, n_written);
         self.state = match result {
@@ -232,10 +231,7 @@ mod tests {
     fn read(bytes: &[u8], encoding: Option<&'static Encoding>) -> Result<String, Problem> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
-        let options = TextOptions {
-            encoding,
-            ..TextOptions::default()
-        };
+        let options = TextOptions { encoding, ..TextOptions::default() };
         with_charset(
             &LocalFile::at(file.path().into()),
             "a",

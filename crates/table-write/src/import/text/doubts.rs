@@ -36,10 +36,8 @@ impl Case<'_> {
     /// Why the values may not be meant as `kind`, or would change. `mark` matters only for numbers.
     pub(super) fn doubts(self, kind: &Kind, mark: DecimalMark) -> Vec<Doubt> {
         let option = type_option(self.name, &kind.to_string());
-        let mut doubts = Doubts {
-            remedy: format!("pass {option} to convert the column"),
-            all: Vec::new(),
-        };
+        let mut doubts =
+            Doubts { remedy: format!("pass {option} to convert the column"), all: Vec::new() };
         match kind {
             Kind::Boolean => {
                 let other = self.profile.booleans.first_miss.as_ref();

@@ -121,10 +121,8 @@ impl Observer<'_> {
         for (key, value) in members {
             let index = fields.index_of(key);
             if !seen.insert(index) {
-                let message = format!(
-                    "duplicate key '{}' (names are case-insensitive)",
-                    printable(key)
-                );
+                let message =
+                    format!("duplicate key '{}' (names are case-insensitive)", printable(key));
                 return Err(Problem::new(message, "rename or remove one of the two"));
             }
             self.value(fields.at(index), value)?;
@@ -184,20 +182,12 @@ impl JsonFile {
         options.stored.report(false, notes);
         with_charset(&input.file, &input.name, options, notes, |charset| {
             let mut records = Records::new(Decoded::open(&input.file, charset, Some(progress))?);
-            let mut file = Self {
-                charset,
-                names: Vec::new(),
-                n_rows: 0,
-            };
+            let mut file = Self { charset, names: Vec::new(), n_rows: 0 };
             let (mut found, mut known) = (fields.clone(), HashSet::new());
             let mut may_hold_rows = false;
             while let Some(Record { line, value }) = records.next()? {
                 may_hold_rows = file.n_rows == 0 && holds_rows(&value);
-                let position = Position {
-                    file: &input.name,
-                    line,
-                    delimiter: None,
-                };
+                let position = Position { file: &input.name, line, delimiter: None };
                 let observer = Observer { position, options };
                 let added = file.add(&value, &observer, &mut found, &mut known);
                 added.map_err(|problem| problem.at(format_args!("line {line}")))?;
@@ -258,10 +248,8 @@ impl JsonFile {
             let (mut batch, mut n_bytes) = (Vec::new(), 0);
             while batch.len() < BATCH_ROWS
                 && n_bytes < BATCH_BYTES
-                && let Some(record) = records
-                    .next()
-                    .map_err(Fault::into_problem)
-                    .map_err(in_file)?
+                && let Some(record) =
+                    records.next().map_err(Fault::into_problem).map_err(in_file)?
             {
                 n_bytes += record.value.get().len() + self.names.len() * size_of::<Item<'_>>();
                 batch.push(record);
@@ -274,31 +262,17 @@ impl JsonFile {
     }
 
     fn convert(&self, records: &[Record], to: &Destination<'_>) -> Result<Batch, Problem> {
-        let items = records.iter().map(|record| Item {
-            line: record.line,
-            value: Some(&*record.value),
-        });
-        let converter = Converter {
-            options: to.options,
-            path: "",
-        };
+        let items =
+            records.iter().map(|record| Item { line: record.line, value: Some(&*record.value) });
+        let converter = Converter { options: to.options, path: "" };
         let names = self.names.iter().map(String::as_str);
         let (members, _) = converter.members(&items.collect::<Vec<_>>(), names)?;
         let mut columns = Vec::with_capacity(self.names.len());
         for (name, items) in self.names.iter().zip(members) {
             let (field, readings) = to.column(name)?;
-            let converter = Converter {
-                path: name,
-                ..converter
-            };
-            columns.push((
-                name.clone(),
-                converter.array(&items, field.data_type(), readings)?,
-            ));
+            let converter = Converter { path: name, ..converter };
+            columns.push((name.clone(), converter.array(&items, field.data_type(), readings)?));
         }
-        Ok(Batch {
-            n_rows: records.len(),
-            columns,
-        })
+        Ok(Batch { n_rows: records.len(), columns })
     }
 }

@@ -61,11 +61,7 @@ impl Sample {
             })?;
             if chunk.is_empty() || text.len() >= SAMPLE_BYTES {
                 let is_whole = chunk.is_empty();
-                return Ok(Self {
-                    text,
-                    is_whole,
-                    is_sheet,
-                });
+                return Ok(Self { text, is_whole, is_sheet });
             }
             text.extend_from_slice(chunk);
             let n_used = chunk.len();
@@ -118,11 +114,7 @@ pub(super) fn detect(sample: &Sample, usual: u8, options: &TextOptions) -> Resul
         let detects = options.skip_rows.is_none() && options.has_header != Some(false);
         let below_title = detects.then(|| header_below_title(&rows, first, delimiter == usual));
         let start = below_title.flatten().unwrap_or(first);
-        Ok(Candidate {
-            dialect,
-            rows,
-            start,
-        })
+        Ok(Candidate { dialect, rows, start })
     };
     let mut best = split(usual)?;
     let others = DELIMITERS.into_iter();
@@ -266,9 +258,7 @@ fn header_doubt(first: &Record, below: &[&Record]) -> Option<String> {
     let recurs = |column: usize, text: &str| {
         let is_like = |row: &&Record| {
             // A repeated header is no evidence. It may bring its byte-order mark along.
-            let fields = row
-                .trimmed()
-                .map(|text| text.trim_start_matches('\u{feff}'));
+            let fields = row.trimmed().map(|text| text.trim_start_matches('\u{feff}'));
             row.cell(column).text.trim() == text && !fields.eq(first.trimmed())
         };
         !text.is_empty() && below.iter().any(is_like)
@@ -290,9 +280,7 @@ fn are_numeric_names(first: &Record, below: &[&Record], values: &[(usize, &str)]
     let Some(numbers) = numbers.collect::<Option<Vec<u32>>>() else {
         return false;
     };
-    let cells = below
-        .iter()
-        .flat_map(|row| values.iter().map(|(at, _)| row.cell(*at).text.trim()));
+    let cells = below.iter().flat_map(|row| values.iter().map(|(at, _)| row.cell(*at).text.trim()));
     let cells: Vec<&str> = cells.collect();
     if values.iter().all(|(_, text)| is_year(text)) {
         return cells.iter().filter(|text| is_year(text)).count() * 2 <= cells.len();

@@ -113,9 +113,8 @@ impl TextOptions {
 
 /// Whether a value is a common spelling of null. These count only in columns that are not text: "NA" is also Namibia.
 fn is_null_marker(text: &str) -> bool {
-    const MARKERS: [&str; 9] = [
-        "NA", "N/A", "#N/A", "<NA>", "NULL", "(null)", "None", "NaT", r"\N",
-    ];
+    const MARKERS: [&str; 9] =
+        ["NA", "N/A", "#N/A", "<NA>", "NULL", "(null)", "None", "NaT", r"\N"];
     MARKERS.iter().any(|m| m.eq_ignore_ascii_case(text))
 }
 

@@ -80,14 +80,7 @@ impl<'a> Number<'a> {
         } else if text.ends_with(mark) {
             oddity = Some(Oddity::Punctuation);
         }
-        Some(Self {
-            is_negative,
-            whole,
-            fraction,
-            exponent,
-            separator,
-            oddity,
-        })
+        Some(Self { is_negative, whole, fraction, exponent, separator, oddity })
     }
 
     fn whole_digits(&self) -> impl Iterator<Item = char> {

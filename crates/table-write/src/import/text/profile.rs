@@ -166,9 +166,7 @@ impl Numbers {
             self.odd.push((oddity, seen.example()));
         }
         let (n_whole, n_fraction) = (number.n_whole_digits(), number.fraction.len());
-        let n_separators = number
-            .separator
-            .map_or(0, |c| number.whole.matches(c).count());
+        let n_separators = number.separator.map_or(0, |c| number.whole.matches(c).count());
         self.n_grouped += u64::from(n_separators > 0);
         self.n_long_grouped += u64::from(n_separators > 1 && number.separator != Some(','));
         seen.note_if(n_separators + n_fraction > 0, &mut self.punctuated);
@@ -192,10 +190,7 @@ impl Numbers {
         self.needs_double |= n_fraction == 0 && number.is_negative && number.is_zero();
         self.exceeds_long |= n_fraction == 0 && n_whole > 18 && !is_long();
         let beyond_double = &mut self.beyond_double[slot];
-        seen.note_if(
-            beyond_double.is_none() && !number.fits_double(),
-            beyond_double,
-        );
+        seen.note_if(beyond_double.is_none() && !number.fits_double(), beyond_double);
     }
 }
 
@@ -226,8 +221,7 @@ impl Profile {
             self.delimiters.push(position.delimiter);
         }
         let is_boolean = text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
-        self.booleans
-            .add(is_boolean && cell.origin != Origin::String, seen);
+        self.booleans.add(is_boolean && cell.origin != Origin::String, seen);
         if !self.numbers.iter().all(|n| n.tally.is_hopeless()) {
             self.add_number(seen, cell.origin);
         }
@@ -252,8 +246,7 @@ impl Profile {
             true => Number::parse(seen.text, DecimalMark::Comma),
             false => point,
         };
-        self.units
-            .add(point.or(comma).is_none() && has_unit(seen.text), seen);
+        self.units.add(point.or(comma).is_none() && has_unit(seen.text), seen);
         let are_two = point.is_some() && comma.is_some() && point != comma;
         seen.note_if(are_two, &mut self.two_numbers);
         for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {

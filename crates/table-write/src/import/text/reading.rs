@@ -64,10 +64,7 @@ impl Case<'_> {
                     return Err(in_column(Problem::new(text, remedy)));
                 }
                 Policy::WarnNested => self.warn(notes, &format!("{text}, so it is converted")),
-                _ => self.warn(
-                    notes,
-                    &format!("{text}, so it is converted. To confirm, {remedy}"),
-                ),
+                _ => self.warn(notes, &format!("{text}, so it is converted. To confirm, {remedy}")),
             }
         }
         if let (Kind::Text, Some(example)) = (kind, &self.profile.padded)
@@ -143,9 +140,8 @@ impl Case<'_> {
         }
         let stored = self.stored().and_then(|stored| stored.decimal_separator);
         let others_prove = |mark| self.conventions.marks == DecimalMark::BOTH.map(|m| m == mark);
-        let others_differ = DecimalMark::BOTH
-            .into_iter()
-            .any(|other| other != mark && others_prove(other));
+        let others_differ =
+            DecimalMark::BOTH.into_iter().any(|other| other != mark && others_prove(other));
         match stored {
             _ if profile.delimiters.len() > 1 => true,
             _ if profile.proves_mark() => stored.is_some_and(|stored| stored != mark),
@@ -189,10 +185,8 @@ impl Case<'_> {
     /// What the type drops even if it was given.
     fn report_losses(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
         let (profile, keep) = (self.profile, type_option(self.name, "string"));
-        let has_time = matches!(
-            kind,
-            Kind::Date | Kind::Timestamp | Kind::LocalTimestamp | Kind::Time
-        );
+        let has_time =
+            matches!(kind, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp | Kind::Time);
         if let Some(example) = profile.truncated.as_ref().filter(|_| has_time) {
             let text =
                 format!("{example} is truncated to microseconds. Pass {keep} to keep every digit");

@@ -101,21 +101,11 @@ impl<'a> Inference<'a> {
                 conventions.learn(profile);
             }
         }
-        Self {
-            fields,
-            conventions,
-            options,
-            notes,
-        }
+        Self { fields, conventions, options, notes }
     }
 
     fn case<'b>(&'b self, name: &'b str, profile: &'b Profile) -> Case<'b> {
-        Case {
-            name,
-            profile,
-            conventions: self.conventions,
-            options: self.options,
-        }
+        Case { name, profile, conventions: self.conventions, options: self.options }
     }
 
     /// The type that the text files' values suggest for a column.
@@ -139,8 +129,7 @@ impl<'a> Inference<'a> {
                 Kind::Struct(columns.collect())
             }
             Shape::Irregular(why) => {
-                self.notes
-                    .warn(format!("column '{path}' is stored as JSON text: {why}"));
+                self.notes.warn(format!("column '{path}' is stored as JSON text: {why}"));
                 Kind::Text
             }
         }
@@ -174,21 +163,14 @@ impl<'a> Inference<'a> {
             let (shape, policy) = (self.fields.get(name), policy(Policy::Refuse));
             readings.push(self.readings_of(name, kind, shape, policy, &mut choices)?);
         }
-        Ok(Resolved {
-            readings,
-            properties: choices.into_properties(),
-        })
+        Ok(Resolved { readings, properties: choices.into_properties() })
     }
 
     /// The values of `KEY=VALUE` folders, by key.
     fn folder_profiles(&self, inputs: &[&Input]) -> HashMap<String, Profile> {
         let mut profiles = HashMap::<String, Profile>::new();
         for input in inputs {
-            let position = Position {
-                file: &input.name,
-                line: 0,
-                delimiter: None,
-            };
+            let position = Position { file: &input.name, line: 0, delimiter: None };
             for partition in &input.partitions {
                 let cell = Cell {
                     text: partition.value.as_deref().unwrap_or_default(),

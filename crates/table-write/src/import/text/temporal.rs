@@ -59,10 +59,10 @@ pub fn parse_format(format: &str) -> Result<String, String> {
     let has_any = |specifiers: &[&str]| specifiers.iter().any(|one| format.contains(one));
     match is_valid && has_any(&["%Y", "%y", "%F", "%D"]) && !has_any(&["%Z", "%s"]) {
         true => Ok(format.to_owned()),
-        false => Err(
-            "expected a strftime pattern with a year and without %Z or %s, such as '%d/%m/%Y'"
-                .to_owned(),
-        ),
+        false => {
+            Err("expected a strftime pattern with a year and without %Z or %s, such as '%d/%m/%Y'"
+                .to_owned())
+        }
     }
 }
 
@@ -143,12 +143,7 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
             _ => return None,
         };
         let (year, rest) = year(rest.strip_prefix(separator)?)?;
-        (
-            Some(year).filter(|year| is_likely(*year))?,
-            month,
-            day,
-            rest,
-        )
+        (Some(year).filter(|year| is_likely(*year))?, month, day, rest)
     } else {
         let (month, rest) = month_name(text)?;
         let (day, rest) = small(rest.strip_prefix(' ')?.trim_start())?;
@@ -161,11 +156,7 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
 /// A date, and what follows it in the value.
 fn with_time(date: NaiveDate, rest: &str) -> Option<Moment> {
     let midnight = date.and_time(NaiveTime::MIN).and_utc().timestamp_micros();
-    let mut moment = Moment {
-        micros: midnight,
-        has_time: !rest.is_empty(),
-        is_truncated: false,
-    };
+    let mut moment = Moment { micros: midnight, has_time: !rest.is_empty(), is_truncated: false };
     if moment.has_time {
         let rest = rest.strip_prefix(['T', ' ', ','])?.trim_start();
         let (micros, is_truncated, rest) = clock(rest)?;
@@ -217,9 +208,7 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
 fn zone(text: &str) -> Option<i64> {
     let text = text.trim_start();
     let mut names = ["Z", "UTC", "GMT"].iter();
-    let text = names
-        .find_map(|name| text.strip_prefix(name))
-        .unwrap_or(text);
+    let text = names.find_map(|name| text.strip_prefix(name)).unwrap_or(text);
     if text.is_empty() {
         return Some(0);
     }
@@ -233,11 +222,7 @@ fn zone(text: &str) -> Option<i64> {
         number.filter(|number| text.len() == 2 && is_digits(text) && *number < limit)
     };
     let seconds = number(hours, 24)? * 3_600 + number(minutes, 60)? * 60;
-    Some(if text.starts_with('-') {
-        -seconds
-    } else {
-        seconds
-    })
+    Some(if text.starts_with('-') { -seconds } else { seconds })
 }
 
 /// The patterns of `--date-format` that read a value whose day and month, or century, are in doubt.
@@ -253,9 +238,7 @@ pub(super) fn fitting_formats(text: &str) -> Vec<&'static str> {
     let has_full_year = DateOrder::BOTH.map(|order| date(text, Some(order)).is_some());
     let formats = FORMATS.into_iter();
     let formats = formats.filter(|format| format.contains('Y') == has_full_year.contains(&true));
-    formats
-        .filter(|format| with_format(text, format).is_some())
-        .collect()
+    formats.filter(|format| with_format(text, format).is_some()).collect()
 }
 
 #[cfg(test)]
@@ -308,11 +291,7 @@ mod tests {
             ("05/03/2024 10:00", "%d/%m/%Y", "2024-03-05 10:00:00"),
             ("20240305", "%Y%m%d", "2024-03-05 00:00:00"),
             ("2024-03-05", "%d/%m/%Y", "2024-03-05 00:00:00"),
-            (
-                "5.3.2024 1.2.3.5",
-                "%d.%m.%Y %H.%M.%S.%f",
-                "2024-03-05 01:02:03.500",
-            ),
+            ("5.3.2024 1.2.3.5", "%d.%m.%Y %H.%M.%S.%f", "2024-03-05 01:02:03.500"),
             ("05/03/24", "%d/%m/%Y", ""),
             // The other order is not tried behind the user's back.
             ("12/25/2024", "%d/%m/%Y", ""),

@@ -187,9 +187,7 @@ impl<R: BufRead> Tokenizer<R> {
 
     /// Skips physical lines, whatever quotes they have.
     pub(super) fn skip_lines(&mut self, count: u64) -> Result<(), Fault> {
-        let Dialect {
-            quote, is_sheet, ..
-        } = self.machine.dialect;
+        let Dialect { quote, is_sheet, .. } = self.machine.dialect;
         self.machine.dialect.quote = quote.filter(|_| is_sheet);
         let mut record = Record::default();
         while self.machine.line <= count && self.read(&mut record)? {}
@@ -363,10 +361,7 @@ mod tests {
     fn records(text: &str, dialect: Dialect) -> Result<Vec<String>, String> {
         let mut tokenizer = Tokenizer::new(BufReader::with_capacity(1, text.as_bytes()), dialect);
         let (mut record, mut all) = (Record::default(), Vec::new());
-        while tokenizer
-            .read(&mut record)
-            .map_err(|fault| fault.into_problem().message)?
-        {
+        while tokenizer.read(&mut record).map_err(|fault| fault.into_problem().message)? {
             let fields: Vec<&str> = (0..record.len()).map(|at| record.cell(at).text).collect();
             all.push(format!("{}:{}", record.line, fields.join("|")));
         }

@@ -55,12 +55,7 @@ impl<'a> Values<'a> {
             }
             _ => Builder::Nulls(NullBuilder::new()),
         };
-        Self {
-            data_type,
-            reading,
-            options,
-            builder,
-        }
+        Self { data_type, reading, options, builder }
     }
 
     pub(crate) fn push_null(&mut self) {
@@ -238,10 +233,7 @@ mod tests {
             let data_type = parse_kind(type_name).unwrap().data_type();
             let options = TextOptions::default();
             let mut values = Values::new(&data_type, Reading::default(), &options);
-            let pushed = values.push(Cell {
-                text,
-                origin: Origin::Bare,
-            });
+            let pushed = values.push(Cell { text, origin: Origin::Bare });
             let found =
                 pushed.map(|()| array_value_to_string(&values.finish().unwrap(), 0).unwrap());
             assert_eq!(found.ok().as_deref(), expected, "{text} as {type_name}");

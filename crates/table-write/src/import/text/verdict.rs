@@ -27,20 +27,14 @@ pub(crate) struct Reading {
 
 impl Default for Reading {
     fn default() -> Self {
-        Self {
-            mark: DecimalMark::Point,
-            order: None,
-        }
+        Self { mark: DecimalMark::Point, order: None }
     }
 }
 
 impl Reading {
     /// For values that were not profiled.
     pub(crate) fn given(options: &TextOptions) -> Self {
-        Self {
-            mark: options.decimal_mark.unwrap_or(DecimalMark::Point),
-            order: None,
-        }
+        Self { mark: options.decimal_mark.unwrap_or(DecimalMark::Point), order: None }
     }
 }
 
@@ -100,11 +94,8 @@ impl<'a> Case<'a> {
             self.near_miss().map_or(Ok(Kind::Text), Err)
         };
         kind.unwrap_or_else(|Problem { message, remedy }| {
-            let text = format!(
-                "column '{}' stays text: {message}. {}",
-                self.name,
-                sentence(&remedy)
-            );
+            let text =
+                format!("column '{}' stays text: {message}. {}", self.name, sentence(&remedy));
             notes.warn(text.trim_end().to_owned());
             Kind::Text
         })
@@ -176,11 +167,7 @@ impl<'a> Case<'a> {
         if let Some(stored) = stored.filter(|_| day_first == month_first) {
             return Ok(stored);
         }
-        match (
-            day_first.cmp(&month_first),
-            &self.profile.two_dates,
-            self.conventions.orders,
-        ) {
+        match (day_first.cmp(&month_first), &self.profile.two_dates, self.conventions.orders) {
             (Ordering::Less, ..) | (Ordering::Equal, Some(_), [false, true]) => {
                 Ok(DateOrder::MonthFirst)
             }
@@ -218,10 +205,7 @@ impl<'a> Case<'a> {
             _ => {
                 let message = format!("its numbers need more than {DIGITS_MAX} digits");
                 let option = type_option(self.name, "double");
-                return Err(Problem::new(
-                    message,
-                    format!("pass {option} to round them"),
-                ));
+                return Err(Problem::new(message, format!("pass {option} to round them")));
             }
         };
         match self.doubts(&kind, mark).into_iter().next() {
@@ -269,14 +253,8 @@ impl<'a> Case<'a> {
         if tally.n_hits * 2 >= profile.n_values {
             let example = tally.first_miss.as_ref()?;
             let remedy = match example.text.starts_with('-') {
-                true => format!(
-                    "if it means null, pass --null={}",
-                    shell_word(&example.text)
-                ),
-                false => format!(
-                    "if it means null, pass --null {}",
-                    shell_word(&example.text)
-                ),
+                true => format!("if it means null, pass --null={}", shell_word(&example.text)),
+                false => format!("if it means null, pass --null {}", shell_word(&example.text)),
             };
             return Some(Problem::new(format!("{example} is not {what}"), remedy));
         }
@@ -319,28 +297,12 @@ mod tests {
         let (mut profile, options) = (Profile::default(), TextOptions::default());
         for (text, line) in values.iter().zip(2..) {
             let (file, delimiter) = (&"a.csv".into(), Some(delimiter));
-            let cell = Cell {
-                text,
-                origin: Origin::Bare,
-            };
-            profile.add(
-                cell,
-                Position {
-                    file,
-                    line,
-                    delimiter,
-                },
-                &options,
-            );
+            let cell = Cell { text, origin: Origin::Bare };
+            profile.add(cell, Position { file, line, delimiter }, &options);
         }
         let (mut conventions, notes) = (Conventions::default(), Notes::default());
         conventions.learn(&profile);
-        let case = Case {
-            name: "x",
-            profile: &profile,
-            conventions,
-            options: &options,
-        };
+        let case = Case { name: "x", profile: &profile, conventions, options: &options };
         (case.infer(&notes).to_string(), notes.warnings().concat())
     }
 
@@ -372,22 +334,14 @@ mod tests {
             (&["Infinity"], "string"),
             (&["1.2.10", "größe"], "string"),
         ] {
-            assert_eq!(
-                infer(values, b','),
-                (expected.to_owned(), String::new()),
-                "{values:?}"
-            );
+            assert_eq!(infer(values, b','), (expected.to_owned(), String::new()), "{values:?}");
         }
     }
 
     #[test]
     fn text_with_a_reason() {
         for (values, delimiter, expected) in [
-            (
-                &["1", "007"][..],
-                b',',
-                "'007' (a.csv, line 3) has a leading zero",
-            ),
+            (&["1", "007"][..], b',', "'007' (a.csv, line 3) has a leading zero"),
             (&["+4912345"], b',', "--type x=long"),
             (&["12E3", "123456"], b',', "may be a code"),
             (&["45E999", "1.5"], b',', "out of range"),
@@ -399,20 +353,13 @@ mod tests {
             (&["555 123 456"], b',', "identifier"),
             (&["5%", "1,5 kg"], b';', "has a unit"),
             (&["$5.50"], b',', "--type x=double"),
-            (
-                &["01/02/2024"],
-                b',',
-                "--date-format '%d/%m/%Y' or --date-format '%m/%d/%Y'",
-            ),
+            (&["01/02/2024"], b',', "--date-format '%d/%m/%Y' or --date-format '%m/%d/%Y'"),
             (&["13/01/2024", "01/13/2024"], b',', "line 3"),
             (&["12/25/24"], b',', "--date-format '%m/%d/%y'"),
             (&["1", "2", "#DIV/0!"], b',', "--null '#DIV/0!'"),
         ] {
             let (kind, warning) = infer(values, delimiter);
-            assert!(
-                kind == "string" && warning.contains(expected),
-                "{values:?}: {kind} {warning}"
-            );
+            assert!(kind == "string" && warning.contains(expected), "{values:?}: {kind} {warning}");
         }
     }
 }

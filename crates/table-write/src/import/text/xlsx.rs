@@ -279,10 +279,7 @@ fn copy(
         let (row, column) = cell.get_position();
         let (from_row, mut from_column) = previous.unwrap_or((0, first));
         if row > from_row {
-            write(
-                ",",
-                previous.map_or(0, |_| last.saturating_sub(from_column)),
-            )?;
+            write(",", previous.map_or(0, |_| last.saturating_sub(from_column)))?;
             write("\n", row - from_row)?;
             from_column = first;
         }
@@ -316,9 +313,7 @@ fn field(value: &DataRef<'_>, is_1904: bool) -> String {
 
 /// A number of days as an ISO date or timestamp, or as hours, minutes and seconds. Excel keeps milliseconds.
 fn temporal(serial: &ExcelDateTime, is_1904: bool) -> Option<String> {
-    let millis: i64 = format!("{:.0}", serial.as_f64() * DAY_MILLIS as f64)
-        .parse()
-        .ok()?;
+    let millis: i64 = format!("{:.0}", serial.as_f64() * DAY_MILLIS as f64).parse().ok()?;
     let clock = |millis: u64| {
         let (seconds, fraction) = (millis / 1_000, millis % 1_000);
         let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);

@@ -36,10 +36,7 @@ impl ShareEdit<'_, '_> {
     ) -> Result<(), Stop> {
         let mode = self.share.publishing.as_ref().and_then(|p| p.mode.as_ref());
         if !matches!(mode, Some(Mode::Manual(_))) {
-            return Err(refuse(
-                Reason::WrongState,
-                "the share is not published manually",
-            ));
+            return Err(refuse(Reason::WrongState, "the share is not published manually"));
         }
         self.change_tables(|edit, row| {
             let id = check::id("table", &row.table_id)?.simple().to_string();
@@ -64,11 +61,7 @@ impl ShareEdit<'_, '_> {
         let (uuid, version) = (check::id("table", &entry.uuid)?, entry.delta_version);
         let state_key = key::delta_version(warehouse, uuid, version);
         let state: Option<DeltaVersionRow> = self.change.lookup("table version", &state_key)?;
-        Ok(Some(PublishedVersion {
-            version,
-            state,
-            ..PublishedVersion::default()
-        }))
+        Ok(Some(PublishedVersion { version, state, ..PublishedVersion::default() }))
     }
 
     fn change_tables(

@@ -83,10 +83,8 @@ impl<'a> Rows<'a> {
         let n_filled = self.first().map_or(0, Record::filled_len);
         if !given.is_empty() && !(n_filled..=self.width).contains(&given.len()) {
             let (n_names, line) = (given.len(), self.first().map_or(1, |row| row.line));
-            let message = format!(
-                "--columns has {n_names} names, but line {line} has {} fields",
-                self.width
-            );
+            let message =
+                format!("--columns has {n_names} names, but line {line} has {} fields", self.width);
             return Err(Problem::new(message, "give one name for each field"));
         }
         let written = (0..self.width).map(|at| match &self.header {
@@ -101,11 +99,7 @@ impl<'a> Rows<'a> {
         let (mut taken, mut names) = (HashSet::new(), Vec::with_capacity(self.width));
         for (at, written) in written.into_iter().enumerate() {
             let is_named = !written.is_empty();
-            let base = if is_named {
-                written
-            } else {
-                format!("column{at}")
-            };
+            let base = if is_named { written } else { format!("column{at}") };
             let mut name = base.clone();
             for n in 1.. {
                 let (key, is_own) = (fold_case(&name), is_named && n == 1);
@@ -149,11 +143,7 @@ impl<'a> Rows<'a> {
                 return Ok(true);
             } else if record.filled_len() == 0 {
                 self.empty_rows.add(record.line);
-            } else if self
-                .header
-                .as_ref()
-                .is_some_and(|header| repeats(record, header))
-            {
+            } else if self.header.as_ref().is_some_and(|header| repeats(record, header)) {
                 self.repeated_headers.add(record.line);
             } else {
                 return Ok(true);
@@ -206,10 +196,7 @@ impl<'a> Rows<'a> {
 
     /// What was left out.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let all = [
-            (&self.empty_rows, "empty row"),
-            (&self.repeated_headers, "repeated header"),
-        ];
+        let all = [(&self.empty_rows, "empty row"), (&self.repeated_headers, "repeated header")];
         all.into_iter().filter_map(|(skipped, what)| {
             let (line, rows) = (skipped.first_line?, counted(skipped.count, what));
             Some(format!(

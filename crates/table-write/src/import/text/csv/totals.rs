@@ -47,8 +47,7 @@ impl OddRows {
         let Some(label) = filled.next() else { return };
         if has_label(label) && filled.any(is_typed) {
             self.n_totals += 1;
-            self.total
-                .get_or_insert_with(|| (index, row.line, printable(label)));
+            self.total.get_or_insert_with(|| (index, row.line, printable(label)));
         } else if row.cell(0).text.trim().is_empty() {
             self.unlabelled.get_or_insert((index, row.line));
         }
@@ -75,23 +74,15 @@ impl OddRows {
                 ),
             }
         });
-        let note = self
-            .note
-            .filter(|(index, _)| *index > 0 && !self.has_inner_notes);
+        let note = self.note.filter(|(index, _)| *index > 0 && !self.has_inner_notes);
         let note = note.map(|(index, line)| {
-            format!(
-                "line {line} has only a text and {}",
-                footer(index, "a footnote")
-            )
+            format!("line {line} has only a text and {}", footer(index, "a footnote"))
         });
         let n_above_notes = self.note.filter(|_| !self.has_inner_notes);
         let n_above_notes = n_above_notes.map_or(n_rows, |(index, _)| index);
         let is_last = |(index, _): &(u64, u64)| *index > 1 && index + 1 == n_above_notes;
         let unlabelled = self.unlabelled.filter(is_last).map(|(index, line)| {
-            format!(
-                "line {line} alone has no first field and {}",
-                footer(index, "a total row")
-            )
+            format!("line {line} alone has no first field and {}", footer(index, "a total row"))
         });
         [total, note, unlabelled].into_iter().flatten().collect()
     }
@@ -119,10 +110,7 @@ pub(super) fn skipped(total: &Record, n_notes: usize) -> String {
 /// Whether the row after those that `scan` has is a total. A label is not enough, since "Total" is also a name: the label must
 /// stand in a column of numbers or dates, or the row must hold the sums of the rows above it.
 pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
-    let mut cells = last
-        .trimmed()
-        .enumerate()
-        .filter(|(_, text)| !text.is_empty());
+    let mut cells = last.trimmed().enumerate().filter(|(_, text)| !text.is_empty());
     let Some((label_at, _)) = cells.next().filter(|(_, text)| is_label(text)) else {
         return Ok(false);
     };
@@ -131,10 +119,7 @@ pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
     if totals.is_empty() || scan.n_rows == 0 {
         return Ok(false);
     }
-    let pass = Pass {
-        progress: None,
-        ..scan.pass
-    };
+    let pass = Pass { progress: None, ..scan.pass };
     let (mut rows, mut record) = (Rows::open(pass, &scan.layout)?, Record::default());
     let (mut sums, mut n_typed) = (vec![[0.0; 2]; totals.len()], 0);
     for _ in 0..scan.n_rows {
@@ -147,9 +132,7 @@ pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
         }
     }
     let n_sums = totals.iter().zip(&sums);
-    let n_sums = n_sums
-        .filter(|((_, text), sums)| is_sum(text, **sums))
-        .count();
+    let n_sums = n_sums.filter(|((_, text), sums)| is_sum(text, **sums)).count();
     Ok(n_typed * 2 > scan.n_rows || (scan.n_rows > 1 && n_sums * 2 >= totals.len()))
 }
 

@@ -67,14 +67,9 @@ impl Converter<'_> {
                 values.push_null();
                 continue;
             };
-            let verbatim = Cell {
-                text: raw.get(),
-                origin: Origin::Literal,
-            };
+            let verbatim = Cell { text: raw.get(), origin: Origin::Literal };
             let cell = node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim);
-            values
-                .push(cell)
-                .map_err(|problem| self.at(*item, problem))?;
+            values.push(cell).map_err(|problem| self.at(*item, problem))?;
         }
         values.finish()
     }
@@ -93,9 +88,7 @@ impl Converter<'_> {
             let members = self.object(*item)?;
             valid.push(members.is_some());
             for (key, value) in members.unwrap_or_default() {
-                let slot = index
-                    .get(&fold_case(&key))
-                    .map(|at| &mut columns[*at][row].value);
+                let slot = index.get(&fold_case(&key)).map(|at| &mut columns[*at][row].value);
                 if slot.is_none_or(|slot| slot.replace(value).is_some()) {
                     let message = format!(
                         "key '{}' is repeated or is not a field of the table",
@@ -130,10 +123,7 @@ impl Converter<'_> {
         let mut arrays = Vec::with_capacity(fields.len());
         for (at, (field, items)) in fields.iter().zip(members).enumerate() {
             let path = &format!("{}.{}", self.path, field.name());
-            let inner = Converter {
-                options: self.options,
-                path,
-            };
+            let inner = Converter { options: self.options, path };
             arrays.push(inner.array(&items, field.data_type(), readings.nested(at))?);
         }
         let array = StructArray::try_new(fields.clone(), arrays, Some(nulls));
@@ -178,10 +168,7 @@ impl Converter<'_> {
             let members = self.object(*item)?;
             lengths.push(members.as_ref().map(Vec::len));
             for (key, value) in members.unwrap_or_default() {
-                let key = Cell {
-                    text: &key,
-                    origin: Origin::String,
-                };
+                let key = Cell { text: &key, origin: Origin::String };
                 keys.push(key).map_err(|problem| self.at(*item, problem))?;
                 values.push(item.with(Some(value)));
             }
@@ -201,22 +188,13 @@ impl Converter<'_> {
 
     fn expected(self, item: Item<'_>, what: &str) -> Problem {
         let found = printable(item.value.map_or("", RawValue::get));
-        self.at(
-            item,
-            Problem::new(
-                format!("expected {what}, found {found}"),
-                "correct the value",
-            ),
-        )
+        self.at(item, Problem::new(format!("expected {what}, found {found}"), "correct the value"))
     }
 
     /// Arrow rejects nulls in required fields.
     fn rejected(self, error: &ArrowError) -> Problem {
         let message = format!("column '{}': {error}", self.path);
-        Problem::new(
-            message,
-            "supply the missing values, or make the field optional",
-        )
+        Problem::new(message, "supply the missing values, or make the field optional")
     }
 }
 

@@ -26,13 +26,7 @@ pub(super) struct Records<R> {
 
 impl<R: BufRead> Records<R> {
     pub(super) fn new(input: R) -> Self {
-        Self {
-            input,
-            line: 1,
-            follows_cr: false,
-            is_in_array: false,
-            nan_line: None,
-        }
+        Self { input, line: 1, follows_cr: false, is_in_array: false, nan_line: None }
     }
 
     fn byte(&mut self) -> Result<Option<u8>, Fault> {
