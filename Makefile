@@ -84,7 +84,7 @@ UNIT_TARGETS := --workspace --lib --bins --tests
 else ifeq ($(CRATE),lakeport)
 UNIT_TARGETS := $(BINARIES) --bin lakeport
 else
-UNIT_TARGETS := $(BINARIES) --package lakeport-$(CRATE) --lib $(if $(wildcard crates/$(CRATE)/tests/*.rs crates/$(CRATE)/tests/*/main.rs),--test '*')
+UNIT_TARGETS := $(BINARIES) --package lakeport-$(CRATE) --lib $(if $(wildcard $(foreach in,crates/*/$(CRATE) tools/$(CRATE),$(in)/tests/*.rs $(in)/tests/*/main.rs)),--test '*')
 endif
 UNIT := $(call FAST,test) $(UNIT_TARGETS)
 # Rust tests can't skip themselves, so the one that mounts a file system is filtered out where that is not permitted.

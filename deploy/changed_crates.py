@@ -18,8 +18,8 @@ def affected(base: str) -> set[str]:
     packages = json.loads(output("cargo", "metadata", "--no-deps", "--format-version", "1"))["packages"]
     if WORKSPACE_FILES.intersection(changed):
         return {package["name"] for package in packages}
-    folders = {Path(path).parts[1] for path in changed if path.startswith("crates/")}
-    names = {package["name"] for package in packages if Path(package["manifest_path"]).parent.name in folders}
+    folders = {folder for path in changed for folder in Path(path).resolve().parents}
+    names = {package["name"] for package in packages if Path(package["manifest_path"]).resolve().parent in folders}
     while True:
         dependents = {package["name"] for package in packages if any(used["name"] in names for used in package["dependencies"])}
         if dependents <= names:

@@ -17,7 +17,7 @@ import test_iceberg_shared as stories
 from test_iceberg_shared import ID, content, engine, lake, rows_for
 
 # It writes the deletes that PyIceberg can't write.
-sys.path.append(str(Path(__file__).parents[2] / "table-read" / "tests" / "data"))
+sys.path.append(str(Path(__file__).parents[2] / "tables" / "table-read" / "tests" / "data"))
 import make_iceberg as by_hand
 
 NAMED = Schema(ID, NestedField(2, "name", StringType()))
