@@ -184,7 +184,7 @@ fn check_source(root: &Path, krate: &str, path: &Path, faults: &mut Vec<String>)
 }
 
 fn check_formats(root: &Path, faults: &mut Vec<String>) -> Result<()> {
-    for entry in std::fs::read_dir(root.join("docs/formats"))? {
+    for entry in std::fs::read_dir(root.join("docs/internals/formats"))? {
         let path = entry?.path();
         let text = std::fs::read_to_string(&path)?;
         let goldens: Vec<&str> = text
@@ -194,12 +194,12 @@ fn check_formats(root: &Path, faults: &mut Vec<String>) -> Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if goldens.is_empty() {
             faults.push(format!(
-                "docs/formats/{name} names no golden file (`crates/…/tests/data/…`)"
+                "docs/internals/formats/{name} names no golden file (`crates/…/tests/data/…`)"
             ));
         }
         for golden in goldens {
             if !root.join(golden).exists() {
-                faults.push(format!("docs/formats/{name} names {golden}, which does not exist"));
+                faults.push(format!("docs/internals/formats/{name} names {golden}, which does not exist"));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The file of aliases: which stores this user knows, and with which credentials.
 //!
 //! `$XDG_CONFIG_HOME/lakeport/aliases.json`, else `~/.config/lakeport/aliases.json`, readable by
-//! its owner only. Its form is described in `docs/formats/aliases.md`.
+//! its owner only. Its form is described in `docs/internals/formats/aliases.md`.
 //!
 //! # Durability
 //! A change is written to a file beside it, synced, and renamed: after a crash there is the old

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// A node may come to vote in all of them, and has room for 256 groups, with the control plane: a store with more
-/// would be bootstrapped, and never open (docs/formats/vote-guard.md).
+/// would be bootstrapped, and never open (docs/internals/formats/vote-guard.md).
 const INDEX_GROUPS_MAX: i64 = 255;
 
 /// Runs a server.

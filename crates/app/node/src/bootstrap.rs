@@ -5,7 +5,7 @@
 //! hold nothing that anybody was told is stored, and the next start bootstraps again over them, by
 //! itself. A drive without it ended its bootstrap: then the files left on others are removed, and
 //! nothing is formatted. Both hold for a process that is killed at any point. See
-//! `docs/formats/bootstrap-marker.md`.
+//! `docs/internals/formats/bootstrap-marker.md`.
 
 use crate::layout::{DEFAULT_MODE, Layout, make_dir, replace_file};
 use anyhow::{Context, Result, bail};

@@ -4,7 +4,7 @@
 //! the write, shard and block number it belongs to; [`shard_root`] covers a shard's block hashes and
 //! length; [`roots_hash`] covers the roots of all shards and stands in the index record. So bytes
 //! that are right but in the wrong place fail like damaged ones. The bytes that are hashed are fixed
-//! by `docs/formats/checksums.md` and golden files.
+//! by `docs/internals/formats/checksums.md` and golden files.
 //!
 //! The second kind is in [`s3`]: what clients ask to be verified and want back.
 //!

@@ -1,5 +1,5 @@
 //! Trailers and records on drives stay verifiable only while this file holds. It was made by a script
-//! of its own from `docs/formats/checksums.md` and another binding of BLAKE3. Never change it: a new
+//! of its own from `docs/internals/formats/checksums.md` and another binding of BLAKE3. Never change it: a new
 //! format gets a new folder.
 
 use lakeport_checksum::{Hash, block_hashes, roots_hash, shard_root, verify_blocks};

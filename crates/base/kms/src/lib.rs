@@ -1,6 +1,6 @@
 //! Master keys for encryption at rest: in a key file, or in the transit engine of Vault or OpenBao.
 //!
-//! A master key only wraps bucket keys (`docs/formats/encryption.md`), so rotating it rewrites no object.
+//! A master key only wraps bucket keys (`docs/internals/formats/encryption.md`), so rotating it rewrites no object.
 //!
 //! **Invariants:** a version of a master key wraps nothing before it is durable, and none is ever removed here. While
 //! a version that the store needs is missing, no other is created or taken into use, so that restoring the key file or

@@ -1,4 +1,4 @@
-//! Length-prefixed frames directly over TLS, one call at a time. Format: `docs/formats/framed-reads.md`.
+//! Length-prefixed frames directly over TLS, one call at a time. Format: `docs/internals/formats/framed-reads.md`.
 //!
 //! It has no error responses. Either end closes the connection instead, and the caller repeats the call over gRPC.
 

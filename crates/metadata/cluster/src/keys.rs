@@ -2,7 +2,7 @@
 //!
 //! All groups of a node share three families. Every key begins with the group's prefix: one byte
 //! for the plane, four for the number of the group, big endian, so that the rows of a group lie
-//! together and in log order. Described byte by byte in `docs/formats/raft-log.md`.
+//! together and in log order. Described byte by byte in `docs/internals/formats/raft-log.md`.
 
 use lakeport_kv::Family;
 use lakeport_metadata::Plane;

@@ -3,7 +3,7 @@
 //! A node runs the control group and the index groups placed on it over one key-value store.
 //! [`ClusterNode`] bootstraps and starts them; everything above sees only a `MetadataClient`. What we
 //! add to openraft: logs and votes in formats of our own ([`format`](self), in
-//! `docs/formats/raft-log.md`), one writer thread that syncs the logs of all groups together,
+//! `docs/internals/formats/raft-log.md`), one writer thread that syncs the logs of all groups together,
 //! commands gathered into entries with an outcome each, read indexes shared by all readers, a start
 //! that never answers before an entry of this incarnation is applied, and a vote guard on other drives.
 //!

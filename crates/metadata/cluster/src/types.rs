@@ -80,7 +80,7 @@ pub struct PeerNode {
 
 /// Commands that share one log entry, with the leader's stamp, in encoded form.
 ///
-/// Cloning is cheap. The encoding is part of the log's format (`docs/formats/raft-log.md`).
+/// Cloning is cheap. The encoding is part of the log's format (`docs/internals/formats/raft-log.md`).
 #[derive(Clone, PartialEq, Eq)]
 pub struct CommandBatch {
     encoded: Bytes,

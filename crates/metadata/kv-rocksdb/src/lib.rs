@@ -6,7 +6,7 @@
 //! tail); every record carries a mark of what was known to be flushed before it, and an open that
 //! recovers less than the highest mark found is refused. A store whose write or background work
 //! failed refuses every later write until it is reopened, unless it only ran out of space. The bytes
-//! are in `docs/formats/metadata-store.md`.
+//! are in `docs/internals/formats/metadata-store.md`.
 
 mod columns;
 mod errors;

@@ -3,7 +3,7 @@
 //! [`Kv`] is what the crates above see: families of ordered rows, atomic batches over families,
 //! snapshots, and two durabilities. `lakeport-kv-rocksdb` keeps them in a directory, [`MirroredKv`] in one store
 //! on each of several drives, any of which may die. [`MemKv`] serves tests and simulations and can
-//! crash. Every implementation passes [`suite`]. Bytes on disk: `docs/formats/metadata-store.md`.
+//! crash. Every implementation passes [`suite`]. Bytes on disk: `docs/internals/formats/metadata-store.md`.
 //!
 //! **Invariants:** knows nothing of what the rows mean. A write that was reported durable is found
 //! after a restart, or the open is refused; it is never silently left out. A store whose write

@@ -1,5 +1,5 @@
 //! Backups of the metadata: their format and encryption, where they are kept, what makes one consistent, and how a
-//! restore fits one to the drives that survive. `docs/formats/backup.md` has the bytes.
+//! restore fits one to the drives that survive. `docs/internals/formats/backup.md` has the bytes.
 //!
 //! **Invariants:** a backup exists only once its manifest does, which is written last. No byte of it is used before it
 //! is authenticated. A store can write backups but not read them. A restore plan depends only on the backup and the

@@ -1,4 +1,4 @@
-//! The configuration: JSON in sealed secrets of control state, as `docs/formats/replication.md` describes it.
+//! The configuration: JSON in sealed secrets of control state, as `docs/internals/formats/replication.md` describes it.
 
 use crate::error::{Error, Result};
 use crate::node::Replication;

@@ -1,4 +1,4 @@
-//! What version 1 wrote is read for ever. The files are described in `docs/formats`; a format that
+//! What version 1 wrote is read for ever. The files are described in `docs/internals/formats`; a format that
 //! changes gets a new version and a new file beside these.
 
 use crate::extent::{

@@ -6,8 +6,8 @@
 //! handed in as a [`lakeport_env::DriveIo`], the store as a [`lakeport_kv::Kv`], so that a test can
 //! hand in ones that tear, lie and forget.
 //!
-//! The formats are described byte by byte in `docs/formats/superblock.md`, `segment.md` and
-//! `extent-map.md`, the reasons in `docs/adr/0004-segment-store.md`.
+//! The formats are described byte by byte in `docs/internals/formats/superblock.md`, `segment.md` and
+//! `extent-map.md`, the reasons in `docs/internals/adr/0004-segment-store.md`.
 //!
 //! **Invariants:** what was acknowledged is durable, and stays readable until it is deleted or the
 //! medium loses it. What was not acknowledged is gone or whole. A failed sync fails the drive for

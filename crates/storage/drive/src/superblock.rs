@@ -3,7 +3,7 @@
 //! One copy is 64 KiB: a page of fields, then the table of placement-group epochs. A BLAKE3 hash
 //! covers all of it. Two files hold a copy each; a change goes to the first, is flushed, then to
 //! the second, so one valid copy is there at every moment, and the one of the higher generation
-//! wins. Byte by byte in `docs/formats/superblock.md`. Numbers are little endian.
+//! wins. Byte by byte in `docs/internals/formats/superblock.md`. Numbers are little endian.
 
 use crate::extent::MacKey;
 use crate::settings::{Identity, Sizes};

@@ -3,7 +3,7 @@
 //! [`Codec`] turns data cells into parity cells and back; [`Layout`] maps byte ranges of an object to
 //! ranges of shards, and lost ranges to the reads that rebuild them. Both are pure: bytes and numbers
 //! in, bytes and numbers out. What they produce is on disk for ever, so it is fixed by
-//! `docs/formats/erasure.md` and golden files.
+//! `docs/internals/formats/erasure.md` and golden files.
 //!
 //! The code is systematic over GF(2^8) with the polynomial 0x11D and the matrix of the crate
 //! `reed-solomon-erasure`, which is its definition, its oracle in tests and the kernel on processors

@@ -1,5 +1,5 @@
 //! Parity and cells on drives stay readable only while these files hold. They were made by a script
-//! of its own from `docs/formats/erasure.md`, not by this crate. Never change them: a new format
+//! of its own from `docs/internals/formats/erasure.md`, not by this crate. Never change them: a new format
 //! gets a new folder.
 
 use lakeport_erasure::{Codec, Kernel, Layout};

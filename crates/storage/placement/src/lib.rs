@@ -5,7 +5,7 @@
 //! node. [`build_groups`] makes explicit lists of drives from that: balanced by capacity, at most s on
 //! a node, and mixed so that a dead drive's shards are rebuilt from as many others as there are.
 //! [`tolerated`] says what a group may still lose, and [`promised`] what a whole store bears. Why lists and not
-//! hashing: `docs/adr/0005-placement.md`.
+//! hashing: `docs/internals/adr/0005-placement.md`.
 //!
 //! Nodes and drives come and go. [`plan_expansion`] says which groups a pool should get then,
 //! [`plan_moves`] which positions should go to other drives, and [`plan_votes`] which nodes should vote in

@@ -27,7 +27,7 @@ const COMMITS_AT_ONCE: u64 = 100;
 /// Tables whose checked versions are remembered.
 const TABLES_REMEMBERED: usize = 16_384;
 
-/// Stored as JSON in the shared table's options. See `docs/formats/rewrite-cache.md`.
+/// Stored as JSON in the shared table's options. See `docs/internals/formats/rewrite-cache.md`.
 #[derive(Serialize, Deserialize)]
 struct Binding {
     format: u32,

@@ -1,4 +1,4 @@
-//! The cache's objects in its hidden bucket. Format: `docs/formats/rewrite-cache.md`.
+//! The cache's objects in its hidden bucket. Format: `docs/internals/formats/rewrite-cache.md`.
 
 use crate::eviction::Usage;
 use crate::filter::Arguments;

@@ -3,7 +3,7 @@
 //! Hiding earlier snapshots in the metadata is not enough. The current manifests still have entries for deleted files, with
 //! their paths and column bounds, and credentials for the table's location would open those files. So recipients get copies
 //! of such manifests without the deleted entries, and their credentials open only the files of the snapshot that they were
-//! issued for and of the latest ones. Format: `docs/formats/current-snapshots.md`.
+//! issued for and of the latest ones. Format: `docs/internals/formats/current-snapshots.md`.
 
 use super::delta::{DeltaTable, State, generated_version};
 use super::generated::no_such_file;

@@ -2,7 +2,7 @@
 //!
 //! It is no object: any node generates it from the table's own metadata. Its name has a keyed hash of the shared table, its
 //! generation and that source, so a recipient can read only what the catalog has returned under the current terms of the share.
-//! Format: `docs/formats/current-snapshots.md`.
+//! Format: `docs/internals/formats/current-snapshots.md`.
 
 use super::delta::{DeltaTable, Record, State};
 use super::generated::no_such_file;

@@ -147,7 +147,7 @@ mod tests {
         }
     }
 
-    /// Made from `docs/formats/secrets.md` by another implementation of AES-GCM.
+    /// Made from `docs/internals/formats/secrets.md` by another implementation of AES-GCM.
     #[test]
     fn the_sealed_form_of_version_1_is_opened_for_ever() {
         let golden = include_str!("../../tests/data/v1/sealed.txt");

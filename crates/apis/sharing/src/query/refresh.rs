@@ -1,5 +1,5 @@
 //! Refresh tokens, with which a client gets new URLs for the version that it is reading. Format:
-//! `docs/formats/query-tokens.md`.
+//! `docs/internals/formats/query-tokens.md`.
 
 use super::tokens::{QUERY_TTL_MS, digest};
 use crate::api::{FoundTable, SharingApi};

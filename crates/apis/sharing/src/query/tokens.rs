@@ -1,5 +1,5 @@
 //! The signed or encrypted tokens with which any node can go on with a query. Format:
-//! `docs/formats/query-tokens.md`.
+//! `docs/internals/formats/query-tokens.md`.
 //!
 //! A token grants nothing by itself: the request still needs the credential of the recipient that it was issued to.
 

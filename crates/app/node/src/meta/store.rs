@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// In a drive's `node` directory: see `docs/formats/metadata-store.md`.
+/// In a drive's `node` directory: see `docs/internals/formats/metadata-store.md`.
 const SUPERSEDED: &str = "superseded.json";
 
 /// No current copy of the metadata store is on the drives that are present.

@@ -1,4 +1,4 @@
-//! `restore.json` on every drive that a restore has used. See `docs/formats/backup.md`.
+//! `restore.json` on every drive that a restore has used. See `docs/internals/formats/backup.md`.
 
 use crate::layout::{DEFAULT_MODE, Layout, replace_file};
 use anyhow::Result;

@@ -1,4 +1,4 @@
-//! The key that seals a store's secrets: its files on the drives, and its rotation. See `docs/formats/secrets.md`.
+//! The key that seals a store's secrets: its files on the drives, and its rotation. See `docs/internals/formats/secrets.md`.
 
 mod files;
 mod keys;

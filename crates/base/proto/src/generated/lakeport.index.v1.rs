@@ -2,7 +2,7 @@
 /// One write, erasure coded over the positions of a placement group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Striped {
-    /// 28 bytes, see docs/formats/write-id.md
+    /// 28 bytes, see docs/internals/formats/write-id.md
     #[prost(bytes = "bytes", tag = "1")]
     pub write_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]

@@ -2,7 +2,7 @@
 //! talk to each other during an upgrade: so the same rules hold as for what lies on disk.
 //!
 //! A message is a small record; the entries of an append follow it as they lie in the log, each with
-//! its length in front (`docs/formats/raft-messages.md`).
+//! its length in front (`docs/internals/formats/raft-messages.md`).
 
 use super::membership::{decode_membership, encode_membership};
 use super::{Decoder, Encoder, FormatError, decode_entry, encode_entry};

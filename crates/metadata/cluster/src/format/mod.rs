@@ -3,8 +3,8 @@
 //! openraft's types move between its releases; what lies on disk must not. Every record begins with
 //! a magic number and a version and ends in a checksum over everything before it, and names the
 //! group (and for an entry the index) that it belongs to, so that a row can't pass for another.
-//! All numbers are big endian. The pages are `docs/formats/raft-log.md` and
-//! `docs/formats/raft-snapshot.md`; golden files stand in `tests/data/v1`.
+//! All numbers are big endian. The pages are `docs/internals/formats/raft-log.md` and
+//! `docs/internals/formats/raft-snapshot.md`; golden files stand in `tests/data/v1`.
 
 mod applied;
 mod codec;

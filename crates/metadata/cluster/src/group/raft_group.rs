@@ -456,7 +456,7 @@ fn config(plane: Plane, settings: &Settings) -> Result<Config, openraft::ConfigE
         election_timeout_max: timing.election_max_ms,
         max_payload_entries: ENTRIES_PER_REQUEST,
         // A restarted leader must be elected again, and so commit an entry of this incarnation, before it
-        // answers: see `docs/adr/0001-raft-library.md`.
+        // answers: see `docs/internals/adr/0001-raft-library.md`.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),

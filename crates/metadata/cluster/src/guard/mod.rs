@@ -11,7 +11,7 @@
 //! batch `n - 1` is written to the guard, and `n` is acknowledged when both are done. So the record
 //! never runs ahead of the log (a power cut never makes a healthy log look damaged), is never more
 //! than one batch behind what was acknowledged, and costs no time of its own. The format and the
-//! argument are in `docs/formats/vote-guard.md`.
+//! argument are in `docs/internals/formats/vote-guard.md`.
 
 mod file;
 mod record;

@@ -1,5 +1,5 @@
 //! What a node records so that a rollback of all its drives, as to a disk snapshot, can be detected. The vote guard goes
-//! back with the log then, and only other nodes can tell. See `docs/formats/raft-log.md`.
+//! back with the log then, and only other nodes can tell. See `docs/internals/formats/raft-log.md`.
 
 use crate::error::Error;
 use crate::keys;

@@ -15,7 +15,7 @@
 //! file, it comes back, *and* every copy that went on without it is gone: more drives than the
 //! mirror has to spare. [`Missing::Refuse`] refuses even that, at the price of an operator for
 //! every drive that dies while the node is down. When the parted copies meet later, the marks tell,
-//! and the open is refused rather than one history thrown away. See `docs/adr/0008-mirrored-metadata.md`.
+//! and the open is refused rather than one history thrown away. See `docs/internals/adr/0008-mirrored-metadata.md`.
 
 mod choose;
 mod commit;

@@ -1,4 +1,4 @@
-//! The guarded cluster time, which every irreversible action uses (`docs/adr/0020-guarded-time.md`).
+//! The guarded cluster time, which every irreversible action uses (`docs/internals/adr/0020-guarded-time.md`).
 //!
 //! It advances with the monotonic clock, and follows the wall clock only while the two agree. The control leader
 //! records it, so that it outlasts restarts and elections.

@@ -1,4 +1,4 @@
-//! Keys of the control rows: a tag byte, then what `docs/formats/control-rows.md` says. Names in
+//! Keys of the control rows: a tag byte, then what `docs/internals/formats/control-rows.md` says. Names in
 //! keys hold no NUL, so a NUL ends one where another follows.
 
 use super::names::fold_name;

@@ -4,7 +4,7 @@
 //! [`ControlMachine`] applies commands to rows; [`ControlView`] reads them, typed, from one
 //! consistent snapshot. Both are pure: no I/O of their own, no clock, no randomness. A refusal
 //! changes nothing, and every row carries the revision of its last change, on which the next change
-//! can be based. The rows are documented in `docs/formats/control-rows.md`.
+//! can be based. The rows are documented in `docs/internals/formats/control-rows.md`.
 //!
 //! Expiry is judged by readers, with [`ControlView::now`]; secrets are sealed by the gateway before
 //! they come here, and tokens come as hashes.

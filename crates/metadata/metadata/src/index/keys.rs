@@ -1,4 +1,4 @@
-//! Keys of the index rows, byte by byte as in `docs/formats/index-rows.md`.
+//! Keys of the index rows, byte by byte as in `docs/internals/formats/index-rows.md`.
 //!
 //! All numbers are big endian, so that byte order is number order. Object keys hold no NUL, so a NUL
 //! ends a key inside a longer row key and keeps the order of the keys.

@@ -1,6 +1,6 @@
 //! Every bound of the index plane, each with its reason.
 
-/// Largest body kept inside a version or part row (docs/formats/index-rows.md).
+/// Largest body kept inside a version or part row (docs/internals/formats/index-rows.md).
 pub const MAX_INLINE_BYTES: usize = 16 * 1024;
 
 /// Largest record without its inline body: S3 allows 8 KiB of headers and 2 KiB of user metadata,

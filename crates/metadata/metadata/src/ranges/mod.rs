@@ -1,7 +1,7 @@
 //! One bucket over many index groups: the range map, and all that takes steps in more than one group.
 //!
 //! The functions here keep no state. Each reads where things stand from the groups, so any node may call it, at the same
-//! time as others and after any crash. The design is in `docs/adr/0021-bucket-ranges.md`.
+//! time as others and after any crash. The design is in `docs/internals/adr/0021-bucket-ranges.md`.
 //!
 //! **Invariants:** at most one group answers for a key. A row is written only while all that it names is held at its home.
 

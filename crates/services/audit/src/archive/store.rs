@@ -1,4 +1,4 @@
-//! The archive's objects in its hidden bucket. Format: `docs/formats/audit.md`.
+//! The archive's objects in its hidden bucket. Format: `docs/internals/formats/audit.md`.
 
 use crate::journal::{Extent, Gap, Segment, Stream, compress, decompress};
 use futures::TryStreamExt;

@@ -1,4 +1,4 @@
-//! A copy in any S3 service, laid out as in `docs/formats/replication.md`.
+//! A copy in any S3 service, laid out as in `docs/internals/formats/replication.md`.
 //!
 //! A version is a sealed record, written after its bodies and removed before them. Bodies are the stored bytes, so an
 //! encrypted object stays encrypted.

@@ -10,7 +10,7 @@
 //!
 //! Three kinds: data of a shard with its block hashes; a shard's trailer, unless it fits into the
 //! last header; and tombstones, lists of shards that were deleted. Numbers are little endian, sizes
-//! in bytes. Byte by byte in `docs/formats/segment.md`.
+//! in bytes. Byte by byte in `docs/internals/formats/segment.md`.
 
 mod fuzz;
 mod header;

@@ -5,7 +5,7 @@
 //! again by scanning the segments behind their marks. A mark says that every extent before it is
 //! durable and is either in the map, or staged there, or dead; it is written synced, behind the
 //! rows it vouches for. Changes are made one at a time, so the byte counts of the segments change
-//! with the rows they count. Byte by byte in `docs/formats/extent-map.md`.
+//! with the rows they count. Byte by byte in `docs/internals/formats/extent-map.md`.
 //!
 //! The store lies on the drive itself and hangs with it, so nobody who serves requests waits for
 //! it: [`ExtentMap::look`], [`ExtentMap::ask`] and [`ExtentMap::change`] are the ways to it, and no

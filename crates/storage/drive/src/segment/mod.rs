@@ -4,7 +4,7 @@
 //! directory of its extents and a footer page that covers it. An incarnation is one use of the
 //! file, under a number never given out twice on the drive: what an earlier use left behind is
 //! never valid. A segment is appended to in one boot of the process only. Byte by byte in
-//! `docs/formats/segment.md`.
+//! `docs/internals/formats/segment.md`.
 
 mod active;
 mod directory;

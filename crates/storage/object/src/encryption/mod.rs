@@ -1,4 +1,4 @@
-//! Encryption at rest (`docs/formats/encryption.md`).
+//! Encryption at rest (`docs/internals/formats/encryption.md`).
 //!
 //! Bytes are encrypted before they are striped or spooled, and decrypted after they are verified. Shards, heal, scrub and
 //! the block cache see only ciphertext, and need no key.

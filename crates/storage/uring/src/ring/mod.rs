@@ -6,7 +6,7 @@
 //! file open until its completion was read.
 //!
 //! Files and buffers are deliberately not registered with the ring: the record of that decision
-//! with its measurements is `docs/adr/0007-plain-io-buffers.md`.
+//! with its measurements is `docs/internals/adr/0007-plain-io-buffers.md`.
 
 mod driver;
 mod kernel_ring;

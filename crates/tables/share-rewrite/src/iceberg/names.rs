@@ -1,4 +1,4 @@
-//! The keys under which Iceberg clients read a restricted table. Format: `docs/formats/rewrite-cache.md`.
+//! The keys under which Iceberg clients read a restricted table. Format: `docs/internals/formats/rewrite-cache.md`.
 //!
 //! A key says what it is generated from, so any node can serve it. Its check binds it to one recipient and to the table as
 //! it is shared now.

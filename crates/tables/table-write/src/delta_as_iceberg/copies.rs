@@ -25,7 +25,7 @@ pub struct CopyLayout {
     spec: WriteSpec,
 }
 
-/// What a manifest says of a copy. Format: `docs/formats/rewrite-cache.md`.
+/// What a manifest says of a copy. Format: `docs/internals/formats/rewrite-cache.md`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metrics {

@@ -17,7 +17,7 @@ const MESSAGE_MAX: usize = 2_000;
 const TARGET_BYTES: u64 = 256 << 20;
 const TARGET_PROPERTY: &str = "delta.targetFileSize";
 
-/// The last scheduled run on a table (docs/formats/maintenance.md).
+/// The last scheduled run on a table (docs/internals/formats/maintenance.md).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScheduledRun {

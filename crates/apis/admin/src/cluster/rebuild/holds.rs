@@ -1,4 +1,4 @@
-//! Maintenance holds, stored as one setting that `admin config` does not list. Format: `docs/formats/control-rows.md`.
+//! Maintenance holds, stored as one setting that `admin config` does not list. Format: `docs/internals/formats/control-rows.md`.
 
 use lakeport_metadata::control::{ControlView, ReadError, basis_absent, basis_revision};
 use lakeport_proto::control::Basis;

@@ -1,4 +1,4 @@
-//! OAuth2 access tokens of recipients (`docs/formats/recipient-tokens.md`).
+//! OAuth2 access tokens of recipients (`docs/internals/formats/recipient-tokens.md`).
 //!
 //! Nothing of them is stored. They are authenticated by a URL signing key, so they work on every node and outlive a
 //! rotation of the sealing key.

@@ -61,7 +61,7 @@ pub(super) fn striped(tx: &Tx<'_, '_>, write: &Striped) -> Step<WriteId> {
     Ok(id)
 }
 
-/// The rule of `docs/formats/erasure.md`: whole blocks, or one stripe of smaller cells.
+/// The rule of `docs/internals/formats/erasure.md`: whole blocks, or one stripe of smaller cells.
 fn has_valid_cells(write: &Striped) -> bool {
     match write.cell_bytes {
         0 => false,
