@@ -5,6 +5,8 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/lakeport-target
 VENV ?= $(HOME)/.cache/lakeport-venv
 BALANCERS := $(HOME)/.cache/lakeport-balancers
 CLIENTS ?= $(HOME)/.cache/lakeport-clients
+# The tests and the scripts that start servers import `harness` from here.
+export PYTHONPATH := $(CURDIR)/tests
 BIN := $(CARGO_TARGET_DIR)/release/lakeport
 # A compiler cache, since compiling RocksDB takes 51 CPU-minutes.
 export CC := ccache cc
@@ -37,8 +39,8 @@ setup: ## Install what building and testing need
 	@python3 deploy/source_times.py . "$(CARGO_TARGET_DIR)"
 
 venv: ## Make the Python environment with the foreign clients
-	@deploy/venv.sh "$(VENV)" crates/interop/python/requirements.txt
-	@"$(VENV)/bin/python" crates/interop/pyiceberg/run.py --fetch
+	@deploy/venv.sh "$(VENV)" tests/requirements.txt
+	@"$(VENV)/bin/python" tests/conformance/pyiceberg/run.py --fetch
 
 balancers: ## Fetch Debian's HAProxy and nginx without installing them
 	@deploy/balancers.sh "$(BALANCERS)"
@@ -107,12 +109,12 @@ dev: setup ## Build an unoptimised binary quickly, and print its path
 
 PYTHON := LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" PYTHONDONTWRITEBYTECODE=1 AWS_EC2_METADATA_DISABLED=true "$(VENV)/bin/python"
 PYTEST := $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --timeout=600
-SUITES := crates/interop/python
+SUITES := tests/clients
 # With a single drive, only what passes through the drives: the rest is the same for any number of them.
 ONE_DRIVE := test_quickstart.py test_boto3.py test_deltalake.py test_cli.py::test_life_of_a_share test_pyiceberg.py::test_write_and_read \
   $(addprefix test_sharing.py::test_,pandas wire deletion_vectors_and_column_mapping revocation_ends_everything)
 FIRST_HALF := $(sort $(wildcard $(SUITES)/test_[a-i]*.py))
-FAULT_SUITES := $(patsubst crates/interop/faults/test_%.py,suite-faults-%,$(wildcard crates/interop/faults/test_*.py))
+FAULT_SUITES := $(patsubst tests/faults/test_%.py,suite-faults-%,$(wildcard tests/faults/test_*.py))
 # These mostly wait for the server's timers, such as the two minutes of a drain. They run in turn beside the others, and take no worker.
 WAITING_SUITES := suite-rotation $(addprefix suite-faults-,growth encryption_cluster full_drives)
 # Each starts its own servers, so several run at once. The longest come first, so that all workers end together.
@@ -140,21 +142,21 @@ suite-clients-1:
 suite-clients-2:
 	@$(PYTEST) $(filter-out $(FIRST_HALF),$(sort $(wildcard $(SUITES)/test_*.py)))
 suite-releases:
-	@$(PYTEST) crates/interop/compat
+	@$(PYTEST) tests/compat
 	@$(PYTHON) deploy/reference.py --check
 suite-one-drive:
 	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
 suite-faults-%:
-	@echo "faults: $*"; $(PYTEST) crates/interop/faults/test_$*.py
+	@echo "faults: $*"; $(PYTEST) tests/faults/test_$*.py
 suite-rotation:
-	@LAKEPORT_FAULTS=rotation $(PYTEST) --durations=5 crates/interop/faults
+	@LAKEPORT_FAULTS=rotation $(PYTEST) --durations=5 tests/faults
 suite-pyiceberg:
-	@$(PYTHON) crates/interop/pyiceberg/run.py --binary "$(BIN)"
+	@$(PYTHON) tests/conformance/pyiceberg/run.py --binary "$(BIN)"
 suite-chaos:
-	@$(PYTEST) chaos deploy/test_source_times.py
-	@$(PYTHON) chaos/run.py --loopback --scenario kill --topology 4x2 --seed 1 --seconds 10
+	@$(PYTEST) tests/chaos deploy/test_source_times.py
+	@$(PYTHON) tests/chaos/run.py --loopback --scenario kill --topology 4x2 --seed 1 --seconds 10
 suite-model:
-	@$(PYTEST) crates/interop/model
+	@$(PYTEST) tests/model
 suite-kill:
 	@$(PYTHON) $(SUITES)/kill_nine.py --binary "$(BIN)" --kills 5
 
@@ -179,9 +181,9 @@ dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dis
 PACKAGES_VENV ?= $(HOME)/.cache/lakeport-venv-packages
 test-packages: dist ## Install the packages in a namespace; run the notebooks, the Ansible role and, with Helm or conda, the chart (as root)
 	@deploy/setup.sh curl iproute2 man-db
-	@deploy/venv.sh "$(PACKAGES_VENV)" crates/interop/packages/requirements.txt
+	@deploy/venv.sh "$(PACKAGES_VENV)" tests/packages/requirements.txt
 	@$(if $(CONDA),test -x "$(CLIENTS)/helm/bin/helm" || "$(CONDA)" create -q -y -p "$(CLIENTS)/helm" --override-channels -c conda-forge kubernetes-helm=4.2.0)
-	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider crates/interop/packages
+	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider tests/packages
 
 # ROCKSDB_LIB_DIR skips RocksDB's C++, which a type check does not need.
 AARCH64 := CC_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-gcc" CXX_aarch64_unknown_linux_gnu="ccache aarch64-linux-gnu-g++" \
@@ -197,56 +199,56 @@ check-aarch64: test-aarch64 ## The same, and type-check the whole binary for aar
 	@$(AARCH64) check $(AARCH64_FLAGS) --bin lakeport
 
 last-release: ## Build the last release from git history, for the upgrade tests (as long as a first build)
-	@deploy/build-release.sh "$$(cat crates/interop/compat/last-release)" "$(HOME)/.cache/lakeport-releases"
+	@deploy/build-release.sh "$$(cat tests/compat/last-release)" "$(HOME)/.cache/lakeport-releases"
 
 UPGRADE_TESTS := test_upgrade.py test_framed_reads.py test_snapshots.py test_metadata.py::test_an_upgraded_cluster_gains_its_copies
 upgrade: build venv $(if $(OLD)$(LAKEPORT_OLD_BIN),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
-	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=crates/interop/faults/%)
+	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=tests/faults/%)
 
 SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
 interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end ## Apache Spark against the release binary: the next four (Java 17; fetches 700 MB)
 
 spark-iceberg: build spark-venv ## Spark writes Iceberg tables, and others read them (2 minutes)
-	@"$(SPARK_VENV)/bin/python" crates/interop/python/spark_iceberg.py --binary "$(BIN)" $(SPARK_ICEBERG)
+	@"$(SPARK_VENV)/bin/python" tests/clients/spark_iceberg.py --binary "$(BIN)" $(SPARK_ICEBERG)
 
 spark-pyiceberg: build spark-venv ## PyIceberg's own tests in which Spark has a part (10 minutes)
-	@"$(SPARK_VENV)/bin/python" crates/interop/pyiceberg/run.py --binary "$(BIN)" --spark $(PYICEBERG)
+	@"$(SPARK_VENV)/bin/python" tests/conformance/pyiceberg/run.py --binary "$(BIN)" --spark $(PYICEBERG)
 
 spark-sharing: build spark-venv ## Spark reads shares with the Delta Sharing connector
-	@"$(SPARK_VENV)/bin/python" crates/interop/python/spark_reads.py --binary "$(BIN)" $(SPARK)
+	@"$(SPARK_VENV)/bin/python" tests/clients/spark_reads.py --binary "$(BIN)" $(SPARK)
 
 spark-end-to-end: build spark-venv clients ## Spark reads migrated Hive tables during compaction and URL refresh; SPARK_JARS=… names local connector jars
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/test_end_to_end.py $(SUITES)/test_spark_queries.py $(SUITES)/test_spark_recipients.py
 
 sharing-matrix: build venv spark-venv balancers ## Table features by sharing clients, behind HAProxy; SPARK_JARS=… names local connector jars
-	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider crates/interop/faults/test_sharing_matrix.py
+	@LAKEPORT_FAULTS=long LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider tests/faults/test_sharing_matrix.py
 
 spark-venv:
-	@deploy/venv.sh "$(SPARK_VENV)" crates/interop/python/requirements-spark.txt
+	@deploy/venv.sh "$(SPARK_VENV)" tests/requirements-spark.txt
 
 go-sharing: build venv ## The Go sharing connector reads a share (Go 1.23)
-	@mkdir -p "$(CLIENTS)/go" "$(CLIENTS)/bin" && cp crates/interop/go/* "$(CLIENTS)/go"
+	@mkdir -p "$(CLIENTS)/go" "$(CLIENTS)/bin" && cp tests/clients/go/* "$(CLIENTS)/go"
 	@cd "$(CLIENTS)/go" && go build -mod=mod -o ../bin/go-sharing .
 	@$(PYTEST) $(SUITES)/test_go_sharing.py
 
 TOFU_PREFIX ?= $(CLIENTS)/opentofu
 opentofu: build venv ## OpenTofu with the AWS provider manages buckets and objects (micromamba; fetches 350 MB)
 	@test -x "$(TOFU_PREFIX)/bin/tofu" || micromamba create -y -p "$(TOFU_PREFIX)" -c conda-forge opentofu=1.11.5 terraform-provider-aws=6.46.0
-	@TOFU_PREFIX="$(TOFU_PREFIX)" $(PYTEST) crates/interop/opentofu
+	@TOFU_PREFIX="$(TOFU_PREFIX)" $(PYTEST) tests/opentofu
 trino-iceberg: build venv ## Trino writes Iceberg tables and reads a share (Java 25 and Maven; fetches 500 MB; 3 minutes)
-	@"$(VENV)/bin/python" crates/interop/python/trino_iceberg.py --binary "$(BIN)" $(TRINO)
+	@"$(VENV)/bin/python" tests/clients/trino_iceberg.py --binary "$(BIN)" $(TRINO)
 
 rest-kit: build venv ## Apache Iceberg's REST Compatibility Kit against the release binary (Java 17 and Maven)
-	@$(PYTHON) crates/interop/rest-kit/run_kit.py --binary "$(BIN)"
+	@$(PYTHON) tests/conformance/rest-kit/run_kit.py --binary "$(BIN)"
 
 pyiceberg-tests: build venv ## PyIceberg's own integration tests against the release binary, those without Spark
-	@"$(VENV)/bin/python" crates/interop/pyiceberg/run.py --binary "$(BIN)" $(PYICEBERG)
+	@"$(VENV)/bin/python" tests/conformance/pyiceberg/run.py --binary "$(BIN)" $(PYICEBERG)
 
 S3_TESTS_VENV ?= $(HOME)/.cache/lakeport-s3-tests-venv
 s3-tests: build ## ceph/s3-tests against the release binary; S3_TESTS_DIR=… names your checkout (8 minutes)
 	@test -n "$(S3_TESTS_DIR)" || { echo "make s3-tests S3_TESTS_DIR=… : a checkout of ceph/s3-tests" >&2; exit 2; }
-	@deploy/venv.sh "$(S3_TESTS_VENV)" crates/interop/s3-tests/requirements.txt
-	@"$(S3_TESTS_VENV)/bin/python" crates/interop/s3-tests/run.py --binary "$(BIN)" --tests "$(S3_TESTS_DIR)"
+	@deploy/venv.sh "$(S3_TESTS_VENV)" tests/conformance/s3-tests/requirements.txt
+	@"$(S3_TESTS_VENV)/bin/python" tests/conformance/s3-tests/run.py --binary "$(BIN)" --tests "$(S3_TESTS_DIR)"
 
 # What `make chaos` does: for how long, which faults by which seed, and how long clients rest (docs/testing.md).
 PAUSE ?= 0
@@ -255,34 +257,35 @@ SEED ?= 1
 SCENARIO ?= mixed
 chaos: build venv ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
 soak: build venv ## The mixed load without faults for 30 minutes: memory and descriptors must stay flat
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/soak.py --pause "$(PAUSE)" $(if $(TOPOLOGY),--topology "$(TOPOLOGY)")
 
 mutants: build venv ## Deliberate faults, each of which the chaos checks must find (as root; half an hour)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@cargo build --release --locked --bin lakeport --features lakeport/mutants
 	@cp "$(BIN)" "$(BIN)-mutants"
 	@cargo build --release --locked --bin lakeport
-	@LAKEPORT_BIN="$(BIN)-mutants" "$(VENV)/bin/python" chaos/mutants.py
+	@LAKEPORT_BIN="$(BIN)-mutants" "$(VENV)/bin/python" tests/chaos/mutants.py
 
+bars bench-checks: PYTHONPATH := $(PYTHONPATH):$(CURDIR)/benches
 bars: bench-tools balancers ## What clients feel when nodes and drives fail (as root; an hour, or TRIALS=5 to try it)
 	@deploy/setup.sh iproute2 e2fsprogs iptables
 	@failed=; for part in kill failover revoked slow heal vanish; do \
-	  LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/measure.py $$part $(if $(TRIALS),--trials $(TRIALS)) --tools "$(CARGO_TARGET_DIR)/release" || failed="$$failed $$part"; \
+	  LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/measure.py $$part $(if $(TRIALS),--trials $(TRIALS)) --tools "$(CARGO_TARGET_DIR)/release" || failed="$$failed $$part"; \
 	done; test -z "$$failed" || { echo "failed:$$failed" >&2; exit 1; }
 
 bench-checks: build venv ## How verify, heal and scrub grow with nodes and throttled drives (as root; 3 minutes)
 	@deploy/setup.sh iproute2 e2fsprogs
-	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/check_rates.py $(SHAPES)
+	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" tests/chaos/check_rates.py $(SHAPES)
 
 # `make sim SEED=7` runs one seed, `make sim SEEDS=1..1000` many (docs/testing.md).
 sim: ## The cluster core on one thread, under faults chosen by SEED, or by SEEDS=1..1000
 	@cargo run --release --locked --package lakeport-sim -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(SEED)) $(SIM)
 
 model: build venv ## Random sequences of actions, checked against a model of what is protected: SEEDS=1..500
-	@PYTHONPATH=crates/interop $(PYTHON) -m model --seeds $(or $(SEEDS),1..20) $(MODEL)
+	@$(PYTHON) -m model --seeds $(or $(SEEDS),1..20) $(MODEL)
 
 TARGETS ?= avro extent footer hints jwt sigv4
 FUZZ_DIR ?= $(HOME)/.cache/lakeport-fuzz
@@ -296,11 +299,11 @@ fuzz: setup ## Fuzz the parsers that we wrote, each of TARGETS for SECONDS (docs
 
 KILLS ?= 100
 kill: build venv ## SIGKILL during a mixed load, KILLS times (100): looks for what was lost
-	@"$(VENV)/bin/python" crates/interop/python/kill_nine.py --binary "$(BIN)" --kills "$(KILLS)"
+	@"$(VENV)/bin/python" tests/clients/kill_nine.py --binary "$(BIN)" --kills "$(KILLS)"
 
 faults: build venv balancers clients ## The long form of all fault tests, or of some: FAULTS="test_growth.py test_recover.py"
 	@LAKEPORT_FAULTS=long $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --durations=0 --durations-min=10 \
-	  $(if $(FAULTS),$(FAULTS:%='crates/interop/faults/%'),crates/interop/faults)
+	  $(if $(FAULTS),$(FAULTS:%='tests/faults/%'),tests/faults)
 
 # What the benchmarks may be told: `make bench-s3 BENCH="--quick"`, `make bench BENCH="--work /mnt/disk"`.
 BENCH ?=

@@ -15,8 +15,8 @@ import sys
 import time
 from pathlib import Path
 
-from harness import results
-from harness.context import Context
+from runner import results
+from runner.context import Context
 
 PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
          "filtered", "wan", "fairness", "audit", "cluster", "ranges", "replication", "transport", "catalog", "full-node"]

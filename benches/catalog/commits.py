@@ -2,9 +2,9 @@
 
 import shutil
 
-from harness.context import median
-from harness.nodes import Nodes
-from harness.results import short, table
+from runner.context import median
+from runner.nodes import Nodes
+from runner.results import short, table
 
 TARGET = 200
 NAMESPACE = "commits"

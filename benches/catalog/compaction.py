@@ -6,8 +6,8 @@ import urllib.error
 import urllib.request
 
 from catalog.share import WRITER, script
-from harness.context import Fault, median
-from harness.results import short, table
+from runner.context import Fault, median
+from runner.results import short, table
 
 JOB = "icebergCompaction"
 NAME = "small"

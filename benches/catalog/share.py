@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness.context import Fault, median
-from harness.results import short, table
+from runner.context import Fault, median
+from runner.results import short, table
 
 HERE = Path(__file__).resolve().parent
 WRITER, SHARING = HERE / "writer.py", HERE.parent / "sharing" / "sharing.py"

@@ -1,7 +1,7 @@
 """A namespace that fills up: tables made, loaded while there are 10,000, listed when there are 100,000."""
 
-from harness.context import Fault, median
-from harness.results import short, table
+from runner.context import Fault, median
+from runner.results import short, table
 
 TARGET_MS = 20.0
 NAMESPACE = "many"

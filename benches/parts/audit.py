@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 import pyarrow as pa
 from deltalake import write_deltalake
-from harness.context import Context, Fault, Server, median
-from harness.results import short, table
+from runner.context import Context, Fault, Server, median
+from runner.results import short, table
 
 SAYS = "GETs of shared files and of plain objects with the audit log on and off (about 8 minutes)"
 ROOT = "minioadmin"

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from catalog import commits, compaction, share, tables
-from harness.context import Fault
+from runner.context import Fault
 
 SAYS = "commits, loads and lists of the Iceberg catalog, a shared and a compacted table (about 12 minutes)"
 SECTIONS = {"commits": commits, "tables": tables, "share": share, "compaction": compaction}

@@ -5,9 +5,9 @@ import shutil
 import subprocess
 import time
 
-from harness.context import Fault, median
-from harness.nodes import Nodes
-from harness.results import short, table
+from runner.context import Fault, median
+from runner.nodes import Nodes
+from runner.results import short, table
 
 SAYS = "PUT and GET on four nodes, on three of them, and on one node; commits of index groups (about 8 minutes)"
 KIB, MIB = 1 << 10, 1 << 20

@@ -4,9 +4,9 @@ import os
 import shutil
 from typing import Any
 
-from harness import peers
-from harness.context import Context
-from harness.results import table
+from runner import peers
+from runner.context import Context
+from runner.results import table
 
 from parts import minio
 

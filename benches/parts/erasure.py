@@ -2,7 +2,7 @@
 
 import os
 
-from harness.results import table
+from runner.results import table
 
 SAYS = "encode and decode on one core, beside ISA-L, reed-solomon-simd and memcpy (about 1 minute)"
 TARGET = 0.95

@@ -13,8 +13,8 @@ from socket import create_connection
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness.context import Fault
-from harness.results import table
+from runner.context import Fault
+from runner.results import table
 
 SAYS = "a recipient's query latency beside a flood of another's queries (about 2 minutes)"
 SCRIPT = Path(__file__).resolve().parents[1] / "sharing" / "sharing.py"

@@ -9,8 +9,8 @@ import boto3
 import duckdb
 from catalog.share import command
 from deltalake import write_deltalake
-from harness.context import Context, Fault, median
-from harness.results import short, table
+from runner.context import Context, Fault, median
+from runner.results import short, table
 
 from parts.selective import ROOT, Shared
 

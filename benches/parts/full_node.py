@@ -11,8 +11,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from harness.context import Context, Fault, Server
-from harness.results import table
+from runner.context import Context, Fault, Server
+from runner.results import table
 
 SAYS = "24 drives with 74,500 sparse segments each (about 5 minutes, 8 GB and 1.8 million inodes)"
 N_DRIVES, FULL_SEGMENTS, QUICK_SEGMENTS, TARGET_S = 24, 74_500, 2_000, 30

@@ -3,8 +3,8 @@
 import re
 import subprocess
 
-from harness.context import Fault, median
-from harness.results import table
+from runner.context import Fault, median
+from runner.results import table
 
 SAYS = "commits of an index group, synced writes of the metadata store, listing at the index layer (about 4 minutes)"
 COMMITS = re.compile(r"^(raw sync|commit|lookup)\s+c=(\d+)\s+(\d+)/s\s+p50\s+(\d+) us\s+p99\s+(\d+) us\s+cpu\s+([\d.]+) us each", re.M)

@@ -3,9 +3,9 @@
 import json
 import signal
 
-from harness.context import Fault, median
-from harness import results
-from harness.results import short, table
+from runner.context import Fault, median
+from runner import results
+from runner.results import short, table
 
 SAYS = "a million objects put over S3, listed, and served again after a stop and a kill (about 8 minutes)"
 KEYS_TARGET, READY_TARGET = 200_000, 2.0

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from typing import Any
 
-from harness import peers, single_copy
-from harness.context import Context, median
-from harness.results import short, table
+from runner import peers, single_copy
+from runner.context import Context, median
+from runner.results import short, table
 
 SAYS = "PUT, and hot and cold GET, beside MinIO, SeaweedFS and Garage: one and four nodes, with and without TLS (about 15 minutes)"
 KIB, MIB = 1 << 10, 1 << 20

@@ -3,8 +3,8 @@
 import re
 import time
 
-from harness.context import Fault
-from harness.results import table
+from runner.context import Fault
+from runner.results import table
 
 SAYS = "a 64 KiB range inside one cell reads one drive, by the drives' own counters (about 20 seconds)"
 MIB, RANGE, CELL, DATA = 1 << 20, 64 << 10, 1 << 20, 2

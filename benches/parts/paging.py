@@ -5,7 +5,7 @@ import subprocess
 import sys
 from typing import Any
 
-from harness.results import table
+from runner.results import table
 
 from parts import sharing
 

@@ -10,9 +10,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from harness.context import Context, Fault, median
-from harness.nodes import USER, Nodes
-from harness.results import short, table
+from runner.context import Context, Fault, median
+from runner.nodes import USER, Nodes
+from runner.results import short, table
 
 SAYS = "record size, range moves with and without writers, and one range beside eight (about 3 minutes)"
 # Just too large to be stored in the metadata.

@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
-from harness.context import Context, Fault, median
-from harness.nodes import USER
-from harness.results import short, table
+from runner.context import Context, Fault, median
+from runner.nodes import USER
+from runner.results import short, table
 
 SAYS = "PUT with and without a standby, and its lag at half the full rate (about 5 minutes)"
 SIZES = {"4 KiB": 4 << 10, "1 MiB": 1 << 20}

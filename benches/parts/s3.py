@@ -2,8 +2,8 @@
 
 import shutil
 
-from harness.context import Fault, median
-from harness.results import short, table
+from runner.context import Fault, median
+from runner.results import short, table
 
 SAYS = "PUT and GET of 4 KiB, 1 MiB and 64 MiB and ranges of 64 KiB, beside nginx (about 8 minutes)"
 KIB, MIB = 1 << 10, 1 << 20

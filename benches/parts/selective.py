@@ -10,9 +10,9 @@ from typing import Any
 import boto3
 from catalog import writer
 from catalog.share import command
-from harness.context import Context, Fault, Server, median
-from harness.results import short, table
 from pyiceberg.catalog import load_catalog
+from runner.context import Context, Fault, Server, median
+from runner.results import short, table
 from sharing import tables
 
 SAYS = "one file out of 1,000,000 (Delta) and 200,000 (Iceberg), also right after a commit (about 4 minutes)"

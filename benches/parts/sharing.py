@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness.context import Fault
-from harness.results import short, table
+from runner.context import Fault
+from runner.results import short, table
 
 SAYS = "sharing queries on tables of 1, 1,000, 100,000 and 1,000,000 files (about 6 minutes)"
 SCRIPT = Path(__file__).resolve().parents[1] / "sharing" / "sharing.py"

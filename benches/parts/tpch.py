@@ -13,9 +13,9 @@ import duckdb_extension_httpfs
 import duckdb_extension_tpch
 from botocore.config import Config
 from deltalake import write_deltalake
-from harness import peers
-from harness.context import Context, Fault, median
-from harness.results import short, table
+from runner import peers
+from runner.context import Context, Fault, median
+from runner.results import short, table
 
 SAYS = "the 22 TPC-H queries at scale factor 1 through a share, beside MinIO (about 4 minutes)"
 FILE_BYTES = 32 << 20

@@ -2,8 +2,8 @@
 
 import re
 
-from harness.context import Fault, median
-from harness.results import table
+from runner.context import Fault, median
+from runner.results import table
 from parts.metadata import example
 
 SAYS = "a stream between nodes beside plain TCP and the cipher alone (about a minute)"

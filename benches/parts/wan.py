@@ -8,10 +8,10 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
-from harness import peers
-from harness.context import Context, Fault, median
-from harness.distant import distant
-from harness.results import short, table
+from runner import peers
+from runner.context import Context, Fault, median
+from runner.distant import distant
+from runner.results import short, table
 
 from parts.filtered import ROWS, write_table
 

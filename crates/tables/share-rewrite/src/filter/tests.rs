@@ -1,4 +1,4 @@
-//! Filters against hand-checked rows. The comparison with DuckDB is in `crates/interop`.
+//! Filters against hand-checked rows. The comparison with DuckDB is in `tests`.
 
 use super::{Arguments, Condition};
 use arrow::array::{ArrayRef, Float64Array, Int64Array, StringArray};

@@ -1,0 +1,49 @@
+"""Imports in the console on four nodes, beside locks, renames and failures."""
+
+import socket
+
+import pyarrow as pa
+import requests
+from deltalake import DeltaTable
+from harness.browser import signed_in
+from harness.rule_owner import Owner
+from harness.store import free_port, wait_for
+
+
+def test_one_session_imports_through_any_node(make_cluster):
+    cluster = make_cluster(n_nodes=4, n_drives=1)
+    for node in cluster.nodes:
+        node.port_of_console = free_port()
+        node.console = f"http://127.0.0.1:{node.port_of_console}"
+        node.args = ["--console-address", f":{node.port_of_console}", "--index-groups", "1"]
+        node.env["TMPDIR"] = str(node.home)
+    first, second, third, last = cluster.start().nodes
+    owner, session, s3 = Owner(first, pa.table({"id": [0]})).share("--row-filter", "id <> 2"), signed_in(first), first.s3()
+    s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+    s3.put_object_lock_configuration(Bucket="vault", ObjectLockConfiguration={
+        "ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}})
+
+    def run(node, value, table, **options):
+        return session.post(f"{node.console}/api/import", f"id\n{value}\n", params={"table": table, "format": "iceberg"} | options).json()
+
+    assert run(second, 1, "vault/t", format="delta")["rows"] == run(third, 2, "vault/t", format="delta", overwrite="on")["rows"] == 1
+    assert DeltaTable("s3://vault/t", storage_options=last.storage_options()).to_pyarrow_table()["id"].to_pylist() == [2]
+    keys = [one["Key"] for one in s3.list_objects_v2(Bucket="vault")["Contents"]]
+    assert [s3.head_object(Bucket="vault", Key=key)["ObjectLockMode"] for key in keys] == ["COMPLIANCE"] * 4
+    link = session.post(f"{third.console}/api/admin/buckets/vault/links", json={"key": keys[0], "expires": "1h"}).json()["url"]
+    assert "metaData" in requests.get(link).text
+
+    owner.catalog.rename_table("n.i", "n.renamed")
+    table = f"{owner.name}/n/renamed"
+    assert "error" in run(second, 9, f"{owner.name}/n/i", append="on") and run(second, 1, table, append="on")["rows"] == 1
+    with socket.create_connection(("127.0.0.1", last.port_of_console)) as connection:
+        connection.sendall(f"POST /api/import?format=iceberg&table={table}&overwrite=on HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+                           f"Cookie: {'='.join(session.cookies.items()[0])}\r\nx-csrf-token: {session.headers['x-csrf-token']}\r\n"
+                           "Content-Length: 100\r\n\r\nid\n7\n".encode())
+        wait_for(lambda: list(last.home.glob("*/socket")), "the import has begun")
+        last.kill()
+    assert run(third, 2, table, append="on")["rows"] == 1
+    last.start()
+    assert run(last, 3, table, append="on")["rows"] == 1
+    assert sorted(owner.catalog.load_table("n.renamed").scan().to_arrow()["id"].to_pylist()) == [0, 1, 2, 3]
+    assert sorted(owner.recipient(node=second).ask("i", "sample").json()["rows"]) == [["0"], ["1"], ["3"]]

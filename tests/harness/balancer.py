@@ -1,0 +1,62 @@
+"""HAProxy or nginx in front of a store, set up as `lakeport admin lb-config` says."""
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from harness.store import Store
+
+BALANCERS = Path.home() / ".cache/lakeport-balancers/usr/sbin"
+# What distributions start nginx with, as far as it matters here.
+NGINX_MAIN = """
+daemon off;
+pid {home}/nginx.pid;
+error_log stderr;
+events {{ worker_connections 1024; }}
+http {{
+    client_body_temp_path {home}/body;
+    proxy_temp_path {home}/proxy;
+    fastcgi_temp_path {home}/fastcgi;
+    uwsgi_temp_path {home}/uwsgi;
+    scgi_temp_path {home}/scgi;
+    include {home}/lakeport.conf;
+}}
+"""
+
+
+class Balancer(Store):
+    """To clients it is a store like any other. `places` are nodes that something else stands in for."""
+
+    def __init__(self, home, kind, node, places=None):
+        super().__init__(home, n_drives=0)
+        self.kind, self.node, self.places = kind, node, places or {}
+
+    def configuration(self):
+        address = f"{self.address}:{self.port}"
+        text = self.node.cli("admin", "lb-config", self.kind, "it", "--address", address).stdout
+        for node, place in self.places.items():
+            text = text.replace(node, place)
+        return text
+
+    def spawn(self):
+        text, config = self.configuration(), self.home / "lakeport.conf"
+        if self.kind == "haproxy":
+            # Its package makes them.
+            config.write_text(re.sub(r"^ +(user|group) haproxy\n", "", text, flags=re.M))
+            command = ["-db", "-f", config]
+        else:
+            config.write_text(text.replace("/var/log/nginx/", f"{self.home}/"))
+            (self.home / "nginx.conf").write_text(NGINX_MAIN.format(home=self.home))
+            command = ["-p", self.home, "-c", self.home / "nginx.conf"]
+        program = shutil.which(self.kind, path=f"{os.environ['PATH']}:{BALANCERS}")
+        assert program, f"{self.kind} is not there: run `make balancers` first"
+        self.log_from = 0
+        with open(self.log_file, "wb") as log:
+            self.process = subprocess.Popen([program, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def close(self):
+        # Both end their workers when asked, and leave them behind when killed.
+        if self.process and self.process.poll() is None:
+            self.terminate()

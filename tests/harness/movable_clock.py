@@ -1,0 +1,71 @@
+"""Shifts the wall clock of one server and its CLI. The machine's clock and the monotonic clocks stay as they are.
+
+The binary hangs at its start under libfaketime, whose set-up allocates while jemalloc is asking for the time. This
+library allocates nothing.
+"""
+
+import contextlib
+import datetime as dt
+import struct
+import subprocess
+from collections.abc import Iterator
+from unittest import mock
+
+from harness.store import Store
+
+SOURCE = r"""
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static const int64_t no_offset = 0;
+static const volatile int64_t *offset_s = &no_offset;
+
+__attribute__((constructor)) static void map_offset(void) {
+    int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
+    void *mapped = mmap(NULL, sizeof *offset_s, PROT_READ, MAP_SHARED, file, 0);
+    if (mapped == MAP_FAILED) abort();
+    offset_s = mapped;
+    close(file);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    if (syscall(SYS_clock_gettime, clock, time) != 0) return -1;
+    if (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) time->tv_sec += *offset_s;
+    return 0;
+}
+"""
+
+
+class MovableClock:
+    """Create it before the server starts. Needs `cc`."""
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.offset = store, dt.timedelta()
+        self.file, library = store.home / "clock-offset", store.home / "clock-offset.so"
+        self.file.write_bytes(bytes(8))
+        subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", library, "-"], input=SOURCE, text=True, check=True)
+        store.env |= {"LD_PRELOAD": str(library), "CLOCK_OFFSET_FILE": str(self.file)}
+
+    def move(self, days: float = 0, seconds: float = 0) -> None:
+        """Sets the offset from the true time, at once."""
+        self.offset = dt.timedelta(days=days, seconds=seconds)
+        with self.file.open("r+b") as file:
+            file.write(struct.pack("q", int(self.offset.total_seconds())))
+
+    def now(self) -> dt.datetime:
+        return dt.datetime.now(dt.UTC) + self.offset
+
+    def confirm(self) -> None:
+        """Accepts the time as an operator does, so that whatever is due by it is deleted."""
+        self.store.cli("admin", "clock", "confirm", "it", "--yes")
+
+    @contextlib.contextmanager
+    def signing(self) -> Iterator[None]:
+        """Makes boto3 sign by this clock."""
+        with mock.patch("botocore.auth.get_current_datetime", lambda: self.now().replace(tzinfo=None)):
+            yield

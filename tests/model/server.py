@@ -1,0 +1,138 @@
+"""A server of one seed: a process with a clock that can be wrong, and a client for all of its APIs."""
+
+import hashlib
+import hmac
+import json
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+import requests
+import urllib3
+from harness.movable_clock import MovableClock
+from harness.store import READY_WITHIN_S, Store, free_port
+
+DAY_S = 86_400
+# The lifecycle job looks at its buckets once in such a day, so a rule acts without a long wait.
+LIFECYCLE_DAY_S = 1
+
+
+@dataclass(frozen=True)
+class Credentials:
+    key: str
+    secret: str
+    token: str | None = None
+
+
+def build_preload(folder: Path) -> Path:
+    library = folder / "preload.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("keep_temporary.c")], check=True)
+    return library
+
+
+def eventually(condition: Callable[[], object], within: float = 30) -> bool:
+    """Whether the condition comes to hold."""
+    deadline, pause = time.monotonic() + within, 0.01
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.2)
+    return True
+
+
+class Server(Store):
+    """It has one drive, so that no marker is split between shards."""
+
+    def __init__(self, home: Path, preload: Path) -> None:
+        self.preload, self.key_file = preload, home / "keys/master.keys"
+        self.temporary, self.kept = home / "temporary", home / "temporary-deleted"
+        for folder in self.temporary, self.kept:
+            folder.mkdir()
+        self.console = f"127.0.0.1:{free_port()}"
+        args = ["--index-groups", "2", "--console-address", self.console, "--memory", "512MiB", "--kms-key-file", str(self.key_file),
+                "--lifecycle-day", f"{LIFECYCLE_DAY_S}s"]
+        super().__init__(home, n_drives=1, args=args, env={"TMPDIR": str(self.temporary), "MODEL_KEPT": str(self.kept)})
+        self.clock = MovableClock(self)
+        self.env["LD_PRELOAD"] += f":{preload}"
+        # After refusing a request whose body had not arrived yet, the server closes the connection without notice.
+        once_more = urllib3.Retry(connect=0, read=1, redirect=False, allowed_methods=None, respect_retry_after_header=False)
+        self.pool = urllib3.HTTPConnectionPool("127.0.0.1", self.port, maxsize=8, retries=once_more, timeout=60)
+        self.root = Credentials(self.user, self.password)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the test has left it running. It does not poll, so a crash shows as a request that fails."""
+        return self.process.returncode is None
+
+    def close(self) -> None:
+        super().close()
+        self.pool.close()
+
+    def try_start(self) -> bool:
+        """False if the server refuses to start."""
+        self.spawn()
+        if not eventually(lambda: self.process.poll() is not None or self.get("/_lakeport/health/ready")[0] == 200, READY_WITHIN_S):
+            raise TimeoutError("the server neither became ready nor ended")
+        return self.process.poll() is None
+
+    def send(self, method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
+        """A body other than bytes is sent as JSON. Only this server can be reached: it also gets the URLs of a former primary."""
+        if body is not None and not isinstance(body, bytes):
+            body, headers = json.dumps(body).encode(), {"content-type": "application/json"} | (headers or {})
+        if host := urlsplit(url).netloc:
+            url, headers = url.partition(host)[2], {"host": host} | (headers or {})
+        return self.pool.urlopen(method, url, body=body, headers=headers, redirect=False)
+
+    def signed(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
+               headers: dict[str, str] | None = None, credentials: Credentials | None = None, service: str = "s3") -> Any:
+        """Signature Version 4 by the server's clock, which botocore can't be told. It also costs a tenth of a boto3 call."""
+        who, stamp = credentials or self.root, self.clock.now().strftime("%Y%m%dT%H%M%SZ")
+        headers = dict(headers or {})
+        if body is not None and not isinstance(body, bytes):
+            body, headers["content-type"] = json.dumps(body).encode(), "application/json"
+        digest = hashlib.sha256(body or b"").hexdigest()
+        headers |= {"host": f"127.0.0.1:{self.port}", "x-amz-date": stamp, "x-amz-content-sha256": digest}
+        if who.token:
+            headers["x-amz-security-token"] = who.token
+        path, names, scope = quote(path), sorted(headers), f"{stamp[:8]}/us-east-1/{service}/aws4_request"
+        parameters = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((query or {}).items()))
+        canonical = "\n".join([method, path, parameters, *(f"{name}:{headers[name]}" for name in names), "", ";".join(names), digest])
+        key = f"AWS4{who.secret}".encode()
+        for part in *scope.split("/"), f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}":
+            key = hmac.digest(key, part.encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={who.key}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
+        return self.send(method, f"{path}?{parameters}" if parameters else path, body, headers)
+
+    def import_in_console(self, file: Path, options: dict[str, str]) -> None:
+        with requests.Session() as session:
+            session.trust_env, api = False, f"http://{self.console}/api"
+            session.post(f"{api}/session", json={"accessKey": self.root.key, "secretKey": self.root.secret})
+            session.headers["x-csrf-token"] = session.get(f"{api}/session").json()["csrfToken"]
+            if "error" in (result := session.post(f"{api}/import", file.read_bytes(), params=options).json()):
+                raise RuntimeError(result)
+
+    def admin(self, method: str, path: str, body: Any = None) -> Any:
+        return self.signed(method, f"/_lakeport/admin/v1{path}", body)
+
+    def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
+        return self.signed(method, f"/_iceberg/v1{path}", body, query)
+
+
+def succeeded(response: Any) -> bool:
+    return bool(200 <= response.status < 300)
+
+
+def describe(response: Any) -> str:
+    return f"{response.status} {response.data.decode(errors='replace')[:500]}"
+
+
+def checked(response: Any) -> Any:
+    """For a request that has no reason to fail."""
+    if not succeeded(response):
+        raise RuntimeError(describe(response))
+    return response
